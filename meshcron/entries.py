@@ -107,7 +107,7 @@ class Dissolve(Struct, frozen=True, tag="dissolve"):
 
 
 class Config(Struct, frozen=True, tag="config"):
-    """From here on the cluster speaks this protocol (vocabulary.py). It only rises."""
+    """From here on the cluster speaks this protocol (protocol.py). It only rises."""
 
     protocol: int
 

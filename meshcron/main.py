@@ -15,10 +15,10 @@ from pathlib import Path
 
 import structlog
 
-from meshcron import configured, hangup
+from meshcron import hangup, wiring
 from meshcron.api.app import Api, make_app
 from meshcron.api.entrance import CONNECTIONS_MAX
-from meshcron.api.inside import ask_inside
+from meshcron.api.local import ask_inside
 from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
 from meshcron.config import Config
 from meshcron.core.agent import Agent
@@ -30,10 +30,11 @@ from meshcron.messages import Call, Endpoint
 from meshcron.model import Token
 from meshcron.net.complaints import Complaints
 from meshcron.net.keys import FILE_NAME, CurvePair, FoundKey, find_key
+from meshcron.protocol import VOCABULARY
 from meshcron.reload import Reload
 from meshcron.rows import Loaded
-from meshcron.runtime import clock, markers, offline, others, set_aside
-from meshcron.runtime.calls import ANSWER_BYTES_MAX, Answered
+from meshcron.runtime import clock
+from meshcron.runtime.agent_file import prepare, withdraw
 from meshcron.runtime.credentials import (
     admin_token,
     invitation,
@@ -45,19 +46,20 @@ from meshcron.runtime.credentials import (
     write_private,
 )
 from meshcron.runtime.driver import Driver, Passing
-from meshcron.runtime.elsewhere import Answering, OtherAgents, read_here
 from meshcron.runtime.failpoint import failpoint
-from meshcron.runtime.finish import START_OVER, Finish
-from meshcron.runtime.housekeeping import Housekeeping
-from meshcron.runtime.launch import RunAsPolicy
 from meshcron.runtime.logs import configure_logs, print_line, to_terminal
-from meshcron.runtime.mesh import Mesh
-from meshcron.runtime.open_files import fill_standard, raise_limit, share
-from meshcron.runtime.process import Processes
+from meshcron.runtime.peers.calls import ANSWER_BYTES_MAX, Answered
+from meshcron.runtime.peers.forwarding import Answering, OtherAgents, read_here
+from meshcron.runtime.peers.mesh import Mesh
+from meshcron.runtime.processes.cleanup import Housekeeping
+from meshcron.runtime.processes.fd_limits import fill_standard, raise_limit, share
+from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.processes import Processes
 from meshcron.runtime.readiness import Readiness
-from meshcron.runtime.standing import Standing
+from meshcron.runtime.recovery import commands, marker, quarantine, voter_note
+from meshcron.runtime.shutdown import START_OVER, Finish
+from meshcron.runtime.status import Standing
 from meshcron.runtime.tasks import Tasks
-from meshcron.runtime.whereabouts import prepare, withdraw
 from meshcron.service import Service
 from meshcron.store.damage import what_of
 from meshcron.store.database import DATABASE
@@ -65,7 +67,6 @@ from meshcron.store.directory import machine_id
 from meshcron.store.refusals import words
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
-from meshcron.vocabulary import VOCABULARY
 
 SWITCH_SECONDS = 0.0005
 """How long a thread may hold the interpreter: at the default 5 ms a busy loop turns 0.2 ms commits into 20-40 ms."""
@@ -91,7 +92,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     code = START_OVER
     while code == START_OVER:
         hangup.hold()  # once more: a loop that closes leaves the default
-        set_aside.finish(Path(config.data_dir))
+        quarantine.finish(Path(config.data_dir))
         code = asyncio.run(Process(config, reread, open_files=open_files, passing=passing).live())
     return code
 
@@ -151,16 +152,16 @@ class Process:
             secured = tls(config.tls_cert, config.tls_key) if config.tls_cert else None
             sockets = listen(config.http)
             try:
-                loaded = self._store.open(lambda: markers.drawn_identity(self._folder), adopt=config.adopt_data_dir)
+                loaded = self._store.open(lambda: marker.drawn_identity(self._folder), adopt=config.adopt_data_dir)
             except DamagedStore as damage:
                 why = await self._why_it_may_go(damage, found)
                 return self._start_anew(sockets, why, loud=True)
             VOCABULARY.refuse_newer_disk(loaded)
-            if markers.votes_elsewhere(self._folder, loaded):
+            if marker.votes_elsewhere(self._folder, loaded):
                 return self._start_anew(sockets, "others vote in its cluster, which goes on without it")
             self._key = found or self._new_key()
             keep_key(self._key, self._folder)
-            parts = self._build(markers.as_itself(self._folder, loaded))
+            parts = self._build(marker.as_itself(self._folder, loaded))
             del loaded  # as large as the catalog, and this frame lives as long as the agent
             return await self._with_store(parts, sockets, secured)
         except OSError as error:
@@ -171,7 +172,7 @@ class Process:
     async def _why_it_may_go(self, damage: DamagedStore, found: FoundKey | None) -> str:
         """Why the damaged database can make way: its cluster goes on without it. Raises DamagedStore, with why not; the
         only voter, who has nobody to ask, touches nothing and ends at once (PROTOCOL 5)."""
-        config, known = self._config, others.noted(self._folder)
+        config, known = self._config, voter_note.noted(self._folder)
         if known is None:
             raise damage
         self._store.directory.lock()  # what failed has let go of it
@@ -179,7 +180,7 @@ class Process:
             raise DamagedStore(f"{damage} It cannot join anew by itself: it does not have the cluster key.")
         join = [(address.host, address.port) for address in config.join]
         interfaces = None if config.no_mdns else config.mdns_interface
-        leader = await others.leader_without(known, self._store.identity, found.key, join, interfaces)
+        leader = await voter_note.leader_without(known, self._store.identity, found.key, join, interfaces)
         if not leader:
             raise DamagedStore(f"{damage} It cannot join anew by itself: nobody says that others lead its cluster.")
         return f"{what_of(damage)}; {leader} leads its cluster, which goes on without it"
@@ -199,7 +200,7 @@ class Process:
         notes = Tasks()
         try:
             self._start(parts)
-            notes.start("others", others.keep_noted(self._folder, parts.agent, self._store.identity.node_id))
+            notes.start("others", voter_note.keep_noted(self._folder, parts.agent, self._store.identity.node_id))
             standing = self._standing(parts)
             app = self._api(parts, standing)
             server = serve_on(
@@ -282,7 +283,7 @@ class Process:
         await readiness.wait(self._finish, lambda: reachable(prepared()))
         if not self._finish.decided:
             show = prepared()  # first: who is said to be ready finds its disk full no more
-            markers.drop(self._folder)
+            marker.drop(self._folder)
             print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._folder})")
             if self._invitation:
                 print_line(self._invitation)
@@ -293,13 +294,13 @@ class Process:
         return self._start_over(self._finish.why_anew) if code == START_OVER else code
 
     def _start_over(self, why: str, *, loud: bool = False) -> int:
-        aside = set_aside.begin(self._folder, self._store.identity.node_id, why)
+        aside = quarantine.begin(self._folder, self._store.identity.node_id, why)
         if loud:
             log.error("the database is damaged: this agent joins its cluster as a new one", why=why, files=str(aside))
         return START_OVER
 
     async def _close(self, parts: Parts) -> None:
-        markers.mark_copy(self._folder, parts.agent)
+        marker.mark_copy(self._folder, parts.agent)
         parts.driver.close()
         await parts.mesh.close()
         parts.housekeeping.close()
@@ -332,7 +333,7 @@ class Process:
     def _mesh(self, writer: Writer) -> Mesh:
         identity = self._store.identity
         return Mesh(
-            configured.place(self._config),
+            wiring.place(self._config),
             self._key.key,
             CurvePair(identity.public_key.encode(), identity.secret_key.encode()),
             node_id=identity.node_id,
@@ -366,7 +367,7 @@ class Process:
     def _settings(self, loaded: Loaded, local: Token, wall_us: int, endpoint: Endpoint) -> Settings:
         identity = self._store.identity
         fresh = "cluster" not in loaded.meta
-        return configured.core_settings(
+        return wiring.core_settings(
             self._config,
             identity,
             session=self._store.start,
@@ -374,14 +375,14 @@ class Process:
             cluster=random_id(),
             tokens=(admin_token(self._folder, wall_us), local) if fresh else (),
             local=local,
-            generation=markers.opened_generation(self._folder, loaded, identity.node_id),
+            generation=marker.opened_generation(self._folder, loaded, identity.node_id),
             endpoint=endpoint,
             made_key=self._made_key,
         )
 
     def _standing(self, parts: Parts) -> Standing:
         node_id, started_wall_us = self._store.identity.node_id, clock.wall_clock_us()
-        facts = configured.facts(self._config, node_id, self._key.key.fingerprint, started_wall_us)
+        facts = wiring.facts(self._config, node_id, self._key.key.fingerprint, started_wall_us)
         return Standing(parts.agent, facts, clock.now, parts.mesh.refused)
 
     def _api(self, parts: Parts, standing: Standing) -> Api:
@@ -392,7 +393,7 @@ class Process:
             cluster=standing,
             read_output=read_here(parts.processes),
         )
-        settings = configured.api_settings(self._config, self._store.identity.node_id, self._passing_secret)
+        settings = wiring.api_settings(self._config, self._store.identity.node_id, self._passing_secret)
         own_token = (self._folder / LOCAL_FILE).read_text(encoding="ascii").strip()
         return make_app(
             service,
@@ -430,12 +431,12 @@ class Process:
 
 
 def recover(config: Config) -> str:
-    """Offline: go on alone (runtime/offline.py). Returns what to tell; raises StartRefused."""
+    """Offline: go on alone (runtime/recovery/commands.py). Returns what to tell; raises StartRefused."""
     configure_logs(config.log_level, config.log_format)
     interfaces = None if config.no_mdns else config.mdns_interface
-    return offline.recover(Path(config.data_dir), config.key_file, config.join, interfaces)
+    return commands.recover(Path(config.data_dir), config.key_file, config.join, interfaces)
 
 
 def salvage(config: Config) -> str:
-    """Offline: go on with what is whole (runtime/offline.py). Returns what to tell; raises StartRefused."""
-    return offline.salvage(Path(config.data_dir))
+    """Offline: go on with what is whole (runtime/recovery/commands.py). Returns what to tell; raises StartRefused."""
+    return commands.salvage(Path(config.data_dir))

@@ -180,7 +180,7 @@ class Profile(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """False: `voter = never`, this agent neither votes nor holds the log."""
     version: str = ""
     protocol: int = 1
-    """The highest that it speaks (vocabulary.py)."""
+    """The highest that it speaks (protocol.py)."""
     start_id: str = ""
     """Random, another one for each start: two with one number are two copies of a data directory. "" = not told."""
 
@@ -205,7 +205,8 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     protocol: int = 1
     """What the cluster speaks, as far as the sender knows; its profile tells what the sender could."""
     digest_index: int = 0
-    """Where rows are compared, as the leader has named it; `digest`: the sender's there (core/digest), 0 = none."""
+    """Where rows are compared, as the leader has named it; `digest`: the sender's there (core/catalog/digest), 0 =
+    none."""
     digest: int = 0
     suspects: tuple[str, ...] = ()
     """Node ids it has not heard for too long."""

@@ -166,7 +166,8 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class Launch(Struct, frozen=True, kw_only=True):
-    """Everything `runtime/process.py` needs to run one execution; made by the runner from a Spec and an order."""
+    """Everything `runtime/processes/processes.py` needs to run one execution; made by the runner from a Spec and an
+    order."""
 
     execution_id: str
     command: str

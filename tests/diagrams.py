@@ -10,9 +10,9 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
 
-from meshcron.core.catalog_members import STANDING_CHANGES
-from meshcron.core.seen import DEAD, SEEN_CHANGES
-from meshcron.core.voter import ROLE_CHANGES
+from meshcron.core.catalog.members import STANDING_CHANGES
+from meshcron.core.ledger.raft_state import ROLE_CHANGES
+from meshcron.core.runner.execution import DEAD, SEEN_CHANGES
 from meshcron.model import STATUS_CHANGES
 
 PAGE = Path(__file__).parents[1] / "docs" / "PROTOCOL.md"
@@ -23,9 +23,9 @@ Changes = Mapping[Any, str]
 """(old, new) -> what brings it about; None = there is nothing yet, or no more."""
 
 TABLES: dict[str, Changes] = {
-    "core.catalog_members.STANDING_CHANGES": STANDING_CHANGES,
-    "core.voter.ROLE_CHANGES": {(None, "follower"): "start", **ROLE_CHANGES},
-    "core.seen.SEEN_CHANGES": {
+    "core.catalog.members.STANDING_CHANGES": STANDING_CHANGES,
+    "core.ledger.raft_state.ROLE_CHANGES": {(None, "follower"): "start", **ROLE_CHANGES},
+    "core.runner.execution.SEEN_CHANGES": {
         **SEEN_CHANGES,
         ("accepted", None): "forgotten by a recovery, which makes it lost",
         **{(state, None): "forgotten once acknowledged and start_by has passed" for state in sorted(DEAD)},

@@ -7,7 +7,7 @@ from meshcron.net.codec import Header, Malformed, encode
 
 
 def assert_fits(message: Message) -> None:
-    """The shell drops what is too large (runtime/mesh), and its sender would repeat just that for ever."""
+    """The shell drops what is too large (runtime/peers/mesh), and its sender would repeat just that for ever."""
     header = Header(getattr(message, "cluster", "c" * 32), getattr(message, "generation", 1 << 40))
     try:
         encode(header, message)

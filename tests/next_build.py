@@ -2,7 +2,7 @@
 one field of an old kind that this build does not know. `python -m tests.next_build up ...` is its command line.
 
 While it leads it tries to write both, again and again, from its first turn on. Whether it may is not its to say: that
-is what the tests are about (meshcron/vocabulary.py).
+is what the tests are about (meshcron/protocol.py).
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from msgspec.structs import replace
 from meshcron import entries, main
 from meshcron.cli import main as command_line
 from meshcron.core.agent import Agent
-from meshcron.core.catalog import Catalog
+from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
 from meshcron.entries import Entry
 from meshcron.errors import Conflict
+from meshcron.protocol import VOCABULARY, Vocabulary
 from meshcron.rows import Loaded, MetaRow
-from meshcron.vocabulary import VOCABULARY, Vocabulary
 
 
 class Remark(Struct, frozen=True, tag="remark"):

@@ -18,8 +18,8 @@ from meshcron.api.auth import Gate
 from meshcron.api.bodies import printable
 from meshcron.api.context import Context, Refusal
 from meshcron.api.handler import JSON_HEADER
-from meshcron.api.inside import Inside
-from meshcron.api.intake import Intake
+from meshcron.api.local import Inside
+from meshcron.api.request_guard import Intake
 from meshcron.api.router import Route, Router
 from meshcron.api.settings import ApiSettings
 from meshcron.api.views import encode

@@ -29,7 +29,8 @@ OUTPUT_SHOWN_MAX = 1024 * 1024
 """Output shown within an execution; the rest is read at `.../output`."""
 
 OUTPUT_SECONDS = 3.0
-"""How long another agent may take to show it: whoever passed the request on waits for 6 s in all (runtime/calls)."""
+"""How long another agent may take to show it: whoever passed the request on waits for 6 s in all
+(runtime/peers/calls)."""
 
 
 class NewestFirst(Handler):

@@ -13,7 +13,7 @@ from typing import TypeVar
 
 from meshcron import values
 from meshcron.api.bodies import JsonObject, kind, printable
-from meshcron.api.moments import instant_us
+from meshcron.api.times import instant_us
 from meshcron.errors import InvalidRequest
 from meshcron.model import SECOND_US
 

@@ -33,7 +33,7 @@ PROCESSES_MAX = 2**22
 """Linux's own limit on process ids."""
 
 NICE_MAX = 19
-"""Linux's own. Nothing below 0: no job gets a better priority than its agent (runtime/launch.py)."""
+"""Linux's own. Nothing below 0: no job gets a better priority than its agent (runtime/processes/launch.py)."""
 
 HISTORY_RUNS_MAX = 100_000
 HISTORY_DAYS_MAX = 3660

@@ -17,7 +17,7 @@ from tornado.web import HTTPError, RequestHandler
 
 from meshcron.api.auth import Caller, Need
 from meshcron.api.bodies import JsonObject, parse_object, printable
-from meshcron.api.inside import Inside
+from meshcron.api.local import Inside
 from meshcron.api.query import Query
 from meshcron.api.views import Shown, encode
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from meshcron.api import views
 from meshcron.api.handler import Handler
-from meshcron.api.moments import instant_text
+from meshcron.api.times import instant_text
 from meshcron.commands import JobAnswer, JobView
 
 OPEN_SHOWN_MAX = 50

@@ -14,7 +14,7 @@ from tornado.netutil import bind_sockets
 
 from meshcron.api.app import Api
 from meshcron.api.entrance import CONNECTIONS_MAX, Entrance, Say
-from meshcron.api.intake import DRAIN_BYTES_MAX
+from meshcron.api.request_guard import DRAIN_BYTES_MAX
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.values import Address
 

@@ -27,7 +27,7 @@ class Metrics(Handler):
     LOCAL: ClassVar = True
 
     def get(self) -> None:
-        from meshcron.api.exposition import CONTENT_TYPE_LATEST, exposition  # noqa: PLC0415 - 1 MiB where nobody asks
+        from meshcron.api.metrics import CONTENT_TYPE_LATEST, exposition  # noqa: PLC0415 - 1 MiB where nobody asks
 
         service = self.context.service
         ready = service.why_not_ready() is None

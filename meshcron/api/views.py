@@ -6,7 +6,7 @@ import base64
 
 import ujson
 
-from meshcron.api.moments import NEVER, duration_text, instant_text
+from meshcron.api.times import NEVER, duration_text, instant_text
 from meshcron.commands import JobView
 from meshcron.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, Token, run_group
 from meshcron.service import AgentView, Explained, MemberView

@@ -13,7 +13,7 @@ from meshcron.cli.jobs import Job, get_job
 from meshcron.cli.options import filled, job_names, may_talk, prints
 from meshcron.cli.screen import Screen
 from meshcron.cli.times import iso, read
-from meshcron.core.schedule import EverySchedule, Schedule, check_fires, next_n, parse
+from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
 
 TICKS_MAX = 1000
 """Most ticks shown at once; rare ones cost up to a millisecond each."""

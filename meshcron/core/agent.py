@@ -6,29 +6,29 @@ from collections import Counter, defaultdict
 
 from meshcron import entries, messages
 from meshcron.core import events
-from meshcron.core.beats import Beats
-from meshcron.core.calls import Asked
-from meshcron.core.catalog import Catalog
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.digest import Digest
+from meshcron.core.catalog.state import State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.digest import Digest
 from meshcron.core.effects import Alarm, Effect, Halt, StartOver
-from meshcron.core.encounters import Encounters
 from meshcron.core.events import Event
-from meshcron.core.gate import Gate
-from meshcron.core.known_members import KnownMembers
-from meshcron.core.leadership import Leadership
-from meshcron.core.ledger import Ledger, LedgerMessage
-from meshcron.core.membership import Membership, to_hear
-from meshcron.core.runner import Runner
+from meshcron.core.heartbeats import Beats
+from meshcron.core.joining.handshake import Gate
+from meshcron.core.joining.merging import Encounters
+from meshcron.core.leader.calls import Asked
+from meshcron.core.leader.leadership import Leadership
+from meshcron.core.ledger.ledger import Ledger, LedgerMessage
+from meshcron.core.ledger.raft_state import Committed
+from meshcron.core.members.members import KnownMembers
+from meshcron.core.members.ring import Membership, to_hear
+from meshcron.core.runner.runner import Runner
 from meshcron.core.settings import Settings
-from meshcron.core.state import State
 from meshcron.core.turn import Turn
-from meshcron.core.voter import Committed
 from meshcron.errors import NewerProtocol
 from meshcron.messages import Endpoint, Hello, MemberInfo, Profile
 from meshcron.model import SECOND_US, Instant
+from meshcron.protocol import protocol_of
 from meshcron.rows import Loaded
-from meshcron.vocabulary import protocol_of
 
 WAKE_MAX_US = SECOND_US
 """The longest time between two wake-ups: a step of the clock, or a suspension, is noticed within it."""

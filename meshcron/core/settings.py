@@ -7,7 +7,7 @@ from msgspec import Struct
 from meshcron.core.timing import LAN, Timing
 from meshcron.messages import Endpoint
 from meshcron.model import Token
-from meshcron.vocabulary import VOCABULARY, Vocabulary
+from meshcron.protocol import VOCABULARY, Vocabulary
 
 NOWHERE = Endpoint("", 0, 0, 0)
 """An agent that listens nowhere: alone, in tests."""

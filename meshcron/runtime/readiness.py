@@ -15,8 +15,8 @@ from meshcron.model import Token
 from meshcron.runtime import clock
 from meshcron.runtime.credentials import ADMIN_FILE
 from meshcron.runtime.driver import Driver
-from meshcron.runtime.finish import Finish
-from meshcron.runtime.standing import Standing
+from meshcron.runtime.shutdown import Finish
+from meshcron.runtime.status import Standing
 
 READY_SECONDS = 30.0
 """A first answer takes well under a second; whoever waits longer has a disk that does not answer."""

@@ -16,7 +16,7 @@ from typing import Literal
 
 from plot import Line, Panel, drawn
 
-from meshcron.core.membership import Membership, to_hear
+from meshcron.core.members.ring import Membership, to_hear
 from meshcron.core.timing import LAN
 from meshcron.messages import Endpoint, Fence, Heartbeat, MemberInfo, Profile
 from meshcron.model import SECOND_US
@@ -90,7 +90,7 @@ class Ring:
         self.now_us = until_us
         return False
 
-    # what core/beats.py does with these machines
+    # what core/heartbeats.py does with these machines
 
     def _beats(self, peer: Peer) -> None:
         if peer.gone:

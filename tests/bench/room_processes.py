@@ -24,8 +24,8 @@ from trampolines import Spawner, trampolines
 
 from meshcron.core.events import Event, ProcessEnded, ProcessStarted
 from meshcron.model import Launch, Limits
-from meshcron.runtime.launch import RunAsPolicy
-from meshcron.runtime.process import Processes
+from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.processes import Processes
 
 
 @dataclass

@@ -17,21 +17,22 @@ from itertools import pairwise
 from msgspec import Struct
 
 from meshcron import commands, entries, messages
-from meshcron.core import catalog_members, effects, events
-from meshcron.core.admission import KNOCK_TAKES_US
+from meshcron.core import effects, events
 from meshcron.core.agent import Agent
-from meshcron.core.beats import HEARTBEATS
-from meshcron.core.catalog import Catalog
-from meshcron.core.catalog_members import HOLD_DOWN_MAX_US
-from meshcron.core.catalog_outcomes import RERUNS_MAX
-from meshcron.core.dispatch import ALL, tag_topic
+from meshcron.core.catalog import members
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.members import HOLD_DOWN_MAX_US
+from meshcron.core.catalog.outcomes import RERUNS_MAX
+from meshcron.core.catalog.state import State
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
-from meshcron.core.replication import IN_FLIGHT_MAX
+from meshcron.core.heartbeats import HEARTBEATS
+from meshcron.core.joining.admission import KNOCK_TAKES_US
+from meshcron.core.leader.dispatch import ALL, tag_topic
+from meshcron.core.ledger.raft_state import Committed, Voter
+from meshcron.core.ledger.replication import IN_FLIGHT_MAX
 from meshcron.core.settings import Settings
-from meshcron.core.state import State
 from meshcron.core.timing import Timing
-from meshcron.core.voter import Committed, Voter
 from meshcron.messages import Endpoint
 from meshcron.model import SECOND_US, Ending, Execution, Instant, Member, Status
 from meshcron.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, Row, SeenRow
@@ -49,7 +50,7 @@ SAMPLE_EVERY = 1_000
 """Events between two looks at whole logs and states (PROTOCOL 10)."""
 
 STALLED_US = 10 * SECOND_US
-"""A snapshot is sent once a second until it gets through, and given up after so long (runtime/snapshots.py)."""
+"""A snapshot is sent once a second until it gets through, and given up after so long (runtime/peers/snapshots.py)."""
 
 SAMPLED_ENTRIES = 200
 """So many of the last entries of each log are looked at then; at the end all."""
@@ -431,7 +432,8 @@ class Host:
                 self.known = {one.node_id: one.endpoint for one in effect.members}
             case effects.StartOver():
                 self._agent = None
-                self.wipe()  # set aside (set_aside.py); under the old id it must not vote again without its memory
+                # set aside (recovery/quarantine.py); under the old id it must not vote again without its memory
+                self.wipe()
                 self.session += 1
                 self.later(100_000, self.start)
             case effects.Answer():
@@ -1122,7 +1124,7 @@ class Cluster:
             return
         at_us, last_us = agent.state.hand_over[0], self.taken_over.get(agent.cluster, -HOLD_DOWN_MAX_US)
         assert at_us, "15: an heir is told, and nothing was decided"
-        assert at_us >= last_us + catalog_members.HOLD_DOWN_US, "15: heirs are told twice within a hold-down"
+        assert at_us >= last_us + members.HOLD_DOWN_US, "15: heirs are told twice within a hold-down"
         self.taken_over[agent.cluster] = at_us
 
     def _vote(self, source: Host, term: int, to: str) -> None:

@@ -7,11 +7,11 @@ from collections.abc import Collection, Iterable
 from itertools import pairwise
 
 from meshcron import entries
-from meshcron.core import intents
-from meshcron.core.catalog import Catalog
-from meshcron.core.runner import FORGET_EVERY_US
-from meshcron.core.state import State
-from meshcron.core.voter import Committed
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.state import State
+from meshcron.core.leader import intents
+from meshcron.core.ledger.raft_state import Committed
+from meshcron.core.runner.runner import FORGET_EVERY_US
 from meshcron.model import Status
 from tests.simulation.cluster import Cluster, Host, unlike
 from tests.simulation.world import Disk, unaccounted_ticks

@@ -55,31 +55,33 @@ SCALE = 20
 """The long times are divided by it: half a minute and more in the product."""
 
 LONG_TIMES_US = {
-    "meshcron.core.stewardship.NAME_SILENCE_US": 30 * SECOND_US,
-    "meshcron.core.stewardship.HAND_OVER_STABLE_US": 30 * SECOND_US,
-    "meshcron.core.stewardship.DRAIN_US": 600 * SECOND_US,
-    "meshcron.core.intents.START_WINDOW_US": 120 * SECOND_US,
-    "meshcron.core.roster.DEAD_US": 600 * SECOND_US,
-    "meshcron.core.encounters.LEADERLESS_US": 30 * SECOND_US,
-    "meshcron.core.answers.REPEAT_US": 600 * SECOND_US,
-    "meshcron.core.specs.SPEC_KEPT_US": 3600 * SECOND_US,
-    "meshcron.core.specs.SPEC_LOOK_US": 60 * SECOND_US,
-    "meshcron.core.gate.REFUSED_EVERY_US": 600 * SECOND_US,
-    "meshcron.core.admission.STRANGER_FORGOTTEN_US": 75 * 60 * SECOND_US,
-    "meshcron.core.admission.FORGOTTEN_US": 24 * 3600 * SECOND_US,
-    "meshcron.core.pruning.PRUNE_EVERY_US": 6 * 3600 * SECOND_US,
-    "meshcron.core.digest.COMPARE_US": 60 * SECOND_US,
-    "meshcron.core.catalog_members.HOLD_DOWN_US": 300 * SECOND_US,
-    "meshcron.core.catalog_members.HOLD_DOWN_MAX_US": 3600 * SECOND_US,
+    "meshcron.core.leader.member_changes.NAME_SILENCE_US": 30 * SECOND_US,
+    "meshcron.core.leader.member_changes.HAND_OVER_STABLE_US": 30 * SECOND_US,
+    "meshcron.core.leader.member_changes.DRAIN_US": 600 * SECOND_US,
+    "meshcron.core.leader.intents.START_WINDOW_US": 120 * SECOND_US,
+    "meshcron.core.ledger.voters.DEAD_US": 600 * SECOND_US,
+    "meshcron.core.joining.merging.LEADERLESS_US": 30 * SECOND_US,
+    "meshcron.core.catalog.idempotency.REPEAT_US": 600 * SECOND_US,
+    "meshcron.core.runner.specs.SPEC_KEPT_US": 3600 * SECOND_US,
+    "meshcron.core.runner.specs.SPEC_LOOK_US": 60 * SECOND_US,
+    "meshcron.core.joining.handshake.REFUSED_EVERY_US": 600 * SECOND_US,
+    "meshcron.core.joining.admission.STRANGER_FORGOTTEN_US": 75 * 60 * SECOND_US,
+    "meshcron.core.joining.admission.FORGOTTEN_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.leader.pruning.PRUNE_EVERY_US": 6 * 3600 * SECOND_US,
+    "meshcron.core.catalog.digest.COMPARE_US": 60 * SECOND_US,
+    "meshcron.core.catalog.members.HOLD_DOWN_US": 300 * SECOND_US,
+    "meshcron.core.catalog.members.HOLD_DOWN_MAX_US": 3600 * SECOND_US,
 }
 UNSCALED_US = {
     "meshcron.core.clocks.STEP_US": "clocks step in seeds by up to an hour, as people set them",
-    "meshcron.core.scheduler.RESEAT_STEP_US": "the same; what lies three hours ahead is for directed stories",
-    "meshcron.core.catalog_outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
-    "meshcron.core.catalog_cluster.FAR_WALL_US": "means never",
-    "meshcron.core.dispatch.LAST_US": "means after all others",
-    "meshcron.core.admission.MISS_US": "whom it misses comes back in a seed; if not, that is for directed stories",
-    "meshcron.core.pruning.DAY_US": "a day is one, whatever `history.days` says",
+    "meshcron.core.leader.scheduler.RESEAT_STEP_US": "the same; what lies three hours ahead is for directed stories",
+    "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
+    "meshcron.core.catalog.cluster.FAR_WALL_US": "means never",
+    "meshcron.core.leader.dispatch.LAST_US": "means after all others",
+    "meshcron.core.joining.admission.MISS_US": (
+        "whom it misses comes back in a seed; if not, that is for directed stories"
+    ),
+    "meshcron.core.leader.pruning.DAY_US": "a day is one, whatever `history.days` says",
 }
 """Long times that stay as they are, and why."""
 
@@ -111,11 +113,11 @@ DRAINED_S = 150
 def scaled(seed: int) -> Iterator[None]:
     """The long times of the protocol made short, so that a seed sees them in a minute, and its log, in some."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("meshcron.core.log.KEPT_ENTRIES", own_dice(seed, "kept entries").choice(KEPT_ENTRIES))
+        patch.setattr("meshcron.core.ledger.log.KEPT_ENTRIES", own_dice(seed, "kept entries").choice(KEPT_ENTRIES))
         for target, us in LONG_TIMES_US.items() if not is_long(seed) else ():
             patch.setattr(target, us // SCALE)
         if not is_long(seed):
-            patch.setattr("meshcron.core.roster.DEAD_US", own_dice(seed, "dead").choice(DEAD_US))
+            patch.setattr("meshcron.core.ledger.voters.DEAD_US", own_dice(seed, "dead").choice(DEAD_US))
         yield
 
 
@@ -337,7 +339,9 @@ def test_what_seeds_are_to_contain_happens() -> None:
 def test_every_long_time_of_the_core_is_scaled_or_has_a_reason_not_to_be() -> None:
     """What is half a minute or more in the product would not happen within the minute of a seed."""
     found: dict[str, int] = {}
-    for module in pkgutil.iter_modules(meshcron.core.__path__, "meshcron.core."):
+    for module in pkgutil.walk_packages(meshcron.core.__path__, "meshcron.core."):
+        if module.ispkg:
+            continue
         source = importlib.import_module(module.name)
         for name in re.findall(r"^([A-Z_]+_US)\b.*=", inspect.getsource(source), re.MULTILINE):
             if (us := getattr(source, name)) >= 30 * SECOND_US:

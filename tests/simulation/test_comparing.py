@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
-from meshcron.core.fold import Fold
-from meshcron.core.state import JobState
+from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.state import JobState
 from meshcron.model import Execution
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.test_scripts import START_BY_S, at_end, changed, follower, grown, led, put, voters_are
@@ -29,7 +29,7 @@ def miscounts(world: Cluster, host: Host) -> Iterator[None]:
         state.success_count += host.is_up and fold.state is host.agent.state
 
     world.differ = True
-    with changed("meshcron.core.fold.Fold.count", wrong):
+    with changed("meshcron.core.catalog.fold.Fold.count", wrong):
         yield
 
 
@@ -69,7 +69,7 @@ def compares(host: Host) -> bool:
 
 def test_rows_are_compared_across_restarts_and_snapshots() -> None:
     """The digest goes on where the disk says; one that came with a snapshot counts as one's own."""
-    with changed("meshcron.core.log.KEPT_ENTRIES", 20):
+    with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 20):
         world = grown(74)
         put(world, "tick", "*/2 * * * * *", tags={"role": "web:1"}, concurrency="allow")
         behind = follower(world)
@@ -101,7 +101,7 @@ def test_what_another_build_has_computed_is_not_compared() -> None:
     world.run_for(5)
     assert not compares(upgraded)
     begin = upgraded.agent.state.applied[0] + 10
-    with changed("meshcron.core.digest.BEGIN_EVERY", begin):
+    with changed("meshcron.core.catalog.digest.BEGIN_EVERY", begin):
         world.run_for(NOTICED_S)
     assert compares(upgraded)
     assert not world.alarms["rows_differ"]

@@ -1,7 +1,7 @@
 """Elections, replication and rosters told in small text files (data/*.txt): commands, and what is expected after them.
 
-Only term, vote and log are there (meshcron/core/ledger.py), so that every message can be held, lost or repeated by
-name. Time stands still but for `wait`. One command a line, `#` begins a comment:
+Only term, vote and log are there (meshcron/core/ledger/ledger.py), so that every message can be held, lost or repeated
+by name. Time stands still but for `wait`. One command a line, `#` begins a comment:
 
     voters a b c [/ d]     these vote; behind the slash: who only holds the log (first line)
     priority a 200         rank is (priority, name); 100 where nothing is said
@@ -37,8 +37,9 @@ import pytest
 
 from meshcron import entries
 from meshcron.chain import CHAIN_START, chain
-from meshcron.core import effects, replication
-from meshcron.core.ledger import Ledger, LedgerMessage
+from meshcron.core import effects
+from meshcron.core.ledger import replication
+from meshcron.core.ledger.ledger import Ledger, LedgerMessage
 from meshcron.core.timing import LAN, MS
 from meshcron.core.turn import Turn
 from meshcron.messages import Vote, VoteReply

@@ -15,34 +15,28 @@ from functools import partial
 import pytest
 from msgspec import Struct
 
-from meshcron.core import (
-    catalog,
-    catalog_cluster,
-    catalog_members,
-    catalog_ticks,
-    dispatch,
-    leading,
-    membership,
-    replication,
-    runner,
-)
-from meshcron.core.admission import Admission
 from meshcron.core.agent import Agent
-from meshcron.core.calls import Calls
-from meshcron.core.catalog_outcomes import Outcomes
+from meshcron.core.catalog import catalog, cluster, members, ticks
+from meshcron.core.catalog.digest import Digest
+from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.digest import Digest
-from meshcron.core.election import Election
-from meshcron.core.encounters import Encounters
-from meshcron.core.following import Following
-from meshcron.core.gate import Gate
-from meshcron.core.intents import Intents
-from meshcron.core.known_members import KnownMembers
-from meshcron.core.leadership import Leadership
-from meshcron.core.ledger import Ledger
-from meshcron.core.proposals import Proposals
-from meshcron.core.stewardship import Stewardship
-from meshcron.core.voter import Voter
+from meshcron.core.joining.admission import Admission
+from meshcron.core.joining.handshake import Gate
+from meshcron.core.joining.merging import Encounters
+from meshcron.core.leader import dispatch, leader
+from meshcron.core.leader.calls import Calls
+from meshcron.core.leader.intents import Intents
+from meshcron.core.leader.leadership import Leadership
+from meshcron.core.leader.member_changes import Stewardship
+from meshcron.core.leader.proposals import Proposals
+from meshcron.core.ledger import replication
+from meshcron.core.ledger.election import Election
+from meshcron.core.ledger.follower import Following
+from meshcron.core.ledger.ledger import Ledger
+from meshcron.core.ledger.raft_state import Voter
+from meshcron.core.members import ring
+from meshcron.core.members.members import KnownMembers
+from meshcron.core.runner import runner
 from tests.simulation import test_cluster_seeds as seeds
 from tests.simulation import test_comparing as comparing
 from tests.simulation import test_elections as elections
@@ -299,7 +293,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the job exists",
-        catalog_ticks.Ticks,
+        ticks.Ticks,
         "intents",
         "state = self._state.jobs.get(item.uid)",
         "state = self._state.job_state(item.uid)",
@@ -308,7 +302,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the revision",
-        catalog_ticks.Ticks,
+        ticks.Ticks,
         "_holds",
         "item.revision != state.revision or",
         "",
@@ -317,7 +311,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the cursor",
-        catalog_ticks.Ticks,
+        ticks.Ticks,
         "_tick_holds",
         "and tick_wall_us > state.cursor_wall_us",
         "",
@@ -326,7 +320,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the overlap",
-        catalog_ticks.Ticks,
+        ticks.Ticks,
         "_holds",
         "return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))",
         "return True",
@@ -335,7 +329,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the pause",
-        catalog_ticks.Ticks,
+        ticks.Ticks,
         "_holds",
         ' or (self._state.paused and item.trigger != "manual")',
         "",
@@ -344,7 +338,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the epoch",
-        catalog_ticks.Ticks,
+        ticks.Ticks,
         "_tick_holds",
         "state.epoch == epoch and ",
         "",
@@ -353,7 +347,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the cluster is unused",
-        catalog_cluster.Cluster,
+        cluster.Cluster,
         "dissolve",
         "if not self._state.is_virgin():",
         "if False:",
@@ -362,7 +356,7 @@ MUTATIONS = (
     ),
     Mutation(
         "apply checks again: the member has no vote",
-        catalog_members.Members,
+        members.Members,
         "remove",
         "if member.voter:",
         "if False:",
@@ -398,7 +392,7 @@ MUTATIONS = (
     ),
     Mutation(
         "who says that all is paused has paused it",
-        catalog_cluster.Cluster,
+        cluster.Cluster,
         "pause",
         "if entry.paused and not self._state.paused:",
         "if False:",
@@ -416,7 +410,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a pause is written down",
-        catalog_cluster.Cluster,
+        cluster.Cluster,
         "pause",
         "self._write_pauses()",
         "pass",
@@ -425,7 +419,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a token is written down",
-        catalog_cluster.Cluster,
+        cluster.Cluster,
         "token_put",
         "self._fold.rows.append(TokenRow(entry.token))",
         "pass",
@@ -745,7 +739,7 @@ MUTATIONS = (
     ),
     Mutation(
         "the leader's verdict needs another watcher",
-        membership.Membership,
+        ring.Membership,
         "_has_failed",
         "not watchers or any(node_id in self._heard[one].beat.suspects for one in watchers)",
         "True",
@@ -754,7 +748,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a cold start waits for those that still start",
-        leading.Leading,
+        leader.Leading,
         "_name_candidates",
         "self._cold = early and len(found) < len(staying)",
         "self._cold = False",
@@ -808,7 +802,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a hand-over holds down",
-        catalog_members.Members,
+        members.Members,
         "hand_over",
         "self._state.hand_over = entry.cluster_us, hold_us",
         "self._state.hand_over = entry.cluster_us, (hold_us := 0)",
@@ -943,7 +937,7 @@ MUTATIONS = (
     ),
     Mutation(
         "the median of the clocks",
-        leading.Leading,
+        leader.Leading,
         "_watch_clocks",
         "agreed_wall_us(",
         MEAN,
@@ -952,7 +946,7 @@ MUTATIONS = (
     ),
     Mutation(
         "two clocks that disagree have no median",
-        leading.Leading,
+        leader.Leading,
         "_watch_clocks",
         "agreed_wall_us(",
         MEAN,
@@ -961,7 +955,7 @@ MUTATIONS = (
     ),
     Mutation(
         "silence is forgiven after an own pause",
-        membership.Membership,
+        ring.Membership,
         "forgive_own_pause",
         "if pause_us > 0:",
         "if False:",

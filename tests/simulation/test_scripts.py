@@ -16,15 +16,15 @@ import pytest
 from meshcron import commands, entries, messages
 from meshcron.core import effects
 from meshcron.core.events import Found, KnockAnswered, MessageReceived, Proposed
-from meshcron.core.intents import NO_MATCH
-from meshcron.core.ledger import Ledger
+from meshcron.core.leader.intents import NO_MATCH
+from meshcron.core.ledger.ledger import Ledger
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.core.turn import Turn
 from meshcron.errors import Conflict, NoLeader, RefusedByMembers, UnknownJob
 from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US, Execution, History, Job, Member, Status, Token, execution_id
 from meshcron.rows import SeenRow
-from meshcron.runtime.elsewhere import OtherAgents
-from meshcron.runtime.standing import ALIVE, FAILED, Facts, Standing
+from meshcron.runtime.peers.forwarding import OtherAgents
+from meshcron.runtime.status import ALIVE, FAILED, Facts, Standing
 from tests.simulation.cluster import SHORT, Cluster, Host, Weather, unlike
 from tests.simulation.invariants import check_bounds, check_fold, check_recorded, check_same_everywhere
 from tests.simulation.test_cluster_seeds import keeps_its_promise
@@ -322,7 +322,8 @@ def test_a_start_of_an_agent_runs_a_reboot_job_there_and_a_new_leader_is_no_star
     uid = put(world, "boot", "@reboot")
     world.run_for(5)
     assert not runs_of(world, uid)
-    with changed("meshcron.core.intents.START_WINDOW_US", 3 * SECOND_US):  # its agent soon forgets what it has run
+    # its agent soon forgets what it has run
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", 3 * SECOND_US):
         one = follower(world)
         one.crash()
         world.run_for(2)
@@ -377,7 +378,7 @@ def test_17_a_copy_of_an_order_that_hung_for_an_hour_starts_nothing() -> None:
 
 def nobody_names_the_start() -> AbstractContextManager[None]:
     """Orders as of a leader that has not heard which start of an agent it speaks to."""
-    return changed("meshcron.core.leading.Leading._start_of", lambda _leading, _node_id: "")
+    return changed("meshcron.core.leader.leader.Leading._start_of", lambda _leading, _node_id: "")
 
 
 def test_17_nor_does_a_copy_that_does_not_name_the_start_it_is_for() -> None:
@@ -734,7 +735,7 @@ def test_the_disks_of_all_hold_all_that_their_agents_know() -> None:
 def at_rest(seed: int) -> Cluster:
     """Jobs have run, and all that was to be remembered of that is over."""
     world = grown(seed)
-    with changed("meshcron.core.intents.START_WINDOW_US", 4 * SECOND_US):
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", 4 * SECOND_US):
         put(world, "tick", start_deadline_us=2 * SECOND_US)
         world.run_for(3)
         ask(world, commands.SetPaused(paused=True))
@@ -844,7 +845,7 @@ def test_a_tick_that_is_decided_twice_runs_once() -> None:
                 propose(ledger, decided[0], turn)
         return index
 
-    with changed("meshcron.core.ledger.Ledger.propose", again):
+    with changed("meshcron.core.ledger.ledger.Ledger.propose", again):
         uid = put(world, "tick", tags={"role": "web:1"}, concurrency="allow")
         world.run_for(6)
         at_end(world)
@@ -864,7 +865,7 @@ def followed_by(found: Callable[[entries.Entry], entries.Entry | None]) -> Abstr
                 propose_all(ledger, (another,), turn)
         return index
 
-    return changed("meshcron.core.ledger.Ledger.propose_all", more)
+    return changed("meshcron.core.ledger.ledger.Ledger.propose_all", more)
 
 
 def a_minute_later(decided: entries.Intents) -> entries.Intents:
@@ -1241,7 +1242,7 @@ def test_a_leader_cut_off_says_so_at_once() -> None:
 
 def test_a_machine_with_a_new_disk_takes_its_old_name_and_then_its_seat() -> None:
     """The old identity keeps its vote until a majority has replaced it; nobody votes in its name. Then it is gone."""
-    with changed("meshcron.core.roster.DEAD_US", 40 * SECOND_US):
+    with changed("meshcron.core.ledger.voters.DEAD_US", 40 * SECOND_US):
         world = grown(17)
         put(world, "tick", tags={"role": "web:1"}, start_deadline_us=20 * SECOND_US)
         machine = follower(world)
@@ -1299,7 +1300,7 @@ def left_behind(seed: int) -> tuple[Cluster, Host]:
 
 def test_a_follower_far_behind_gets_a_snapshot() -> None:
     """The leader has forgotten the entries it lacks: the catalog as a whole, and the log from there on."""
-    with changed("meshcron.core.log.KEPT_ENTRIES", 10):
+    with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 10):
         world, lagging = left_behind(18)
         sent: list[str] = []
 
@@ -1321,7 +1322,7 @@ def test_a_follower_far_behind_gets_a_snapshot() -> None:
 
 def test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one() -> None:
     """It has said that it has all of it, and starts anew with the log that it had before."""
-    with changed("meshcron.core.log.KEPT_ENTRIES", 10):
+    with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 10):
         world, lagging = left_behind(52)
         lost: list[Host] = []
 
@@ -1344,7 +1345,7 @@ def test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one() 
 
 def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
     """Meanwhile the leader's log was cut beyond it: there is nothing to go on with."""
-    with changed("meshcron.core.log.KEPT_ENTRIES", 10):
+    with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 10):
         world, lagging = left_behind(51)
         sent: list[str] = []
 
@@ -2087,7 +2088,7 @@ def one_that_leaves(world: Cluster, lasts_s: int) -> tuple[Host, int]:
 
 def test_a_member_that_leaves_is_not_waited_for_without_end() -> None:
     """Its command runs for an hour: after ten minutes it is removed, and the run counts as lost."""
-    with changed("meshcron.core.stewardship.DRAIN_US", 20 * SECOND_US):
+    with changed("meshcron.core.leader.member_changes.DRAIN_US", 20 * SECOND_US):
         world = grown(25, 4)
         leaving, uid = one_that_leaves(world, lasts_s=3600)
         world.run_for(18)
@@ -2261,7 +2262,7 @@ def test_a_former_worker_that_forms_a_cluster_obeys_itself() -> None:
         host.crash()
     worker.eligible = True
     worker.start()
-    with changed("meshcron.core.admission.MISS_US", 5 * SECOND_US):
+    with changed("meshcron.core.joining.admission.MISS_US", 5 * SECOND_US):
         assert led(world, 20) is worker
     uid = put(world, "tock", tags={"role": "worker"}, concurrency="allow")
     world.run_for(6)
@@ -2689,7 +2690,7 @@ def test_a_late_result_turns_lost_into_the_truth() -> None:
     world.run_for(1)
     assert away.processes
     world.split([away])
-    with changed("meshcron.core.intents.START_WINDOW_US", 2 * SECOND_US):
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", 2 * SECOND_US):
         world.run_for(SHORT.lost_us / SECOND_US + 122)
     lost = runs_of(world, uid)
     assert [one.status for one in lost] == [Status.LOST]
@@ -2744,7 +2745,7 @@ def test_what_may_still_run_until_its_timeout_is_not_lost() -> None:
     it for lost."""
     world, uid = two_workers(70, "long", timeout_us=30 * SECOND_US)
     world.lasts_us = 35 * SECOND_US
-    with changed("meshcron.core.intents.START_WINDOW_US", 2 * SECOND_US):
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", 2 * SECOND_US):
         run_now(world, "long")
     assert world.run_until(lambda: bool(world.starts), 1)
     (away,) = (host for host in world.hosts if host.processes)
@@ -2771,7 +2772,7 @@ def test_only_a_failure_within_the_retries_is_tried_again() -> None:
     world.run_for(3)
     assert [one.status for one in runs_of(world, uid)] == [Status.FAILED] * 2
     world.hold = lambda _source, _to, message: isinstance(message, messages.Run)
-    with changed("meshcron.core.intents.START_WINDOW_US", SECOND_US):
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", SECOND_US):
         run_now(world, "again")
         world.run_for(1.5)
         world.hold = None
@@ -2833,7 +2834,7 @@ def test_what_waits_for_a_slot_waits_no_longer_than_start_by_after_a_restart() -
     uid = put(world, "next", "@manually", start_deadline_us=600 * SECOND_US)
     run_now(world, "long")
     world.run_for(1)
-    with changed("meshcron.core.intents.START_WINDOW_US", 4 * SECOND_US):
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", 4 * SECOND_US):
         run_now(world, "next")
         world.run_for(1)
     host.crash()
@@ -2901,7 +2902,7 @@ def test_after_a_cold_start_cluster_time_is_past_all_that_a_majority_has_seen() 
     become, but the marks do. Below them every order would be too late."""
     world = grown(77)
     put(world, "once", "@manually")
-    with changed("meshcron.core.intents.START_WINDOW_US", 10 * SECOND_US):
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", 10 * SECOND_US):
         run_now(world, "once")
         world.run_for(40)
     for host in world.hosts:
@@ -2982,7 +2983,7 @@ def test_a_rerun_does_not_wait_for_an_agent_that_nobody_alive_has_heard() -> Non
     voters_are(world, 3)
     uid = put(world, "rerun", "@every 24h", tags={"role": "worker"}, on_lost="rerun")
     world.lasts_us = 3_600 * SECOND_US
-    with changed("meshcron.core.intents.START_WINDOW_US", 6 * SECOND_US):
+    with changed("meshcron.core.leader.intents.START_WINDOW_US", 6 * SECOND_US):
         run_now(world, "rerun")
         world.run_for(1)
         world.split([dead])

@@ -8,7 +8,7 @@ import msgspec
 import pytest
 
 from meshcron import commands
-from meshcron.core.state import State
+from meshcron.core.catalog.state import State
 from meshcron.model import SECOND_US, Job, Status
 from tests.simulation.invariants import check_recorded
 from tests.simulation.replay import replayed

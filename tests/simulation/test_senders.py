@@ -18,7 +18,7 @@ from msgspec.structs import replace
 from meshcron import commands, entries, messages
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
-from meshcron.core.reports import RESULTS_BYTES_MAX
+from meshcron.core.leader.reports import RESULTS_BYTES_MAX
 from meshcron.entries import ENTRY_BYTES_MAX
 from meshcron.messages import Endpoint, Fence, MeshMessage, Profile
 from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US, Ending, Instant, Token

@@ -11,8 +11,8 @@ from meshcron import messages
 from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
 from meshcron.errors import NewerProtocol
+from meshcron.protocol import VOCABULARY
 from meshcron.rows import Loaded
-from meshcron.vocabulary import VOCABULARY
 from tests.next_build import NEXT, NextAgent
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.test_scripts import at_end, follower, grown, led, put, voters_are

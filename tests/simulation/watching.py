@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from meshcron.core.catalog import Catalog
-from meshcron.core.catalog_members import standing
-from meshcron.core.fold import Applied
-from meshcron.core.runner import Runner
-from meshcron.core.seen import Seen
-from meshcron.core.state import State
-from meshcron.core.voter import Committed, Voter
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.members import standing
+from meshcron.core.catalog.state import State
+from meshcron.core.ledger.raft_state import Committed, Voter
+from meshcron.core.runner.execution import Seen
+from meshcron.core.runner.runner import Runner
 from meshcron.rows import ExecutionRow, Row
 
 Change = tuple[str | None, str | None]

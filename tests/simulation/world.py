@@ -16,10 +16,10 @@ import msgspec
 from meshcron import commands, rows
 from meshcron.chain import chain
 from meshcron.core import effects, events
-from meshcron.core import schedule as grammar
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event, SnapshotArrived
+from meshcron.core.schedule import schedule as grammar
 from meshcron.core.settings import Settings
 from meshcron.model import SECOND_US, Ending, Execution, Instant, Job
 from meshcron.rows import BallotRow, Loaded, LogRow, MarkRow

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from meshcron.core.ledger.raft_state import Voter
 from meshcron.core.timing import LAN
-from meshcron.core.voter import Voter
+from meshcron.protocol import VOCABULARY
 from meshcron.rows import BallotRow
-from meshcron.vocabulary import VOCABULARY
 from tests import diagrams
 
 

@@ -14,11 +14,11 @@ from meshcron import entries
 from meshcron.api.fields import NAME_BYTES_MAX
 from meshcron.api.forms import RUN_ENV_BYTES_MAX
 from meshcron.api.settings import HEADER_BYTES_MAX
-from meshcron.core import overlap, reboots, reports, scheduler
-from meshcron.core.gate import LETTERS_MAX
-from meshcron.core.intents import INTENTS_BYTES_MAX
-from meshcron.core.pieces import json_bytes, pieces
-from meshcron.core.roster import SIZES
+from meshcron.core.chunks import json_bytes, pieces
+from meshcron.core.joining.handshake import LETTERS_MAX
+from meshcron.core.leader import overlap, reboots, reports, scheduler
+from meshcron.core.leader.intents import INTENTS_BYTES_MAX
+from meshcron.core.ledger.voters import SIZES
 from meshcron.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.messages import ResultItem, StartedItem
 from meshcron.model import JOB_BYTES_MAX, OUTPUT_TAIL_BYTES, Ending, Job, Member, Token

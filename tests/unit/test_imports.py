@@ -12,7 +12,7 @@ import pytest
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 
-INNER = set("chain commands durations entries errors files messages model rows vocabulary __version__".split())
+INNER = set("chain commands durations entries errors files messages model rows protocol __version__".split())
 """What everybody may import: plain values, which import nothing of ours but each other."""
 
 ROOMS: dict[str, set[str]] = {
@@ -23,8 +23,16 @@ ROOMS: dict[str, set[str]] = {
     "values": {"durations", "errors"},
     "config": {"values", "errors"},
     "reload": {"config", "errors"},
-    "configured": INNER
-    | {"config", "core.settings", "core.timing", "api.settings", "runtime.mesh", "runtime.standing", "store.directory"},
+    "wiring": INNER
+    | {
+        "config",
+        "core.settings",
+        "core.timing",
+        "api.settings",
+        "runtime.peers.mesh",
+        "runtime.status",
+        "store.directory",
+    },
     "core": INNER | {"core"},
     "store": INNER | {"store"},
     "net": INNER | {"net"},
@@ -33,15 +41,65 @@ ROOMS: dict[str, set[str]] = {
     "service": {"model", "errors", "commands"},
     "api": INNER | {"values", "service", "api"},
     "web": INNER | {"service", "api", "web"},
-    "cli": INNER | {"values", "config", "hangup", "main", "cli", "core.schedule", "net.keys"},
+    "cli": INNER | {"values", "config", "hangup", "main", "cli", "core.schedule.schedule", "net.keys"},
 }
 """What the modules of a room may import of ours. `main` is not here: it alone sees all."""
+
+WALLS: dict[str, str] = {
+    "core.chunks": "",
+    "core.clocks": "",
+    "core.effects": "",
+    "core.events": "",
+    "core.schedule": "",
+    "core.timing": "",
+    "core.settings": "core.timing",
+    "core.turn": "core.effects",
+    "core.ledger": "core.effects core.timing core.turn",
+    "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
+    "core.catalog": "core.ledger",
+    "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
+    "core.leader": (
+        "core.catalog core.chunks core.clocks core.effects core.ledger core.members core.runner core.schedule "
+        "core.settings core.turn"
+    ),
+    "core.heartbeats": (
+        "core.catalog core.clocks core.effects core.leader core.ledger core.members core.runner core.settings core.turn"
+    ),
+    "core.joining": (
+        "core.catalog core.effects core.events core.leader core.ledger core.members core.runner core.settings "
+        "core.timing core.turn"
+    ),
+    "core.agent": (
+        "core.catalog core.clocks core.effects core.events core.heartbeats core.joining core.leader core.ledger "
+        "core.members core.runner core.settings core.turn"
+    ),
+    "runtime.clock": "",
+    "runtime.driver": "core.agent core.effects core.events",
+    "runtime.logs": "",
+    "runtime.processes": "core.events",
+    "runtime.shutdown": "",
+    "runtime.status": "core.agent core.schedule",
+    "runtime.tasks": "",
+    "runtime.credentials": "runtime.clock",
+    "runtime.failpoint": "core.effects core.events runtime.driver",
+    "runtime.peers": (
+        "core.agent core.effects core.events core.heartbeats core.leader runtime.clock runtime.processes runtime.tasks"
+    ),
+    "runtime.agent_file": "runtime.credentials",
+    "runtime.readiness": (
+        "core.agent core.events runtime.clock runtime.credentials runtime.driver runtime.shutdown runtime.status"
+    ),
+    "runtime.recovery": (
+        "core.agent core.catalog core.ledger core.settings core.timing runtime.clock runtime.credentials"
+    ),
+}
+"""What a package or file of the core or the runtime may import of the others: only some above it."""
 
 LIBRARIES: dict[str, str] = {
     "apprise": r"notify/apprise\.py",
     "click": r"cli/.*",
-    "cron_descriptor": r"core/schedule_words\.py",
-    "croniter": r"core/schedule\.py",
+    "cron_descriptor": r"core/schedule/words\.py",
+    "croniter": r"core/schedule/schedule\.py",
     "crontab": r"cli/.*",
     "platformdirs": r"config\.py",
     "prometheus_client": r"api/.*|runtime/.*|main\.py",
@@ -60,6 +118,11 @@ IMPURE = set(
     "subprocess tempfile threading time urllib uuid".split()
 )
 """No pure module needs these: they are clock, chance, disk, net and processes."""
+
+
+def dotted(file: Path) -> str:
+    """A file's module, without `meshcron.`"""
+    return ".".join(file.relative_to(ROOT / "meshcron").with_suffix("").parts)
 
 
 def imports(file: Path) -> Iterator[str]:
@@ -84,3 +147,32 @@ def test_imports_point_inward(file: Path) -> None:
             assert re.fullmatch(LIBRARIES[top], str(inside)), f"{inside} imports {name}"
         if room in INNER | {"core"}:
             assert top not in IMPURE, f"{inside} is pure and imports {name}"
+
+
+def part(module: str) -> str:
+    """The package or file of a folder that a module belongs to: `core.ledger.log` is in `core.ledger`."""
+    return ".".join(module.split(".")[:2])
+
+
+@pytest.mark.parametrize("file", [file for file in FILES if part(dotted(file)) in WALLS], ids=dotted)
+def test_packages_have_walls(file: Path) -> None:
+    """Inside the core and the runtime, too, a package imports only what WALLS allows."""
+    ours = part(dotted(file))
+    for name in imports(file):
+        theirs = part(name.removeprefix("meshcron."))
+        if name.startswith("meshcron.") and theirs in WALLS and theirs != ours:
+            assert theirs in WALLS[ours].split(), f"{dotted(file)} imports {name}"
+
+
+def test_walls_form_no_circle() -> None:
+    """A package imports only what has its line above."""
+    above: set[str] = set()
+    for name, allowed in WALLS.items():
+        assert set(allowed.split()) <= above, name
+        above.add(name)
+
+
+def test_every_package_has_walls() -> None:
+    """And no other: who adds or removes one says here what it may import."""
+    inside = [dotted(file) for file in FILES if file.name != "__init__.py"]
+    assert {part(module) for module in inside if module.startswith(("core.", "runtime."))} == set(WALLS)

@@ -4,7 +4,7 @@
 from __future__ import annotations
 
 from meshcron.cli import main
-from meshcron.core import log
+from meshcron.core.ledger import log
 
 KEPT_ENTRIES = 20
 

@@ -21,7 +21,7 @@ from meshcron.net.address import endpoint
 from meshcron.net.codec import Header, encode
 from meshcron.net.curve import harden
 from meshcron.net.keys import CurvePair, new_curve_pair
-from meshcron.runtime.open_files import raise_limit
+from meshcron.runtime.processes.fd_limits import raise_limit
 from tests.integration.net.net_stage import (
     CLUSTER,
     HOST,

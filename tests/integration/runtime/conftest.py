@@ -12,8 +12,8 @@ import pytest
 
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessNotStarted, ProcessStarted
 from meshcron.model import Ending, Launch, Limits
-from meshcron.runtime.launch import RunAsPolicy
-from meshcron.runtime.process import Processes
+from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.processes import Processes
 
 E = TypeVar("E", ProcessStarted, ProcessEnded, ProcessLost, ProcessNotStarted)
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from meshcron.model import Execution, Status
-from meshcron.runtime.housekeeping import Housekeeping
+from meshcron.runtime.processes.cleanup import Housekeeping
 
 Play = Callable[..., None]
 Stage = Any

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from meshcron.model import OUTPUT_TAIL_BYTES
-from meshcron.runtime import output
+from meshcron.runtime.processes import output
 
 Play = Callable[..., None]
 Stage = Any

@@ -16,10 +16,10 @@ import pytest
 
 from meshcron.core.events import ProcessEnded, ProcessLost, ProcessNotStarted, ProcessStarted
 from meshcron.model import Limits
-from meshcron.runtime import process, process_reaper
-from meshcron.runtime.output import OutputFile
-from meshcron.runtime.process_starts import UNDER_WAY_MAX
-from meshcron.runtime.process_table import ProcessStat, children, process_stat
+from meshcron.runtime.processes import processes, reaper
+from meshcron.runtime.processes.output import OutputFile
+from meshcron.runtime.processes.starts import UNDER_WAY_MAX
+from meshcron.runtime.processes.table import ProcessStat, children, process_stat
 from tests.integration.agent.real_agent import until_there
 
 Play = Callable[..., None]
@@ -114,7 +114,7 @@ def test_an_exit_status_that_cannot_be_read_is_a_loss(play: Play, monkeypatch: p
     def bad(*_: object) -> None:
         raise OSError(errno.EIO, "Input/output error")
 
-    monkeypatch.setattr(process, "ending_of", bad)
+    monkeypatch.setattr(processes, "ending_of", bad)
 
     async def story(stage: Stage) -> None:
         stage.launch("true")
@@ -431,7 +431,7 @@ def test_a_child_that_nobody_waits_for_keeps_no_other_from_being_reaped(
 ) -> None:
     """A script left it before it became the agent (`sleep 3 & exec meshcron up`): the kernel shows it first for ever.
     Orphans go meanwhile, and at last it goes, too, and what it left; not what somebody waits for."""
-    monkeypatch.setattr(process_reaper, "UNCLAIMED_SECONDS", LONG_SECONDS)
+    monkeypatch.setattr(reaper, "UNCLAIMED_SECONDS", LONG_SECONDS)
     left = os.posix_spawn("/bin/sh", ["sh", "-c", "sleep 0.1 & exit 3"], {})
 
     async def story(stage: Stage) -> None:
@@ -439,7 +439,7 @@ def test_a_child_that_nobody_waits_for_keeps_no_other_from_being_reaped(
         os.kill(orphan, signals.SIGKILL)
         await stage.until(lambda: process_stat(orphan) is None)
         assert process_stat(left) is not None
-        monkeypatch.setattr(process_reaper, "UNCLAIMED_SECONDS", 3.0)
+        monkeypatch.setattr(reaper, "UNCLAIMED_SECONDS", 3.0)
         other = await asyncio.create_subprocess_exec("/bin/sh", "-c", "sleep 1; exit 7")
         await stage.until(lambda: process_stat(left) is None and not zombies())
         assert await other.wait() == 7
@@ -450,7 +450,7 @@ def test_a_child_that_nobody_waits_for_keeps_no_other_from_being_reaped(
 
 def test_what_was_there_before_the_first_job_is_reaped(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent that runs nothing looks, too, as long as it has children."""
-    monkeypatch.setattr(process_reaper, "UNCLAIMED_SECONDS", 0.5)
+    monkeypatch.setattr(reaper, "UNCLAIMED_SECONDS", 0.5)
     left = os.posix_spawn("/bin/sh", ["sh", "-c", "exit 3"], {})
 
     async def story(stage: Stage) -> None:
@@ -461,7 +461,7 @@ def test_what_was_there_before_the_first_job_is_reaped(play: Play, monkeypatch: 
 
 def test_without_a_descriptor_the_children_are_looked_at_again(play: Play, monkeypatch: pytest.MonkeyPatch) -> None:
     """For the table of processes: whatever else is watched goes on, and so does this."""
-    monkeypatch.setattr(process_reaper, "UNCLAIMED_SECONDS", 0.5)
+    monkeypatch.setattr(reaper, "UNCLAIMED_SECONDS", 0.5)
     refusals = [OSError(errno.EMFILE, "Too many open files")]
 
     def seen() -> list[ProcessStat]:
@@ -469,7 +469,7 @@ def test_without_a_descriptor_the_children_are_looked_at_again(play: Play, monke
             raise refusals.pop()
         return children()
 
-    monkeypatch.setattr(process_reaper, "children", seen)
+    monkeypatch.setattr(reaper, "children", seen)
     left = os.posix_spawn("/bin/sh", ["sh", "-c", "exit 3"], {})
 
     async def story(stage: Stage) -> None:

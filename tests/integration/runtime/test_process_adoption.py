@@ -16,10 +16,10 @@ from typing import Any
 import pytest
 
 from meshcron.core.events import ProcessEnded, ProcessLost, ProcessStarted
-from meshcron.runtime.launch import RunAsPolicy
-from meshcron.runtime.output import OutputFile
-from meshcron.runtime.process import START_LATE_TICKS
-from meshcron.runtime.process_table import process_stat
+from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.output import OutputFile
+from meshcron.runtime.processes.processes import START_LATE_TICKS
+from meshcron.runtime.processes.table import process_stat
 
 Play = Callable[..., None]
 Stage = Any
@@ -31,8 +31,8 @@ import asyncio, json, sys, time
 from pathlib import Path
 from meshcron.core.events import ProcessStarted
 from meshcron.model import Launch, Limits
-from meshcron.runtime.launch import RunAsPolicy
-from meshcron.runtime.process import Processes
+from meshcron.runtime.processes.launch import RunAsPolicy
+from meshcron.runtime.processes.processes import Processes
 
 def emit(event):
     if isinstance(event, ProcessStarted):

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 
 from meshcron.core.events import ProcessEnded
-from meshcron.runtime.process_table import Table, process_stat
+from meshcron.runtime.processes.table import Table, process_stat
 
 Play = Callable[..., None]
 Stage = Any

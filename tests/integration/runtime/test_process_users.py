@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from meshcron.model import Limits
-from meshcron.runtime.launch import RunAsPolicy, User
+from meshcron.runtime.processes.launch import RunAsPolicy, User
 
 Play = Callable[..., None]
 Stage = Any

@@ -13,7 +13,7 @@ from meshcron.api.handler import LIST_SLICE
 from meshcron.commands import StopRun
 from meshcron.errors import NoLeader, UnknownExecution
 from meshcron.model import SECOND_US, Execution, Status
-from meshcron.runtime.elsewhere import OUTPUT_BYTES_MAX
+from meshcron.runtime.peers.forwarding import OUTPUT_BYTES_MAX
 from meshcron.service import OutputChunk, Told
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster

@@ -14,7 +14,7 @@ from tornado import http1connection
 from meshcron.api import server as server_module
 from meshcron.api import views
 from meshcron.api.app import make_app
-from meshcron.api.intake import DRAIN_BYTES_MAX
+from meshcron.api.request_guard import DRAIN_BYTES_MAX
 from meshcron.api.server import TORNADO_REFUSAL, serve
 from meshcron.api.settings import ApiSettings
 from meshcron.commands import JobView

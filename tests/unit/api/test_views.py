@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshcron.api import views
-from meshcron.api.moments import NEVER
+from meshcron.api.times import NEVER
 from meshcron.model import SECOND_US, Execution, Status, Token
 from tests.unit.api.api_fake import FakeCluster
 

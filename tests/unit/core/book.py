@@ -9,10 +9,10 @@ from typing import Any, Literal
 import msgspec
 
 from meshcron import entries
-from meshcron.core.catalog import Catalog
-from meshcron.core.fold import Applied
-from meshcron.core.state import State
-from meshcron.core.voter import Committed
+from meshcron.core.catalog.catalog import Catalog
+from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.state import State
+from meshcron.core.ledger.raft_state import Committed
 from meshcron.entries import UNCHANGED, Entry, Intent
 from meshcron.messages import ResultItem, ResultKind
 from meshcron.model import SECOND_US, Execution, Job, Trigger

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from meshcron import rows
-from meshcron.core.state import State
+from meshcron.core.catalog.state import State
 from meshcron.model import SECOND_US, Ending, Execution, Member, Token
 from meshcron.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.shapes import BY_TABLE, SHAPES

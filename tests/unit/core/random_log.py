@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from meshcron import entries
-from meshcron.core.state import JobState
+from meshcron.core.catalog.state import JobState
 from meshcron.messages import ResultKind, StartedItem
 from meshcron.model import SECOND_US, Execution, Token
 from meshcron.rows import OwedRow

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from meshcron import commands, entries
 from meshcron.core import effects, events
-from meshcron.core.state import State
+from meshcron.core.catalog.state import State
 from meshcron.entries import ENTRY_BYTES_MAX
 from meshcron.errors import NoLeader
 from meshcron.messages import Result, ResultItem, StartedItem, StartedReport

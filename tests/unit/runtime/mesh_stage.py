@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from meshcron.net.keys import ClusterKey, CurvePair
-from meshcron.runtime.mesh import Mesh, Place
+from meshcron.runtime.peers.mesh import Mesh, Place
 
 
 def unopened_mesh(folder: Path) -> Mesh:

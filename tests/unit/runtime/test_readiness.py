@@ -17,12 +17,12 @@ from meshcron.errors import StartRefused
 from meshcron.model import Token
 from meshcron.runtime import readiness
 from meshcron.runtime.credentials import ADMIN_FILE, admin_token, local_token
-from meshcron.runtime.finish import Finish
 from meshcron.runtime.readiness import READY_LOOK_SECONDS, WAITING_LOOK_SECONDS, Readiness
-from meshcron.runtime.standing import Standing
+from meshcron.runtime.shutdown import Finish
+from meshcron.runtime.status import Standing
 from tests.unit.core.disk import NODE
 from tests.unit.core.lab import Lab
-from tests.unit.runtime.test_standing import FACTS
+from tests.unit.runtime.test_status import FACTS
 
 
 def wait(
