@@ -1,3 +1,1 @@
 """meshcron: cron for a whole LAN, with nothing to configure."""
-
-__version__ = "0.1.0"

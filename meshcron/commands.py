@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from meshcron.model import Job, Token
+from meshcron.model import Job, Resource, ResourceKind, Token
 
 
 class PutJob(Struct, frozen=True, tag="put_job"):
@@ -32,6 +32,8 @@ class RunJob(Struct, frozen=True, tag="run_job"):
 
     name: str
     env: dict[str, str] | None = None
+    on: tuple[str, ...] = ()
+    """The names of the agents that run it, whatever the job's tags say. Empty = those that its tags select."""
     actor: str = ""
 
 
@@ -45,10 +47,16 @@ class StopRun(Struct, frozen=True, tag="stop_run"):
 
 
 class SetPaused(Struct, frozen=True, tag="set_paused"):
-    """Pause or resume scheduling on the whole cluster."""
+    """Pause or resume scheduling on the whole cluster, or on the machines with a tag."""
 
     paused: bool
     actor: str = ""
+    until_wall_us: int = 0
+    """0 = until somebody resumes."""
+    tag: str = ""
+    """`role=web`; "" = the whole cluster."""
+    by: str = ""
+    """Who, in the words of a record."""
 
 
 class ClearHistory(Struct, frozen=True, tag="clear_history"):
@@ -72,6 +80,21 @@ class RevokeToken(Struct, frozen=True, tag="revoke_token"):
     actor: str = ""
 
 
+class PutResource(Struct, frozen=True, tag="put_resource"):
+    """Create or replace a resource."""
+
+    resource: Resource
+    actor: str = ""
+
+
+class DeleteResource(Struct, frozen=True, tag="delete_resource"):
+    """Delete a resource."""
+
+    kind: ResourceKind
+    name: str
+    actor: str = ""
+
+
 class RemoveMember(Struct, frozen=True, tag="remove_member"):
     """A member leaves for good, or is removed: a voter's seat is given to another one first, and what is open on
     it may end within ten minutes. Answered once that has begun; it is over when the member is gone from the list."""
@@ -80,7 +103,19 @@ class RemoveMember(Struct, frozen=True, tag="remove_member"):
     actor: str = ""
 
 
-Command = PutJob | DeleteJob | RunJob | StopRun | SetPaused | ClearHistory | PutToken | RevokeToken | RemoveMember
+Command = (
+    PutJob
+    | DeleteJob
+    | RunJob
+    | StopRun
+    | SetPaused
+    | ClearHistory
+    | PutToken
+    | RevokeToken
+    | PutResource
+    | DeleteResource
+    | RemoveMember
+)
 
 
 class JobView(Struct, frozen=True):
@@ -108,9 +143,9 @@ class JobAnswer(Struct, frozen=True):
     created: bool = False
     run_id: str = ""
     holds_from_wall_us: int = 0
-    """Of an edit: the first tick it holds for."""
+    """The first tick for which an edit holds."""
     open_executions: tuple[str, ...] = ()
-    """Of a delete, disable or stop: public ids of executions still open when it answered, of very many the first."""
+    """Public ids of executions that were open when a delete, disable or stop was answered; the first of very many."""
 
 
 class StopAnswer(Struct, frozen=True):

@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from meshcron import values
 from meshcron.errors import InvalidRequest, StartRefused
+from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.values import Address, Reader
 
 DEFAULT_FILE = Path("/etc/meshcron/meshcron.toml")
@@ -39,10 +40,17 @@ HORIZON_US_MAX = 60_000_000
 """An edit of a job holds from beyond the horizon on: a minute is the longest that people take for granted."""
 
 MEMBERS_MAX = 100
-"""For `expect`: a cluster of a hundred is more than was ever run for real (fifty, docs/FAULTS.md)."""
+"""For `expect`: a cluster of a hundred is more than was ever run for real (fifty, tests/README.md)."""
 
 ORPHAN_AGE_US_MAX = 365 * 86_400 * 10**6
 """A year: longer nobody looks for what a damaged database has forgotten."""
+
+EVERYWHERE = ("0.0.0.0", "::")
+"""To listen on every address."""
+
+Role = Literal["viewer", "operator", "editor", "admin"]
+ROLES: tuple[Role, ...] = ("viewer", "operator", "editor", "admin")
+"""What somebody may do whom a reverse proxy has signed in (API.md, Who may)."""
 
 SLOTS_MAX = 10_000
 """Processes at once; more would meet the system's own limits on processes and open files first."""
@@ -156,7 +164,7 @@ class Config:
     mdns_interface: tuple[str, ...] = _key(
         values.listed(values.ip), [], "Address of an interface for mDNS (all that have one).", "ADDR", repeatable=True
     )
-    bind: str = _key(values.ip, "0.0.0.0", "Address the three mesh ports listen on (all interfaces).", "ADDR")
+    bind: str = _key(values.ip, "::", "Address the three mesh ports listen on (all, IPv4 and IPv6).", "ADDR")
     advertise: str = _key(values.optional_host, "", "Address under which others reach this agent (found out).", "ADDR")
     gate_port: int = _key(values.port, GATE_PORT, "Port where newcomers knock; 0 = any free one.", "PORT")
     mesh_port: int = _key(values.port, 8947, "Port for messages between members; 0 = any free one.", "PORT")
@@ -164,11 +172,44 @@ class Config:
     http: Address = _key(
         values.listen_address, "127.0.0.1:8080", "Where API and page listen; port 0 = any free one.", "ADDR:PORT"
     )
+    api_names: tuple[str, ...] = _key(
+        values.listed(values.host),
+        [],
+        "Another name of the API, as of a proxy or a certificate; NAME.local and the host name always work.",
+        "NAME",
+        repeatable=True,
+    )
     tls_cert: Path | None = _key(values.path, "", "Certificate chain (PEM) for API and page; with tls_key.", "FILE")
     tls_key: Path | None = _key(values.path, "", "Private key (PEM) for API and page; with tls_cert.", "FILE")
     auth: Literal["on", "off"] = _choice(("on", "off"), "Whether the API asks for a token; off on loopback only.")
     trust_lan: bool = _key(
         values.switch, False, "Allow auth off beyond loopback: whoever reaches the port runs commands."
+    )
+    proxy: tuple[str, ...] = _key(
+        values.listed(values.network),
+        [],
+        "A reverse proxy that signs people in: who calls from there is whom its headers name.",
+        "ADDR",
+        repeatable=True,
+    )
+    proxy_user: str = _key(values.header, "Remote-User", "Header with the user that the proxy has signed in.", "NAME")
+    proxy_groups: str = _key(values.header, "Remote-Groups", "Header with the groups of that user.", "NAME")
+    proxy_role: Mapping[str, Role] = _key(
+        values.mapped(values.choice(*ROLES)),
+        [],
+        "The role of a group: " + ", ".join(ROLES) + ".",
+        "GROUP=ROLE",
+        repeatable=True,
+    )
+    public_url: str = _key(
+        values.web_address, "", "Address of the web page for links in notifications (found out).", "URL"
+    )
+    notify_local: tuple[str, ...] = _key(
+        values.listed(values.network),
+        [],
+        "A loopback or link-local address or network that webhooks may reach.",
+        "ADDR",
+        repeatable=True,
     )
     priority: int = _key(
         values.integer(0, PRIORITY_MAX), 100, "The voter with the highest leads when it is fit to.", "N"
@@ -188,6 +229,15 @@ class Config:
         "A user that jobs may run as; root only when named here.",
         "USER",
         repeatable=True,
+    )
+    no_new_privileges: bool = _key(
+        values.switch, False, "Keep jobs with run_as_user from sudo and all other set-user-id programs."
+    )
+    job_timezone: str = _key(
+        values.text,
+        "",
+        'Zone of the jobs that "meshcron add" makes here without --tz (UTC); local = that of the terminal.',
+        "ZONE",
     )
     output_max_bytes: int = _key(values.size, "10MiB", "Output kept of one execution: its head and its tail.", "SIZE")
     output_total_max_bytes: int = _key(
@@ -212,6 +262,8 @@ class Config:
         if (self.tls_cert is None) != (self.tls_key is None):
             missing = "tls_key" if self.tls_key is None else "tls_cert"
             raise InvalidRequest(missing, "certificate and private key go together", "give both tls_cert and tls_key")
+        if self.proxy and not self.proxy_role:
+            raise InvalidRequest("proxy_role", "is missing: nobody whom the proxy signs in has a role", "admins=admin")
         if self.output_total_max_bytes < self.output_max_bytes:
             why = f"{self.output_total_max_bytes} bytes for all outputs are less than output_max allows one of them"
             raise InvalidRequest("output_total_max", why, f"at least {self.output_max_bytes}, or a lower output_max")
@@ -225,6 +277,14 @@ class Config:
                 why = f"port {number} is {taken[number]}'s already"
                 raise InvalidRequest(name, why, "choose another port, or 0 for any free one")
             taken[number] = name
+
+    @property
+    def page(self) -> str:
+        """Where others open this agent's web page, as `messages.Profile` has it."""
+        if values.is_loopback(self.http.host) or not self.http.port:
+            return ""
+        host = "" if self.http.host in EVERYWHERE else self.http.host
+        return f"{'http' if self.tls_cert is None else 'https'}://{Address(host, self.http.port)}"
 
     def warnings(self) -> list[str]:
         """What is allowed but must be said loudly at each start."""
@@ -263,8 +323,17 @@ class Machine(Struct, frozen=True):
 
 def this_machine() -> Machine:
     """The machine and user we run on."""
-    mine = ROOT_DATA_DIR if os.geteuid() == 0 else platformdirs.user_state_path("meshcron", appauthor=False)
-    return Machine(socket.gethostname(), mine)
+    return Machine(socket.gethostname(), _default_data_dir())
+
+
+def _default_data_dir() -> Path:
+    """The system's for root, and for a user without a home: a container may run under any user id."""
+    if os.geteuid() == 0:
+        return ROOT_DATA_DIR
+    try:
+        return platformdirs.user_state_path("meshcron", appauthor=False)
+    except RuntimeError:  # neither HOME nor a line in /etc/passwd
+        return ROOT_DATA_DIR
 
 
 def config_files(flags: Mapping[str, object], env: Mapping[str, str]) -> list[Path]:
@@ -310,11 +379,13 @@ def _from_file(file: Path) -> Iterator[tuple[str, tuple[str, object]]]:
 
 def _toml(file: Path) -> dict[str, object]:
     try:
-        return tomllib.loads(file.read_text(encoding="utf-8"))
+        return tomllib.loads(saved_text(file.read_bytes()))
     except OSError as error:
         raise StartRefused(f"{file} cannot be read ({error.strerror}): make it readable or name another") from error
-    except ValueError as error:  # TOML's own error, and bytes that are not UTF-8
+    except tomllib.TOMLDecodeError as error:
         raise StartRefused(f"{file} is not TOML ({error}): correct it") from error
+    except ValueError as error:
+        raise StartRefused(f"{file} {error}: {SAVE_AS_UTF_8}") from error
 
 
 def _from_env(env: Mapping[str, str]) -> Iterator[tuple[str, tuple[str, object]]]:

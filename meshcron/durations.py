@@ -24,19 +24,21 @@ UNITS_NS: Final = {
 _PART: Final = re.compile(r"([0-9]*)(?:\.([0-9]*))?([A-Za-z]*)")
 
 # Nine digits of days are more than anybody waits; six after the point are a microsecond of a second.
-_TYPED: Final = re.compile(r"(?:[0-9]{1,9}(?:\.[0-9]{1,6})?(?:us|ms|s|m|h|d))+")
+_TYPED: Final = re.compile(r"(?:(?:[0-9]{1,9}(?:\.[0-9]{0,6})?|\.[0-9]{1,6})(?:us|ms|s|m|h|d))+")
+_MICRO: Final = str.maketrans({"\u00b5": "u", "\u03bc": "u"})
+"""The micro sign and the Greek letter mu: Go writes 100 microseconds with the first and reads both."""
 _SMALLEST_SHARE: Final = 10**6
 """Every fraction that `_TYPED` lets through is a whole number of these."""
 
 
-class Part(NamedTuple):
+class DurationPart(NamedTuple):
     """One number and its unit, as they stand in a text: either may be missing or unknown."""
 
     at: int
     """Characters before it."""
     text: str
     digits: str
-    """Of the number, without its point; "" = there is none."""
+    """The digits of the number, without its point; "" = there is none."""
     scale: int
     """What the digits are to be divided by: 10 for each behind the point."""
     unit: str
@@ -46,22 +48,34 @@ class Part(NamedTuple):
         return int(self.digits) * UNITS_NS[self.unit]
 
 
-def parts(text: str) -> Iterator[Part]:
+def parts(text: str) -> Iterator[DurationPart]:
     """The parts of a text up to its end, or to the first without a number, with which it stops."""
     position = 0
     while position < len(text):
         match = _PART.match(text, position)
         assert match is not None  # the pattern matches nothing, too
         whole, fraction, unit = match.group(1), match.group(2) or "", match.group(3)
-        yield Part(position, match.group(), whole + fraction, 10 ** len(fraction), unit)
+        yield DurationPart(position, match.group(), whole + fraction, 10 ** len(fraction), unit)
         if not whole + fraction:
             return
         position = match.end()
 
 
 def microseconds(text: str) -> int | None:
-    """A duration as people type it, rounded down to microseconds; None for what is none."""
+    """A duration as people and Go's programs write it (`.5h`, `+5s`), rounded down to microseconds; None for any other
+    text."""
+    text = text.removeprefix("+").translate(_MICRO)
     if not _TYPED.fullmatch(text):
         return None
     shares = sum(part.shares_ns() * (_SMALLEST_SHARE // part.scale) for part in parts(text))
     return shares // (_SMALLEST_SHARE * UNITS_NS["us"])
+
+
+def spaced(length_us: int) -> str:
+    """A duration for a sentence, exact to the millisecond: `12 h`, `1 h 30 min`, `90 ms`, `0 s`."""
+    found: list[str] = []
+    for unit, letters in (("h", "h"), ("m", "min"), ("s", "s"), ("ms", "ms")):
+        count, length_us = divmod(length_us, UNITS_NS[unit] // UNITS_NS["us"])
+        if count:
+            found.append(f"{count} {letters}")
+    return " ".join(found) or "0 s"

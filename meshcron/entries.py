@@ -1,20 +1,22 @@
-"""The records of the replicated log. An entry carries every decision; applying it asks no clock, no die (PROTOCOL 5).
+"""The records of the replicated log. An entry carries every decision; applying it asks no clock, no die.
 
 Each applies as nothing where what it assumed no longer holds; then the leader decides again.
 """
 
 from __future__ import annotations
 
+import struct
+import zlib
 from typing import Literal
 
 import msgspec
 from msgspec import Struct
 
 from meshcron.messages import ResultItem, StartedItem
-from meshcron.model import Job, Member, Token, Trigger
+from meshcron.model import Job, Member, Resource, ResourceKind, Token, Trigger
 
 ENTRY_BYTES_MAX = 256 * 1024
-"""An entry as JSON, checked before it enters the log (PROTOCOL 5, Sizes)."""
+"""An entry as JSON, checked before it enters the log."""
 
 UNCHANGED = -1
 """In `next_wall_us`: this entry does not touch the job's cursor."""
@@ -22,7 +24,7 @@ UNCHANGED = -1
 
 class Once(Struct, frozen=True, array_like=True):
     """What makes a repeated call the same call: with a key that was answered less than ten minutes before, an entry
-    applies as nothing and is answered with the first answer (PROTOCOL 6)."""
+    applies as nothing and is answered with the first answer."""
 
     key: str
     cluster_us: int
@@ -46,8 +48,7 @@ class Formed(Struct, frozen=True, tag="formed"):
 
 class Recovered(Struct, frozen=True, tag="recovered"):
     """An operator brought the cluster back from what was left of it: this member alone votes, the others that may hold
-    the log are members no more. What was open is lost, and so is every tick up to an instant, for it may have run
-    (PROTOCOL 2, recover)."""
+    the log are members no more. What was open is lost, and so is every tick up to an instant, for it may have run."""
 
     member: Member
     until_wall_us: int
@@ -64,6 +65,21 @@ class MemberPut(Struct, frozen=True, tag="member_put", omit_defaults=True):
     replaces: int = -1
     once: Once | None = None
     cluster_us: int = 0
+
+
+class Described(Struct, frozen=True, array_like=True):
+    """The tags and facts that a member, named by its roster number, last gave itself."""
+
+    number: int
+    tags: dict[str, str]
+    facts: dict[str, str]
+
+
+class MemberTags(Struct, frozen=True, tag="member_tags"):
+    """The tags and facts of members, so that a new leader knows what a member that it has not heard should run. Since
+    protocol 2."""
+
+    items: tuple[Described, ...]
 
 
 class MemberStarted(Struct, frozen=True, tag="member_started", kw_only=True):
@@ -106,7 +122,7 @@ class Dissolve(Struct, frozen=True, tag="dissolve"):
     into: str
 
 
-class Config(Struct, frozen=True, tag="config"):
+class ProtocolVersion(Struct, frozen=True, tag="config"):
     """From here on the cluster speaks this protocol (protocol.py). It only rises."""
 
     protocol: int
@@ -156,6 +172,8 @@ class Intent(Struct, frozen=True, array_like=True):
     env: dict[str, str] | None = None
     down: tuple[int, ...] = ()
     """Members that should run it and are known to be down: each gets a `skipped` record."""
+    held: tuple[int, ...] = ()
+    """Members that should run it and are paused: each gets a `skipped` record with `reason`. Since protocol 3."""
 
 
 class Intents(Struct, frozen=True, tag="intents", omit_defaults=True):
@@ -168,6 +186,8 @@ class Intents(Struct, frozen=True, tag="intents", omit_defaults=True):
     items: tuple[Intent, ...]
     call: str = ""
     once: Once | None = None
+    named: bool = False
+    """Somebody chose the agents by name. Since protocol 3."""
 
 
 class Started(Struct, frozen=True, tag="started"):
@@ -185,6 +205,15 @@ class Results(Struct, frozen=True, tag="results"):
     """The agent whose outbox they came from; it is acknowledged once this is applied."""
 
 
+class Joined(Struct, frozen=True, array_like=True):
+    """The last record of a job, of ticks that were skipped for the same reason."""
+
+    index: int
+    """The log index of the entry that made it."""
+    from_wall_us: int
+    count: int
+
+
 class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
     """Ticks of one job that do not run, from first to last, for one reason. Moves the cursor to the last."""
 
@@ -198,26 +227,32 @@ class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
     next_wall_us: int
     lost: bool = False
     """Whether they ran is unknown: recorded as `lost`, not as `skipped`."""
+    joins: Joined | None = None
+    """The record that these ticks are added to; None = they get one of their own. Since protocol 3."""
 
 
 class Queued(Struct, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
-    """A tick that waits until the open run of its job is final (`queue`), or until that was killed (`replace`)."""
+    """A tick that waits until the open run of its job is final (`queue`), until that was killed (`replace`), or until
+    the lock of its job is free (`lock`, since protocol 3)."""
 
     uid: int
     revision: int
     epoch: int
     tick_wall_us: int
     next_wall_us: int
-    kind: Literal["queued", "replace"]
+    kind: Literal["queued", "replace", "lock"]
     trigger: Trigger = "schedule"
     run_id: str = ""
     owed_key: str = ""
     """The owed row whose place it takes (a child's); it applies as nothing without that row."""
     env: dict[str, str] | None = None
     node_id: str = ""
-    """Of the agent whose start it is for (`@reboot`)."""
+    """The node id of the agent whose start it is for (`@reboot`). With `named`: of the chosen agents, with spaces
+    between them."""
     call: str = ""
     once: Once | None = None
+    named: bool = False
+    """Somebody chose the agents by name. Since protocol 3."""
 
 
 class Reseat(Struct, frozen=True, tag="reseat"):
@@ -235,15 +270,22 @@ class StopEntry(Struct, frozen=True, tag="stop", omit_defaults=True):
     kill: bool
     call: str = ""
     once: Once | None = None
+    reason: str = ""
+    """Why those that have not started are skipped; "" = somebody stopped them. Since protocol 3."""
 
 
 class Pause(Struct, frozen=True, tag="pause", omit_defaults=True):
-    """Scheduling stops (or goes on) at a wall instant, on the whole cluster."""
+    """Scheduling stops (or goes on) at a wall instant, on the whole cluster or on the machines with a tag."""
 
     paused: bool
     wall_us: int
     call: str = ""
     once: Once | None = None
+    until_wall_us: int = 0
+    """When it ends by itself, 0 = never. In the entry that ends such a pause: the end that the leader saw. Since
+    protocol 3, as all that follows."""
+    tag: str = ""
+    by: str = ""
 
 
 class Prune(Struct, frozen=True, tag="prune", omit_defaults=True):
@@ -270,6 +312,61 @@ class TokenRevoke(Struct, frozen=True, tag="token_revoke", omit_defaults=True):
     once: Once | None = None
 
 
+class ResourcePut(Struct, frozen=True, tag="resource_put", omit_defaults=True):
+    """Store a resource, a named thing that jobs refer to (model.py). Since protocol 3."""
+
+    resource: Resource
+    call: str = ""
+    once: Once | None = None
+
+
+class ResourceDelete(Struct, frozen=True, tag="resource_delete", omit_defaults=True):
+    """Delete a resource. Since protocol 3."""
+
+    kind: ResourceKind
+    name: str
+    call: str = ""
+    once: Once | None = None
+
+
+class OverdueItem(Struct, frozen=True, array_like=True):
+    """An open execution that starts late or takes long, and how late or long."""
+
+    execution_id: str
+    occasion: Literal["late", "long"]
+    reason: str
+
+
+class Overdue(Struct, frozen=True, tag="overdue"):
+    """Open executions that somebody wants to be told of. Since protocol 3."""
+
+    cluster_us: int
+    items: tuple[OverdueItem, ...]
+
+
+class SummaryDue(Struct, frozen=True, tag="summary_due"):
+    """The daily summary of a receiver is due. The first one only begins to count. Since protocol 3."""
+
+    receiver: str
+    cluster_us: int
+    wall_us: int
+
+
+class NoticeTry(Struct, frozen=True, tag="notice_try"):
+    """The leader sends the waiting notices of these addresses once this is committed: (receiver, address). Since
+    protocol 3."""
+
+    cluster_us: int
+    items: tuple[tuple[str, str], ...]
+
+
+class NoticeOutcome(Struct, frozen=True, tag="notice_outcome"):
+    """What became of tries: (message, receiver, address, why it failed or ""). Since protocol 3."""
+
+    cluster_us: int
+    items: tuple[tuple[str, str, str, str], ...]
+
+
 class ClockStep(Struct, frozen=True, tag="clock_step"):
     """The wall clocks stepped by more than 30 s. Changes `wall_offset` only; backward opens a new clock epoch."""
 
@@ -284,12 +381,13 @@ Entry = (
     | Formed
     | Recovered
     | MemberPut
+    | MemberTags
     | MemberStarted
     | MemberRemove
     | Roster
     | HandOver
     | Dissolve
-    | Config
+    | ProtocolVersion
     | JobPut
     | JobDelete
     | Intents
@@ -303,10 +401,29 @@ Entry = (
     | Prune
     | TokenPut
     | TokenRevoke
+    | ResourcePut
+    | ResourceDelete
+    | Overdue
+    | SummaryDue
+    | NoticeTry
+    | NoticeOutcome
     | ClockStep
 )
 
-Repeatable = MemberPut | JobPut | JobDelete | Intents | Queued | StopEntry | Pause | Prune | TokenPut | TokenRevoke
+Repeatable = (
+    MemberPut
+    | JobPut
+    | JobDelete
+    | Intents
+    | Queued
+    | StopEntry
+    | Pause
+    | Prune
+    | TokenPut
+    | TokenRevoke
+    | ResourcePut
+    | ResourceDelete
+)
 """Entries that answer a call."""
 
 _encoder = msgspec.json.Encoder()
@@ -321,3 +438,14 @@ def encode(entry: Entry) -> bytes:
 def decode(body: bytes) -> Entry:
     """The entry of logged bytes. Raises msgspec.ValidationError for a kind this version does not know."""
     return _decoder.decode(body)
+
+
+CHAIN_START = 0
+"""What the first entry of a log chains to."""
+
+_HEAD = struct.Struct(">QQ")
+
+
+def chain(previous_crc: int, index: int, term: int, body: bytes) -> int:
+    """The CRC-32 of an entry after one whose CRC is `previous_crc`; the same on every machine, 0 <= crc < 2**32."""
+    return zlib.crc32(body, zlib.crc32(_HEAD.pack(index, term), previous_crc))

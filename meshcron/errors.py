@@ -143,6 +143,23 @@ class OutcomeUnknown(MeshcronError):
     code = "outcome_unknown"
 
 
+class NoEvents(MeshcronError):
+    """This agent cannot send events to one more client. Nothing was stored. `hint` is the remedy."""
+
+    code = "no_events"
+
+    def __init__(self, why: str, hint: str) -> None:
+        super().__init__(why)
+        self.hint = hint
+
+
+class SchedulesPaused(MeshcronError):
+    """The whole cluster is paused, so it takes no new jobs. Nothing was stored."""
+
+    code = "paused"
+    hint = "meshcron resume, then try again"
+
+
 class StartRefused(MeshcronError):
     """The agent cannot start, and the operator has to act. Nothing was overwritten. The text names the remedy."""
 

@@ -1,9 +1,61 @@
-"""Names of files in a data directory that the agent and the command line both know."""
+"""Files that both the agent and the command line use: their names, text that people saved, and safe writing.
+
+A file that is written here is whole or not there: it is written beside its place, synced and renamed, and the folder is
+synced after."""
 
 from __future__ import annotations
+
+import os
+from pathlib import Path
 
 AGENT_FILE = "agent.json"
 """Where the running agent is reached."""
 
 LOCAL_FILE = "local.token"
 """The token for programs on its machine."""
+
+SAVE_AS_UTF_8 = "save it as UTF-8"
+
+PRIVATE_FILE_MODE = 0o600
+PRIVATE_FOLDER_MODE = 0o700
+
+
+def saved_text(data: bytes) -> str:
+    """The text of a file or a body as an editor saved it: UTF-8, with or without the byte order mark that Windows puts
+    first. Raises ValueError, whose text says what is wrong; the remedy is SAVE_AS_UTF_8."""
+    if data.startswith((b"\xff\xfe", b"\xfe\xff")) or data[:2].count(0) == 1:  # without the mark, half of a letter is 0
+        raise ValueError("is saved as UTF-16")
+    try:
+        return data.decode("utf-8-sig")
+    except UnicodeDecodeError as error:
+        raise ValueError(f"is not UTF-8 at byte {error.start}") from None
+
+
+def sync_folder(folder: Path) -> None:
+    """Names created, renamed or removed in `folder` are on stable storage when this returns. Raises OSError."""
+    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    try:
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def write_new(path: Path, data: bytes) -> None:
+    """Write and sync a file of mode 0600, in place of any leftover of an earlier try. Raises OSError."""
+    path.unlink(missing_ok=True)
+    descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE_FILE_MODE)
+    try:
+        view = memoryview(data)
+        while view:
+            view = view[os.write(descriptor, view) :]
+        os.fsync(descriptor)
+    finally:
+        os.close(descriptor)
+
+
+def replace_whole(path: Path, data: bytes) -> None:
+    """`path` holds `data` when this returns, and either its old or its new content after a crash. Raises OSError."""
+    beside = path.with_name(path.name + ".new")
+    write_new(beside, data)
+    beside.replace(path)
+    sync_folder(path.parent)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import gc
 import os
 import signal
 import socket
@@ -15,14 +16,14 @@ from pathlib import Path
 
 import structlog
 
-from meshcron import hangup, wiring
+from meshcron import wiring
 from meshcron.api.app import Api, make_app
 from meshcron.api.entrance import CONNECTIONS_MAX
 from meshcron.api.local import ask_inside
 from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
 from meshcron.config import Config
 from meshcron.core.agent import Agent
-from meshcron.core.events import Event, TagsChanged
+from meshcron.core.events import Delivered, Event, Found, TagsChanged
 from meshcron.core.settings import Settings
 from meshcron.errors import DamagedStore, NoLeader, StartRefused
 from meshcron.files import LOCAL_FILE
@@ -30,10 +31,10 @@ from meshcron.messages import Call, Endpoint
 from meshcron.model import Token
 from meshcron.net.complaints import Complaints
 from meshcron.net.keys import FILE_NAME, CurvePair, FoundKey, find_key
+from meshcron.notices import Message, Receiver
 from meshcron.protocol import VOCABULARY
 from meshcron.reload import Reload
 from meshcron.rows import Loaded
-from meshcron.runtime import clock
 from meshcron.runtime.agent_file import prepare, withdraw
 from meshcron.runtime.credentials import (
     admin_token,
@@ -45,28 +46,34 @@ from meshcron.runtime.credentials import (
     refuse_new_key,
     write_private,
 )
-from meshcron.runtime.driver import Driver, Passing
-from meshcron.runtime.failpoint import failpoint
+from meshcron.runtime.driver import Driver, monotonic_seconds, now, wall_clock_us
 from meshcron.runtime.logs import configure_logs, print_line, to_terminal
-from meshcron.runtime.peers.calls import ANSWER_BYTES_MAX, Answered
-from meshcron.runtime.peers.forwarding import Answering, OtherAgents, read_here
+from meshcron.runtime.notify.sender import Sender
+from meshcron.runtime.peers.forwarding import Answering, MeshForwarder, read_here
 from meshcron.runtime.peers.mesh import Mesh
-from meshcron.runtime.processes.cleanup import Housekeeping
-from meshcron.runtime.processes.fd_limits import fill_standard, raise_limit, share
+from meshcron.runtime.peers.other_clusters import OtherClusters
+from meshcron.runtime.peers.rpc import ANSWER_BYTES_MAX, TRIAL, Answered, Serve
+from meshcron.runtime.peers.trials import Trials
+from meshcron.runtime.processes.agent_limits import fill_standard, raise_limit, share
+from meshcron.runtime.processes.boot import first_start, this_boot
+from meshcron.runtime.processes.cleanup import Cleanup
+from meshcron.runtime.processes.disk import DataDisk
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 from meshcron.runtime.readiness import Readiness
-from meshcron.runtime.recovery import commands, marker, quarantine, voter_note
-from meshcron.runtime.shutdown import START_OVER, Finish
-from meshcron.runtime.status import Standing
+from meshcron.runtime.recovery import commands, damaged_database, marker, quarantine, voter_note
+from meshcron.runtime.shutdown import START_OVER, Shutdown
+from meshcron.runtime.status import AgentStatus, condition
 from meshcron.runtime.tasks import Tasks
 from meshcron.service import Service
-from meshcron.store.damage import what_of
 from meshcron.store.database import DATABASE
 from meshcron.store.directory import machine_id
-from meshcron.store.refusals import words
+from meshcron.store.errors import words
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
+from meshcron.values import Address
+from meshcron.vault import LABEL
+from meshcron.web import ROUTES
 
 SWITCH_SECONDS = 0.0005
 """How long a thread may hold the interpreter: at the default 5 ms a busy loop turns 0.2 ms commits into 20-40 ms."""
@@ -76,6 +83,12 @@ HTTP_PARTS = 4
 
 START_ID_DIGITS = 12
 """48 random bits: enough to tell the starts of one node id apart."""
+
+SESSION_KEY = "web session"
+"""What the key of the web page's cookies is derived from the cluster key for."""
+
+HANG_UP = frozenset({signal.SIGHUP})
+"""Blocked from the first moment of the process (cli/__init__.py) until there is something that can obey it."""
 
 log = structlog.get_logger("meshcron")
 
@@ -88,12 +101,12 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     configure_logs(config.log_level, config.log_format)
     for warning in config.warnings():
         log.warning(warning)
-    open_files, passing = raise_limit(), failpoint(os.environ)
+    open_files = raise_limit()
     code = START_OVER
     while code == START_OVER:
-        hangup.hold()  # once more: a loop that closes leaves the default
+        signal.pthread_sigmask(signal.SIG_BLOCK, HANG_UP)  # once more: a loop that closes leaves the default
         quarantine.finish(Path(config.data_dir))
-        code = asyncio.run(Process(config, reread, open_files=open_files, passing=passing).live())
+        code = asyncio.run(AgentProcess(config, reread, open_files=open_files).live())
     return code
 
 
@@ -107,31 +120,24 @@ class Parts:
     writer: Writer
     mesh: Mesh
     agent: Agent
-    housekeeping: Housekeeping
+    cleanup: Cleanup
     driver: Driver
 
 
-class Process:
+class AgentProcess:
     """One agent's process, from its data directory to its listening sockets."""
 
-    def __init__(
-        self,
-        config: Config,
-        reread: Callable[[], Config],
-        *,
-        open_files: int | None = None,
-        passing: Passing | None = None,
-    ) -> None:
-        """`open_files`: the soft limit on open files that jobs get; None = the agent's own. `passing`: the driver's."""
+    def __init__(self, config: Config, reread: Callable[[], Config], *, open_files: int | None = None) -> None:
+        """`open_files`: the soft limit on open files that jobs get; None = the agent's own."""
         self._config = config
         self._open_files = open_files
-        self._passing = passing
         self._folder = Path(config.data_dir)
         self._store = Store(self._folder, machine_id())
         self._reload = Reload(config, reread)
-        self._finish: Finish
-        self._answering: Answering | None = None
+        self._shutdown: Shutdown
+        self._answering: Serve | None = None
         self._passing_secret = random_id()
+        self._started_wall_us = wall_clock_us()
         self._key: FoundKey
         self._made_key = False
         self._invitation = ""
@@ -142,10 +148,9 @@ class Process:
         What an operator can mistype is refused before a byte of the directory changes but its lock's.
         """
         loop, config = asyncio.get_running_loop(), self._config
-        self._finish = Finish(loop)
+        self._shutdown = Shutdown(loop)
         loop.add_signal_handler(signal.SIGHUP, self._reload.hang_up)
-        if hangup.held():
-            self._reload.hang_up()
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANG_UP)  # what came before counts from here on
         try:
             self._store.directory.lock()
             found = self._found_key()
@@ -154,7 +159,9 @@ class Process:
             try:
                 loaded = self._store.open(lambda: marker.drawn_identity(self._folder), adopt=config.adopt_data_dir)
             except DamagedStore as damage:
-                why = await self._why_it_may_go(damage, found)
+                key = found.key if found else None
+                interfaces = None if config.no_mdns else config.mdns_interface
+                why = await damaged_database.why_it_may_go(damage, self._store, key, config.join, interfaces)
                 return self._start_anew(sockets, why, loud=True)
             VOCABULARY.refuse_newer_disk(loaded)
             if marker.votes_elsewhere(self._folder, loaded):
@@ -169,22 +176,6 @@ class Process:
         finally:
             self._store.close()
 
-    async def _why_it_may_go(self, damage: DamagedStore, found: FoundKey | None) -> str:
-        """Why the damaged database can make way: its cluster goes on without it. Raises DamagedStore, with why not; the
-        only voter, who has nobody to ask, touches nothing and ends at once (PROTOCOL 5)."""
-        config, known = self._config, voter_note.noted(self._folder)
-        if known is None:
-            raise damage
-        self._store.directory.lock()  # what failed has let go of it
-        if found is None:
-            raise DamagedStore(f"{damage} It cannot join anew by itself: it does not have the cluster key.")
-        join = [(address.host, address.port) for address in config.join]
-        interfaces = None if config.no_mdns else config.mdns_interface
-        leader = await voter_note.leader_without(known, self._store.identity, found.key, join, interfaces)
-        if not leader:
-            raise DamagedStore(f"{damage} It cannot join anew by itself: nobody says that others lead its cluster.")
-        return f"{what_of(damage)}; {leader} leads its cluster, which goes on without it"
-
     def _start_anew(self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False) -> int:
         """Before anything else was begun."""
         for one in sockets:
@@ -195,23 +186,25 @@ class Process:
         """The processes and the writer first, the API last; closed in reverse."""
         parts.processes.start()
         parts.writer.start()
-        parts.housekeeping.start()
+        parts.cleanup.start()
         server: ApiServer | None = None
         notes = Tasks()
         try:
             self._start(parts)
             notes.start("others", voter_note.keep_noted(self._folder, parts.agent, self._store.identity.node_id))
-            standing = self._standing(parts)
-            app = self._api(parts, standing)
+            notes.start("other clusters", self._other_clusters(parts).watch(self._shutdown.halt))
+            status = self._status(parts)
+            trials = self._notify(parts, wiring.sender(self._config, status.page_url, wall_clock_us, notes))
+            app = self._api(parts, status, trials)
             server = serve_on(
                 app,
                 sockets,
                 secured,
                 connections_max=share(HTTP_PARTS, CONNECTIONS_MAX),
-                say=Complaints(clock.monotonic_seconds).say,
+                say=Complaints(monotonic_seconds).say,
             )
-            self._answer(parts, app)
-            return await self._serve(parts, standing, server.port)
+            self._answer(parts, app, trials)
+            return await self._serve(parts, status, server.port)
         finally:
             await notes.close()
             if server is not None:
@@ -221,7 +214,7 @@ class Process:
     # in order
 
     def _build(self, loaded: Loaded) -> Parts:
-        identity, wall_us = self._store.identity, clock.wall_clock_us()
+        identity, wall_us = self._store.identity, wall_clock_us()
         local = local_token(self._folder, identity.node_id, wall_us)
         driver: Driver
 
@@ -235,17 +228,16 @@ class Process:
         mesh = self._mesh(writer)
         endpoint = mesh.open()
         agent = Agent(self._settings(loaded, local, wall_us, endpoint), loaded)
-        housekeeping = self._housekeeping(agent, processes)
+        cleanup = self._cleanup(agent, processes)
         driver = Driver(
             agent,
             identity.node_id,
             writer,
             processes,
             mesh,
-            now=clock.now,
-            on_halt=self._finish.halt,
-            on_start_over=self._finish.start_over,
-            passing=self._passing,
+            now=now,
+            on_halt=self._shutdown.halt,
+            on_start_over=self._shutdown.start_over,
         )
         return Parts(
             local=local,
@@ -254,13 +246,16 @@ class Process:
             writer=writer,
             mesh=mesh,
             agent=agent,
-            housekeeping=housekeeping,
+            cleanup=cleanup,
             driver=driver,
         )
 
     def _start(self, parts: Parts) -> None:
         parts.driver.start()
-        parts.mesh.start(parts.driver, parts.agent.tags)
+        parts.mesh.start(parts.driver, parts.agent.known.tags)
+        # Without mDNS nobody else may tell where they are, once this machine has another address.
+        for host, port in voter_note.gates(self._folder):
+            parts.driver.handle(Found(host, port))
 
         def tell(tags: dict[str, str]) -> None:
             parts.driver.handle(TagsChanged(tags))
@@ -268,30 +263,32 @@ class Process:
 
         self._reload.start(tell)
 
-    async def _serve(self, parts: Parts, standing: Standing, port: int) -> int:
+    async def _serve(self, parts: Parts, status: AgentStatus, port: int) -> int:
         """From the first answer to the last. Returns the exit code."""
         url, node_id = self._url(port), self._store.identity.node_id
 
         def prepared() -> Callable[[], None]:
-            return prepare(self._folder, self._config.name, node_id, url, parts.endpoint, self._key)
+            certificate = self._config.tls_cert
+            return prepare(self._folder, self._config.name, node_id, url, parts.endpoint, self._key, certificate)
 
         def reachable(show: Callable[[], None]) -> None:
-            self._finish.listen()
+            self._shutdown.listen()
             show()
 
-        readiness = Readiness(self._folder, parts.agent, parts.driver, standing, parts.local)
-        await readiness.wait(self._finish, lambda: reachable(prepared()))
-        if not self._finish.decided:
+        readiness = Readiness(self._folder, parts.agent, parts.driver, status, parts.local)
+        await readiness.wait(self._shutdown, lambda: reachable(prepared()))
+        if not self._shutdown.decided:
             show = prepared()  # first: who is said to be ready finds its disk full no more
             marker.drop(self._folder)
             print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._folder})")
             if self._invitation:
                 print_line(self._invitation)
             reachable(show)  # last: who waits for agent.json finds done and said what a start does and says
-        code = await self._finish.code()
-        if self._finish.failure:
-            log.error(self._finish.failure)
-        return self._start_over(self._finish.why_anew) if code == START_OVER else code
+        gc.freeze()  # a search for garbage among 5,000 jobs would hold up the loop for 50 ms
+        code = await self._shutdown.code()
+        if self._shutdown.failure:
+            log.error(self._shutdown.failure)
+        return self._start_over(self._shutdown.why_anew) if code == START_OVER else code
 
     def _start_over(self, why: str, *, loud: bool = False) -> int:
         aside = quarantine.begin(self._folder, self._store.identity.node_id, why)
@@ -301,9 +298,9 @@ class Process:
 
     async def _close(self, parts: Parts) -> None:
         marker.mark_copy(self._folder, parts.agent)
-        parts.driver.close()
+        await parts.driver.finish()
         await parts.mesh.close()
-        parts.housekeeping.close()
+        parts.cleanup.close()
         parts.processes.close()
         await asyncio.get_running_loop().run_in_executor(None, parts.writer.close)
         withdraw(self._folder)
@@ -314,33 +311,35 @@ class Process:
         return Processes(
             self._folder / "executions",
             happened,
-            policy=RunAsPolicy(tuple(self._config.run_as)),
+            policy=RunAsPolicy(tuple(self._config.run_as), self._config.no_new_privileges),
             output_bytes_max=self._config.output_max_bytes,
-            wall_clock_us=clock.wall_clock_us,
+            wall_clock_us=wall_clock_us,
             open_files=self._open_files,
+            secrets_key=self._key.key.derive(LABEL),
         )
 
     def _writer(self, persisted: Callable[[int], None]) -> Writer:
         return Writer(
             self._store,
             on_persisted=persisted,
-            on_failure=lambda error: self._finish.halt(f"the disk cannot be written: {words(error, self._folder)}"),
+            on_failure=lambda error: self._shutdown.halt(f"the disk cannot be written: {words(error, self._folder)}"),
             on_low_disk=lambda: log.error("the disk is full: the reserve was given back; free some space"),
             hop=asyncio.get_running_loop().call_soon_threadsafe,
-            clock=clock.monotonic_seconds,
+            clock=monotonic_seconds,
         )
 
     def _mesh(self, writer: Writer) -> Mesh:
         identity = self._store.identity
         return Mesh(
-            wiring.place(self._config),
+            wiring.mesh_settings(self._config),
             self._key.key,
             CurvePair(identity.public_key.encode(), identity.secret_key.encode()),
             node_id=identity.node_id,
-            session=self._store.start,
+            incarnation=self._store.start,
             database=self._folder / DATABASE,
             install=writer.install,
             serve=self._asked,
+            condition=partial(condition, self._config.slots, self._started_wall_us),
         )
 
     async def _asked(self, sender: str, call: Call) -> Answered:
@@ -349,19 +348,33 @@ class Process:
             raise NoLeader("this agent is starting")
         return await self._answering(sender, call)
 
-    def _answer(self, parts: Parts, app: Api) -> None:
+    def _answer(self, parts: Parts, app: Api, trials: Trials) -> None:
         own_api = partial(ask_inside, app, most=ANSWER_BYTES_MAX)
-        self._answering = Answering(parts.agent, read_here(parts.processes), own_api, self._passing_secret)
+        answering = Answering(parts.agent, read_here(parts.processes), own_api, self._passing_secret)
 
-    def _housekeeping(self, agent: Agent, processes: Processes) -> Housekeeping:
-        return Housekeeping(
+        async def answer(sender: str, call: Call) -> Answered:
+            return await (trials.answer if call.method == TRIAL else answering)(sender, call)
+
+        self._answering = answer
+
+    def _notify(self, parts: Parts, sender: Sender) -> Trials:
+        """Send notifications from now on. Returns what sends test messages."""
+
+        def deliver(message: Message, receiver: Receiver) -> None:
+            sender.begin(message, receiver, lambda said: parts.driver.handle(Delivered(message.id, said)))
+
+        parts.driver.deliver_with(deliver)
+        return Trials(parts.agent, self._store.identity.node_id, parts.mesh.calls, sender.send)
+
+    def _cleanup(self, agent: Agent, processes: Processes) -> Cleanup:
+        return Cleanup(
             processes,
             self._store.tables.execution_by_id,
             holds_log=lambda: agent.holds_log,
             recovered_wall_us=lambda: agent.state.recovered[0],
             orphan_age_us=self._config.output_orphan_age_us,
             total_bytes_max=self._config.output_total_max_bytes,
-            wall_clock_us=clock.wall_clock_us,
+            wall_clock_us=wall_clock_us,
         )
 
     def _settings(self, loaded: Loaded, local: Token, wall_us: int, endpoint: Endpoint) -> Settings:
@@ -370,8 +383,9 @@ class Process:
         return wiring.core_settings(
             self._config,
             identity,
-            session=self._store.start,
+            incarnation=self._store.start,
             start_id=random_id()[:START_ID_DIGITS],
+            boot_start=first_start(self._folder, identity.node_id, self._store.start, this_boot()),
             cluster=random_id(),
             tokens=(admin_token(self._folder, wall_us), local) if fresh else (),
             local=local,
@@ -380,27 +394,36 @@ class Process:
             made_key=self._made_key,
         )
 
-    def _standing(self, parts: Parts) -> Standing:
-        node_id, started_wall_us = self._store.identity.node_id, clock.wall_clock_us()
-        facts = wiring.facts(self._config, node_id, self._key.key.fingerprint, started_wall_us)
-        return Standing(parts.agent, facts, clock.now, parts.mesh.refused)
+    def _status(self, parts: Parts) -> AgentStatus:
+        node_id = self._store.identity.node_id
+        facts = wiring.facts(self._config, node_id, self._key.key.fingerprint, self._started_wall_us)
+        disk, others = DataDisk(self._folder), self._other_clusters(parts)
+        return AgentStatus(parts.agent, facts, now, parts.mesh.refused, disk, others.warning)
 
-    def _api(self, parts: Parts, standing: Standing) -> Api:
+    def _other_clusters(self, parts: Parts) -> OtherClusters:
+        return OtherClusters(parts.agent, parts.mesh, self._key.source)
+
+    def _api(self, parts: Parts, status: AgentStatus, trials: Trials) -> Api:
         service = Service(
             propose=parts.driver.propose,
             catalog=parts.agent.state,
             tables=self._store.tables,
-            cluster=standing,
+            cluster=status,
             read_output=read_here(parts.processes),
         )
-        settings = wiring.api_settings(self._config, self._store.identity.node_id, self._passing_secret)
+        session_key = self._key.key.derive(SESSION_KEY)
+        settings = wiring.api_settings(
+            self._config, self._store.identity.node_id, self._passing_secret, session_key, self._key.key.derive(LABEL)
+        )
         own_token = (self._folder / LOCAL_FILE).read_text(encoding="ascii").strip()
-        return make_app(
+        app = make_app(
             service,
             settings,
-            wall_clock_us=clock.wall_clock_us,
-            monotonic=clock.monotonic_seconds,
-            elsewhere=OtherAgents(
+            wall_clock_us=wall_clock_us,
+            monotonic=monotonic_seconds,
+            more_routes=ROUTES,
+            try_receiver=trials,
+            elsewhere=MeshForwarder(
                 parts.agent,
                 settings.node_id,
                 parts.mesh.calls,
@@ -409,10 +432,12 @@ class Process:
                 index_on_disk=lambda: parts.driver.index_on_disk,
             ),
         )
+        parts.driver.tell_what_is_shown(app.context.changes.written)
+        return app
 
     def _url(self, port: int) -> str:
-        host = {"0.0.0.0": "127.0.0.1", "::": "[::1]"}.get(self._config.http.host, self._config.http.host)
-        return f"{'https' if self._config.tls_cert else 'http'}://{host}:{port}"
+        host = {"0.0.0.0": "127.0.0.1", "::": "::1"}.get(self._config.http.host, self._config.http.host)
+        return f"{'https' if self._config.tls_cert else 'http'}://{Address(host, port)}"
 
     def _found_key(self) -> FoundKey | None:
         """The key this machine holds; None where a new one may be made. Raises StartRefused."""

@@ -1,25 +1,36 @@
 """What the cluster talks about: jobs, executions, members, tokens. Frozen values, no behaviour beyond deriving a name.
 
 Times are integers in microseconds: `_wall_us` is wall time since the Unix epoch, `_cluster_us` is cluster time (never
-steps, never falls; PROTOCOL 7), a plain `_us` is a duration or, where a docstring says so, an instant.
+steps, never falls), a plain `_us` is a duration or, where a docstring says so, an instant.
 """
 
 from __future__ import annotations
 
 import hashlib
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping
+from decimal import Decimal
 from enum import StrEnum
 from typing import Literal
 
-from msgspec import Struct
+from msgspec import Struct, field
+
+from meshcron.notices import NotifyRule
+
+_SIZE = re.compile(r"\s*([0-9]{1,15}(?:\.[0-9]{1,6})?)\s*([KMGT]?)(I?)B?\s*", re.IGNORECASE)
 
 SECOND_US = 1_000_000
+MINUTE_US = 60 * SECOND_US
+HOUR_US = 60 * MINUTE_US
+DAY_US = 24 * HOUR_US
 """Microseconds in a second."""
 
 OUTPUT_TAIL_BYTES = 4096
-"""How much of an execution's output its record carries; the rest stays on the agent that ran it (PROTOCOL 6)."""
+"""How much of an execution's output its record carries; the rest stays on the agent that ran it."""
 
 JOB_BYTES_MAX = 64 * 1024
-"""A job definition as JSON; a larger one is refused with 413 (PROTOCOL 5)."""
+"""A job definition as JSON; a larger one is refused with 413."""
 
 
 class Instant(Struct, frozen=True):
@@ -73,7 +84,7 @@ STATUS_CHANGES: dict[tuple[Status | None, Status], str] = {
     **{(Status.LOST, new): f"after all {why}" for new, why in _ENDED.items()},
     (Status.LOST, Status.SKIPPED): "after all it was never started",
 }
-"""Every change of an execution's status in the catalog, and what it means; None = no record. docs/PROTOCOL.md shows it.
+"""Every change of an execution's status in the catalog, and what it means; None = no record. The runner page draws it.
 What is not here is not applied. Records go with their history."""
 
 Trigger = Literal["schedule", "manual", "parent", "retry", "catch_up", "reboot"]
@@ -81,6 +92,8 @@ Concurrency = Literal["allow", "forbid", "queue", "replace"]
 CatchUp = Literal["skip", "latest", "all"]
 OnLost = Literal["lost", "rerun"]
 When = Literal["success", "failure", "always"]
+SecretForm = Literal["variable", "file"]
+"""How a job gets a secret: as a variable, or as a file whose path the variable holds."""
 Role = Literal["local", "viewer", "operator", "editor", "admin"]
 RANKS: tuple[Role, ...] = ("local", "viewer", "operator", "editor", "admin")
 """Weakest first; a role may do all that the ones before it may. `local` is the own token of an agent that only runs
@@ -113,6 +126,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     timezone: str = ""
     owner: str = ""
     owner_email: str = ""
+    notify: NotifyRule | None = None
     run_as_user: str = ""
     disabled: bool = False
     tags: dict[str, str] | None = None
@@ -146,6 +160,49 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     expires_at_wall_us: int = 0
     ephemeral: bool = False
     history: History = History()
+    crontab_days: bool = False
+    """The two day fields of the schedule follow crontab(5). True only where that makes a difference."""
+    parameters: tuple[str, ...] | None = None
+    """Environment variables that an operator may set when he runs it; None: nobody has said so."""
+    secrets: dict[str, SecretForm] | None = None
+    """The names of its secrets, which are also those of their variables."""
+    listed: bool = True
+    """False: a command that somebody ran by hand (`exec`). It has a history, and stands in no list of jobs."""
+    lock: str = ""
+    """Runs of jobs that name the same lock never run together."""
+    paused_until: int = 0
+    """The wall instant, in microseconds, until which it does not run on its schedule (pauses.py)."""
+    paused_by: str = ""
+    blackout: tuple[str, ...] = ()
+    """Windows in which it does not run on its schedule (core/schedule/blackouts.py)."""
+    skip: tuple[str, ...] = ()
+    """Calendars on whose days it does not run."""
+    weeks: int = 0
+    """2 = it runs every second week, counted from `starts_at`. 0 and 1 = each week."""
+    jitter: int = 0
+    """How much later its ticks may come, in microseconds."""
+
+
+class StoredSecret(Struct, frozen=True):
+    """The body of a resource of the kind `secret`. The value is sealed (vault.py)."""
+
+    sealed: str = ""
+    data_key: str = ""
+    """The name of the data key that opens it, a resource of the same kind."""
+    changed_wall_us: int = 0
+    by: str = ""
+    """Who set it."""
+
+
+class SealedSecret(Struct, frozen=True, array_like=True):
+    """A secret on its way to the process of a job. Only the agent that starts the process opens it."""
+
+    name: str
+    form: SecretForm
+    sealed: str
+    """"" = it was deleted."""
+    key_name: str
+    data_key: str
 
 
 class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -163,6 +220,7 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     success_exit_codes: tuple[int, ...] = (0,)
     nice: int = 0
     limits: Limits = Limits()
+    secrets: tuple[SealedSecret, ...] = ()
 
 
 class Launch(Struct, frozen=True, kw_only=True):
@@ -179,6 +237,7 @@ class Launch(Struct, frozen=True, kw_only=True):
     payload: str
     nice: int
     limits: Limits
+    secrets: tuple[SealedSecret, ...] = ()
 
 
 class Ending(Struct, frozen=True, kw_only=True):
@@ -207,7 +266,7 @@ class Member(Struct, frozen=True, kw_only=True):
     public_key: str = ""
     """CURVE, Z85: what every connection of this member is checked against."""
     priority: int = 100
-    eligible: bool = True
+    can_vote: bool = field(default=True, name="eligible")
     """False: `voter = never`, it neither votes nor holds the log."""
     voter: bool = True
     leaving: bool = False
@@ -228,6 +287,25 @@ class Token(Struct, frozen=True, kw_only=True):
     """0 = never."""
     node_id: str = ""
     """Set on an agent's own local token: valid only on that agent."""
+
+
+ResourceKind = Literal["calendar", "receiver", "secret"]
+
+RESOURCE_BYTES_MAX = 64 * 1024
+"""The body of a resource as JSON; a larger one is refused with 413."""
+
+
+class Resource(Struct, frozen=True):
+    """A named thing that jobs refer to, such as a calendar of holidays. Its kind says what the body means."""
+
+    kind: ResourceKind
+    name: str
+    body: str
+    """JSON."""
+
+
+AWAITS_AGENT = "agent down: it starts when the agent is back"
+"""The reason of an execution that waits for its machine."""
 
 
 class Execution(Struct, frozen=True, kw_only=True):
@@ -257,15 +335,20 @@ class Execution(Struct, frozen=True, kw_only=True):
     output_bytes: int = 0
     output_truncated: bool = False
     until_wall_us: int = 0
-    """Of a range: its last tick."""
+    """The last tick of a range."""
     count: int = 1
-    """Of a range: how many ticks, 0 where counting was not cheap."""
+    """How many ticks a range has, 0 where counting was not cheap."""
     env: dict[str, str] | None = None
     """What a manual run adds to the job's environment."""
     stop: str = ""
     """"leave" or "kill" once somebody asked to stop it: the leader repeats that order until the agent answers."""
     run_failed: bool = False
     """An execution of the same run on another agent has failed for good (decides what children the run has)."""
+
+    @property
+    def awaits_agent(self) -> bool:
+        """Whether it waits for its machine, which is down: nobody was ordered to start it yet."""
+        return self.status is Status.ARMED and self.reason == AWAITS_AGENT
 
     @property
     def public_id(self) -> str:
@@ -281,3 +364,75 @@ def execution_id(cluster: str, run_id: str, node_id: str, attempt: int) -> str:
 def run_group(run_id: str) -> int:
     """The run as a 63-bit integer, for clients that expect Dkron's `group`."""
     return int.from_bytes(hashlib.sha256(run_id.encode()).digest()[:8], "big") >> 1
+
+
+FACT_PREFIX = "meshcron."
+"""A tag of a job with this prefix asks for a fact of the machine (`meshcron.host`, `.os`, `.arch`)."""
+
+
+def has_tags(wanted: Mapping[str, str], tags: Mapping[str, str], facts: Mapping[str, str]) -> bool:
+    """Whether an agent with these tags and facts has all that a job wants, as `without_counts` gives it."""
+    return all((facts if key.startswith(FACT_PREFIX) else tags).get(key) == value for key, value in wanted.items())
+
+
+def without_counts(tags: Mapping[str, str] | None) -> dict[str, str]:
+    """The tags of a job, `web` for `web:2`."""
+    return {key: tag_and_count(value)[0] for key, value in (tags or {}).items()}
+
+
+def tag_and_count(text: str) -> tuple[str, int]:
+    """A job's tag in its two parts: `web:2` is ("web", 2), `web` is ("web", 0), without a limit."""
+    value, colon, count = text.rpartition(":")
+    if colon and count.isascii() and count.isdigit() and int(count) > 0:
+        return value, int(count)
+    return text, 0
+
+
+def lowest_count(tags: Mapping[str, str] | None) -> int:
+    """On how many agents a job with these tags runs at most, 0 = on all that have them."""
+    return min((count for _, count in map(tag_and_count, (tags or {}).values()) if count), default=0)
+
+
+def on_one_agent(tags: Mapping[str, str], systems: Iterable[str]) -> dict[str, str]:
+    """The tags of a job, narrowed so that one agent runs it: the lowest count wins, so one tag with `:1` is enough.
+
+    A job without tags gets the operating system that most agents have. `systems`: theirs; without any the answer is {}.
+    """
+    if tags:
+        key = min(tags)
+        return {**tags, key: f"{tag_and_count(tags[key])[0]}:1"}
+    return {f"{FACT_PREFIX}os": f"{system}:1" for system, _ in Counter(systems).most_common(1)}
+
+
+def size_bytes(text: str) -> int:
+    """The number of bytes in a size such as `50MB`, `512MiB`, `1.5g` or `1048576`; 0 where the text is not a size."""
+    found = _SIZE.fullmatch(text)
+    if not found:
+        return 0
+    number, prefix, binary = found.groups()
+    return int(Decimal(number) * (1024 if binary else 1000) ** " KMGT".index(prefix.upper() or " "))
+
+
+class Condition(Struct, frozen=True, array_like=True):
+    """What an agent can do at once, and how busy its machine is."""
+
+    slots: int
+    """Processes that the agent runs at once."""
+    cpus: int
+    load: float | None
+    """Processes that wanted a processor, on average over the last minute. None where the machine does not say."""
+    started_wall_us: int
+    """When the agent started."""
+
+
+_NAMED = re.compile(r"[0-9]+-n[0-9]+")
+
+
+def manual_run_id(uid: int, index: int, *, named: bool) -> str:
+    """The id of a run by hand, from its job and the index of its entry. `named`: on agents that were chosen by name."""
+    return f"{uid}-{'n' if named else 'm'}{index}"
+
+
+def is_named_run(run_id: str) -> bool:
+    """Whether the agents of a run were chosen by name. Then its retries stay on them, too."""
+    return _NAMED.fullmatch(run_id) is not None

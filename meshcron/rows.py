@@ -42,6 +42,10 @@ class MetaRow(Struct, frozen=True, array_like=True):
     value: str
 
 
+LOCK = "lock "
+"""The key of the meta row that names the holder of a lock begins with this; the name of the lock follows."""
+
+
 class JobRow(Struct, frozen=True, array_like=True):
     """A job's definition at one revision, as JSON. `hidden` = deleted, kept while executions are open."""
 
@@ -78,12 +82,14 @@ class ExecutionRow(Struct, frozen=True):
 
 class OwedRow(Struct, frozen=True, array_like=True):
     """A run that must still be decided: a retry, a child, a queued or replacing run, that of an agent's start
-    (`reboot`). `join`: a child that waits for its other parents. `late`: an execution recorded as lost, whose result
-    may still come (`env` = the Execution)."""
+    (`reboot`), one that waits for the lock of its job (`lock`). `join`: a child that waits for its other parents.
+    `late`: an execution recorded as lost, whose result may still come (`env` = the Execution). `away`: a run that
+    waits for a machine which is down (catalog/away.py; `env` = index and `env` of its record, and
+    since when it is down)."""
 
     key: str
     uid: int
-    kind: Literal["retry", "child", "queued", "replace", "reboot", "join", "late"]
+    kind: Literal["retry", "child", "queued", "replace", "reboot", "lock", "join", "late", "away"]
     run_id: str
     attempt: int
     trigger: str
@@ -101,7 +107,7 @@ class CallRow(Struct, frozen=True, array_like=True):
     entry_index: int
     cluster_us: int
     kind: str
-    """Which answer: job, stop, paused, member, token."""
+    """Which answer: job, stop, paused, member, token, resource."""
     answer: str
 
 
@@ -118,7 +124,7 @@ class TokenRow(Struct, frozen=True):
 
 
 class SeenRow(Struct, frozen=True, array_like=True):
-    """What this agent knows of an execution it was ordered to run (PROTOCOL 6, Runner). `order` is the Order as JSON,
+    """What this agent knows of an execution it was ordered to run. `order` is the Order as JSON,
     `result` the ResultItem as JSON once there is one (the outbox)."""
 
     execution_id: str
@@ -170,10 +176,9 @@ class DropHistory(Struct, frozen=True):
     before_wall_us: int = 0
 
 
-Row = (
-    LogRow
-    | LogCut
-    | BallotRow
+KeyedRow = (
+    BallotRow
+    | MarkRow
     | MetaRow
     | JobRow
     | JobStateRow
@@ -184,10 +189,8 @@ Row = (
     | TokenRow
     | SeenRow
     | SpecRow
-    | MarkRow
-    | Drop
-    | DropHistory
 )
+Row = LogRow | LogCut | KeyedRow | Drop | DropHistory
 
 
 class Loaded(Struct, kw_only=True):

@@ -1,25 +1,26 @@
 """What the API may ask of the cluster. Writes are proposed to the leader; reads never enter the core.
 
-Every method may raise the errors of errors.py and nothing else on purpose. What this module needs of the rest of the
-agent it names as Protocols; `main` passes the real ones in.
+Every method may raise the errors of errors.py and nothing else on purpose.
 """
 
 from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable, Collection, Iterator, Mapping, Sequence
-from typing import Protocol, TypeVar
+from typing import TypeVar
 
-from msgspec import Struct
 from msgspec.structs import replace
 
+from meshcron.cluster_views import ALIVE, AgentView, MemberView
 from meshcron.commands import (
     ClearHistory,
     Command,
     DeleteJob,
+    DeleteResource,
     JobAnswer,
     JobView,
     PutJob,
+    PutResource,
     PutToken,
     RemoveMember,
     RevokeToken,
@@ -28,8 +29,11 @@ from meshcron.commands import (
     StopAnswer,
     StopRun,
 )
-from meshcron.errors import NoLeader, OutcomeUnknown, UnknownExecution, UnknownJob
-from meshcron.model import Execution, Member, Status, Token
+from meshcron.errors import NoLeader, OutcomeUnknown, SchedulesPaused, UnknownExecution, UnknownJob
+from meshcron.model import Execution, Job, Member, Resource, ResourceKind, Status, Token, has_tags, without_counts
+from meshcron.notices import Delivery
+from meshcron.pauses import Paused
+from meshcron.service_sources import START_NOTHING, Catalog, Cluster, Explained, JobFacts, OutputChunk, Owed, Tables
 
 Outcome = TypeVar("Outcome")
 
@@ -37,166 +41,10 @@ COMMIT_WAIT_SECONDS = 5.0
 """A write not seen committed within this answers 503 `outcome_unknown` (API.md, Errors)."""
 
 STOP_WAIT_SECONDS = 0.5
-"""For the word of the agents on what was armed at a delete or disable (PROTOCOL 6, Edits)."""
+"""For the word of the agents on what was armed at a delete or disable."""
 
 STOP_LOOK_SECONDS = 0.01
 """Between two looks; a word takes some milliseconds."""
-
-
-class MemberView(Struct, frozen=True, kw_only=True):
-    """A member as the API shows it: committed facts and what this agent knows of its health."""
-
-    node_id: str
-    name: str
-    address: str
-    port: int
-    tags: dict[str, str]
-    facts: dict[str, str]
-    status: int
-    """1 alive, 2 leaving, 3 left, 4 failed (serf's numbers)."""
-    voter: bool
-    leader: bool
-    version: str
-    running: int
-    clock_skew_ms: int = 0
-
-
-class AgentView(Struct, frozen=True, kw_only=True):
-    """This agent and its place in the cluster, for the status page."""
-
-    name: str
-    version: str
-    tags: dict[str, str]
-    cluster: str
-    fingerprint: str
-    term: int
-    generation: int
-    protocol: int
-    """What the cluster speaks (docs/PROTOCOL.md)."""
-    leader: str
-    """Name of the leader, "" when nobody leads."""
-    commit_index: int
-    applied_index: int
-    jobs: int
-    open_executions: int
-    paused: bool
-    encrypted: bool
-    started_wall_us: int
-    warnings: tuple[str, ...] = ()
-    """What the operator should know, e.g. that the API is open."""
-    refused: Mapping[tuple[str, str], int] = {}
-    """How often somebody was not let in since the start: (where, why) -> times."""
-
-
-class Explained(Struct, frozen=True):
-    """A schedule in words and its next ticks."""
-
-    schedule: str
-    timezone: str
-    words: str
-    next_wall_us: tuple[int, ...]
-
-
-class OutputChunk(Struct, frozen=True):
-    """A piece of an execution's output. `next_offset` is where to go on; `ended` = nothing will follow."""
-
-    data: bytes
-    next_offset: int
-    ended: bool
-
-
-class Owed(Protocol):
-    """A run, or an attempt of one, that is still to be decided."""
-
-    @property
-    def uid(self) -> int: ...
-    @property
-    def kind(self) -> str: ...
-    @property
-    def run_id(self) -> str: ...
-
-
-START_NOTHING = frozenset({"late", "join"})
-"""Kinds of Owed that are no run: a lost execution whose result may still come, a child that waits for more parents."""
-
-
-class Catalog(Protocol):
-    """The committed state of jobs, tokens and members, held in memory by the core. Read-only for us."""
-
-    @property
-    def applied(self) -> tuple[int, int, int]:
-        """Index, term and chain CRC of the last entry that is in it."""
-
-    @property
-    def open(self) -> Mapping[str, Execution]:
-        """Every open execution by its id."""
-
-    @property
-    def run_open(self) -> Mapping[str, Collection[str]]:
-        """Run -> its open executions."""
-
-    @property
-    def owed(self) -> Mapping[str, Owed]: ...
-    def job_view(self, name: str) -> JobView | None: ...
-    def job_views(self) -> Sequence[JobView]: ...
-    def job_name(self, uid: int) -> str | None: ...
-    def token_by_hash(self, sha256: str) -> Token | None: ...
-    def tokens(self) -> Sequence[Token]: ...
-
-
-class Tables(Protocol):
-    """The committed rows on disk. Each call is short and indexed."""
-
-    def executions(self, uid: int, *, newest_first: bool, offset: int, limit: int) -> list[Execution]: ...
-    def execution_count(self, uid: int) -> int: ...
-    def execution(self, uid: int, public_id: str) -> Execution | None: ...
-    def run_executions(self, run_id: str) -> list[Execution]: ...
-    def meta(self) -> Mapping[str, str]: ...
-    def history(self, *, filters: Mapping[str, object], offset: int, limit: int) -> list[Execution]: ...
-
-
-class Cluster(Protocol):
-    """What the agent says of itself and its peers."""
-
-    def agent_view(self) -> AgentView: ...
-    def member_views(self) -> Sequence[MemberView]: ...
-    def why_not_ready(self) -> str | None: ...
-    def why_waiting(self, execution: Execution) -> str: ...
-    def check_job(self, command: PutJob) -> None: ...
-    def explain(self, schedule: str, timezone: str, name: str, count: int) -> Explained: ...
-
-
-VIA_HEADER = "X-Meshcron-Via"
-"""`SECRET NODE_ID` on a request that another agent passed on to this one: it is not passed on again, and a token of
-that agent's own is valid."""
-
-
-class Told(Struct, frozen=True):
-    """What another agent answered to a request that was passed on to it."""
-
-    status: int
-    headers: Mapping[str, str]
-    body: bytes
-
-
-class Elsewhere(Protocol):
-    """Other agents that answer for this one: the leader for writes, whoever ran a command for its output."""
-
-    def knows_tokens(self) -> bool:
-        """Whether this agent holds the log: if not, it can judge no token and answer nothing by itself."""
-
-    def where(self) -> str:
-        """Node id of the agent that takes writes, "" = this one. Raises NoLeader."""
-
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> Told | None:
-        """Have that agent answer, or whoever leads instead of it meanwhile; a write is shown here, too, once this
-        returns. None: this agent leads meanwhile, and may do it itself. Raises NoLeader, OutcomeUnknown, TooLarge."""
-
-    def ran_here(self, execution: Execution) -> bool:
-        """Whether this agent holds the output of an execution."""
-
-    async def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
-        """A piece of it from the agent that does. Raises NoLeader where that is not reached."""
 
 
 class Service:
@@ -216,12 +64,21 @@ class Service:
         self._tables = tables
         self._cluster = cluster
         self._read_output = read_output
+        self._names: list[str] = []
+        self._names_at = (0, 0, 0)
+        """The last applied entry when the names were looked at."""
 
     # writes
 
+    def check_job(self, command: PutJob) -> None:
+        """Refuse a schedule that is wrong or never fires, as `put_job` does. Raises InvalidSchedule."""
+        self._cluster.check_job(command)
+
     async def put_job(self, command: PutJob, key: str = "") -> JobAnswer:
         """Create or replace a job. Of a disabled one the answer names what still runs. Raises InvalidRequest,
-        PreconditionFailed, NoLeader, OutcomeUnknown."""
+        PreconditionFailed, NoLeader, OutcomeUnknown, SchedulesPaused (a new job while the whole cluster is paused)."""
+        if self._catalog.paused and command.job.listed and self._catalog.named(command.job.name) is None:
+            raise SchedulesPaused("the whole cluster is paused, and takes no new jobs")
         self._cluster.check_job(command)
         return await self._once_stopped(await self._write(command, key, JobAnswer))
 
@@ -258,6 +115,42 @@ class Service:
         """Remove a token. Raises NotFound."""
         return await self._write(command, key, Token)
 
+    async def put_resource(self, command: PutResource, key: str = "") -> Resource:
+        """Create or replace a resource. Raises Conflict where a member is too old for it."""
+        return await self._write(command, key, Resource)
+
+    async def delete_resource(self, command: DeleteResource, key: str = "") -> Resource:
+        """Remove a resource. Raises NotFound."""
+        return await self._write(command, key, Resource)
+
+    def resources(self, kind: ResourceKind) -> list[Resource]:
+        """The resources of a kind, by name."""
+        return [one for (of_kind, _), one in sorted(self._catalog.resources.items()) if of_kind == kind]
+
+    def deliveries(self) -> Sequence[Delivery]:
+        """How the last try to send a notification went, for each address. A receiver that was never told anything has
+        none."""
+        return self._catalog.deliveries()
+
+    def coming(self, job: Job, count: int) -> tuple[int, ...] | None:
+        """The next ticks at which a job really runs. None = they are those of its schedule."""
+        leaves_out = job.blackout or job.skip or job.weeks > 1 or job.jitter or job.paused_until or self._catalog.paused
+        return self._cluster.coming(job.name, count) if leaves_out else None
+
+    def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
+        """The next ticks at which a job would run if it were stored now. Raises InvalidSchedule."""
+        return self._cluster.coming_of(job, count)
+
+    def calendar_body(self, text: str) -> str:
+        """The days of a file as a calendar is stored. Raises InvalidRequest."""
+        return self._cluster.calendar_body(text)
+
+    def pauses(self) -> tuple[Paused | None, list[Paused]]:
+        """The pause of the whole cluster, None = there is none; those of tags, which may be over."""
+        parts = self._catalog.paused_parts
+        whole = parts.get("", Paused()) if self._catalog.paused else None
+        return whole, [part for tag, part in sorted(parts.items()) if tag]
+
     async def _once_stopped(self, answer: JobAnswer) -> JobAnswer:
         """Once the agents have said whether what was armed has started: names what is open then."""
         named, waited = set(answer.open_executions), 0.0
@@ -287,9 +180,33 @@ class Service:
 
     # reads
 
-    def jobs(self) -> Sequence[JobView]:
-        """Every job, by name."""
-        return self._catalog.job_views()
+    def job_names(self) -> Sequence[str]:
+        """The names of all jobs, in order. They are sorted only when a job came or went."""
+        if self._names_at != self._catalog.applied:
+            uids = self._catalog.uids
+            if len(uids) != len(self._names) or not all(map(uids.__contains__, self._names)):
+                self._names = sorted(uids)
+            self._names_at = self._catalog.applied
+        return self._names
+
+    def job_facts(self, name: str) -> JobFacts | None:
+        """What a job is filtered and sorted by, None where it is gone."""
+        return self._catalog.named(name)
+
+    def all_job_facts(self) -> list[JobFacts]:
+        """The same of every job, by name."""
+        return [facts for facts in map(self._catalog.named, self.job_names()) if facts is not None]
+
+    def job_status(self, facts: JobFacts) -> str:
+        """`running`, or how the last run of a job ended; "" before its first run."""
+        known = self._catalog.open
+        runs = any(known[id_].status is Status.RUNNING for id_ in facts.open_ids)
+        return str(Status.RUNNING) if runs else facts.last_status
+
+    def jobs(self, names: Sequence[str]) -> list[JobView]:
+        """The jobs of these names that still exist."""
+        views = map(self._catalog.job_view, names)
+        return [view for view in views if view is not None]
 
     def job(self, name: str) -> JobView:
         """One job. Raises UnknownJob."""
@@ -297,6 +214,48 @@ class Service:
         if view is None:
             raise UnknownJob(name)
         return view
+
+    def skip_reason(self, view: JobView) -> str:
+        """Why the newest run of a job started on no agent; "" where it started, or where another run ended since."""
+        found = self._tables.skipped(view.uid)
+        if found is None or found[1] <= max(view.last_success_wall_us, view.last_error_wall_us):
+            return ""
+        return found[0]
+
+    def wait_reason(self, uid: int) -> str:
+        """Why the next run of a job that is due does not start, `lock db is held by backup on db1`; "" where none
+        waits."""
+        return next(iter(self._catalog.lock_waits(uid).values()), "")
+
+    def wait_reasons(self, name: str) -> Mapping[str, str]:
+        """The same for each run of a job that waits. Raises UnknownJob."""
+        return self._catalog.lock_waits(self.job(name).uid)
+
+    def lock_holder(self, lock: str) -> str:
+        """The run that holds a lock, `backup on db1`; "" where the lock is free."""
+        return self._catalog.lock_holder(lock)
+
+    def jobs_with_lock(self, lock: str) -> Collection[int]:
+        """The uids of the jobs that name a lock."""
+        return self._catalog.jobs_with_lock(lock)
+
+    def waits_for(self, view: JobView) -> Sequence[str]:
+        """The names of the machines that are down and for which a run of a job waits."""
+        return self._catalog.waits_for(view.uid)
+
+    def runnable(self) -> Callable[[Job], bool]:
+        """A test whether some agent that is alive now has the tags of a job; cheap for many jobs with few tags."""
+        alive = [member for member in self._cluster.member_views() if member.status == ALIVE]
+        known: dict[frozenset[tuple[str, str]], bool] = {}
+
+        def can_run(job: Job) -> bool:
+            wanted = without_counts(job.tags)
+            tags = frozenset(wanted.items())
+            if tags not in known:
+                known[tags] = any(has_tags(wanted, member.tags, member.facts) for member in alive)
+            return known[tags]
+
+        return can_run
 
     def job_name(self, uid: int) -> str:
         """The name of the job an execution belongs to, "" once it is gone."""
@@ -326,10 +285,11 @@ class Service:
         return self._with_reasons(found)
 
     def run_goes_on(self, run_id: str) -> bool:
-        """Whether an execution of a run is open, or another attempt or the run itself is still to be decided."""
+        """Whether an execution of a run is open, or another attempt or the run itself is still to be decided. What
+        waits for a machine that is down does not count: the run is over on all others."""
         if self._catalog.run_open.get(run_id):
             return True
-        return any(owed.run_id == run_id for owed in self._owed())
+        return any(owed.run_id == run_id and owed.kind != "away" for owed in self._owed())
 
     def runs(self, name: str) -> dict[str, list[str]]:
         """The runs of a job that go on, and the public ids of what is open of each: oldest first, those that only wait
@@ -346,16 +306,35 @@ class Service:
         return (owed for owed in self._catalog.owed.values() if owed.kind not in START_NOTHING)
 
     def index(self) -> int:
-        """Of the last entry of the log that jobs, tokens and `run_goes_on` are told from."""
+        """The index of the last log entry that jobs, tokens and `run_goes_on` are told from."""
         return self._catalog.applied[0]
 
     def index_on_disk(self) -> int:
-        """And of the last one that executions are told from: a write behind, at most."""
+        """The index of the last entry that executions are told from: a write behind, at most."""
         return int(self._tables.meta().get("applied", "0").split()[0])
 
     def history(self, *, filters: Mapping[str, object], offset: int = 0, limit: int = 100) -> list[Execution]:
         """Executions of all jobs, newest first; `filters`: uid, agent, status, since_wall_us, until_wall_us."""
         return self._with_reasons(self._tables.history(filters=filters, offset=offset, limit=limit))
+
+    def count_due(self, since_wall_us: int, until_wall_us: int) -> int:
+        """How many executions of all jobs were due from one instant until just before another."""
+        return self._tables.count_due(since_wall_us, until_wall_us)
+
+    def ended_amiss(
+        self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
+    ) -> list[tuple[int, int]]:
+        """A page of what was due in that time and ended in this way, which is not success: uid of the job, and when."""
+        return self._tables.ended_amiss(status, since_wall_us, until_wall_us, offset, limit)
+
+    def open_executions(self) -> Collection[Execution]:
+        """What runs or is about to, as the catalog in memory has it."""
+        return self._catalog.open.values()
+
+    def open_ticks(self) -> list[int]:
+        """When each execution was due that runs, is about to, or waits for its machine."""
+        waiting = [owed.scheduled_wall_us for owed in self._catalog.owed.values() if owed.kind == "away"]
+        return [one.scheduled_wall_us for one in self._catalog.open.values()] + waiting
 
     def _with_reasons(self, executions: list[Execution]) -> list[Execution]:
         """An armed execution whose time has come and that cannot start yet has the reason: it waits."""
@@ -392,9 +371,11 @@ class Service:
         """None when this agent can take writes, else the reason."""
         return self._cluster.why_not_ready()
 
-    def explain(self, schedule: str, timezone: str = "", name: str = "", count: int = 5) -> Explained:
-        """A schedule in words and its next ticks. Raises InvalidSchedule."""
-        return self._cluster.explain(schedule, timezone, name, count)
+    def explain(
+        self, schedule: str, timezone: str = "", name: str = "", count: int = 5, *, crontab_days: bool = False
+    ) -> Explained:
+        """A schedule in words and its next ticks. `crontab_days`: as the field of a job. Raises InvalidSchedule."""
+        return self._cluster.explain(schedule, timezone, name, count, crontab_days=crontab_days)
 
     def tokens(self) -> Sequence[Token]:
         """Every token (never its secret)."""

@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import os
 import re
+import unicodedata
 from collections.abc import Callable, Collection, Iterable
 from difflib import get_close_matches
-from ipaddress import ip_address
+from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Any
 
@@ -21,7 +22,7 @@ from meshcron import durations
 from meshcron.errors import InvalidRequest
 
 NAME_BYTES_MAX = 128
-"""The names of agents obey the rule of the names of jobs (API.md, Both dialects, 14)."""
+"""The names of agents obey the rule of the names of jobs (API.md, Fields)."""
 
 TAG_BYTES_MAX = 255
 """`K=V` in all. Tags travel in every heartbeat and name topics; what is longer is a slip."""
@@ -155,7 +156,7 @@ def size(place: str, value: object) -> int:
 
 def agent_name(place: str, value: object) -> str:
     """A name: letters of any script, digits, `_ - .`, no leading dot; empty stays empty."""
-    name = text(place, value)
+    name = unicodedata.normalize("NFC", text(place, value))  # a Mac writes an umlaut as two characters
     if name.startswith(".") or not all(c.isalnum() or c in "_-." for c in name):
         raise InvalidRequest(place, f"{name!r} is not a name", "letters, digits and _ - . with no leading dot")
     if len(name.encode()) > NAME_BYTES_MAX:
@@ -182,6 +183,24 @@ def ip(place: str, value: object) -> str:
     return host
 
 
+def network(place: str, value: object) -> str:
+    """An IP address, or all addresses of a network such as `172.18.0.0/16`."""
+    given = text(place, value)
+    try:
+        return str(ip_network(given, strict=False))
+    except ValueError:
+        why = f"{given!r} is neither an address nor a network"
+        raise InvalidRequest(place, why, "192.168.1.5 or 172.18.0.0/16") from None
+
+
+def header(place: str, value: object) -> str:
+    """The name of an HTTP header."""
+    name = text(place, value)
+    if not re.fullmatch(r"[A-Za-z0-9-]{1,100}", name):
+        raise InvalidRequest(place, f"{name!r} is not the name of a header", "Remote-User")
+    return name
+
+
 def host(place: str, value: object) -> str:
     """An IP address or DNS name (RFC 1123, and `_`, which LANs use) that others can dial."""
     given = text(place, value)
@@ -197,6 +216,15 @@ def host(place: str, value: object) -> str:
 def optional_host(place: str, value: object) -> str:
     """As `host`; empty stays empty."""
     return host(place, value) if text(place, value) else ""
+
+
+def web_address(place: str, value: object) -> str:
+    """`https://HOST[:PORT]`, without a slash at its end; empty stays empty."""
+    given = text(place, value).rstrip("/")
+    scheme, _, rest = given.partition("://")
+    if given and (scheme not in {"http", "https"} or not rest or re.search(r"[/?#@\s]", rest)):
+        raise InvalidRequest(place, f"{given!r} is not the address of a web page", "https://cron.example.org")
+    return given
 
 
 def listen_address(place: str, value: object) -> Address:
@@ -236,6 +264,23 @@ def listed(item: Reader) -> Reader:
 
     def read(place: str, value: object) -> tuple[object, ...]:
         return tuple(item(place, each) for each in (value if isinstance(value, list | tuple) else [value]))
+
+    return read
+
+
+def mapped(item: Reader) -> Reader:
+    """`K=V` texts or a TOML table, each value read by `item`. A key may hold `=`, as a group of LDAP does."""
+
+    def read(place: str, value: object) -> dict[str, object]:
+        if isinstance(value, dict):
+            return {text(place, name): item(place, content) for name, content in value.items()}
+        found = dict[str, object]()
+        for each in listed(text)(place, value):
+            name, equals, content = str(each).rpartition("=")
+            if not (name.strip() and equals):
+                raise InvalidRequest(place, f"{each!r} is not GROUP=ROLE", "admins=admin")
+            found[name.strip()] = item(place, content.strip())
+        return found
 
     return read
 

@@ -2,25 +2,31 @@
 
 from __future__ import annotations
 
-from meshcron import __version__
-from meshcron.api.settings import ApiSettings, allowed_hosts
-from meshcron.config import Config
+from collections.abc import Callable
+from contextlib import suppress
+
+from meshcron.api.settings import ApiSettings, ProxySettings, allowed_hosts
+from meshcron.config import Config, this_machine
 from meshcron.core.settings import Settings
 from meshcron.core.timing import LAN, SLOW
 from meshcron.messages import Endpoint
 from meshcron.model import Token
 from meshcron.protocol import VOCABULARY
-from meshcron.runtime.peers.mesh import Place
+from meshcron.runtime.notify.sender import Sender
+from meshcron.runtime.peers.mesh import MeshSettings
 from meshcron.runtime.status import Facts, machine_facts
+from meshcron.runtime.tasks import Tasks
 from meshcron.store.directory import Identity
+from meshcron.version import version
 
 
 def core_settings(
     config: Config,
     identity: Identity,
     *,
-    session: int,
+    incarnation: int,
     start_id: str,
+    boot_start: int,
     cluster: str,
     tokens: tuple[Token, ...],
     local: Token,
@@ -28,15 +34,20 @@ def core_settings(
     endpoint: Endpoint,
     made_key: bool,
 ) -> Settings:
-    """For the core. `cluster`, `tokens`: of the cluster that it forms, if it forms one. `generation`: the one that this
-    start opens, 0 = none. `made_key`: nobody else can have this key yet."""
+    """For the core.
+
+    `boot_start` is the number of the first start since the machine booted. `cluster` and `tokens` are those of the
+    cluster that this agent forms, if it forms one. `generation` is the one that this start opens, 0 = none. With
+    `made_key` nobody else can have this key yet.
+    """
     return Settings(
         node_id=identity.node_id,
         name=config.name,
-        session=session,
+        incarnation=incarnation,
         start_id=start_id,
+        boot_start=boot_start,
         tags=dict(config.tag),
-        facts=machine_facts(config.name),
+        facts=machine_facts(config.name, config.run_as),
         slots=config.slots,
         horizon_us=config.horizon_us,
         cluster=cluster,
@@ -46,18 +57,19 @@ def core_settings(
         endpoint=endpoint,
         local_token=local,
         priority=config.priority,
-        eligible=config.voter == "auto",
+        can_vote=config.voter == "auto",
         form_at_once=made_key,
         expect=config.expect,
         timing=SLOW if config.timing == "slow" else LAN,
-        version=__version__,
+        version=version(),
+        page=config.page,
         vocabulary=VOCABULARY,
     )
 
 
-def place(config: Config) -> Place:
+def mesh_settings(config: Config) -> MeshSettings:
     """For the mesh: where this agent listens and looks."""
-    return Place(
+    return MeshSettings(
         bind=config.bind,
         advertise=config.advertise,
         gate_port=config.gate_port,
@@ -77,15 +89,42 @@ def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) 
         name=config.name,
         fingerprint=fingerprint,
         slots=config.slots,
-        machine=machine_facts(config.name),
+        machine=machine_facts(config.name, config.run_as),
         started_wall_us=started_wall_us,
         warnings=tuple(config.warnings()),
+        join=tuple(map(str, config.join)),
     )
 
 
-def api_settings(config: Config, node_id: str, passing_secret: str) -> ApiSettings:
-    """For the API. `passing_secret`: what tells it that a request was passed on."""
-    names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, config.name}
+def sender(config: Config, page: Callable[[], str], wall_clock_us: Callable[[], int], tasks: Tasks) -> Sender:
+    """What sends notifications. `page`: the address of this agent's web page, where nobody has configured one."""
+    return Sender(
+        agent=config.name,
+        page=lambda: config.public_url or page(),
+        listed=config.notify_local,
+        wall_clock_us=wall_clock_us,
+        tasks=tasks,
+    )
+
+
+def machine_names(name: str) -> set[str]:
+    """The names under which a network knows a machine of this name: with and without its domain, and by mDNS. Browsers
+    write letters such as ü in their ASCII form."""
+    first = name.partition(".")[0]
+    names = {name, first, f"{name}.local", f"{first}.local"}
+    for one in tuple(names):
+        with suppress(UnicodeError):
+            names.add(one.encode("idna").decode())
+    return names
+
+
+def api_settings(
+    config: Config, node_id: str, passing_secret: str, session_key: bytes = b"", secrets_key: bytes = b""
+) -> ApiSettings:
+    """For the API. `passing_secret`: what tells it that a request was passed on. `session_key`: signs the cookies of
+    the web page. `secrets_key`: seals secrets."""
+    names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, *config.api_names}
+    names |= machine_names(config.name) | machine_names(this_machine().host_name)
     return ApiSettings(
         agent=config.name,
         allowed_hosts=allowed_hosts(name for name in names if name),
@@ -93,5 +132,12 @@ def api_settings(config: Config, node_id: str, passing_secret: str) -> ApiSettin
         auth_on=config.auth == "on",
         trust_lan=config.trust_lan,
         passing_secret=passing_secret,
+        session_key=session_key,
+        secrets_key=secrets_key,
+        output_max_bytes=config.output_max_bytes,
+        output_total_max_bytes=config.output_total_max_bytes,
+        output_orphan_age_us=config.output_orphan_age_us,
+        job_timezone="" if config.job_timezone == "local" else config.job_timezone,  # a browser has no terminal
+        proxy=ProxySettings(config.proxy, config.proxy_user, config.proxy_groups, config.proxy_role),
         access_log=config.log_level == "debug",
     )

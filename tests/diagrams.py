@@ -1,6 +1,7 @@
-"""The state diagrams of docs/PROTOCOL.md, made from the tables that the code goes by.
+"""The state diagrams of the DESIGN.md pages, made from the tables that the code uses.
 
-`python -m tests.diagrams` writes them anew between their marks; tests/unit/test_diagrams.py demands that they are so.
+`python -m tests.diagrams` writes them between their marks. tests/unit/test_diagrams.py fails while a page differs from
+its table.
 """
 
 from __future__ import annotations
@@ -15,24 +16,24 @@ from meshcron.core.ledger.raft_state import ROLE_CHANGES
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES
 from meshcron.model import STATUS_CHANGES
 
-PAGE = Path(__file__).parents[1] / "docs" / "PROTOCOL.md"
+PAGES = sorted((Path(__file__).parents[1] / "meshcron").rglob("DESIGN.md"))
 
 BLOCK = re.compile(r"(<!-- made from ([\w.]+) by tests/diagrams.py -->\n).*?(<!-- end -->)", re.DOTALL)
 
 Changes = Mapping[Any, str]
-"""(old, new) -> what brings it about; None = there is nothing yet, or no more."""
+"""(old state, new state) -> what causes the change. None stands for "does not exist"."""
 
 TABLES: dict[str, Changes] = {
     "core.catalog.members.STANDING_CHANGES": STANDING_CHANGES,
     "core.ledger.raft_state.ROLE_CHANGES": {(None, "follower"): "start", **ROLE_CHANGES},
     "core.runner.execution.SEEN_CHANGES": {
         **SEEN_CHANGES,
-        ("accepted", None): "forgotten by a recovery, which makes it lost",
-        **{(state, None): "forgotten once acknowledged and start_by has passed" for state in sorted(DEAD)},
+        ("accepted", None): "the cluster was recovered, and records it as lost",
+        **{(state, None): "its result is acknowledged and start_by has passed" for state in sorted(DEAD)},
     },
     "model.STATUS_CHANGES": STATUS_CHANGES,
 }
-"""Under the name that the page's mark gives."""
+"""Each table by the name that stands in its mark."""
 
 
 def diagram(changes: Changes) -> str:
@@ -51,4 +52,5 @@ def drawn(page: str) -> str:
 
 
 if __name__ == "__main__":
-    PAGE.write_text(drawn(PAGE.read_text(encoding="utf-8")), encoding="utf-8")
+    for path in PAGES:
+        path.write_text(drawn(path.read_text(encoding="utf-8")), encoding="utf-8")

@@ -43,9 +43,13 @@ _decoder: msgspec.json.Decoder[Entry] = msgspec.json.Decoder(KINDS)
 NEXT = Vocabulary(
     VOCABULARY.protocol + 1,
     _decoder.decode,
-    kinds={Remark: VOCABULARY.protocol + 1},
-    fields={SignedNoop: {"signed": VOCABULARY.protocol + 1}},
+    kinds={**VOCABULARY.kinds, Remark: VOCABULARY.protocol + 1},
+    fields={**VOCABULARY.fields, SignedNoop: {"signed": VOCABULARY.protocol + 1}},
 )
+
+
+TOO_OLD = f"the cluster speaks protocol {NEXT.protocol}, this agent only {VOCABULARY.protocol}"
+"""What this build says where the next one has written."""
 
 
 class NextCatalog(Catalog):
@@ -78,9 +82,12 @@ class NextAgent(Agent):
         signed = SignedNoop(
             self.clock.cluster_us(turn.now), turn.now.wall_us, self.clock.offset_us, f"term {self.ledger.term}"
         )
+        leading = self.leadership.ours
+        if leading is None or not leading.ready:
+            return
+        wanted = [signed, cast("Entry", Remark(f"term {self.ledger.term}"))]
         try:
-            self.ledger.propose(signed, turn)
-            self.ledger.propose(cast("Entry", Remark(f"term {self.ledger.term}")), turn)
+            self.ledger.propose_all(leading.upgrades.prepare(wanted, turn.now), turn)
         except Conflict as not_yet:
             assert not_yet.field == "protocol", not_yet
         else:

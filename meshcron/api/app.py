@@ -13,28 +13,55 @@ from tornado.httputil import HTTPConnection, HTTPHeaders, HTTPMessageDelegate, f
 from tornado.web import Application, HTTPError, RequestHandler
 
 from meshcron import errors
-from meshcron.api import executions, jobs, members, output, runs, schedules, status, tokens
-from meshcron.api.auth import Gate
+from meshcron.api import (
+    ahead,
+    by_hand,
+    calendars,
+    cluster,
+    counts,
+    crontab_import,
+    day,
+    events,
+    executions,
+    job_sets,
+    jobs,
+    notify,
+    output,
+    pauses,
+    runs,
+    secrets,
+    stats,
+    tokens,
+)
+from meshcron.api.auth import Authenticator
+from meshcron.api.board import Board
 from meshcron.api.bodies import printable
-from meshcron.api.context import Context, Refusal
+from meshcron.api.changes import Changes
+from meshcron.api.context import Context, Refusal, TryReceiver
 from meshcron.api.handler import JSON_HEADER
+from meshcron.api.job_list import JobLists
 from meshcron.api.local import Inside
 from meshcron.api.request_guard import Intake
 from meshcron.api.router import Route, Router
 from meshcron.api.settings import ApiSettings
+from meshcron.api.shared_answers import SharedAnswers
 from meshcron.api.views import encode
+from meshcron.forwarding import Forwarder
 from meshcron.model import SECOND_US
-from meshcron.service import Elsewhere, Service
+from meshcron.notices import Message, Receiver, Trial
+from meshcron.service import Service
 
 log = logging.getLogger("meshcron.api")
 
 ROUTES = (
-    Route("/v1", status.StatusPage),
+    Route("/v1", cluster.StatusPage),
     Route("/v1/jobs", jobs.Jobs),
     Route("/v1/jobs/{name}", jobs.OneJob),
     Route("/v1/jobs/{name}/run", runs.StartRun),
+    Route("/v1/jobs/{name}/run-on", by_hand.RunOn),
     Route("/v1/jobs/{name}/runs", runs.OpenRuns),
     Route("/v1/jobs/{name}/toggle", jobs.Toggle),
+    Route("/v1/jobs/{name}/seen", jobs.Seen),
     Route("/v1/jobs/{name}/executions", executions.NewestFirst),
     Route("/v1/jobs/{name}/executions/{id}", executions.OneExecution),
     Route("/v1/jobs/{name}/executions/{id}/output", output.Output),
@@ -45,19 +72,40 @@ ROUTES = (
     Route("/v1/executions/{name}/{id}/kill", executions.KillExecution),
     Route("/v1/runs/{id}", runs.OneRun),
     Route("/v1/runs/{id}/kill", runs.KillRun),
+    Route("/v1/exec", by_hand.Exec),
+    Route("/v1/export", job_sets.Export),
+    Route("/v1/apply", job_sets.Apply),
+    Route("/v1/import", crontab_import.Import),
     Route("/v1/history", executions.History),
+    Route("/v1/history/counts", counts.Counts),
     Route("/v1/busy", executions.Busy),
-    Route("/v1/members", members.Members),
-    Route("/v1/members/{name}", members.OneMember),
-    Route("/v1/leave", members.Leave),
-    Route("/v1/leader", members.Leader),
-    Route("/v1/isleader", members.IsLeader),
-    Route("/v1/explain", schedules.Explain),
+    Route("/v1/events", events.Events),
+    Route("/v1/members", cluster.Members),
+    Route("/v1/members/{name}", cluster.OneMember),
+    Route("/v1/leave", cluster.Leave),
+    Route("/v1/jobs/{name}/next", ahead.NextTicks),
+    Route("/v1/calendars", calendars.Calendars),
+    Route("/v1/calendars/{name}", calendars.OneCalendar),
+    Route("/v1/pause", pauses.Pause),
+    Route("/v1/unpause", pauses.Unpause),
+    Route("/v1/leader", cluster.Leader),
+    Route("/v1/isleader", cluster.IsLeader),
+    Route("/v1/explain", cluster.Explain),
+    Route("/v1/upcoming", ahead.Upcoming),
+    Route("/v1/match", ahead.Match),
+    Route("/v1/day", day.Day),
+    Route("/v1/stats", stats.Stats),
+    Route("/v1/notify", notify.Receivers),
+    Route("/v1/notify/{name}", notify.OneReceiver),
+    Route("/v1/notify/{name}/test", notify.ReceiverTest),
+    Route("/v1/secrets", secrets.Secrets),
+    Route("/v1/secrets/{name}", secrets.OneSecret),
+    Route("/v1/secrets-key", secrets.Protect),
     Route("/v1/tokens", tokens.Tokens),
     Route("/v1/tokens/{id}", tokens.OneToken),
-    Route("/metrics", status.Metrics),
-    Route("/health", status.Health),
-    Route("/ready", status.Ready),
+    Route("/metrics", cluster.Metrics),
+    Route("/health", cluster.Health),
+    Route("/ready", cluster.Ready),
 )
 """Every path, with or without a slash at its end."""
 
@@ -75,6 +123,8 @@ STATUS: Mapping[type[BaseException], int] = MappingProxyType(
         errors.NotLeader: HTTPStatus.SERVICE_UNAVAILABLE,
         errors.NoLeader: HTTPStatus.SERVICE_UNAVAILABLE,
         errors.OutcomeUnknown: HTTPStatus.SERVICE_UNAVAILABLE,
+        errors.NoEvents: HTTPStatus.SERVICE_UNAVAILABLE,
+        errors.SchedulesPaused: HTTPStatus.SERVICE_UNAVAILABLE,
     }
 )
 """Error -> status; a class not in it counts as the nearest of its bases that is, at last as 500."""
@@ -82,7 +132,7 @@ STATUS: Mapping[type[BaseException], int] = MappingProxyType(
 HTTP_ERRORS: Mapping[int, tuple[str, str, str]] = MappingProxyType(
     {
         HTTPStatus.BAD_REQUEST: ("invalid_request", "the request is malformed", "percent-encode UTF-8 in the URL"),
-        HTTPStatus.NOT_FOUND: ("no_such_path", "there is nothing at this path", "docs/API.md lists all paths"),
+        HTTPStatus.NOT_FOUND: ("no_such_path", "there is nothing at this path", "the paths are like /v1/jobs"),
         HTTPStatus.METHOD_NOT_ALLOWED: ("method_not_allowed", "this path has no such method", "see Allow"),
         HTTPStatus.LENGTH_REQUIRED: ("length_required", "this needs a body", "send JSON with Content-Length"),
         HTTPStatus.REQUEST_URI_TOO_LONG: ("uri_too_long", "the URL is too long", "shorten it"),
@@ -91,8 +141,17 @@ HTTP_ERRORS: Mapping[int, tuple[str, str, str]] = MappingProxyType(
 )
 """What HTTP itself refuses: status -> code, message, hint."""
 
+NO_HEADERS: Mapping[str, str] = MappingProxyType({})
+
+BEARER = 'Bearer realm="meshcron"'
+BASIC = 'Basic realm="meshcron"'
+"""The two ways to send a token, as a 401 offers them."""
+
+BROWSER = "Mozilla/"
+"""How the User-Agent of every browser begins."""
+
 RETRY_SECONDS = 1
-"""When to try again while nobody leads: a fail-over takes 1.3 s at worst (DESIGN, Speed)."""
+"""When to try again while nobody leads: a fail-over takes 1.3 s at worst."""
 
 LOGGED_CHARS_MAX = 200
 """Characters of a path in the access log."""
@@ -134,13 +193,20 @@ class Api(Application):
                 milliseconds,
             )
 
-    def plain_refusal(self, error: BaseException) -> tuple[int, HTTPHeaders, bytes]:
-        """An error as status, headers and body, for where no handler answers."""
-        refused = self.context.refusal(error)
-        body = encode({"error": refused.error})
+    def plain_refusal(
+        self, error: BaseException, asked: Mapping[str, str] = NO_HEADERS
+    ) -> tuple[int, HTTPHeaders, bytes]:
+        """An error as status, headers and body, for where no handler answers. `asked`: the headers of the request."""
+        refused = self.context.refusal(error, asked)
+        body = encode(refused.body)
         now = format_timestamp(self.context.wall_clock_us() // SECOND_US)
         own = {"Date": now, "Content-Length": str(len(body))}
         return refused.status, HTTPHeaders(dict(self.context.headers) | refused.headers | own), body
+
+
+async def nobody_sends(message: Message, receiver: Receiver) -> Sequence[Trial]:  # noqa: ARG001
+    """For an API without a cluster."""
+    return ()
 
 
 def make_app(
@@ -150,20 +216,27 @@ def make_app(
     wall_clock_us: Callable[[], int],
     monotonic: Callable[[], float],
     more_routes: Sequence[Route] = (),
-    elsewhere: Elsewhere | None = None,
+    elsewhere: Forwarder | None = None,
+    try_receiver: TryReceiver = nobody_sends,
 ) -> Api:
-    """The API of one agent. `more_routes` are the page's: its handlers are judged by the same gate. `elsewhere`: the
-    agents that answer what this one cannot.
+    """The API of one agent. `more_routes` are the page's; their callers are checked in the same way. `elsewhere`: the
+    agents that answer what this one cannot. `try_receiver` sends test messages.
 
     `wall_clock_us`: microseconds since 1970; `monotonic`: seconds that never step.
     """
+    changes = Changes(service, wall_clock_us)
     context = Context(
         service=service,
         settings=settings,
-        gate=Gate(settings, service.token_by_hash, wall_clock_us, monotonic),
+        authenticator=Authenticator(settings, service.token_by_hash, wall_clock_us, monotonic),
         refusal=refusal,
         wall_clock_us=wall_clock_us,
         monotonic=monotonic,
+        job_lists=JobLists(service, monotonic, wall_clock_us),
+        changes=changes,
+        board=Board(service),
+        shared=SharedAnswers(changes, monotonic),
+        try_receiver=try_receiver,
         elsewhere=elsewhere,
         headers=(
             ("Content-Type", JSON_HEADER),
@@ -175,13 +248,13 @@ def make_app(
     return Api(context, Router((*ROUTES, *more_routes)))
 
 
-def refusal(error: BaseException) -> Refusal:
-    """The answer to an error: all of API.md's "Errors" is here."""
+def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> Refusal:
+    """The answer to an error: all of API.md's "Errors" is here. `asked`: the headers of the request."""
     if isinstance(error, HTTPError):
         return _http_refusal(error.status_code)
     for kind in type(error).__mro__:
         if kind in STATUS and isinstance(error, errors.MeshcronError):
-            return Refusal(STATUS[kind], _shape(error), _headers(error))
+            return Refusal(STATUS[kind], _shape(error), _headers(error, asked))
     return _http_refusal(HTTPStatus.INTERNAL_SERVER_ERROR)
 
 
@@ -215,10 +288,13 @@ def _hint(error: errors.MeshcronError) -> str:
     return str(getattr(error, "hint", ""))
 
 
-def _headers(error: errors.MeshcronError) -> dict[str, str]:
+def _headers(error: errors.MeshcronError, asked: Mapping[str, str]) -> dict[str, str]:
     match error:
         case errors.Unauthenticated():
-            return {"WWW-Authenticate": 'Bearer realm="meshcron"'}
+            # wget and Python's urllib send a password only once Basic is offered. A browser would ask its user for a
+            # password, and then send it with every request that any page makes.
+            browser = asked.get("User-Agent", "").startswith(BROWSER) or "Sec-Fetch-Mode" in asked
+            return {"WWW-Authenticate": BEARER if browser else f"{BEARER}, {BASIC}"}
         case errors.TooManyAttempts():
             return {"Retry-After": str(error.retry_after_seconds)}
         case errors.NotLeader() | errors.NoLeader() | errors.OutcomeUnknown():

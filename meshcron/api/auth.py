@@ -13,9 +13,13 @@ from ipaddress import IPv6Address, ip_address, ip_network
 from typing import Literal
 
 from msgspec import Struct
+from tornado.httputil import HTTPHeaders
 
+from meshcron.api.proxy import Proxies
+from meshcron.api.session import Tickets
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
+from meshcron.forwarding import USER_HEADER
 from meshcron.model import RANKS, Role, Token
 from meshcron.values import is_loopback
 
@@ -48,6 +52,8 @@ class Caller(Struct, frozen=True):
     role: Role
     token_id: str
     actor: str
+    user: str = ""
+    """The name of a person whom a reverse proxy has signed in."""
 
     def may(self, need: Need) -> bool:
         """True where the role reaches."""
@@ -89,7 +95,7 @@ class Throttle:
             del self._known[next(iter(self._known))]
 
 
-class Gate:
+class Authenticator:
     """Decides who a request comes from. The only place that reads a secret."""
 
     def __init__(
@@ -103,15 +109,19 @@ class Gate:
         self._token_by_hash = token_by_hash
         self._wall_clock_us = wall_clock_us
         self._throttle = Throttle(monotonic)
+        self.tickets = Tickets(settings.session_key)
+        self.proxies = Proxies(settings.proxy)
         self.wrong_tokens = 0
         """Since the start."""
 
-    def admit(self, authorization: str | None, remote_ip: str, via: str = "") -> Caller:
-        """The caller with this `Authorization`. `via`: the node id of the agent that passed the request on; then a
-        token is needed in any case, and that agent's own one is valid. Raises Unauthenticated, TooManyAttempts,
-        Forbidden."""
+    def admit(self, authorization: str | None, remote_ip: str, via: str = "", session: str = "") -> Caller:
+        """The caller with this `Authorization`, or without that the one with this `session`, the web page's cookie.
+        `via`: the node id of the agent that passed the request on; then a token is needed in any case, and that agent's
+        own one is valid. Raises Unauthenticated, TooManyAttempts, Forbidden."""
         if not self._settings.auth_on and not via:
             return self._anybody(remote_ip)
+        if authorization is None and session:
+            return self._signed_in(session, via or remote_ip)
         if authorization is None:
             raise Unauthenticated("no token: send Authorization: Bearer, or the token as Basic password")
         digest = token_hash(secret_of(authorization))
@@ -124,6 +134,31 @@ class Gate:
             raise Unauthenticated("this token is not valid here, or no longer")
         self._throttle.right(address, digest)
         return Caller(role=token.role, token_id=token.id, actor=f"{token.name}@{via[:8] or remote_ip}")
+
+    def from_proxy(self, headers: HTTPHeaders, remote_ip: str, via: str = "") -> Caller | None:
+        """Somebody whom a reverse proxy has signed in, at this agent or at `via`, which passed his request on. Raises
+        Forbidden, Unauthenticated."""
+        if via:
+            return self._vouched_for(headers[USER_HEADER], via) if USER_HEADER in headers else None
+        user = self.proxies.user(headers, remote_ip) if self._settings.auth_on else None
+        return _proxied(user.name, user.role, remote_ip) if user else None
+
+    def _vouched_for(self, said: str, via: str) -> Caller:
+        secret, _, rest = said.partition(" ")
+        role, _, name = rest.partition(" ")
+        token = self._token(token_hash(secret), via)
+        if token is None or token.node_id != via or role not in RANKS:
+            raise Unauthenticated("the agent that passed this on cannot vouch for its sender")
+        return _proxied(name, min(token.role, role, key=RANKS.index), via[:8])
+
+    def _signed_in(self, session: str, remote: str) -> Caller:
+        """The caller of a cookie. Raises Unauthenticated where it has expired, or where its token has or is revoked. An
+        agent's own token is valid here, too: whoever may read it may read the cluster key."""
+        ticket = self.tickets.read_session(session, self._wall_clock_us())
+        token = self._token_by_hash(ticket.token_sha256) if ticket else None
+        if token is None or self._has_expired(token):
+            raise Unauthenticated("you are no longer signed in")
+        return Caller(role=token.role, token_id=token.id, actor=f"{token.name}@{remote}")
 
     def _anybody(self, remote_ip: str) -> Caller:
         if not self._settings.trust_lan and not is_loopback(remote_ip):
@@ -143,9 +178,14 @@ class Gate:
             return None
         if found.node_id and found.node_id != node_id:
             return None
-        if found.expires_wall_us and found.expires_wall_us <= self._wall_clock_us():
-            return None
-        return found
+        return None if self._has_expired(found) else found
+
+    def _has_expired(self, token: Token) -> bool:
+        return bool(token.expires_wall_us) and token.expires_wall_us <= self._wall_clock_us()
+
+
+def _proxied(name: str, role: Role, remote: str) -> Caller:
+    return Caller(role=role, token_id=f"proxy {name}", actor=f"{name}@{remote}", user=name)
 
 
 def secret_of(authorization: str) -> str:

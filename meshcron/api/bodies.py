@@ -11,6 +11,7 @@ import math
 import re
 
 from meshcron.errors import InvalidRequest
+from meshcron.files import SAVE_AS_UTF_8, saved_text
 
 DEPTH_MAX = 32
 """Objects and arrays inside each other. A job needs three; the parser recurses."""
@@ -24,7 +25,6 @@ DIGITS_MAX = 400
 _STRINGS = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
 _NOT_BRACKETS = re.compile(r"[^\[\]{}]+")
 _HALF_A_PAIR = re.compile("[\ud800-\udfff]")
-_BOM = "\ufeff"
 
 JsonObject = dict[str, object]
 
@@ -40,13 +40,11 @@ def parse_object(body: bytes) -> JsonObject:
 def parse(body: bytes) -> object:
     """The JSON value that a body holds: finite numbers, unique keys, no NUL, no lone surrogate, bounded depth."""
     try:
-        text = body.decode("utf-8")
-    except UnicodeDecodeError as error:
-        raise InvalidRequest("body", f"is not UTF-8 at byte {error.start}", "send JSON as UTF-8") from None
+        text = saved_text(body)
+    except ValueError as error:
+        raise InvalidRequest("body", str(error), SAVE_AS_UTF_8) from None
     if not text.strip():
         raise InvalidRequest("body", "is empty", "send a JSON object")
-    if text.startswith(_BOM):
-        raise InvalidRequest("body", "starts with a byte order mark", "send UTF-8 without one")
     _check_shape(text)
     try:
         value = _decoded(text)

@@ -2,13 +2,19 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 
 from msgspec import Struct
 
-from meshcron.api.auth import Gate
+from meshcron.api.auth import Authenticator
+from meshcron.api.board import Board
+from meshcron.api.changes import Changes
+from meshcron.api.job_list import JobLists
 from meshcron.api.settings import ApiSettings
-from meshcron.service import Elsewhere, Service
+from meshcron.api.shared_answers import SharedAnswers
+from meshcron.forwarding import Forwarder
+from meshcron.notices import Message, Receiver, Trial
+from meshcron.service import Service
 
 
 class Refusal(Struct, frozen=True):
@@ -18,19 +24,33 @@ class Refusal(Struct, frozen=True):
     error: dict[str, object]
     headers: dict[str, str]
 
+    @property
+    def body(self) -> dict[str, object]:
+        """The answer's JSON. `message` stands at the top, too, where the clients of Dkron look for it."""
+        return {"error": self.error, "message": self.error["message"]}
+
+
+TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[Trial]]]
+"""Has every agent that may lead send a test message."""
+
 
 class Context(Struct, frozen=True, kw_only=True):
     """The agent behind the API, and what the API decides with."""
 
     service: Service
     settings: ApiSettings
-    gate: Gate
-    refusal: Callable[[BaseException], Refusal]
-    """Error -> answer, the one mapping (app.py)."""
+    authenticator: Authenticator
+    refusal: Callable[[BaseException, Mapping[str, str]], Refusal]
+    """Error and headers of the request -> answer, the one mapping (app.py)."""
     wall_clock_us: Callable[[], int]
     monotonic: Callable[[], float]
     """Seconds."""
+    job_lists: JobLists
+    changes: Changes
+    board: Board
+    shared: SharedAnswers
     headers: tuple[tuple[str, str], ...]
     """Sent with every answer."""
-    elsewhere: Elsewhere | None = None
+    try_receiver: TryReceiver
+    elsewhere: Forwarder | None = None
     """Other agents; None where this one is alone for good (tests)."""

@@ -6,12 +6,12 @@ import asyncio
 from itertools import count
 from typing import TYPE_CHECKING, ClassVar
 
-from meshcron.api import execution_list, fields, job_answers, views
+from meshcron.api import execution_list, fields, job_writes, views
 from meshcron.api.handler import LIST_SLICE, Handler
 from meshcron.api.output import piece
 from meshcron.api.query import Query
 from meshcron.commands import ClearHistory, StopRun
-from meshcron.errors import Conflict, InvalidRequest, NoLeader, UnknownExecution
+from meshcron.errors import Conflict, InvalidRequest, NoLeader, UnknownExecution, UnknownJob
 from meshcron.model import OUTPUT_TAIL_BYTES, Execution, Status
 from meshcron.service import Service
 
@@ -30,7 +30,7 @@ OUTPUT_SHOWN_MAX = 1024 * 1024
 
 OUTPUT_SECONDS = 3.0
 """How long another agent may take to show it: whoever passed the request on waits for 6 s in all
-(runtime/peers/calls)."""
+(runtime/peers/rpc)."""
 
 
 class NewestFirst(Handler):
@@ -40,7 +40,7 @@ class NewestFirst(Handler):
     DESCENDING: ClassVar[bool] = True
 
     async def get(self, name: str) -> None:
-        """The job's executions, paged and sorted as API.md, point 7 says."""
+        """The job's executions, paged and sorted (API.md, Lists)."""
         query = self.query
         page = query.page(descending=self.DESCENDING)
         limit = query.whole("output_size_limit")
@@ -50,7 +50,7 @@ class NewestFirst(Handler):
     async def delete(self, name: str) -> None:
         """Forgets what has ended, and the counters, of exactly this job; answers with the job."""
         command = ClearHistory(name=fields.name(name, "name"), actor=self.actor)
-        job_answers.show_answer(self, await self.context.service.clear_history(command, self.key))
+        job_writes.show_answer(self, await self.context.service.clear_history(command, self.key))
 
 
 class OldestFirst(NewestFirst):
@@ -80,7 +80,7 @@ class KillExecution(Handler):
         """Answers with the executions that were open, when the kill is committed: none where only its own retry was
         given up. Raises Conflict where it has ended and is owed none."""
         service = self.context.service
-        found = service.execution(fields.name(name, "name"), execution_id)
+        found = _to_kill(service, fields.name(name, "name"), execution_id)
         command = StopRun(run_id=found.run_id, execution_id=found.id, actor=self.actor)
         try:
             answer = await service.stop_run(command, self.key)
@@ -122,6 +122,19 @@ class Busy(Handler):
         found.reverse()
         page, limit = self.query.page(execution_list.NATURAL), self.query.whole("output_size_limit")
         await self.show_list(execution_list.slices(service, page.of(found), limit), len(found))
+
+
+def _to_kill(service: Service, name: str, execution_id: str) -> Execution:
+    """An execution of a job, also of a job that was removed while the execution runs. Raises UnknownJob,
+    UnknownExecution."""
+    try:
+        return service.execution(name, execution_id)
+    except (UnknownJob, UnknownExecution):
+        running = service.history(filters={"status": Status.RUNNING}, limit=HISTORY_MAX)
+        for each in running:
+            if each.public_id == execution_id and service.job_name(each.uid) == name:
+                return each
+        raise
 
 
 def history_filters(service: Service, query: Query) -> dict[str, object]:

@@ -28,7 +28,7 @@ TEXT_CHARS_MAX = 1024 * 1024
 the whole job, which is refused as such (413)."""
 
 NAME_BYTES_MAX = 128
-"""A job's name in UTF-8 (API.md, point 14)."""
+"""A job's name in UTF-8 (API.md, Fields)."""
 
 ITEMS_MAX = 256
 """Entries of one map or list of a job."""
@@ -76,7 +76,7 @@ def text(value: object, path: str) -> str:
 
 
 def name(value: object, path: str) -> str:
-    """The name of a job: letters of any script, digits, `_ - .`, no leading dot, 1-128 bytes, NFC (point 14)."""
+    """The name of a job: letters of any script, digits, `_ - .`, no leading dot, 1-128 bytes, NFC (API.md, Fields)."""
     found = _string(value, path, TEXT_CHARS_MAX)
     if _ASCII_NAME.fullmatch(found):
         return found
@@ -212,7 +212,7 @@ def timezone(value: object, path: str) -> str:
 
 
 def scalar(value: object, path: str) -> str:
-    """A string, number or boolean as text, as Dkron's clients send them in maps (point 9)."""
+    """A string, number or boolean as text, as Dkron's clients send them in maps (API.md, Fields)."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int | float):
@@ -241,11 +241,17 @@ def env(value: object, path: str) -> dict[str, str]:
     """A map of environment variables; MESHCRON_ is ours."""
     found = texts(value, path)
     for key in found:
-        where = f"{path}.{printable(key)}"
-        if not _VARIABLE.fullmatch(key):
-            raise InvalidRequest(where, "is not the name of a variable", "letters, digits and _")
-        if key.startswith(_OWN_VARIABLES):
-            raise InvalidRequest(where, f"names that start with {_OWN_VARIABLES} are set by the agent", "rename it")
+        variable(key, f"{path}.{printable(key)}")
+    return found
+
+
+def variable(value: object, path: str) -> str:
+    """The name of an environment variable; MESHCRON_ is ours."""
+    found = _string(value, path, TEXT_CHARS_MAX)
+    if not _VARIABLE.fullmatch(found):
+        raise InvalidRequest(path, "is not the name of a variable", "letters, digits and _")
+    if found.startswith(_OWN_VARIABLES):
+        raise InvalidRequest(path, f"names that start with {_OWN_VARIABLES} are set by the agent", "rename it")
     return found
 
 

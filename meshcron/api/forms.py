@@ -1,6 +1,6 @@
 """What callers write: JSON objects become a Job, the parameters of a run, a token. Syntax only; no clock, no cluster.
 
-Both dialects are read at once (API.md, point 9). Where a body says one thing under two names, as a client does that
+Both dialects are read at once (API.md, Fields). Where a body says one thing under two names, as a client does that
 changed one field of an answer and sent all of it back, the name whose value differs from the stored job counts.
 Unknown keys, counters and whatever else the server computes are ignored.
 """
@@ -9,16 +9,19 @@ from __future__ import annotations
 
 import base64
 import binascii
+from difflib import get_close_matches
 from typing import Any
 
 import msgspec
 from msgspec import Struct
 
-from meshcron.api import fields, views
-from meshcron.api.bodies import JsonObject, merge_patch
+from meshcron import values
+from meshcron.api import fields, notify_rule, views
+from meshcron.api.bodies import JsonObject, merge_patch, printable
 from meshcron.api.fields import Check
+from meshcron.api.marks import keep_marks
 from meshcron.errors import InvalidRequest, TooLarge
-from meshcron.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role
+from meshcron.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role, size_bytes
 
 RETRIES_MAX = 1000
 """More attempts than this are a schedule, not a retry."""
@@ -39,6 +42,12 @@ HISTORY_RUNS_MAX = 100_000
 HISTORY_DAYS_MAX = 3660
 """How much of a job's past may be asked for: ten years."""
 
+SECRETS_MAX = 16
+"""Secrets of one job: with the largest values they still fit into one message."""
+
+WEEKS_MAX = 52
+"""A job that runs more rarely than once a year is better off with dates."""
+
 RUN_ENV_BYTES_MAX = 16 * 1024
 """Names and values that a manual run adds: they travel with every order of the run."""
 
@@ -51,11 +60,29 @@ EXECUTORS = ("shell",)
 Changes = dict[str, Any]
 """Field of Job -> its new value."""
 
+_BLANK = Job(name="", schedule="")
+
+
+def _word(field: str, *words: str) -> Check[str]:
+    """A check for one of a few words. "" is the default of the field: clients written in Go, such as the providers for
+    Terraform, send it for every field that nobody set."""
+    check = fields.choice(*words)
+    return lambda value, path: str(getattr(_BLANK, field)) if value == "" else check(value, path)
+
+
+def _start_deadline(value: object, path: str) -> int:
+    return _BLANK.start_deadline_us if value == "" else fields.deadline(value, path)
+
+
+def _memory(value: object, path: str) -> int:
+    """A number of bytes, or a size such as `512MiB`."""
+    return fields.whole(0, MEMORY_BYTES_MAX)(values.size(path, value) if isinstance(value, str) else value, path)
+
 
 def _limits(value: object, path: str) -> Limits:
     found = fields.members(value, path)
     return Limits(
-        memory_bytes=fields.whole(0, MEMORY_BYTES_MAX)(found.get("memory", 0), f"{path}.memory"),
+        memory_bytes=_memory(found.get("memory", 0), f"{path}.memory"),
         processes=fields.whole(0, PROCESSES_MAX)(found.get("processes", 0), f"{path}.processes"),
     )
 
@@ -76,8 +103,40 @@ def _exit_codes(value: object, path: str) -> tuple[int, ...]:
     return codes
 
 
+def _several(check: Check[str]) -> Check[tuple[str, ...]]:
+    """A check for one text or a list of them. An empty text is none: `set --skip ''` takes all away."""
+
+    def found(value: object, path: str) -> tuple[str, ...]:
+        if isinstance(value, str):
+            return (check(value, path),) if value else ()
+        given = [one for one in value if one != ""] if isinstance(value, list) else value
+        return tuple(dict.fromkeys(fields.items(given, path, check)))
+
+    return found
+
+
 def _parents(value: object, path: str) -> tuple[str, ...]:
     return tuple(dict.fromkeys(fields.items(value, path, fields.name)))
+
+
+def _parameters(value: object, path: str) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(fields.items(value, path, fields.variable)))
+
+
+def _lock(value: object, path: str) -> str:
+    return "" if value == "" else fields.name(value, path)
+
+
+def _secrets(value: object, path: str) -> dict[str, str]:
+    """Names, or an object with how the job gets each."""
+    if isinstance(value, list):
+        value = dict.fromkeys(fields.items(value, path, fields.variable), "variable")
+    given = fields.members(value, path)
+    if len(given) > SECRETS_MAX:
+        raise InvalidRequest(path, f"names more than {SECRETS_MAX} secrets", "put several values into one secret")
+    form = fields.choice("variable", "file")
+    paths = {name: f"{path}.{printable(name)}" for name in given}
+    return {fields.variable(name, paths[name]): form(item, paths[name]) for name, item in given.items()}
 
 
 def _parent(value: object, path: str) -> tuple[str, ...]:
@@ -109,18 +168,19 @@ _JOB: dict[str, tuple[str, Check[Any]]] = {
     "timezone": ("timezone", fields.timezone),
     "owner": ("owner", fields.line()),
     "owner_email": ("owner_email", fields.email),
+    "notify": ("notify", notify_rule.read),
     "run_as_user": ("run_as_user", fields.account),
     "disabled": ("disabled", fields.flag),
     "tags": ("tags", fields.tags),
     "metadata": ("metadata", fields.texts),
     "processors": ("processors", fields.configs),
-    "executor": ("executor", fields.choice(*EXECUTORS)),
-    "concurrency": ("concurrency", fields.choice("allow", "forbid", "queue", "replace")),
-    "on_lost": ("on_lost", fields.choice("lost", "rerun")),
+    "executor": ("executor", _word("executor", *EXECUTORS)),
+    "concurrency": ("concurrency", _word("concurrency", "allow", "forbid", "queue", "replace")),
+    "on_lost": ("on_lost", _word("on_lost", "lost", "rerun")),
     "retries": ("retries", fields.whole(0, RETRIES_MAX)),
     "retry_delay": ("retry_delay_us", fields.duration),
     "retry_backoff": ("retry_backoff", fields.number(1, BACKOFF_MAX)),
-    "retry_on": ("retry_on", fields.choice("same", "other")),
+    "retry_on": ("retry_on", _word("retry_on", "same", "other")),
     "timeout": ("timeout_us", fields.duration),
     "env": ("env", fields.env),
     "cwd": ("cwd", fields.line(4096)),
@@ -130,13 +190,22 @@ _JOB: dict[str, tuple[str, Check[Any]]] = {
     "nice": ("nice", fields.whole(0, NICE_MAX)),
     "limits": ("limits", _limits),
     "history": ("history", _history),
-    "catch_up": ("catch_up", fields.choice("skip", "latest", "all")),
-    "start_deadline": ("start_deadline_us", fields.deadline),
+    "catch_up": ("catch_up", _word("catch_up", "skip", "latest", "all")),
+    "start_deadline": ("start_deadline_us", _start_deadline),
     "parent_jobs": ("parent_jobs", _parents),
-    "when": ("when", fields.choice("success", "failure", "always")),
+    "when": ("when", _word("when", "success", "failure", "always")),
     "starts_at": ("starts_at_wall_us", fields.instant),
     "expires_at": ("expires_at_wall_us", fields.instant),
     "ephemeral": ("ephemeral", fields.flag),
+    "crontab_days": ("crontab_days", fields.flag),
+    "parameters": ("parameters", _parameters),
+    "lock": ("lock", _lock),
+    "secrets": ("secrets", _secrets),
+    "paused_until": ("paused_until", fields.instant),
+    "blackout": ("blackout", _several(fields.line())),
+    "skip": ("skip", _several(fields.name)),
+    "weeks": ("weeks", fields.whole(0, WEEKS_MAX)),
+    "jitter": ("jitter", fields.duration),
 }
 """Key of a job in JSON -> field of Job, and the check that reads it."""
 
@@ -149,12 +218,16 @@ _CONFIG: dict[str, tuple[str, Check[Any]]] = {
     "timeout": ("timeout_us", fields.duration),
     "payload": ("payload", _payload_base64),
 }
-"""The same for the members of `executor_config` that have a field of their own."""
+"""The members of `executor_config` that have a field of their own."""
 
-_MAPS = ("tags", "metadata", "processors", "env", "limits", "history", "executor_config")
+MEM_LIMIT = "mem_limit"
+"""A member of `executor_config` that stays there and is obeyed (core/runner/specs.py)."""
+
+_MAPS = ("tags", "metadata", "processors", "env", "limits", "history", "notify", "executor_config", "secrets")
 """Keys whose members RFC 7396 merges one by one."""
 
-_BLANK = Job(name="", schedule="")
+_EMPTY: JsonObject = {"run_as_user": "", "cwd": "", "env": {}, "timeout": "", "payload": ""}
+"""The keys of a job that have a second name in `executor_config` and may be empty, with what says so."""
 
 
 def job_form(body: JsonObject, stored: Job | None = None, name: str | None = None) -> Job:
@@ -163,9 +236,11 @@ def job_form(body: JsonObject, stored: Job | None = None, name: str | None = Non
     `stored` is the job it replaces, `name` the name in the path. Raises InvalidRequest, TooLarge.
     """
     given = {key: value for key, value in body.items() if value is not None}
-    changes = _changes(given, stored)
+    changes = _changes(given | (_emptied(body, stored) if stored else {}), stored)
     changes.setdefault("name", name)
-    return _whole_job(msgspec.structs.replace(_BLANK, **changes), name)
+    if stored and changes.get("paused_until", 0) == stored.paused_until:
+        changes["paused_by"] = stored.paused_by
+    return _whole_job(keep_marks(msgspec.structs.replace(_BLANK, **changes), stored), name)
 
 
 def job_patch(body: JsonObject, stored: Job) -> Job:
@@ -175,8 +250,65 @@ def job_patch(body: JsonObject, stored: Job) -> Job:
     for key, value in body.items():
         if value is not None:
             given[key] = merge_patch(shown[key], value) if key in _MAPS and isinstance(value, dict) else value
-    changes = _changes(given, stored) | _resets(body)
-    return _whole_job(msgspec.structs.replace(stored, **changes), stored.name)
+    changes = _changes(given, stored)
+    for field, default in _resets(body).items():
+        if changes.get(field, getattr(stored, field)) == getattr(stored, field):  # else its other name was edited
+            changes[field] = default
+    return _whole_job(keep_marks(msgspec.structs.replace(stored, **changes), stored), stored.name)
+
+
+def with_fields(job: Job, body: JsonObject) -> Job:
+    """A job with some fields as a body has them, though the job may not be whole yet. Raises InvalidRequest."""
+    return msgspec.structs.replace(job, **_changes({key: value for key, value in body.items() if value}, None))
+
+
+def without_effect(job: Job) -> list[str]:
+    """Warnings for what `executor_config` holds and nothing obeys."""
+    known = sorted((*_CONFIG, MEM_LIMIT))
+    config = job.executor_config or {}
+    told = [
+        f"executor_config.{printable(key)} has no effect; known keys: {', '.join(known)}"
+        for key in config
+        if key not in known
+    ]
+    written = config.get(MEM_LIMIT, "").strip()
+    if written not in {"", "0"} and not size_bytes(written):
+        told.append(f"executor_config.{MEM_LIMIT} has no effect: {printable(written)} is not a size such as 50MB")
+    return told
+
+
+READ_ONLY = frozenset(
+    "id success_count error_count last_success last_error status".split()
+    + "skip_reason wait_reason waits_for last_run next dependent_jobs seen paused_by".split()
+)
+"""Keys that an answer shows and that a client may send back."""
+
+UNKNOWN_TOLD_MAX = 10
+"""Unknown keys that are named in an answer."""
+
+_INNER = {"limits": ("memory", "processes"), "history": ("runs", "days"), "notify": ("on", "to", "after")}
+"""Keys that hold an object with members of their own."""
+
+
+def unknown_keys(body: JsonObject) -> list[str]:
+    """Warnings for keys of a body that no job has. They stay allowed: clients send some of their own."""
+    known = [*_JOB, "parent_job", "executor_config"]
+    passing = READ_ONLY | {*known, "warnings"}
+    unknown = [(key, key, known) for key, value in body.items() if value is not None and key not in passing]
+    for outer, inner in _INNER.items():
+        held = body.get(outer)
+        if isinstance(held, dict):
+            unknown += [(f"{outer}.{key}", key, list(inner)) for key in held if key not in inner]
+    return [
+        f"{printable(path)} is not a key of a job and has no effect{_meant(key, names)}"
+        for path, key, names in unknown[:UNKNOWN_TOLD_MAX]
+    ]
+
+
+def _meant(key: str, names: list[str]) -> str:
+    """`; did you mean tags?` where a name is much like a key."""
+    close = get_close_matches(printable(key).lower(), names, n=1)
+    return f"; did you mean {close[0]}?" if close else ""
 
 
 def run_form(body: JsonObject) -> dict[str, str] | None:
@@ -273,6 +405,27 @@ def _settle(changes: Changes, field: str, value: object, stored: Job | None, pat
     raise InvalidRequest(path, f"says something else than {other}", "send one of the two, or the same in both")
 
 
+def _emptied(body: JsonObject, stored: Job) -> JsonObject:
+    """What a client emptied with null, while the old value still stands in the body under the field's other name.
+
+    For `parent_job` the unchanged `parent_jobs` show that. For the keys of `executor_config` null counts only in a
+    whole answer that comes back: a job keeps its user when a program always sends `"run_as_user": null` beside
+    `executor_config.su`.
+    """
+    emptied: JsonObject = {}
+    if body.get("parent_job", "") is None and body.get("parent_jobs") == list(stored.parent_jobs):
+        emptied["parent_job"] = ""
+    shown = views.definition(stored)
+    if not shown.keys() <= body.keys():
+        return emptied
+    emptied |= {key: empty for key, empty in _EMPTY.items() if body[key] is None}
+    config = body["executor_config"]
+    if isinstance(config, dict):
+        may_go = views.executor_config(stored).keys() & _CONFIG.keys() - {"command", "shell"}
+        emptied["executor_config"] = config | {key: "" for key in may_go if config.get(key) is None}
+    return emptied
+
+
 def _resets(body: JsonObject) -> Changes:
     """The fields that a patch puts back to their default by naming them null."""
     config = body.get("executor_config", {})
@@ -298,6 +451,8 @@ def _whole_job(job: Job, name: str | None) -> Job:
         job = msgspec.structs.replace(job, schedule=WITHOUT_SCHEDULE)
     if not job.command.strip():
         raise InvalidRequest("command", "is missing", 'e.g. "command": "/usr/bin/date"')
+    if both := sorted((job.secrets or {}).keys() & (job.env or {}).keys()):
+        raise InvalidRequest(f"env.{both[0]}", "has the name of a secret of the job", "take one of the two out")
     if job.name in job.parent_jobs:
         raise InvalidRequest("parent_jobs", "names the job itself", "a job cannot wait for itself")
     if 0 < job.expires_at_wall_us <= job.starts_at_wall_us:

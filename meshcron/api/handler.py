@@ -21,20 +21,31 @@ from meshcron.api.local import Inside
 from meshcron.api.query import Query
 from meshcron.api.views import Shown, encode
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
+from meshcron.forwarding import USER_HEADER
 
 if TYPE_CHECKING:
     from meshcron.api.context import Context
-    from meshcron.service import Elsewhere, Told
+    from meshcron.forwarding import Forwarder, Told
 
 log = logging.getLogger("meshcron.api")
 
 LIST_SLICE = 200
-"""Items of a list made and sent in one turn of the loop, which also schedules (PROTOCOL 8): about 2 ms."""
+"""Items of a list made and sent in one turn of the loop, which also schedules: about 2 ms."""
 
 KEY_CHARS_MAX = 256
 """Characters of an Idempotency-Key; a UUID has 36."""
 
-PASSED_ON = ("Authorization", "Accept", "Idempotency-Key", "If-Match", "If-None-Match", "Last-Event-ID", "Prefer")
+PASSED_ON = (
+    "Authorization",
+    "Accept",
+    "Cookie",
+    "Idempotency-Key",
+    "If-Match",
+    "If-None-Match",
+    "Last-Event-ID",
+    "Prefer",
+    "User-Agent",
+)
 """Headers of a request that mean something to the agent it is passed on to."""
 
 JUDGED_BY = "/v1/leader"
@@ -62,6 +73,8 @@ class Handler(RequestHandler):
     NEEDS: ClassVar[Mapping[str, Need]] = {}
     LOCAL: ClassVar[bool] = False
     """True: about this agent, so no other one ever answers."""
+    TAKES_FORMS: ClassVar[bool] = False
+    """True: a page, which takes the forms of browsers, and checks their hidden field itself."""
 
     context: Context
     admission: Admission
@@ -108,7 +121,7 @@ class Handler(RequestHandler):
         """By which method and path another agent is asked for the same."""
         return self.request.method or "", self.request.uri or "/"
 
-    async def judged_by(self, elsewhere: Elsewhere) -> None:
+    async def judged_by(self, elsewhere: Forwarder) -> None:
         """What only this agent can tell, asked for with a token that only others know: it must open the leader's own
         page of that kind. Refuses with the leader's words."""
         to = elsewhere.where()
@@ -120,7 +133,7 @@ class Handler(RequestHandler):
         if told.status != HTTPStatus.OK:
             self._tell(told)
 
-    async def pass_on(self, elsewhere: Elsewhere, to: str, method: str, uri: str) -> None:
+    async def pass_on(self, elsewhere: Forwarder, to: str, method: str, uri: str) -> None:
         """Lets another agent answer. The token travels along and is judged there again. Where this agent leads by now
         nothing is answered: the handler goes on itself."""
         told = await elsewhere.ask(to, method, uri, self._passed_on(), self.request.body)
@@ -130,8 +143,9 @@ class Handler(RequestHandler):
             raise NoLeader(UNJUDGED) if method in {"GET", "HEAD"} else OutcomeUnknown(UNJUDGED)
 
     def _passed_on(self) -> dict[str, str]:
-        given = self.request.headers
-        return {name: given[name] for name in PASSED_ON if name in given}
+        given, caller = self.request.headers, self.admission.caller
+        passed = {name: given[name] for name in PASSED_ON if name in given}
+        return passed | ({USER_HEADER: f"{caller.role} {caller.user}"} if caller and caller.user else {})
 
     def _tell(self, told: Told) -> None:
         self.set_status(told.status)
@@ -174,13 +188,13 @@ class Handler(RequestHandler):
         """Every error in the one JSON shape."""
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else HTTPError(status_code)
-        refusal = self.context.refusal(error)
+        refusal = self.context.refusal(error, self.request.headers)
         self.set_status(refusal.status)
         for name, value in refusal.headers.items():
             self.set_header(name, value)
         if refusal.status == HTTPStatus.METHOD_NOT_ALLOWED:
             self.set_header("Allow", ", ".join(self.methods()))
-        self.finish(encode({"error": refusal.error}, self.pretty))
+        self.finish(encode(refusal.body, self.pretty))
 
     # For the handlers
 
@@ -235,7 +249,7 @@ class Handler(RequestHandler):
         return parse_object(self.request.body)
 
     def optional_body(self) -> JsonObject:
-        """The same where a body may be left out."""
+        """The JSON object of the body; empty where there is no body."""
         return parse_object(self.request.body) if self.request.body.strip() else {}
 
     def show(self, value: Shown, status: int = HTTPStatus.OK) -> None:
@@ -256,6 +270,12 @@ class Handler(RequestHandler):
                 self.write((joint if begun else opening) + encode(each, self.pretty)[1:-1].strip(b"\n"))
                 begun = True
         self.finish(closing if begun else b"[]")
+
+    async def show_table(self, rows: Sequence[Shown]) -> None:
+        """Answers with a short list, of which the caller may sort and page every column (react-admin sorts all by
+        `id`)."""
+        chosen = self.query.page().of_rows(rows)
+        await self.show_list((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))
 
     async def sent(self) -> bool:
         """Hands what was written to the network, at the reader's pace. False when he is gone."""
@@ -286,6 +306,6 @@ class NoSuchPath(Handler):
         raise HTTPError(HTTPStatus.NOT_FOUND)
 
     def write_error(self, status_code: int, **_: object) -> None:  # noqa: ARG002 - Tornado's signature
-        """The same where Tornado refuses the method before it asks us."""
+        """Answer where Tornado refuses the method before it asks us."""
         error = self.admission.error or HTTPError(HTTPStatus.NOT_FOUND)
         super().write_error(HTTPStatus.NOT_FOUND, exc_info=(type(error), error, None))

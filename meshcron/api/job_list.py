@@ -1,21 +1,31 @@
-"""Which jobs a list shows, and in which order. In slices: a hundred thousand of them must not hold up a tick."""
+"""Which jobs a list shows, and in which order. However many jobs and readers there are, no tick waits for them."""
 
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import Callable, Mapping, Sequence
-from heapq import merge
-from itertools import islice
-from typing import Any
+from itertools import chain
+from operator import itemgetter
+from typing import Any, NamedTuple
 
-from meshcron.api import fields
-from meshcron.api.query import Query
+from msgspec.structs import replace
+
+from meshcron.api import fields, views
+from meshcron.api.last_run import LastRuns
+from meshcron.api.query import Page, Query
+from meshcron.api.views import Shown
 from meshcron.commands import JobView
 from meshcron.errors import InvalidRequest
 from meshcron.model import Status
+from meshcron.service import Service
+from meshcron.service_sources import JobFacts
 
 SLICE = 2000
 """Jobs looked at in one turn of the loop: 1-2 ms."""
+
+READ_SLICE = 25
+"""Jobs looked at in one turn of the loop where the last run of each may be on the disk."""
 
 UNTRIGGERED = "untriggered"
 """How a query says "has no status yet", which is ""."""
@@ -23,78 +33,201 @@ UNTRIGGERED = "untriggered"
 STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))
 """What a job's status may be asked to be: how its last run ended, or that one runs."""
 
-Key = Callable[[JobView], Any]
+Key = Callable[[JobFacts], Any]
+Test = Callable[[JobFacts], bool]
 
 COLUMNS: Mapping[str, Key] = {
-    "id": lambda view: view.job.name,
-    "name": lambda view: view.job.name,
-    "displayname": lambda view: view.job.displayname,
-    "schedule": lambda view: view.job.schedule,
-    "timezone": lambda view: view.job.timezone,
-    "command": lambda view: view.job.command,
-    "owner": lambda view: view.job.owner,
-    "owner_email": lambda view: view.job.owner_email,
-    "run_as_user": lambda view: view.job.run_as_user,
-    "disabled": lambda view: view.job.disabled,
-    "retries": lambda view: view.job.retries,
-    "parent_job": lambda view: view.job.parent_jobs,
-    "concurrency": lambda view: view.job.concurrency,
-    "executor": lambda view: view.job.executor,
-    "timeout": lambda view: view.job.timeout_us,
-    "ephemeral": lambda view: view.job.ephemeral,
-    "starts_at": lambda view: view.job.starts_at_wall_us,
-    "expires_at": lambda view: view.job.expires_at_wall_us,
-    "success_count": lambda view: view.success_count,
-    "error_count": lambda view: view.error_count,
-    "last_success": lambda view: view.last_success_wall_us,
-    "last_error": lambda view: view.last_error_wall_us,
-    "status": lambda view: view.last_status,
-    "next": lambda view: view.next_wall_us or 0,
+    "id": lambda facts: facts.job.name,
+    "name": lambda facts: facts.job.name,
+    "displayname": lambda facts: facts.job.displayname,
+    "schedule": lambda facts: facts.job.schedule,
+    "timezone": lambda facts: facts.job.timezone,
+    "command": lambda facts: facts.job.command,
+    "owner": lambda facts: facts.job.owner,
+    "owner_email": lambda facts: facts.job.owner_email,
+    "run_as_user": lambda facts: facts.job.run_as_user,
+    "disabled": lambda facts: facts.job.disabled,
+    "retries": lambda facts: facts.job.retries,
+    "parent_job": lambda facts: facts.job.parent_jobs,
+    "concurrency": lambda facts: facts.job.concurrency,
+    "executor": lambda facts: facts.job.executor,
+    "timeout": lambda facts: facts.job.timeout_us,
+    "ephemeral": lambda facts: facts.job.ephemeral,
+    "starts_at": lambda facts: facts.job.starts_at_wall_us,
+    "expires_at": lambda facts: facts.job.expires_at_wall_us,
+    "success_count": lambda facts: facts.success_count,
+    "error_count": lambda facts: facts.error_count,
+    "last_success": lambda facts: facts.last_success_wall_us,
+    "last_error": lambda facts: facts.last_error_wall_us,
+    "next": lambda facts: facts.next_wall_us or 0,
 }
-"""Columns to sort by; what is a map or a list has no order."""
+"""Columns to sort by, beside `status`; what is a map or a list has no order."""
+
+STATUS = "status"
+
+PAGING = frozenset({"_start", "_end", "pretty", "recent"})
+"""Parameters that only choose a part of an answer or its form."""
+
+SHARE = 10
+"""Readers together spend at most a part of so many of the time on looking through many jobs: what took 20 ms to find is
+shown for 200 ms."""
+
+KEPT_MAX = 8
+"""Answers that are kept for that; of 100,000 jobs each takes 1 MB."""
 
 
-async def choose(jobs: Sequence[JobView], query: Query) -> tuple[Sequence[JobView], int]:
-    """The page of jobs that a query asks for, and how many pass its filters. `jobs` come by name."""
-    page = query.page()
-    wanted = _filter(query)
-    if page.sort and page.sort not in COLUMNS:
-        raise InvalidRequest("_sort", "is not a column to sort by", "one of " + ", ".join(COLUMNS))
-    key = COLUMNS[page.sort] if page.sort else None
-    if key is None and wanted is None and not page.descending:
-        return jobs[page.start : page.end], len(jobs)
-    slices: list[list[JobView]] = []
-    for at in range(0, len(jobs), SLICE):
-        some = [view for view in jobs[at : at + SLICE] if wanted is None or wanted(view)]
-        slices.append(sorted(some, key=key or COLUMNS["name"], reverse=page.descending))
-        await asyncio.sleep(0)
-    total = sum(map(len, slices))
-    merged = merge(*slices, key=key or COLUMNS["name"], reverse=page.descending)
-    ordered: list[JobView] = []
-    while some := list(islice(merged, SLICE)):
-        ordered += some
-        if page.end is not None and len(ordered) >= page.end:
-            break
-        await asyncio.sleep(0)
-    return ordered[page.start : page.end], total
+class Found(NamedTuple):
+    """The names that a query chose, and until when (by the monotonic clock) others get the same answer."""
+
+    names: list[str]
+    until: float
 
 
-def _filter(query: Query) -> Callable[[JobView], bool] | None:
-    """What a job must be to be shown (API.md, point 7), None where everything passes."""
-    tests: list[Callable[[JobView], bool]] = []
-    if words := (query.text("q") or "").casefold():
-        tests.append(lambda view: words in view.job.name.casefold() or words in view.job.displayname.casefold())
-    if names := frozenset(query.all("id")):
-        tests.append(lambda view: view.job.name in names)
-    if status := query.text("status"):
-        fields.choice(*STATUSES)(status, "status")
-        status = "" if status == UNTRIGGERED else status
-        tests.append(lambda view: view.last_status == status)
-    if given := query.text("disabled"):
-        disabled = fields.flag_word(given, "disabled")
-        tests.append(lambda view: view.job.disabled is disabled)
-    if tags := set(query.members("tags")):
-        tests.append(lambda view: tags <= (view.job.tags or {}).items())
-    if metadata := set(query.members("metadata")):
-        tests.append(lambda view: metadata <= (view.job.metadata or {}).items())
-    return (lambda view: all(test(view) for test in tests)) if tests else None
+NOT_FOUND = Found([], -math.inf)
+"""The search for the answer was interrupted."""
+
+
+class JobLists:
+    """Finds the jobs that a query asks for.
+
+    By name a page costs what is on it. Every other order, and every filter, has to look through all jobs. Where they
+    are more than a slice, those who ask for the same at about the same time share the answer.
+    """
+
+    def __init__(self, service: Service, monotonic: Callable[[], float], wall_clock_us: Callable[[], int]) -> None:
+        self._service = service
+        self._monotonic = monotonic
+        self._wall_clock_us = wall_clock_us
+        self._kept: dict[object, asyncio.Future[Found]] = {}
+        self._last_runs = LastRuns(service)
+        self._turn = asyncio.Lock()
+
+    async def turn(self) -> None:
+        """Waits until a reader of a long list may go on. Between the slices of two readers the loop does all else that
+        is due, so that a tick waits for one slice, not for one of each reader."""
+        async with self._turn:
+            await asyncio.sleep(0)
+
+    def show(self, view: JobView) -> Shown:
+        """A job as every answer shows it, with what only its executions tell."""
+        facts = self._service.job_facts(view.job.name)
+        last_run = self._last_runs.of(facts) if facts else None  # None: it was just deleted
+        if (real := self._service.coming(view.job, 1)) is not None:
+            view = replace(view, next_wall_us=next(iter(real), None))
+        return views.job(
+            view,
+            self._service.skip_reason(view),
+            last_run,
+            self._armed_us(view),
+            self._service.wait_reason(view.uid),
+            self._service.waits_for(view),
+        )
+
+    def _armed_us(self, view: JobView) -> int | None:
+        """The tick that is decided and still to come: it is before the one that `next_wall_us` names. An agent that has
+        died keeps one armed whose time has passed."""
+        if not view.open_runs or view.job.disabled:
+            return None
+        armed = self._service.history(filters={"uid": view.uid, "status": Status.ARMED})
+        ticks = [each.scheduled_wall_us for each in armed if each.trigger == "schedule" and not each.reason]
+        now_us = self._wall_clock_us()
+        return min((tick for tick in ticks if tick > now_us), default=None)
+
+    def state(self, facts: JobFacts) -> str:
+        """`running`, or the worst outcome of the last run; "" before the first run."""
+        status = self._service.job_status(facts)
+        return status if status == Status.RUNNING else self._last_runs.of(facts).status
+
+    async def choose(self, query: Query) -> tuple[Sequence[str], int]:
+        """Names of the jobs on the page that a query asks for, and how many jobs pass its filters."""
+        page = query.page()
+        if page.sort not in {"", STATUS} and page.sort not in COLUMNS:
+            raise InvalidRequest("_sort", "is not a column to sort by", "one of " + ", ".join((*COLUMNS, STATUS)))
+        wanted, names = self._filter(query), self._service.job_names()
+        if wanted is None and _by_name(page):
+            return _part(names, page), len(names)
+        size = READ_SLICE if "state" in query else SLICE
+        if len(names) <= size:
+            found = await self._find(wanted, page, size)
+        else:
+            # A job that was just added or deleted makes it another question.
+            found = await self._shared((query.without(PAGING), len(names)), wanted, page, size)
+        return found.names[page.start : page.end], len(found.names)
+
+    async def _shared(self, question: object, wanted: Test | None, page: Page, size: int) -> Found:
+        """The answer to a question, found once for all who ask it while it is fresh."""
+        while (known := self._kept.get(question)) is not None:
+            if known.done() and self._monotonic() >= known.result().until:
+                break
+            if (found := await asyncio.shield(known)) is not NOT_FOUND:
+                return found
+        self._kept.pop(question, None)
+        answer = self._kept[question] = asyncio.get_running_loop().create_future()
+        if len(self._kept) > KEPT_MAX:
+            del self._kept[next(iter(self._kept))]
+        found = NOT_FOUND
+        try:
+            found = await self._find(wanted, page, size)
+        finally:
+            answer.set_result(found)  # where this one failed, the next one looks itself
+        return found
+
+    async def _find(self, wanted: Test | None, page: Page, size: int) -> Found:
+        """Filters and sorts all jobs, slice by slice."""
+        began = self._monotonic()
+        names, slices = self._service.job_names(), list[list[tuple[Any, str]]]()
+        for at in range(0, len(names), size):
+            slices.append(self._sorted(names[at : at + size], wanted, page))
+            await asyncio.sleep(0)
+        # Each slice is in order already, which makes this sort a merge: 2 ms for 20,000 jobs.
+        ordered = sorted(chain(*slices), key=itemgetter(0), reverse=page.descending)
+        now = self._monotonic()
+        return Found([name for _, name in ordered], now + SHARE * (now - began))
+
+    def _sorted(self, names: Sequence[str], wanted: Test | None, page: Page) -> list[tuple[Any, str]]:
+        """Those of a few jobs that pass, each behind what it is sorted by."""
+        key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
+        some = [(name, facts) for name in names if (facts := self._service.job_facts(name)) is not None]
+        keys = [(key(facts), name) for name, facts in some if wanted is None or wanted(facts)]
+        return sorted(keys, key=itemgetter(0), reverse=page.descending)
+
+    def _filter(self, query: Query) -> Test | None:
+        """What a job must be to be shown (API.md, Lists), None where everything passes."""
+        tests: list[Test] = []
+        if words := (query.text("q") or "").casefold():
+            tests.append(lambda facts: words in facts.job.name.casefold() or words in facts.job.displayname.casefold())
+        if names := frozenset(query.all("id")):
+            tests.append(lambda facts: facts.job.name in names)
+        if status := query.text("status"):
+            fields.choice(*STATUSES)(status, "status")
+            status = "" if status == UNTRIGGERED else status
+            tests.append(lambda facts: self._service.job_status(facts) == status)
+        if state := query.text("state"):
+            fields.choice(*STATUSES)(state, "state")
+            state = "" if state == UNTRIGGERED else state
+            tests.append(lambda facts: self.state(facts) == state)
+        if given := query.text("disabled"):
+            disabled = fields.flag_word(given, "disabled")
+            tests.append(lambda facts: facts.job.disabled is disabled)
+        no_agent = query.flag("no_agent")
+        if no_agent is not None:
+            can_run = self._service.runnable()
+            tests.append(lambda facts: can_run(facts.job) is not no_agent)
+        if tags := set(query.members("tags")):
+            tests.append(lambda facts: tags <= (facts.job.tags or {}).items())
+        if metadata := set(query.members("metadata")):
+            tests.append(lambda facts: metadata <= (facts.job.metadata or {}).items())
+        return (lambda facts: all(test(facts) for test in tests)) if tests else None
+
+
+def _by_name(page: Page) -> bool:
+    return page.sort in {"", "id", "name"}
+
+
+def _part(names: Sequence[str], page: Page) -> Sequence[str]:
+    """A page of all names, of which only the page is copied."""
+    if not page.descending:
+        return names[page.start : page.end]
+    last = len(names) - page.start
+    first = 0 if page.end is None else max(0, len(names) - page.end)
+    return names[first : max(0, last)][::-1]

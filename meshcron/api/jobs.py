@@ -2,14 +2,38 @@
 
 from __future__ import annotations
 
+from http import HTTPStatus
 from typing import ClassVar
 
-from meshcron.api import fields, forms, job_list, runs, views
-from meshcron.api.handler import LIST_SLICE, Handler
-from meshcron.api.job_answers import show, show_answer
-from meshcron.api.job_edits import edit, put, toggled
-from meshcron.api.preconditions import if_revision
+from meshcron.api import fields, forms, runs
+from meshcron.api.handler import Handler
+from meshcron.api.job_writes import (
+    NO_JOB,
+    check,
+    current,
+    edit,
+    etag,
+    if_revision,
+    let_wait,
+    not_modified,
+    put,
+    show,
+    show_answer,
+    toggled,
+    warnings,
+)
+from meshcron.api.timeline import usual_us
+from meshcron.api.views import Shown
 from meshcron.commands import DeleteJob
+
+SLICE = 25
+"""Jobs of a list that are shown in one turn of the loop: about 1 ms, since each job asks the disk for its last skipped
+tick. A tick takes several turns."""
+
+
+RECENT_MAX = 100
+RECENT_SLICE = 4
+"""Jobs looked at in one turn of the loop where the runs of each are read, too."""
 
 
 class Jobs(Handler):
@@ -18,12 +42,39 @@ class Jobs(Handler):
     NEEDS: ClassVar = {"GET": "viewer", "POST": "editor", "PATCH": "editor"}
 
     async def get(self) -> None:
-        """The jobs, filtered, sorted and paged as API.md, point 7 says."""
-        chosen, total = await job_list.choose(self.context.service.jobs(), self.query)
+        """The jobs, filtered, sorted and paged (API.md, Lists)."""
+        service, lists = self.context.service, self.context.job_lists
+        recent = self.query.whole("recent", 1, RECENT_MAX) or 0
+        size = RECENT_SLICE if recent else SLICE
+        chosen, total = await lists.choose(self.query)
         slices = (
-            [views.job(view) for view in chosen[at : at + LIST_SLICE]] for at in range(0, len(chosen), LIST_SLICE)
+            [lists.show(view) | self._recent(view.job.name, recent) for view in service.jobs(chosen[at : at + size])]
+            for at in range(0, len(chosen), size)
         )
         await self.show_list(slices, total)
+
+    def _recent(self, name: str, most: int) -> Shown:
+        """What the list on the web page shows besides: the schedule in words, and the last runs."""
+        board, now_us = self.context.board, self.context.wall_clock_us()
+        facts = self.context.service.job_facts(name)
+        if not most or facts is None:
+            return {}
+        runs = board.begun(facts, now_us)
+        return {
+            "words": board.ahead(facts.job, 0).words,
+            "usual_ms": usual_us(runs) // 1000,
+            "recent": [
+                {"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000}
+                for run in runs[:most]
+            ],
+        }
+
+    async def sent(self) -> bool:
+        """Send the list once it is its turn among all readers of jobs."""
+        if not await super().sent():
+            return False
+        await self.context.job_lists.turn()
+        return True
 
     async def post(self) -> None:
         """Creates or replaces the job that the body describes."""
@@ -40,8 +91,14 @@ class OneJob(Handler):
     NEEDS: ClassVar = {"GET": "viewer", "PUT": "editor", "PATCH": "editor", "DELETE": "editor", "POST": "operator"}
 
     def get(self, name: str) -> None:
-        """The job and what the cluster knows of it."""
-        show(self, self.context.service.job(fields.name(name, "name")))
+        """The job and what the cluster knows of it; 304 where the caller has this revision (`If-None-Match`)."""
+        view = self.context.service.job(fields.name(name, "name"))
+        check(self.request.headers, view.revision)
+        if not_modified(self.request.headers, view.revision):
+            self.set_header("ETag", etag(view))
+            self.set_status(HTTPStatus.NOT_MODIFIED)
+        else:
+            show(self, view)
 
     async def put(self, name: str) -> None:
         """Creates or replaces it."""
@@ -50,13 +107,14 @@ class OneJob(Handler):
     async def patch(self, name: str) -> None:
         """Changes what the body mentions (RFC 7396)."""
         body = self.body()
-        show_answer(self, await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job)))
+        answer = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
+        show_answer(self, answer, warnings=warnings(self, body, answer.view.job))
 
     async def delete(self, name: str) -> None:
         """Deletes it with its history; answers with the job as it was."""
-        command = DeleteJob(
-            name=fields.name(name, "name"), if_revision=if_revision(self.request.headers), actor=self.actor
-        )
+        stored = current(self, fields.name(name, "name"))
+        wanted = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
+        command = DeleteJob(name=name, if_revision=wanted, actor=self.actor)
         show_answer(self, await self.context.service.delete_job(command, self.key))
 
     async def post(self, name: str) -> None:
@@ -72,3 +130,14 @@ class Toggle(Handler):
     async def post(self, name: str) -> None:
         """Answers with the job as it now is."""
         show_answer(self, await edit(self, fields.name(name, "name"), toggled))
+
+
+class Seen(Handler):
+    """`POST /v1/jobs/{name}/seen`: the last failure can wait."""
+
+    NEEDS: ClassVar = {"POST": "operator"}
+
+    async def post(self, name: str) -> None:
+        """Answers with the job, which needs nobody until it fails again."""
+        run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
+        show_answer(self, await let_wait(self, fields.name(name, "name"), run_id))

@@ -23,7 +23,7 @@ from tornado.httputil import (
 from tornado.iostream import StreamClosedError
 
 from meshcron.errors import InvalidRequest
-from meshcron.service import Told
+from meshcron.forwarding import Told
 
 if TYPE_CHECKING:
     from meshcron.api.app import Api
@@ -60,7 +60,7 @@ class Inside(HTTPConnection):
         self._on_close: Callable[[], None] | None = None
 
     def set_close_callback(self, callback: Callable[[], None] | None) -> None:
-        """Whom to tell that the asker is gone: the handler, until it has answered."""
+        """Call this once the client is gone, until the handler has answered."""
         self._on_close = callback
 
     def set_max_body_size(self, _bytes: int) -> None:

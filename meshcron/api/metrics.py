@@ -11,8 +11,8 @@ from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
 from meshcron.api.views import MEMBER_STATUS
+from meshcron.cluster_views import AgentView, MemberView
 from meshcron.model import SECOND_US
-from meshcron.service import AgentView, MemberView
 
 __all__ = ["CONTENT_TYPE_LATEST", "exposition"]
 
@@ -68,7 +68,7 @@ def _members(members: Sequence[MemberView]) -> Metric:
 
 
 def _refused(agent: AgentView, wrong_tokens: int) -> Metric:
-    """Whoever tries what he may not."""
+    """Attempts that were refused."""
     metric = CounterMetricFamily("meshcron_refused", "What was not let in, since the start.", labels=["at", "why"])
     for (at, why), count in sorted({**agent.refused, ("api", "wrong_token"): wrong_tokens}.items()):
         metric.add_metric([at, why], count)

@@ -28,7 +28,8 @@ def check_origin(request: HTTPServerRequest, settings: ApiSettings) -> None:
     hosts = settings.allowed_hosts
     named = request.host.lower() in hosts or request.host_name.rstrip(".") in hosts
     if not named and not _says_where_it_was_sent(request):
-        raise Forbidden("Host is not a name or address of this agent; --advertise adds one")
+        name = request.host_name or "NAME"
+        raise Forbidden(f"{name!r} is not a name or address of this agent. Try: meshcron up --api-names {name}")
     headers = request.headers
     origin = headers.get("Origin")
     if origin is not None and not _is_own(origin, request):
@@ -38,11 +39,19 @@ def check_origin(request: HTTPServerRequest, settings: ApiSettings) -> None:
         raise Forbidden("Sec-Fetch-Site says that another site's page made this request")
 
 
+def check_signed_in(request: HTTPServerRequest) -> None:
+    """Raises Forbidden for a write that has nothing but a cookie to show, and does not say which page made it. Browsers
+    send a cookie unasked, also with what a foreign page asks for; all of them tell the page of a write."""
+    headers = request.headers
+    if request.method not in ("GET", "HEAD") and "Origin" not in headers and "Sec-Fetch-Site" not in headers:
+        raise Forbidden("a write with a cookie needs an Origin; programs send a token instead")
+
+
 def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
     """Raises Unsupported for a body that a browser could have sent unasked, or that is packed.
 
     A client with a token may give any type, as Dkron's own quick start does: a foreign page has no token. Without
-    authentication a request may, that shows neither a cookie nor an `Origin` (API.md, point 8).
+    authentication a request may, that shows neither a cookie nor an `Origin` (API.md, Who may).
     """
     if headers.get("Content-Encoding", "identity").lower() != "identity":
         raise Unsupported("Content-Encoding", "packed bodies are not read", "send the JSON as it is")

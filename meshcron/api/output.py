@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import codecs
+from http import HTTPStatus
 from typing import TYPE_CHECKING, ClassVar
 
 from meshcron.api import fields, views
@@ -10,7 +11,8 @@ from meshcron.api.handler import Handler
 from meshcron.api.runs import OVER
 from meshcron.errors import NoLeader
 from meshcron.model import Execution
-from meshcron.service import COMMIT_WAIT_SECONDS, OutputChunk
+from meshcron.service import COMMIT_WAIT_SECONDS
+from meshcron.service_sources import OutputChunk
 
 if TYPE_CHECKING:
     from meshcron.api.context import Context
@@ -27,6 +29,10 @@ COMMENT_SECONDS = 15.0
 
 OFFSET = "X-Meshcron-Offset"
 """On a piece of an output, with `X-Meshcron-Over`: where the next one begins."""
+
+ENDED = "0"
+"""Stands in front of the offset that is the id of `end`: still the same number, and no `output` has such an id. An
+EventSource asks again whenever a stream has closed, and names the last id; this id says that it has the end."""
 
 TEXT_HEADER = "text/plain; charset=UTF-8"
 EVENTS_HEADER = "text/event-stream"
@@ -49,6 +55,9 @@ class Output(Handler):
         """The bytes as written; with `Accept: text/event-stream` as events, whose ids are where to go on."""
         found = self.context.service.execution(fields.name(name, "name"), execution_id)
         as_events = EVENTS_HEADER in self.request.headers.get("Accept", "")
+        if as_events and self._has_the_end():
+            self.set_status(HTTPStatus.NO_CONTENT)  # an EventSource asks no more after this
+            return
         offset = self._offset(as_events)
         follow = bool(self.query.flag("follow"))
         # The first piece before any header, so that what goes wrong is still an answer of its own.
@@ -68,6 +77,10 @@ class Output(Handler):
 
     async def _piece(self, found: Execution, offset: int) -> OutputChunk:
         return await piece(self.context, found, offset, CHUNK_BYTES)
+
+    def _has_the_end(self) -> bool:
+        given = self.request.headers.get("Last-Event-ID", "")
+        return given.isascii() and given.isdecimal() and len(given) > 1 and given.startswith(ENDED)
 
     def _offset(self, as_events: bool) -> int:
         resumed = self.request.headers.get("Last-Event-ID", "")
@@ -128,7 +141,7 @@ class Output(Handler):
             if await self.pause(pause):
                 return
             pause = min(pause * 2, LOOK_SECONDS_MAX)
-        self._event("end", offset, views.execution(ending, name, output=""))
+        self._event("end", f"{ENDED}{offset}", views.execution(ending, name, output=""))
 
-    def _event(self, kind: str, offset: int, value: views.Shown) -> None:
-        self.write(f"event: {kind}\nid: {offset}\ndata: ".encode() + views.encode(value) + b"\n\n")
+    def _event(self, kind: str, event_id: int | str, value: views.Shown) -> None:
+        self.write(f"event: {kind}\nid: {event_id}\ndata: ".encode() + views.encode(value) + b"\n\n")

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import TypeVar
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from operator import itemgetter
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
@@ -16,6 +17,7 @@ INDEX_MAX = 2**53
 """Largest integer of a parameter: what every JSON client can hold."""
 
 Item = TypeVar("Item")
+Row = dict[str, object]
 
 _MEMBER = re.compile(r"(\w+)\[(.+)\]")
 
@@ -37,6 +39,17 @@ class Page(Struct, frozen=True):
         """The part of a whole list, which lies in its own order."""
         return (items[::-1] if self.descending else items)[self.start : self.end]
 
+    def of_rows(self, rows: Sequence[Row]) -> Sequence[Row]:
+        """The part of a short list of answers, sorted by any key whose values are texts, numbers or flags; rows without
+        a value come first. Raises InvalidRequest for another key."""
+        if not self.sort or not rows:
+            return self.of(rows)
+        columns = [key for key in rows[0] if any(isinstance(row[key], str | int | float) for row in rows)]
+        if self.sort not in columns:
+            raise InvalidRequest("_sort", "is not a column to sort by", "one of " + ", ".join(columns))
+        value: Callable[[Row], Any] = itemgetter(self.sort)  # all of one type, or None
+        return self.of(sorted(rows, key=lambda row: (value(row) is not None, value(row))))
+
 
 class Query:
     """Parameters by name. Of one given twice the last counts, unless `all` is asked."""
@@ -46,6 +59,10 @@ class Query:
 
     def __contains__(self, name: str) -> bool:
         return name in self._arguments
+
+    def without(self, names: Collection[str]) -> frozenset[tuple[str, tuple[bytes, ...]]]:
+        """All parameters but these, for a comparison with another query."""
+        return frozenset((name, tuple(values)) for name, values in self._arguments.items() if name not in names)
 
     def all(self, name: str) -> list[str]:
         """Every value of a parameter."""
@@ -85,7 +102,7 @@ class Query:
                     yield _text(name, match[2].encode("latin-1")), value
 
     def page(self, columns: Collection[str] | None = None, *, descending: bool = False) -> Page:
-        """`_start`, `_end`, `_sort`, `_order` (API.md, point 7); `descending` is the default order.
+        """`_start`, `_end`, `_sort`, `_order` (API.md, Lists); `descending` is the default order.
 
         `columns`: of a list that has one order only, what that may be called; None where the caller checks.
         """

@@ -7,6 +7,7 @@ a connection with unread data resets it, and a client that is still sending woul
 
 from __future__ import annotations
 
+import re
 from http import HTTPStatus
 from typing import TYPE_CHECKING
 
@@ -21,16 +22,18 @@ from tornado.httputil import (
 from tornado.web import HTTPError
 
 from meshcron.api.handler import Admission, Handler, NoSuchPath
-from meshcron.api.origin import check_media_type, check_origin
+from meshcron.api.origin import check_media_type, check_origin, check_signed_in
+from meshcron.api.proxy import scheme
 from meshcron.api.router import Found
 from meshcron.api.settings import HEADER_BYTES_MAX
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
-from meshcron.service import VIA_HEADER
+from meshcron.forwarding import VIA_HEADER
 
 if TYPE_CHECKING:
     from tornado.http1connection import HTTP1Connection
 
     from meshcron.api.app import Api
+    from meshcron.api.auth import Authenticator
     from meshcron.api.local import Inside
 
 DRAIN_BYTES_MAX = 1024**3
@@ -38,6 +41,8 @@ DRAIN_BYTES_MAX = 1024**3
 
 DRAIN_SECONDS = 5.0
 """How long a refused body may take to arrive."""
+
+_ABSOLUTE = re.compile(r"https?://([^/?#]*)", re.IGNORECASE)
 
 
 class Intake(HTTPMessageDelegate):
@@ -53,11 +58,15 @@ class Intake(HTTPMessageDelegate):
         self._received_bytes = 0
         self._head = False
         """The method is HEAD: whatever is answered has no body."""
+        self._headers = HTTPHeaders()
+        """Bytes of the request."""
 
     def headers_received(self, start_line: object, headers: HTTPHeaders) -> None:
         """Judges the request: who sends it, from where, how much. What is clear already is answered at once."""
         assert isinstance(start_line, RequestStartLine)  # ours: this is the server's end
         self._head = start_line.method == "HEAD"
+        self._headers = headers
+        start_line = _without_host(start_line, headers)
         try:
             request = HTTPServerRequest(
                 connection=self._connection,
@@ -71,7 +80,7 @@ class Intake(HTTPMessageDelegate):
         found = self._api.router.find(request.path)
         handler = found.handler if found else NoSuchPath
         admission = self._admit(request, handler)
-        # Read by its content alone (API.md, point 8); Tornado would parse a form type and refuse what is none.
+        # Read by its content alone (API.md, Who may); Tornado would parse a form type and refuse what is none.
         if "Content-Type" in headers:
             del headers["Content-Type"]
         early = self._early_refusal(request, headers, admission) or _garbled(found, admission)
@@ -112,14 +121,21 @@ class Intake(HTTPMessageDelegate):
     def _admit(self, request: HTTPServerRequest, handler: type[Handler]) -> Admission:
         context = self._api.context
         need = handler.need(request.method)
-        via = context.gate.via(request.headers.get(VIA_HEADER))
+        via = context.authenticator.via(request.headers.get(VIA_HEADER))
         judges = context.elsewhere is None or context.elsewhere.knows_tokens()
         try:
+            if context.authenticator.proxies.sent(request.remote_ip or ""):
+                request.protocol = scheme(request.headers) or request.protocol
             check_origin(request, context.settings)
             caller = None
             if need is not None and need != "open" and judges:
-                caller = context.gate.admit(request.headers.get("Authorization"), request.remote_ip or "", via)
-            if _has_body(request.headers):
+                authorization, session = request.headers.get("Authorization"), _session(request, context.authenticator)
+                if authorization is None:
+                    caller = context.authenticator.from_proxy(request.headers, request.remote_ip or "", via)
+                    if (session or caller) and not via:
+                        check_signed_in(request)
+                caller = caller or context.authenticator.admit(authorization, request.remote_ip or "", via, session)
+            if _has_body(request.headers) and not handler.TAKES_FORMS:
                 check_media_type(request.headers, auth_on=context.settings.auth_on)
         except MeshcronError as error:
             return Admission(error=error, via=via)
@@ -145,7 +161,7 @@ class Intake(HTTPMessageDelegate):
         """Answers now, without a handler; what still comes in is dropped. `at_once`: and the connection ends."""
         self._answered = True
         self._handler = None
-        status, headers, body = self._api.plain_refusal(error)
+        status, headers, body = self._api.plain_refusal(error, self._headers)
         if at_once:
             headers["Connection"] = "close"
         line = ResponseStartLine("HTTP/1.1", status, HTTPStatus(status).phrase)
@@ -157,6 +173,17 @@ class Intake(HTTPMessageDelegate):
             self._connection.set_body_timeout(DRAIN_SECONDS)
 
 
+def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> RequestStartLine:
+    """`GET http://host/health` as `GET /health` with that host, which counts instead of `Host` (RFC 9112, 3.2.2).
+    Clients write it so when they take an agent for a proxy."""
+    absolute = _ABSOLUTE.match(start_line.path)
+    if absolute is None:
+        return start_line
+    headers["Host"] = absolute[1]
+    path = start_line.path[absolute.end() :]
+    return start_line._replace(path=path if path.startswith("/") else f"/{path}")
+
+
 def _garbled(found: Found | None, admission: Admission) -> MeshcronError | None:
     """Why a path cannot be read, None where it can; but a stranger is told first that he is one."""
     for name, argument in zip(found.names, found.arguments, strict=True) if found else ():
@@ -165,6 +192,12 @@ def _garbled(found: Found | None, admission: Admission) -> MeshcronError | None:
         except UnicodeDecodeError:
             return admission.error or InvalidRequest(name, "is not UTF-8 in the URL", "percent-encode UTF-8")
     return None
+
+
+def _session(request: HTTPServerRequest, authenticator: Authenticator) -> str:
+    """The cookie of somebody who is signed in at the web page, "" where there is none."""
+    found = request.cookies.get(authenticator.tickets.cookie) if "Cookie" in request.headers else None
+    return found.value if found else ""
 
 
 def _has_body(headers: HTTPHeaders) -> bool:

@@ -33,7 +33,7 @@ class _Node:
         self.literal: dict[str, _Node] = {}
         self.variable: _Node | None = None
         self.name = ""
-        """Of a variable segment."""
+        """The name of a variable segment."""
         self.handler: type[Handler] | None = None
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
 from msgspec.structs import replace
 
-from meshcron.api import execution_list, fields, forms, job_answers
-from meshcron.api.handler import LIST_SLICE, Handler
-from meshcron.api.views import Shown
+from meshcron.api import execution_list, fields, forms, job_writes
+from meshcron.api.handler import Handler
+from meshcron.api.job_writes import check
 from meshcron.commands import JobAnswer, RunJob, StopRun
 from meshcron.errors import Forbidden, InvalidRequest, UnknownJob
 
@@ -17,7 +18,7 @@ WAIT_SECONDS_MAX = 3600.0
 """How long `?wait=` may wait; longer than that nobody holds a connection open."""
 
 VIA_WAIT_SECONDS = 4.0
-"""And where another agent passed the request on: that one waits for 6 s in all (runtime/peers/calls), the commit
+"""And where another agent passed the request on: that one waits for 6 s in all (runtime/peers/rpc), the commit
 included."""
 
 LOOK_SECONDS_MIN = 0.02
@@ -39,6 +40,9 @@ INTERPRETED = re.compile(
 """Variables that make a shell, loader, interpreter or one of the usual tools run other code, by themselves or by the
 files that it then reads: to set them is to edit the command."""
 
+MENTIONED = re.compile(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)")
+"""A variable in a command: `$NAME` or `${NAME...`."""
+
 
 class StartRun(Handler):
     """`POST /v1/jobs/{name}/run`."""
@@ -56,11 +60,15 @@ class OpenRuns(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self, name: str) -> None:
-        """Each with its open executions, in the shape that a kill answers; one that only waits has none."""
-        found = self.context.service.runs(fields.name(name, "name"))
-        shown: list[Shown] = [{"run_id": run_id, "executions": public_ids} for run_id, public_ids in found.items()]
-        chosen = self.query.page(()).of(shown)
-        await self.show_list((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(shown))
+        """Each with its open executions, as a kill answers them; one that only waits has none, and perhaps a reason."""
+        service, name = self.context.service, fields.name(name, "name")
+        found, reasons = service.runs(name), service.wait_reasons(name)
+        await self.show_table(
+            [
+                {"run_id": run_id, "executions": public_ids, "wait_reason": reasons.get(run_id, "")}
+                for run_id, public_ids in found.items()
+            ]
+        )
 
 
 class OneRun(Handler):
@@ -90,16 +98,24 @@ class KillRun(Handler):
         self.show({"run_id": answer.run_id, "executions": answer.public_ids})
 
 
-async def start(handler: Handler, name: str) -> None:
-    """Starts a run and answers with the job: at once, or with `?wait=SECONDS` when the run has ended."""
+async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> None:
+    """Starts a run and answers with the job: at once, or with `?wait=SECONDS` when the run has ended. `on`: the names
+    of the agents that run it, instead of those that its tags select."""
     env = forms.run_form(handler.optional_body())
-    _check_env(handler, env)
+    caller = handler.admission.caller
+    warnings = [] if caller and caller.may("editor") else check_env(handler, fields.name(name, "name"), env or {})
+    if "If-Match" in handler.request.headers:
+        check(handler.request.headers, handler.context.service.job(fields.name(name, "name")).revision)
+    await launch(handler, RunJob(name=fields.name(name, "name"), env=env, actor=handler.actor, on=on), warnings)
+
+
+async def launch(handler: Handler, command: RunJob, warnings: Sequence[str] = ()) -> None:
+    """Starts a run and answers, see `start`."""
     wait_seconds = _wait_seconds(handler)
-    command = RunJob(name=fields.name(name, "name"), env=env, actor=handler.actor)
     answer = await handler.context.service.run_job(command, handler.key)
     if wait_seconds and await _wait(handler, answer.run_id, wait_seconds):
         answer = _as_it_now_is(handler, answer)
-    job_answers.show_answer(handler, answer)
+    job_writes.show_answer(handler, answer, warnings=warnings)
 
 
 def _as_it_now_is(handler: Handler, answer: JobAnswer) -> JobAnswer:
@@ -146,9 +162,23 @@ def _wait_seconds(handler: Handler) -> float:
     return min(wanted, VIA_WAIT_SECONDS) if handler.admission.via else wanted
 
 
-def _check_env(handler: Handler, env: dict[str, str] | None) -> None:
-    """An operator may run what an editor wrote, not make it run something else."""
-    caller = handler.admission.caller
-    taken = next((key for key in env or {} if INTERPRETED.match(key)), None)
-    if taken is not None and not (caller and caller.may("editor")):
+def check_env(handler: Handler, name: str, env: Mapping[str, str]) -> list[str]:
+    """Refuses what an operator may not set: he may run what an editor wrote, not make it run something else. Returns
+    warnings. Raises Forbidden, UnknownJob."""
+    if not env:
+        return []
+    job = handler.context.service.job(name).job
+    mentioned = {variable for variable in MENTIONED.findall(job.command) if not INTERPRETED.match(variable)}
+    if job.parameters is not None:
+        unnamed = sorted(env.keys() - mentioned - set(job.parameters))
+        if unnamed:
+            raise Forbidden(
+                f"env.{unnamed[0]} is not one of the job's parameters: this needs a token with the role editor"
+            )
+        return []
+    if taken := next(filter(INTERPRETED.match, env), None):
         raise Forbidden(f"env.{taken} can change which code runs: this needs a token with the role editor")
+    if unnamed := sorted(env.keys() - mentioned):
+        names = ", ".join(unnamed)
+        return [f"this job does not say which variables an operator may set ({names}): give it parameters"]
+    return []

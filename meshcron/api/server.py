@@ -5,30 +5,29 @@ from __future__ import annotations
 import socket
 import ssl
 from collections.abc import Sequence
+from http import HTTPStatus
 from pathlib import Path
 from typing import Any
 
 from tornado.httpserver import HTTPServer
 from tornado.iostream import IOStream
-from tornado.netutil import bind_sockets
+from tornado.netutil import bind_sockets, ssl_wrap_socket
 
 from meshcron.api.app import Api
 from meshcron.api.entrance import CONNECTIONS_MAX, Entrance, Say
 from meshcron.api.request_guard import DRAIN_BYTES_MAX
-from meshcron.errors import InvalidRequest, StartRefused
+from meshcron.api.streams import ApiStream, ApiTlsStream
+from meshcron.errors import StartRefused
 from meshcron.values import Address
 
 IDLE_SECONDS = 60.0
-"""How long a connection may be silent between requests, and take for its headers (slowloris: FAULTS 47)."""
+"""How long a connection may be silent between requests, and take for its headers (slowloris)."""
 
 BODY_SECONDS = 30.0
 """How long a body may take: 1 MiB in 30 s is a slow modem."""
 
 HEADER_BUFFER_BYTES = 64 * 1024
-"""Headers beyond this end the connection without an answer; from settings.HEADER_BYTES_MAX on they get a 431."""
-
-TORNADO_REFUSAL = b"HTTP/1.1 400 Bad Request\r\n\r\n"
-"""All that Tornado says to a malformed request line, header, length or chunk."""
+"""Headers beyond this are not read any further. From settings.HEADER_BYTES_MAX on the answer is 431."""
 
 
 class ApiServer(HTTPServer):
@@ -43,8 +42,15 @@ class ApiServer(HTTPServer):
         accepts takes every descriptor there is, and then fails in each turn with a traceback."""
         self.port = int(sockets[0].getsockname()[1])
         self._listening = sockets
-        self._entrance = Entrance(self._handle_connection, most=most, say=say)
+        self._entrance = Entrance(self._take, most=most, say=say)
         self._entrance.open(sockets)
+
+    @property
+    def api(self) -> Api:
+        """What answers."""
+        api = self.request_callback
+        assert isinstance(api, Api)  # ours: serve() made this server
+        return api
 
     def stop(self) -> None:
         """Take no more connections, and give the port back."""
@@ -53,14 +59,8 @@ class ApiServer(HTTPServer):
             one.close()
 
     def handle_stream(self, stream: IOStream, address: tuple[Any, ...]) -> None:
-        """One connection. Its `write` is watched for Tornado's empty refusal, which becomes ours with a body."""
+        """One connection."""
         self._entrance.came()
-        write = stream.write
-
-        def speak(data: bytes | memoryview) -> Any:
-            return write(self._spoken_refusal() if data == TORNADO_REFUSAL else data)
-
-        vars(stream)["write"] = speak
         super().handle_stream(stream, address)
 
     def on_close(self, server_conn: object) -> None:
@@ -68,14 +68,24 @@ class ApiServer(HTTPServer):
         super().on_close(server_conn)
         self._entrance.went()
 
-    def _spoken_refusal(self) -> bytes:
-        api = self.request_callback
-        assert isinstance(api, Api)  # ours: serve() made this server
-        error = InvalidRequest("request", "is not well-formed HTTP/1.1")
-        status, headers, body = api.plain_refusal(error)
+    def _take(self, connection: socket.socket, address: tuple[Any, ...]) -> None:
+        """Makes a stream of an accepted connection. Instead of Tornado's own, which ends some without a word."""
+        if self.ssl_options is None:
+            self.handle_stream(ApiStream(connection, self._refusal), address)
+            return
+        try:
+            secured = ssl_wrap_socket(connection, self.ssl_options, server_side=True, do_handshake_on_connect=False)
+        except OSError:  # the client is gone already, as after a port scan
+            connection.close()
+            return
+        self.handle_stream(ApiTlsStream(secured, self._refusal), address)
+
+    def _refusal(self, error: Exception) -> bytes:
+        """A whole answer, after which the connection ends."""
+        status, headers, body = self.api.plain_refusal(error)
         headers["Connection"] = "close"
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.get_all())
-        return f"HTTP/1.1 {status} Bad Request\r\n{lines}\r\n".encode("latin-1") + body
+        return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\n{lines}\r\n".encode("latin-1") + body
 
 
 def _say_nothing(what: str, sender: str, why: str) -> None:
@@ -110,6 +120,8 @@ def serve_on(
         # The intake refuses at settings.body_bytes_max, with an answer; this is how much of the rest it may drop.
         max_body_size=DRAIN_BYTES_MAX,
     )
+    changes = app.context.changes
+    changes.clients_max = min(changes.clients_max, connections_max // 2)  # each holds a connection for good
     server.admit(sockets, connections_max, say)
     return server
 
@@ -135,6 +147,7 @@ def tls(certificate: Path, key: Path | None) -> ssl.SSLContext:
 
 
 async def close_server(server: ApiServer) -> None:
-    """Take no more requests, end those under way."""
+    """Take no more requests, end those under way. Event streams end properly, all else breaks off."""
     server.stop()
+    await server.api.context.changes.close()
     await server.close_all_connections()

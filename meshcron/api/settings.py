@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 
 from msgspec import Struct
+
+from meshcron.model import Role
 
 BODY_BYTES_MAX = 1024 * 1024
 """The largest request body of any route (API.md, Errors: 413)."""
@@ -14,6 +16,17 @@ HEADER_BYTES_MAX = 16 * 1024
 
 EVERY_ADDRESS = frozenset({"", "0.0.0.0", "::", "[::]", "*"})
 """Ways to say "listen everywhere": never a name of ours, since browsers reach loopback services as `0.0.0.0`."""
+
+
+class ProxySettings(Struct, frozen=True):
+    """Reverse proxies that sign people in (proxy.py)."""
+
+    networks: tuple[str, ...] = ()
+    """Where they are; none = no header counts."""
+    user_header: str = ""
+    groups_header: str = ""
+    roles: Mapping[str, Role] = {}
+    """Group -> role."""
 
 
 class ApiSettings(Struct, frozen=True, kw_only=True):
@@ -33,6 +46,17 @@ class ApiSettings(Struct, frozen=True, kw_only=True):
     passing_secret: str = ""
     """What this agent's own requests to itself carry, when it answers for another one (VIA_HEADER); "" = it never
     does."""
+    session_key: bytes = b""
+    """What signs the cookies of the web page, the same on every member; empty = nobody can sign in there."""
+    secrets_key: bytes = b""
+    """What secrets are sealed with (vault.py)."""
+    output_max_bytes: int = 0
+    output_total_max_bytes: int = 0
+    output_orphan_age_us: int = 0
+    """How much of the jobs' output this agent keeps, for its page."""
+    job_timezone: str = ""
+    """The time zone that the page suggests for a new job; "" = UTC."""
+    proxy: ProxySettings = ProxySettings()
     access_log: bool = False
     """True: one log line a request. Formatting it costs about 10 % of the request rate."""
 

@@ -17,7 +17,9 @@ WALL_US_MAX = 253_402_300_799 * SECOND_US
 """LAST in microseconds."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
-_INSTANT = re.compile(r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d:\d\d)(\.\d{1,9})?([Zz]|[+-]\d\d:\d\d)", re.ASCII)
+_INSTANT = re.compile(
+    r"(\d{4}-\d\d-\d\d)[Tt ](\d\d:\d\d(?::\d\d)?)((?<=:\d\d:\d\d)\.\d{1,9})?([Zz]|[+-]\d\d:\d\d)?", re.ASCII
+)
 
 
 def instant_text(wall_us: int) -> str:
@@ -30,12 +32,13 @@ def instant_text(wall_us: int) -> str:
 
 
 def instant_us(text: str) -> int:
-    """The instant of an RFC 3339 text with its offset, 0 for NEVER. Raises ValueError with what is wrong."""
+    """The instant of an RFC 3339 text, 0 for NEVER. Without an offset it is UTC, and the seconds may be missing:
+    `2026-12-20T10:00` is what the page of Dkron sends. Raises ValueError with what is wrong."""
     match = _INSTANT.fullmatch(text)
     if match is None:
         raise ValueError("is not a time like 2030-01-31T12:00:00Z")
     date, clock, fraction, offset = match.groups()
-    if offset in "Zz":
+    if offset in (None, "Z", "z"):
         offset = "+00:00"
     try:
         moment = datetime.fromisoformat(f"{date}T{clock}{offset}")

@@ -3,13 +3,19 @@
 from __future__ import annotations
 
 import base64
+from collections.abc import Sequence
 
 import ujson
 
+from meshcron.api import notify_rule
+from meshcron.api.last_run import LastRun
+from meshcron.api.marks import own_metadata
+from meshcron.api.seen import seen_of
 from meshcron.api.times import NEVER, duration_text, instant_text
+from meshcron.cluster_views import AgentView, MemberView
 from meshcron.commands import JobView
 from meshcron.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, Token, run_group
-from meshcron.service import AgentView, Explained, MemberView
+from meshcron.service_sources import Explained
 
 Shown = dict[str, object]
 
@@ -35,21 +41,40 @@ def encode(value: object, pretty: bool = False) -> bytes:
     return ujson.dumps(value, escape_forward_slashes=False, allow_nan=False, indent=2 if pretty else 0).encode("ascii")
 
 
-def job(view: JobView) -> Shown:
-    """A job as GET shows it: its definition and what the cluster knows of it. Reads back as input unchanged."""
+def job(
+    view: JobView,
+    skip_reason: str = "",
+    last_run: LastRun | None = None,
+    armed_wall_us: int | None = None,
+    wait_reason: str = "",
+    waits_for: Sequence[str] = (),
+) -> Shown:
+    """A job as GET shows it: its definition and what the cluster knows of it. Reads back as input unchanged.
+
+    `armed_wall_us` is a tick that is decided already and has not started yet. `waits_for`: the machines that are down
+    and will run what they missed.
+    """
+    last_run = last_run or LastRun(view.last_status)
+    next_wall_us = min((tick for tick in (armed_wall_us, view.next_wall_us) if tick is not None), default=None)
     shown = definition(view.job)
     shown["success_count"] = view.success_count
     shown["error_count"] = view.error_count
     shown["last_success"] = instant_text(view.last_success_wall_us)
     shown["last_error"] = instant_text(view.last_error_wall_us)
     shown["status"] = view.last_status
-    shown["next"] = NEVER if view.next_wall_us is None else instant_text(view.next_wall_us)
+    shown["skip_reason"] = skip_reason
+    shown["wait_reason"] = wait_reason
+    shown["waits_for"] = waits_for
+    shown["last_run"] = {"status": last_run.status, "agents": last_run.agents, "others": last_run.others}
+    shown["next"] = NEVER if next_wall_us is None else instant_text(next_wall_us)
     shown["dependent_jobs"] = view.dependents
+    if seen := seen_of(view):
+        shown["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
     return shown
 
 
 def definition(job: Job) -> Shown:
-    """The part of a job that a person wrote, under both dialects' names (API.md, point 9)."""
+    """The part of a job that a person wrote, under both dialects' names (API.md, Fields)."""
     return {
         "id": job.name,
         "name": job.name,
@@ -59,10 +84,11 @@ def definition(job: Job) -> Shown:
         "command": job.command,
         "owner": job.owner,
         "owner_email": job.owner_email,
+        "notify": notify_rule.shown(job.notify),
         "run_as_user": job.run_as_user,
         "disabled": job.disabled,
         "tags": job.tags or {},
-        "metadata": job.metadata or {},
+        "metadata": own_metadata(job),
         "retries": job.retries,
         "retry_delay": duration_text(job.retry_delay_us),
         "retry_backoff": job.retry_backoff,
@@ -72,6 +98,7 @@ def definition(job: Job) -> Shown:
         "when": job.when,
         "processors": job.processors or {},
         "concurrency": job.concurrency,
+        "lock": job.lock,
         "on_lost": job.on_lost,
         "catch_up": job.catch_up,
         "start_deadline": duration_text(job.start_deadline_us),
@@ -87,6 +114,15 @@ def definition(job: Job) -> Shown:
         "limits": {"memory": job.limits.memory_bytes, "processes": job.limits.processes},
         "history": {"runs": job.history.runs, "days": job.history.days},
         "ephemeral": job.ephemeral,
+        "crontab_days": job.crontab_days,
+        "parameters": job.parameters,
+        "secrets": job.secrets or {},
+        "paused_until": instant_text(job.paused_until) if job.paused_until else None,
+        "paused_by": job.paused_by,
+        "blackout": job.blackout,
+        "skip": job.skip,
+        "weeks": job.weeks or None,
+        "jitter": duration_text(job.jitter) if job.jitter else None,
         "starts_at": instant_text(job.starts_at_wall_us),
         "expires_at": instant_text(job.expires_at_wall_us),
     }
@@ -111,11 +147,12 @@ def executor_config(job: Job) -> dict[str, str]:
 
 def execution_status(found: Execution) -> str:
     """Its state in a word. An armed one with a reason waits: its time has come, and it cannot start yet."""
-    return "waiting" if found.status is Status.ARMED and found.reason else str(found.status)
+    return "waiting" if found.status is Status.ARMED and found.reason and not found.stop else str(found.status)
 
 
 def execution(found: Execution, job_name: str, output: str | None = None, output_limit: int | None = None) -> Shown:
-    """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows (API.md, point 11).
+    """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows (API.md, Executions
+    and runs).
 
     `output` is the text to show where more than the recorded tail is at hand. `output_limit` keeps its last bytes, on
     a character boundary.
@@ -158,7 +195,8 @@ def last_bytes(text: str, most: int) -> str:
 
 
 def member(found: MemberView) -> Shown:
-    """A member under the names that serf gives its fields, and ours (API.md, point 12)."""
+    """A member under the names that serf gives its fields, and ours (API.md, The cluster)."""
+    condition = found.condition
     return {
         "Name": found.name,
         "Addr": found.address,
@@ -173,12 +211,18 @@ def member(found: MemberView) -> Shown:
         "version": found.version,
         "clock_skew_ms": found.clock_skew_ms,
         "running": found.running,
+        "url": found.url,
         "facts": found.facts,
+        "slots": condition and condition.slots,
+        "cpus": condition and condition.cpus,
+        "load": condition and condition.load,
+        "started_at": instant_text(condition.started_wall_us) if condition else None,
+        "heard_ms": None if found.silent_us is None else found.silent_us // 1000,
     }
 
 
 def status(agent: AgentView, members: list[MemberView]) -> Shown:
-    """The status page: `serf` in strings as Dkron's clients expect, `mesh` typed (API.md, point 13)."""
+    """The status page: `serf` in strings as Dkron's clients expect, `mesh` typed (API.md, The cluster)."""
     counts = {word: sum(m.status == number for m in members) for number, word in MEMBER_STATUS.items()}
     mesh: Shown = {
         "cluster": agent.cluster,

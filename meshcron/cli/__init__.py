@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import signal
 import sys
 
 AGENT_WORDS = frozenset({"up", "agent"})
@@ -11,9 +12,9 @@ AGENT_WORDS = frozenset({"up", "agent"})
 def main() -> None:
     """Run the command line on `sys.argv` and exit with its code (docs/CLI.md, Exit codes)."""
     if sys.argv[1:2] and sys.argv[1] in AGENT_WORDS:
-        from meshcron import hangup  # noqa: PLC0415 - nor anything else; and this before all that takes time
-
-        hangup.hold()
+        # Systemd may ask for a reload in the first second of a start. HUP waits until the agent can obey (main.py), or
+        # it would end the process. First of all: the imports take time.
+        signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
     from meshcron.cli.root import root  # noqa: PLC0415 - `import meshcron.cli` alone must not cost click
 
     root.main(prog_name="meshcron")

@@ -9,6 +9,7 @@ from typing import Any
 import click
 
 from meshcron import config
+from meshcron.cli import shipped
 from meshcron.cli.options import prints
 from meshcron.cli.screen import Screen
 from meshcron.config import KEYS, Config, Key
@@ -39,14 +40,22 @@ def _with_keys(command: click.Command, keys: Iterable[Key]) -> click.Command:
 
 
 @click.command(epilog="Each flag is also a key of the file (with _ for -) and a variable (MESHCRON_GATE_PORT).")
+@click.option("--print-unit", is_flag=True, help="Print a systemd unit with this command line, and start nothing.")
+@click.option("--print-config", is_flag=True, help="Print the configuration file with all defaults, and start nothing.")
 @click.pass_context
-def up(ctx: click.Context, /, **flags: Any) -> None:
+def up(ctx: click.Context, /, print_unit: bool, print_config: bool, **flags: Any) -> None:
     """Start an agent on this machine and stay in the foreground.
 
     Without a key and without --join a first start makes a key, forms a cluster of one, and prints the line that a
     second machine types. TERM ends it gracefully, a second TERM at once; HUP reads the tags again.
     """
+    if print_config:
+        click.echo(shipped.configuration(), nl=False)
+        return
     settings = load(flags)
+    if print_unit:
+        click.echo(shipped.unit(flags), nl=False)
+        return
     from meshcron.main import run  # noqa: PLC0415 - brings in all of the agent, which --help must not wait for
 
     ctx.exit(run(settings, lambda: load(flags)))

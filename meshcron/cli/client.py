@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import hashlib
 import http.client
 import json
 import secrets
@@ -11,10 +12,10 @@ from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
-from meshcron import __version__
 from meshcron.cli import failures, local
 from meshcron.cli.failures import NO_AGENT, Failure, Refusal
 from meshcron.cli.local import Endpoint
+from meshcron.version import RELEASE
 
 ANSWER_SECONDS = 30.0
 """Silence after which an agent counts as not answering: a write takes at most 5 s (API.md, Errors)."""
@@ -23,7 +24,7 @@ TLS_SECONDS = 5.0
 """Silence after which a TLS handshake counts as failed: a port of plain HTTP waits for a line of text all the while."""
 
 PATIENCE_SECONDS = 10.0
-"""How long a command waits for a leader before it gives up; a fail-over takes 1.3 s at worst (DESIGN, Speed)."""
+"""How long a command waits for a leader before it gives up; a fail-over takes 1.3 s at worst."""
 
 RESTART_SECONDS = 30.0
 """How long a command that follows a run does without its agent: one is restarted within a few seconds."""
@@ -63,18 +64,33 @@ class Secured(http.client.HTTPConnection):
     """With TLS, and less patience for its handshake than for an answer."""
 
     default_port = http.client.HTTPS_PORT
+    tls_sha256 = ""
+    """Fingerprint of the one certificate that is right; "" = one for this name, of a trusted authority."""
 
     def connect(self) -> None:
         """TCP, then TLS. Raises Broken where nothing is said to the latter."""
         super().connect()
         self.sock.settimeout(TLS_SECONDS)
         try:
-            self.sock = ssl.create_default_context().wrap_socket(self.sock, server_hostname=self.host)
+            self.sock = self._context().wrap_socket(self.sock, server_hostname=self.host)
         except TimeoutError:
             where = f"{_bracketed(self.host)}:{self.port}"
             said = f"what listens at {where} does not answer in TLS within {TLS_SECONDS:g} s"
             raise Broken(f"{said}; where it is an agent without tls_cert, say --url http://{where}") from None
+        found = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
+        if self.tls_sha256 and not secrets.compare_digest(found, self.tls_sha256):
+            said = (
+                f"what listens at {_bracketed(self.host)}:{self.port} has another certificate than the agent had there"
+            )
+            raise Broken(f"{said}. Try again, or name the agent with --url")
         self.sock.settimeout(ANSWER_SECONDS)
+
+    def _context(self) -> ssl.SSLContext:
+        context = ssl.create_default_context()
+        if self.tls_sha256:  # compared after the handshake, before anything is sent
+            context.check_hostname = False
+            context.verify_mode = ssl.CERT_NONE
+        return context
 
 
 class Client:
@@ -200,7 +216,7 @@ class Client:
                 method,
                 base.path + target,
                 content,
-                {"User-Agent": f"meshcron/{__version__}", "Connection": "close", **token, **headers},
+                {"User-Agent": f"meshcron/{RELEASE}", "Connection": "close", **token, **headers},
             )
             return connection.getresponse()
         except ssl.SSLCertVerificationError as error:
@@ -251,7 +267,9 @@ def _target(path: str, query: Query | None) -> str:
 def _connection(endpoint: Endpoint) -> http.client.HTTPConnection:
     base = urlsplit(endpoint.url)
     if base.scheme == "https":
-        return Secured(str(base.hostname), base.port, timeout=ANSWER_SECONDS)
+        secured = Secured(str(base.hostname), base.port, timeout=ANSWER_SECONDS)
+        secured.tls_sha256 = endpoint.tls_sha256
+        return secured
     return http.client.HTTPConnection(str(base.hostname), base.port, timeout=ANSWER_SECONDS)
 
 
@@ -272,5 +290,7 @@ def _no_agent(endpoint: Endpoint, error: Exception) -> Broken:
     if isinstance(error, TimeoutError):
         said = f"the agent at {endpoint.url} has not answered within {ANSWER_SECONDS:g} s"
         return Broken(f"{said}; see its log, or ask another one with --url")
+    if isinstance(error, ssl.SSLError) and error.reason == "WRONG_VERSION_NUMBER":
+        return Broken(f"{endpoint.url} does not speak https. Try: --url {endpoint.url.replace('https', 'http', 1)}")
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
     return Broken(f'no agent answers at {endpoint.url} ({reason}); start one with "meshcron up"')

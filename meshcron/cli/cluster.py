@@ -1,4 +1,4 @@
-"""Commands about the cluster: status, members."""
+"""Commands about the cluster: status, members, leave."""
 
 from __future__ import annotations
 
@@ -12,16 +12,17 @@ from click.core import ParameterSource
 from meshcron.cli.client import PASSING_CODES, Client, url_path
 from meshcron.cli.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, Failure, Refusal, nearest
 from meshcron.cli.options import filled, may_talk, prints, talks
+from meshcron.cli.pauses import paused_parts
 from meshcron.cli.screen import Screen, pairs
 
 Member = dict[str, Any]
 """A member as the API answers it."""
 
 STATUS_WORDS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
-"""Serf's numbers (API.md, Both dialects, 12)."""
+"""Serf's numbers (API.md, The cluster)."""
 
 SKEW_MS_SHOWN = 50
-"""Clocks of a LAN differ by less; what is below says nothing (PROTOCOL 7 warns from 250 ms on)."""
+"""Clocks of a LAN differ by less; what is below says nothing."""
 
 
 @click.command()
@@ -54,11 +55,11 @@ def _show(client: Client, screen: Screen, page: dict[str, Any], members: list[Me
         [
             ("agent", f"{page['agent']['name']} (meshcron {page['agent']['version']}) at {client.endpoint.url}"),
             ("state", f"not ready: {reason}" if reason else "ready"),
-            ("scheduling", "paused for the whole cluster" if mesh.get("paused") else ""),
+            ("scheduling", "; ".join(paused_parts(client, screen, whole=bool(mesh.get("paused"))))),
             ("leader", mesh.get("leader") or "nobody"),
             ("term", mesh.get("term")),
             ("members", _census(members)),
-            ("jobs", mesh.get("jobs") if mesh.get("applied_index") else ""),  # 0: this agent does not hold the log
+            ("jobs", _jobs(client, mesh.get("jobs", 0)) if mesh.get("applied_index") else ""),  # 0: it holds no log
             ("running", sum(int(member.get("running", 0)) for member in members) or "nothing"),
             ("tags", pairs(page.get("tags"))),
             ("cluster", mesh.get("cluster")),
@@ -69,6 +70,30 @@ def _show(client: Client, screen: Screen, page: dict[str, Any], members: list[Me
     for warning in mesh.get("warnings", []):
         screen.warning(warning)
     _hint_at_a_third(screen, members)
+
+
+def _jobs(client: Client, count: int) -> str:
+    """`12 (3 that no agent can run: meshcron ls --no-agent)`."""
+    stranded = _stranded(client) if count else 0
+    return f"{count} ({stranded} that no agent can run: meshcron ls --no-agent)" if stranded else str(count)
+
+
+def _stranded(client: Client) -> int:
+    """How many enabled jobs no agent can run: none that is alive has their tags. 0 where the agent cannot tell."""
+    query: dict[str, str | int] = {"no_agent": "true", "disabled": "false", "_start": 0, "_end": 1}
+    try:
+        answer = client.call("GET", url_path("jobs"), query=query, patient=False)
+    except Failure:  # a token that may not see jobs, or no leader at the moment
+        return 0
+    older = any("skip_reason" not in job for job in answer.value)  # it knows no such filter, and counts all jobs
+    return 0 if older else int(answer.headers.get("X-Total-Count", 0))
+
+
+def _warn_of_stranded(client: Client, screen: Screen) -> None:
+    """An agent leaves: who takes it out hears how many jobs only it could run."""
+    if not screen.as_json and (stranded := _stranded(client)):
+        jobs = "1 job is left" if stranded == 1 else f"{stranded} jobs are left"
+        screen.warning(f"{jobs} that no other agent can run. Try: meshcron ls --no-agent")
 
 
 def _census(members: list[Member]) -> str:
@@ -132,6 +157,7 @@ def remove(client: Client, screen: Screen, name: str) -> None:
     _left(screen, answer.value)
     if not screen.as_json:
         screen.line("Its machine still knows the cluster key, and may join again with it.")
+    _warn_of_stranded(client, screen)
 
 
 def _with_nearest(client: Client, name: str, refusal: Refusal) -> Failure:
@@ -156,6 +182,7 @@ def leave(client: Client, screen: Screen) -> None:
         said = f'{refusal.reason}; "meshcron members rm NAME" on another machine takes this one out as well'
         raise Failure(said, NOT_ALLOWED) from None
     _left(screen, answer.value)
+    _warn_of_stranded(client, screen)
 
 
 def _left(screen: Screen, answer: Member) -> None:
@@ -184,11 +211,12 @@ def _list(client: Client, screen: Screen) -> None:
 
 def _row(member: Member) -> tuple[object, ...]:
     address = str(member["Addr"])
+    place = f"[{address}]:{member['Port']}" if ":" in address else f"{address}:{member['Port']}"
     return (
         member["Name"],
         _state(member),
         _role(member),
-        f"[{address}]:{member['Port']}" if ":" in address else f"{address}:{member['Port']}",
+        place if address else "",  # a member that was not heard since this agent's start
         str(member.get("running", "")),
         _clock(int(member.get("clock_skew_ms", 0))),
         member.get("version", ""),

@@ -1,8 +1,9 @@
-"""Commands about the cluster key: key show, key new. They read and write this machine's files and ask no agent: one
-that runs has written down which key it has."""
+"""Commands about the cluster key: key show, key new, key rotate. The first two read and write this machine's files and
+ask no agent: one that runs has written down which key it has."""
 
 from __future__ import annotations
 
+import base64
 import os
 import secrets
 import shlex
@@ -13,11 +14,13 @@ import click
 
 from meshcron import config
 from meshcron.cli.agent import load, option
+from meshcron.cli.client import Client, url_path
 from meshcron.cli.failures import NOT_FOUND, USAGE, Failure
 from meshcron.cli.local import Record, recorded
-from meshcron.cli.options import prints
+from meshcron.cli.options import needs_newer_leader, prints, talks
 from meshcron.cli.screen import Screen
-from meshcron.net.keys import SECRET_BYTES, VARIABLE, ClusterKey, FoundKey, find_key
+from meshcron.net.keys import SECRET_BYTES, VARIABLE, ClusterKey, FoundKey, find_key, read_key
+from meshcron.vault import LABEL
 
 SHOW_KEYS = ("config", "data_dir", "key_file")
 """What says where the key lies."""
@@ -25,7 +28,7 @@ SHOW_KEYS = ("config", "data_dir", "key_file")
 
 @click.group()
 def key() -> None:
-    """Show or make the cluster key.
+    """Show, make or change the cluster key.
 
     The key is the one secret that lets a machine join: MESHCRON_KEY, --key-file, /etc/meshcron/cluster.key, or
     cluster.key in the data directory.
@@ -90,6 +93,30 @@ def new(screen: Screen, file: Path | None) -> None:
         screen.line(f"wrote {file} (fingerprint {made.fingerprint}); meshcron up --key-file {file}")
     else:
         screen.line(made.text)
+
+
+@key.command()
+@click.option("--file", "file", metavar="FILE", required=True, type=click.Path(path_type=Path), help="The new key.")
+@prints
+@talks
+def rotate(client: Client, screen: Screen, file: Path) -> None:
+    """Let another cluster key open the secrets, too.
+
+    Do this before the machines get the new key, and once more when all of them have it: then the old key opens no
+    secret any more.
+    """
+    other = read_key(file)
+    body = {"key": base64.b64encode(other.derive(LABEL)).decode()}
+    with needs_newer_leader("secrets"):
+        found = client.call("POST", url_path("secrets-key"), body=body).value
+    if screen.as_json:
+        screen.data(found)
+    elif not found["keys"]:
+        screen.line("there are no secrets, so nothing had to be done")
+    else:
+        screen.line(f"the key {other.fingerprint} opens the secrets")
+    if found["others"]:
+        screen.warning("some secrets were stored with an earlier key; set them again with: meshcron secret set NAME")
 
 
 def _write(file: Path, made: ClusterKey) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import time
 from http import HTTPStatus
 from typing import Any
@@ -10,9 +11,10 @@ import click
 
 from meshcron.cli.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.failures import NOT_FOUND, Failure, Refusal
-from meshcron.cli.jobs import get_job, with_nearest
-from meshcron.cli.options import ID, NAME, filled, job_names, prints, talks
+from meshcron.cli.jobs import find_job, get_job, with_nearest
+from meshcron.cli.options import ID, NAME, RAW, filled, job_names, prints, talks
 from meshcron.cli.screen import NOTHING, Screen, write
+from meshcron.cli.terminal import Cleaner
 from meshcron.cli.times import duration, instant, read
 
 Execution = dict[str, Any]
@@ -27,13 +29,24 @@ OPEN = ("running", "waiting", "armed")
 STATUSES = ("armed", "waiting", "running", "success", "failed", "timeout", "killed", "lost", "skipped")
 """The words of the API; named here because importing the model takes as long as all the rest."""
 
-NOT_STARTED = frozenset({"skipped", "armed", "waiting"})
+PROBLEMS = ("failed", "timeout", "killed", "lost", "skipped")
+"""States of what did not end well, or ran nowhere."""
+
+SKIPPED = "skipped"
+
+NOT_STARTED = frozenset({SKIPPED, "armed", "waiting"})
 """States without an output: skipped it never has one, armed or waiting not yet."""
 
 SHOWN = 20
 """Lines of history that fit a terminal."""
 
 SHOWN_MAX = 1000
+
+REPEATED = frozenset({"failed", "timeout", "lost"})
+"""Endings that another attempt may follow."""
+
+EXECUTION_ID = re.compile(r"\d{10,21}-.+")
+"""What an execution is called: its second, its number and its agent."""
 
 LOOKED_AT = 100
 """Executions read at once in search of the last one that started: usually among the first few."""
@@ -46,9 +59,12 @@ MS_US = 1000
 @click.option(
     "-n", "--count", type=click.IntRange(1, SHOWN_MAX), default=SHOWN, show_default=True, help="How many at most."
 )
-@click.option("--status", type=click.Choice(STATUSES), help="Only those in this state.")
+@click.option(
+    "--status", "statuses", type=click.Choice(STATUSES), multiple=True, help="Only those in this state (repeatable)."
+)
+@click.option("--problems", is_flag=True, help="Only those that did not end well, or did not start.")
 @click.option("--agent", metavar="NAME", help="Only those of this agent.")
-@click.option("--since", metavar="TIME", help="Only those due since then: 2h (ago), or 2030-01-31T12:00:00Z.")
+@click.option("--since", metavar="TIME", help='Only those due since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".')
 @prints
 @talks
 def history(
@@ -56,7 +72,8 @@ def history(
     screen: Screen,
     name: str | None,
     count: int,
-    status: str | None,
+    statuses: tuple[str, ...],
+    problems: bool,
     agent: str | None,
     since: str | None,
 ) -> None:
@@ -68,14 +85,12 @@ def history(
         get_job(client, name)
     asked = {
         "job": name,
-        "status": status,
         "agent": agent,
-        "since": instant(since, screen.now_us) if since is not None else None,
+        "since": instant("--since", since, screen.now_us, utc=screen.utc) if since is not None else None,
     }
     filters = {key: value for key, value in asked.items() if value}
-    found: list[Execution] = client.get(
-        url_path("history"), {**filters, "_start": 0, "_end": count, "output_size_limit": 0}
-    )
+    wanted = tuple(dict.fromkeys(statuses + (PROBLEMS if problems else ())))
+    found = _newest(client, {**filters, "_start": 0, "_end": count, "output_size_limit": 0}, wanted)[:count]
     if screen.as_json:
         screen.data(found)
     elif found:
@@ -83,25 +98,50 @@ def history(
             ("WHEN", "JOB", "AGENT", "STATE", "EXIT", "TOOK", "BY", "ID", "REASON"),
             [_row(screen, each) for each in found],
         )
-    elif status or agent or since:
-        screen.aside(f"nothing that ran is like that: meshcron history{f' {name}' if name else ''}")
+    elif wanted or agent or since:
+        screen.aside(f"no run matches these filters. Try: meshcron history{f' {name}' if name else ''}")
     else:
         screen.aside(f"nothing has run yet: meshcron run {name or 'NAME'}")
 
 
+def _newest(client: Client, query: dict[str, str | int], statuses: tuple[str, ...]) -> list[Execution]:
+    """Executions in any of these states, or in every one, newest first. The agent takes one state at a time, and has an
+    index for that."""
+    pages: list[list[Execution]] = [
+        client.get(url_path("history"), query | ({"status": status} if status else {})) for status in statuses or ("",)
+    ]
+    if len(pages) == 1:
+        return pages[0]
+    found = [execution for page in pages for execution in page]
+    return sorted(found, key=lambda each: (read(each["scheduled_at"]) or 0, each["id"]), reverse=True)
+
+
 def _row(screen: Screen, execution: Execution) -> tuple[object, ...]:
     started = execution["started_at"]
+    at_us = read(started) or read(execution["scheduled_at"])
+    if at_us is not None and execution["status"] == SKIPPED:
+        at_us = min(at_us, screen.now_us)  # a tick is skipped some seconds before its time
     return (
-        screen.when(started if read(started) is not None else execution["scheduled_at"]),
+        NOTHING if at_us is None else screen.moment(at_us),
         execution["job_name"],
         execution["node_name"],
         execution["status"],
         ending(execution),
-        duration(int(execution["duration_ms"] or 0) * MS_US) if read(started) is not None else NOTHING,
+        _took(screen, execution),
         execution["trigger"],
         execution["id"],
         _reason(execution),
     )
+
+
+def _took(screen: Screen, execution: Execution) -> str:
+    """How long it ran, or has run so far."""
+    started_us = read(execution["started_at"])
+    if started_us is None:
+        return NOTHING
+    if execution["status"] == "running":
+        return duration(max(0, screen.now_us - started_us))
+    return duration(int(execution["duration_ms"] or 0) * MS_US)
 
 
 def _reason(execution: Execution) -> str:
@@ -122,19 +162,24 @@ def ending(execution: Execution) -> str:
 @NAME
 @ID
 @click.option("-f", "--follow", is_flag=True, help="Go on as it writes, until it ends.")
+@RAW
 @prints
 @talks
-def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool) -> None:
+def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
     """Print what an execution wrote.
 
-    Of the last one of a job, or of the one with this ID ("meshcron history NAME" lists them). With --json the
-    execution itself, its output in it; with --follow once it has ended.
+    Of the last run of a job, or of the execution with this ID ("meshcron history NAME" lists them). If the run had
+    several agents, a failed one comes first. With --json the execution itself, its output in it; with --follow once it
+    has ended.
     """
-    chosen = execution_id or last_execution(client, screen, name)
+    chosen = execution_id or last_execution(client, screen, name, follow=follow)
     if follow or not screen.as_json:
+        cleaner = Cleaner(raw=raw)
         for chunk in client.output(name, chosen, follow=follow):
             if not screen.as_json:
-                write(chunk)
+                write(cleaner.clean(chunk))
+        if not screen.as_json:
+            write(cleaner.end())
     if screen.as_json:
         found: Execution = client.get(url_path("executions", name, chosen))
         while follow and found["status"] in OPEN:  # its output has ended: how it ended is recorded a little later
@@ -143,7 +188,7 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
         screen.data(found)
 
 
-def last_execution(client: Client, screen: Screen, name: str) -> str:
+def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = False) -> str:
     """The id of the newest execution of a job that has an output; hundreds that have none may stand before it. Whoever
     has just asked for one that has not started yet hears that this is an earlier one."""
     awaited = ""
@@ -154,11 +199,41 @@ def last_execution(client: Client, screen: Screen, name: str) -> str:
             if execution["status"] not in NOT_STARTED:
                 if awaited:
                     screen.aside(f"{awaited} has not started yet; {execution['id']} wrote:")
-                return str(execution["id"])
+                return _of_run(client, screen, execution, follow=follow)
             if execution["trigger"] == "manual" and execution["status"] in OPEN:
                 awaited = awaited or execution["id"]
         start += LOOKED_AT
     raise Failure(f'"{name}" has not run yet; meshcron run {name}', NOT_FOUND)
+
+
+def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) -> str:
+    """The id of the execution to show of a run on several agents: one that failed, and to follow one that runs. A line
+    on stderr names its agent."""
+    try:
+        run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
+    except Refusal:  # its record was just removed
+        run = []
+    started = [each for each in decisive(run) if each["status"] not in NOT_STARTED]
+    if len(started) < 2:
+        return str(newest["id"])
+    wanted = OPEN if follow else PROBLEMS
+    chosen = next((each for each in started if each["status"] in wanted), newest)
+    others = ", ".join(f"{each['node_name']} {each['status']}" for each in started if each["id"] != chosen["id"])
+    state = f"{chosen['node_name']} ({chosen['status']})"
+    screen.aside(f"output of {state}; also ran: {others}. Try: meshcron history {newest['job_name']}")
+    return str(chosen["id"])
+
+
+def decisive(executions: list[Execution]) -> list[Execution]:
+    """The executions that no later attempt stands for: these decide the run."""
+    left: list[Execution] = []
+    for execution in sorted(executions, key=lambda each: int(each["attempt"])):
+        before = [each for each in left if each["attempt"] == execution["attempt"] - 1 and each["status"] in REPEATED]
+        same = [each for each in before if each["node_name"] == execution["node_name"]]
+        for each in (same or before)[:1]:
+            left.remove(each)
+        left.append(execution)
+    return left
 
 
 def executions(client: Client, name: str, query: dict[str, str | int]) -> list[Execution]:
@@ -179,26 +254,38 @@ def kill(client: Client, screen: Screen, name: str, execution_id: str | None) ->
     """Kill what runs of a job.
 
     All of it, with attempts and runs that wait, or the execution with this ID and its own retry: TERM to its process
-    group, KILL after 10 seconds.
+    group, KILL after 10 seconds. An ID alone will do, also when its job was removed.
     """
+    if not execution_id and EXECUTION_ID.fullmatch(name) and find_job(client, name) is None:
+        name, execution_id = _job_of(client, name), name
     answers = [_kill_one(client, name, execution_id)] if execution_id else _kill_runs(client, name)
     if screen.as_json:
         screen.data(answers)
         return
     for answer in answers:
         for target in answer["executions"]:
-            screen.line(f"killed {target}")
+            screen.line(f"sent TERM to {target}; KILL follows in 10 s if it still runs")
         if not answer["executions"]:
-            waited = f"killed run {answer['run_id']}, which waited"
+            waited = f"gave up run {answer['run_id']}, which waited"
             screen.line(f"{execution_id} has ended; its retry was given up" if execution_id else waited)
+
+
+def _job_of(client: Client, execution_id: str) -> str:
+    """The name of the job whose execution runs under an id. Raises Failure where none does."""
+    running: list[Execution] = client.get(url_path("busy"), {"output_size_limit": 0})
+    for each in running:
+        if each["id"] == execution_id:
+            return str(each["job_name"])
+    raise Failure(f'no execution {execution_id} is running; "meshcron history" shows what ran', NOT_FOUND)
 
 
 def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
     """Raises Failure where it has ended and no retry of it waits, as where nothing of a job runs."""
-    get_job(client, name)
     try:
         killed: Killed = client.call("POST", url_path("executions", name, execution_id, "kill")).value
     except Refusal as refusal:
+        if refusal.code == "unknown_job":
+            raise with_nearest(client, name, refusal) from None
         if refusal.status != HTTPStatus.CONFLICT:
             raise
         raise Failure(f'{refusal.reason}; "meshcron history {name}" shows how', NOT_FOUND) from None
@@ -211,6 +298,10 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
     try:
         runs: list[Killed] = client.get(url_path("jobs", name, "runs"))
     except Refusal as refusal:
+        left = [each["id"] for each in client.get(url_path("busy")) if each["job_name"] == name]
+        if refusal.code == "unknown_job" and left:
+            said = f'the job "{name}" was removed, and {len(left)} of its executions still run'
+            raise Failure(f"{said}. Try: meshcron kill {left[0]}", NOT_FOUND) from None
         raise with_nearest(client, name, refusal) from None
     killed: list[Killed] = []
     for run in sorted(runs, key=lambda run: bool(run["executions"])):

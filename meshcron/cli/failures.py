@@ -39,6 +39,21 @@ EXIT_BY_STATUS = {
 """The API's refusals (API.md, Errors). Any other status is a failure of the agent: JOB_FAILED's 1, as for all else."""
 
 
+OTHER_WORDS = {
+    **dict.fromkeys(("create", "new"), "add"),
+    **dict.fromkeys(("change", "update", "modify"), "set"),
+    **dict.fromkeys(("list", "jobs", "crontab"), "ls"),
+    **dict.fromkeys(("remove", "delete", "del"), "rm"),
+    **dict.fromkeys(("info", "cat", "inspect"), "show"),
+    **dict.fromkeys(("start", "trigger"), "run"),
+    **dict.fromkeys(("stop", "cancel"), "kill"),
+    **dict.fromkeys(("log", "logs"), "output"),
+    "continue": "resume",
+    **dict.fromkeys(("nodes", "agents"), "members"),
+}
+"""What other programs call a command. These words are no commands here; the error names ours."""
+
+
 class Failure(Exception):
     """The command ends here: its text (one line, with the next step) on stderr, `exit_code` for the shell."""
 
@@ -88,7 +103,8 @@ def usage_line(error: click.UsageError) -> str:
         if _takes_a_command(error.ctx):
             said += "; put -- before the command to run"
     elif isinstance(error, click.exceptions.NoSuchCommand):
-        said = f'no command "{error.command_name}"' + did_you_mean(error.possibilities)
+        meant = OTHER_WORDS.get(error.command_name)
+        said = f'no command "{error.command_name}"' + did_you_mean([meant] if meant else error.possibilities)
     else:
         said = _sentence(error.format_message())
     return one_line(f'{said}; see "{path} --help"')

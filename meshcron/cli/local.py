@@ -1,4 +1,4 @@
-"""Finding the agent on this machine and the token to talk to it with (API.md, Who may)."""
+"""Finding the agent on this machine and the token to talk to it with (CLI.md, Which agent, which token)."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from meshcron.cli.failures import NO_AGENT, NOT_ALLOWED, USAGE, Failure
-from meshcron.files import AGENT_FILE, LOCAL_FILE
+from meshcron.files import AGENT_FILE, LOCAL_FILE, SAVE_AS_UTF_8, saved_text
 
 URL_DEFAULT = "http://127.0.0.1:8080"
-"""The default of `http` (API.md, Who may)."""
+"""The default of `http` (CLI.md, Which agent, which token)."""
 
 LOOPBACK_HOSTS = frozenset({"127.0.0.1", "::1", "localhost"})
 EVERY_INTERFACE = {"0.0.0.0": "127.0.0.1", "::": "::1"}
@@ -35,6 +35,8 @@ class Endpoint(NamedTuple):
     url: str
     token: str
     why_no_token: str = ""
+    tls_sha256: str = ""
+    """Fingerprint of the certificate of this machine's agent; "" = a certificate is judged as any other."""
 
 
 class Record(NamedTuple):
@@ -44,9 +46,11 @@ class Record(NamedTuple):
     url: str = ""
     pid: int = 0
     fingerprint: str = ""
-    """Of its cluster key; "" = an older agent, which does not say."""
+    """Where its cluster key is from; "" = an older agent, which does not say."""
     key_from: str = ""
     """Where it found that key: a path, or a variable's name."""
+    tls_sha256: str = ""
+    """Fingerprint of the certificate of its API."""
 
     @property
     def runs(self) -> bool:
@@ -75,10 +79,19 @@ def find(given: Given) -> Endpoint:
     asked = _asked_url(given)
     url = _checked_url(asked) if asked else recorded(data_dir(given)).url or _default_url(given)
     if given.token_file is not None:
-        return Endpoint(url, _token(given.token_file))
+        return _known(given, Endpoint(url, _token(given.token_file)))
     if token := given.environment.get("MESHCRON_TOKEN", "").strip():
-        return Endpoint(url, _one_word(token, "MESHCRON_TOKEN"))
-    return _with_local_token(url, recorded(data_dir(given)))
+        return _known(given, Endpoint(url, _one_word(token, "MESHCRON_TOKEN")))
+    return _known(given, _with_local_token(url, recorded(data_dir(given))))
+
+
+def _known(given: Given, endpoint: Endpoint) -> Endpoint:
+    """An endpoint with the fingerprint of its certificate, where it is the agent on this machine. That certificate is
+    for the machine's name, and the way there is an address of the loopback interface."""
+    if urlsplit(endpoint.url).scheme != "https":
+        return endpoint
+    record = recorded(data_dir(given))
+    return endpoint._replace(tls_sha256=record.tls_sha256) if record.reached_by(endpoint.url) else endpoint
 
 
 def _asked_url(given: Given) -> str:
@@ -137,7 +150,8 @@ def recorded(folder: Path) -> Record:
     if parts.hostname in EVERY_INTERFACE:
         host = EVERY_INTERFACE[parts.hostname]
         parts = parts._replace(netloc=f"[{host}]:{parts.port}" if ":" in host else f"{host}:{parts.port}")
-    return Record(folder, parts.geturl(), pid, str(record.get("fingerprint", "")), str(record.get("key_from", "")))
+    others = (str(record.get(name, "")) for name in ("fingerprint", "key_from", "tls_sha256"))
+    return Record(folder, parts.geturl(), pid, *others)
 
 
 def _checked_url(text: str) -> str:
@@ -156,11 +170,11 @@ def _checked_url(text: str) -> str:
 
 def _token(file: Path) -> str:
     try:
-        content = file.read_text(encoding="utf-8")
+        content = saved_text(file.read_bytes())
     except OSError as error:
         raise Failure(f"cannot read the token in {file} ({error.strerror}); name another --token-file", USAGE) from None
-    except UnicodeDecodeError:
-        content = ""
+    except ValueError as error:
+        raise Failure(f"{file} {error}; {SAVE_AS_UTF_8}", USAGE) from None
     return _one_word(content, str(file))
 
 

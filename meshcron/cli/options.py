@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import os
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from functools import wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec
@@ -13,14 +14,12 @@ import click
 from click.shell_completion import CompletionItem
 
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import Failure
+from meshcron.cli.failures import USAGE, Failure, Refusal
 from meshcron.cli.local import Given, find, find_again
 from meshcron.cli.screen import Screen
 from meshcron.errors import MeshcronError
 
 P = ParamSpec("P")
-
-EXISTING_FILE = click.Path(exists=True, dir_okay=False, path_type=Path)
 
 DATA_DIR = click.option(
     "--data-dir", metavar="DIR", type=click.Path(path_type=Path), help="The agent's data directory (found by itself)."
@@ -90,6 +89,17 @@ def pair(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) ->
     return found
 
 
+def secret_forms(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Click callback: repeated `NAME` or `NAME:file` as a dict of how a job gets each secret."""
+    found: dict[str, str] = {}
+    for value in values:
+        name, colon, form = value.partition(":")
+        if not name or (colon and form not in {"file", "variable"}):
+            raise click.BadParameter(f'"{value}" is not NAME or NAME:file', ctx, param)
+        found[name] = form or "variable"
+    return found
+
+
 def filled(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
     """Click callback: names or IDs as given, none of them empty, as a script's unset variable makes them."""
     if "" in (value if isinstance(value, tuple) else (value,)):
@@ -110,6 +120,7 @@ def job_names(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
     ]
 
 
+RAW = click.option("--raw", is_flag=True, help="Let the job control the terminal; else only its colours pass.")
 NAME = click.argument("name", callback=filled, shell_complete=job_names)
 ID = click.argument("execution_id", metavar="[ID]", required=False, callback=filled)
 
@@ -124,3 +135,20 @@ def _all(
     for option in reversed(options):
         command = option(command)
     return command
+
+
+ON = click.option(
+    "--on", "agents", metavar="AGENT", multiple=True, callback=filled, help="Run it on this agent (repeatable)."
+)
+
+
+@contextmanager
+def needs_newer_leader(what: str) -> Iterator[None]:
+    """Say it clearly where the agent that answers is too old for a request."""
+    try:
+        yield
+    except Refusal as refusal:
+        if refusal.code != "no_such_path":
+            raise
+        why = f"the agent that answers, or the leader, has an older version of meshcron, which has no {what}"
+        raise Failure(f'{why}; upgrade it: "meshcron members" shows the versions', USAGE) from None

@@ -17,9 +17,9 @@ from typing import Any, NamedTuple
 
 import click
 
-from meshcron import __version__
 from meshcron.cli import failures
 from meshcron.errors import MeshcronError
+from meshcron.version import version
 
 WRITE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF})
 """What a write to standard output fails with, besides EPIPE. No file of a name is meant: those errors tell theirs."""
@@ -38,17 +38,25 @@ class Entry(NamedTuple):
 SECTIONS: dict[str, dict[str, Entry]] = {
     "Jobs": {
         "add": Entry("add:add", "Add a job: what runs when, and where."),
+        "set": Entry("set_job:set_", "Change settings of a job; all that is not named stays."),
         "ls": Entry("jobs:ls", "List the jobs, when each runs next and how it went last."),
         "show": Entry("jobs:show", "Show all that is known of one job."),
         "rm": Entry("jobs:rm", "Remove jobs and their history."),
         "toggle": Entry("jobs:toggle", "Disable an enabled job, enable a disabled one."),
-        "enable": Entry("jobs:enable", "Let a job run on its schedule."),
-        "disable": Entry("jobs:disable", "Keep a job from running on its schedule."),
+        "enable": Entry("jobs:enable", "Let jobs run on their schedule."),
+        "disable": Entry("jobs:disable", "Keep jobs from running on their schedule."),
         "next": Entry("schedules:next_", "Show when a job or a schedule fires next."),
-        "explain": Entry("schedules:explain", "Say in words what a schedule means."),
+        "explain": Entry("schedules:explain", "Say in words what a schedule means, or when a job runs."),
+    },
+    "Jobs as files": {
+        "export": Entry("apply:export", 'Print jobs as a file for "meshcron apply".'),
+        "apply": Entry("apply:apply", "Make the jobs of the cluster equal to those in files."),
+        "import": Entry("move_in:import_", "Take over jobs from a crontab or from Dkron."),
+        "edit": Entry("apply:edit", "Change a job in your editor, as YAML."),
     },
     "Runs": {
         "run": Entry("run:run", "Run a job now."),
+        "exec": Entry("exec:exec_", "Run a command at once on the machines that match."),
         "kill": Entry("executions:kill", "Kill what runs of a job."),
         "history": Entry("executions:history", "List what ran, newest first."),
         "output": Entry("executions:output", "Print what an execution wrote."),
@@ -56,12 +64,18 @@ SECTIONS: dict[str, dict[str, Entry]] = {
     "Cluster": {
         "status": Entry("cluster:status", "Show this agent and its place in the cluster."),
         "members": Entry("cluster:members", "List the agents of the cluster."),
+        "pause": Entry("pauses:pause", "Let jobs not run on their schedule for a while."),
+        "resume": Entry("pauses:resume", 'Let jobs run on their schedules again, after "meshcron pause".'),
+        "calendar": Entry("calendars:calendar", "Manage lists of days on which jobs do not run."),
         "leave": Entry("cluster:leave", "Take the agent on this machine out of its cluster for good."),
+        "notify": Entry("notify:notify", "Say who is told when something happens to a job."),
+        "secret": Entry("secrets:secret", "Manage the secrets that jobs get."),
         "token": Entry("tokens:token", "Manage the keys to the API."),
+        "ui": Entry("ui:ui", "Open the web page, signed in with your token."),
     },
     "This machine": {
         "up": Entry("agent:up", "Start an agent on this machine and stay in the foreground."),
-        "key": Entry("cluster_key:key", "Show or make the cluster key."),
+        "key": Entry("cluster_key:key", "Show, make or change the cluster key."),
         "recover": Entry(
             "agent:recover", "Bring back a cluster without its majority, or an agent with a damaged database."
         ),
@@ -69,7 +83,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
 }
 """Every command, in the order of the help."""
 
-ALIASES = {"agent": "up"}
+ALIASES = {"agent": "up", "unpause": "resume"}
 """Words that work and are not listed."""
 
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
@@ -185,7 +199,7 @@ def _versions(ctx: click.Context, param: click.Parameter, value: bool) -> None: 
     import tornado  # noqa: PLC0415
     import zmq  # noqa: PLC0415
 
-    click.echo(f"meshcron {__version__}")
+    click.echo(f"meshcron {version()}")
     click.echo(f"Python {platform.python_version()}")
     click.echo(f"pyzmq {zmq.pyzmq_version()}")
     click.echo(f"libzmq {zmq.zmq_version()}")

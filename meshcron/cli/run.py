@@ -6,44 +6,66 @@ import time
 
 import click
 
-from meshcron.cli.client import OVER, PASSING_CODES, Client, url_path
-from meshcron.cli.executions import OPEN, Execution
+from meshcron.cli.client import OVER, PASSING_CODES, Answer, Client, url_path
+from meshcron.cli.executions import OPEN, SKIPPED, Execution, decisive
 from meshcron.cli.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, Failure, Refusal
 from meshcron.cli.jobs import Job, with_nearest
-from meshcron.cli.options import NAME, pair, prints, talks
+from meshcron.cli.options import NAME, ON, RAW, needs_newer_leader, pair, prints, talks
 from meshcron.cli.screen import Screen, write
+from meshcron.cli.terminal import Cleaner
 from meshcron.cli.times import read
 
 LOOK_SECONDS = 0.1
 """Pause between two looks at a run: output appears at once for a person, and costs the agent ten reads a second."""
 
-REPEATED = frozenset({"failed", "timeout", "lost"})
-"""Endings that another attempt may follow."""
-
 
 @click.command()
 @NAME
 @click.option("--wait", is_flag=True, help="Print what it writes, and exit as it exits.")
+@RAW
 @click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Add to the environment (repeatable).")
+@ON
 @prints
 @talks
 @click.pass_context
-def run(ctx: click.Context, client: Client, screen: Screen, name: str, wait: bool, env: dict[str, str]) -> None:
+def run(
+    ctx: click.Context,
+    client: Client,
+    screen: Screen,
+    name: str,
+    wait: bool,
+    raw: bool,
+    env: dict[str, str],
+    agents: tuple[str, ...],
+) -> None:
     """Run a job now.
 
-    With --wait the exit code is the job's own: 124 when it timed out, 128 + n when signal n ended it, 1 when it was
-    lost or skipped; of several agents' the first that is not 0.
+    It runs where its tags match, or on the agents that --on names. With --wait the exit code is the job's own: 124 when
+    it timed out, 128 + n when signal n ended it, 1 when it was lost or skipped; of several agents' the first that is
+    not 0.
     """
     try:
-        answer = client.call("POST", url_path("jobs", name, "run"), body={"env": env} if env else None)
+        answer = _start(client, name, env, agents)
     except Refusal as refusal:
         raise with_nearest(client, name, refusal) from None
     run_id = answer.headers.get("X-Meshcron-Run", "")
+    for text in answer.value.get("warnings", ()):
+        screen.warning(text)
     if not wait:
-        _say_started(screen, answer.value, run_id)
-        return
+        skipped = _skipped(client, run_id)
+        if screen.as_json:
+            screen.data({**answer.value, "run_id": run_id})
+        elif skipped:
+            raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
+        elif waits := answer.value.get("wait_reason"):
+            screen.line(f'"{name}" waits: {waits}')
+        else:
+            screen.line(f'"{name}" was started; meshcron output {name} -f shows what it writes')
+        ctx.exit(JOB_FAILED if skipped else 0)
+    if waits := answer.value.get("wait_reason"):
+        screen.aside(f'"{name}" waits: {waits}')
     try:
-        executions = follow(client, screen, answer.value, run_id)
+        executions = follow(client, screen, answer.value, run_id, raw=raw)
     except KeyboardInterrupt:
         said = f'"{name}" runs on; meshcron output {name} -f shows it, meshcron kill {name} ends it'
         raise Failure(said, INTERRUPTED) from None
@@ -52,17 +74,31 @@ def run(ctx: click.Context, client: Client, screen: Screen, name: str, wait: boo
     ctx.exit(exit_code(executions))
 
 
-def _say_started(screen: Screen, job: Job, run_id: str) -> None:
-    if screen.as_json:
-        screen.data({**job, "run_id": run_id})
-    else:
-        screen.line(f'"{job["name"]}" was started; meshcron output {job["name"]} -f shows what it writes')
+def _start(client: Client, name: str, env: dict[str, str], agents: tuple[str, ...]) -> Answer:
+    """Ask for a run. Raises Refusal."""
+    body = {"env": env} if env else {}
+    if not agents:
+        return client.call("POST", url_path("jobs", name, "run"), body=body or None)
+    with needs_newer_leader("--on"):
+        return client.call("POST", url_path("jobs", name, "run-on"), body={**body, "agents": agents})
 
 
-def follow(client: Client, screen: Screen, job: Job, run_id: str) -> list[Execution]:
+def _skipped(client: Client, run_id: str) -> str:
+    """Why a run that was just asked for starts on no agent; "" where it starts, waits, or is gone already."""
+    try:
+        executions: list[Execution] = client.get(url_path("runs", run_id), {"output_size_limit": 0}) if run_id else []
+    except Refusal:  # an ephemeral job is removed after its success
+        return ""
+    if any(each["status"] != SKIPPED for each in executions):
+        return ""
+    return ", ".join(sorted({str(each["reason"]) for each in executions}))
+
+
+def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, named: bool = False) -> list[Execution]:
     """Print what the executions of a run write until the agent says that no more will come, also across a restart of
-    the agent; the decisive ones, oldest first, none where the job went with its success."""
-    printer = _Printer(client, screen, job["name"])
+    the agent; the decisive ones, oldest first, none where the job went with its success. `named`: the agent's name
+    stands before each line also where there is only one."""
+    printer = _Printer(client, screen, job["name"], raw=raw, named=named)
     give_up = 0.0
     while True:
         try:
@@ -84,7 +120,7 @@ def _look(client: Client, printer: _Printer, run_id: str) -> tuple[list[Executio
     answer = client.call("GET", url_path("runs", run_id), patient=False)
     executions: list[Execution] = answer.value
     for execution in executions:
-        printer.catch_up(execution, alone=len({each["node_name"] for each in executions}) < 2)
+        printer.catch_up(execution, several=len({each["node_name"] for each in executions}) > 1)
     return executions, answer.headers.get(OVER) == "true"
 
 
@@ -101,14 +137,17 @@ def _outlast(client: Client, failure: Failure, give_up: float, name: str) -> flo
 class _Printer:
     """Where the output of each execution has been printed to, and whether its ending has been said."""
 
-    def __init__(self, client: Client, screen: Screen, job: str) -> None:
+    def __init__(self, client: Client, screen: Screen, job: str, *, raw: bool, named: bool) -> None:
         self._client = client
+        self._named = named
         self._screen = screen
         self._job = job
+        self._raw = raw
+        self._cleaner = Cleaner(raw=raw)
         self._offsets: dict[str, int] = {}
         self._said: set[str] = set()
 
-    def catch_up(self, execution: Execution, *, alone: bool) -> None:
+    def catch_up(self, execution: Execution, *, several: bool) -> None:
         """Print what is new of one execution; the agent's name before each line where there are several. An agent that
         does not show its output holds up neither the others' nor the end of the run."""
         name = execution["id"]
@@ -127,8 +166,8 @@ class _Printer:
             self._offsets[name] = offset
         if self._screen.as_json:
             pass
-        elif alone:
-            write(content)
+        elif not (several or self._named):
+            write(self._cleaner.clean(content) + (self._cleaner.end() if ended else b""))
         else:
             self._write_lines(execution, content, ended=ended)
         if ended:
@@ -146,7 +185,8 @@ class _Printer:
             self._offsets[name] -= len(lines.pop())
         prefix = f"{execution['node_name']}: ".encode()
         for line in lines:
-            write(prefix + line.rstrip(b"\r\n") + b"\n")
+            cleaner = Cleaner(raw=self._raw)
+            write(prefix + cleaner.clean(line.rstrip(b"\r\n")) + cleaner.end() + b"\n")
 
     def _say_ending(self, execution: Execution) -> None:
         status = execution["status"]
@@ -154,18 +194,6 @@ class _Printer:
             where = execution["node_name"] or "no agent"
             reason = f" ({execution['reason']})" if execution["reason"] else ""
             self._screen.aside(f"{where}: {status}{reason}, attempt {execution['attempt']}")
-
-
-def decisive(executions: list[Execution]) -> list[Execution]:
-    """The executions that no later attempt stands for: these decide the run (API.md, Jobs: retries)."""
-    left: list[Execution] = []
-    for execution in sorted(executions, key=lambda each: int(each["attempt"])):
-        before = [each for each in left if each["attempt"] == execution["attempt"] - 1 and each["status"] in REPEATED]
-        same = [each for each in before if each["node_name"] == execution["node_name"]]
-        for each in (same or before)[:1]:
-            left.remove(each)
-        left.append(execution)
-    return left
 
 
 def exit_code(executions: list[Execution]) -> int:

@@ -2,18 +2,31 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable
 from dataclasses import replace
 
 import click
 
-from meshcron.cli.client import Client
-from meshcron.cli.failures import USAGE, Failure
-from meshcron.cli.jobs import Job, get_job
+from meshcron.cli.client import Client, url_path
+from meshcron.cli.failures import Failure
+from meshcron.cli.job_options import default_zone
+from meshcron.cli.jobs import Job, find_job, get_job, zone
 from meshcron.cli.options import filled, job_names, may_talk, prints
 from meshcron.cli.screen import Screen
 from meshcron.cli.times import iso, read
+from meshcron.cli.typed_schedule import (
+    is_name,
+    parse_job,
+    refuse_command_in,
+    refuse_other_words,
+    refuse_pieces,
+    zone_matters,
+)
 from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
+
+OWN_TIMES = ("weeks", "jitter", "blackout", "skip", "paused_until")
+"""Keys of a job by which it runs at other times than its schedule says."""
 
 TICKS_MAX = 1000
 """Most ticks shown at once; rare ones cost up to a millisecond each."""
@@ -24,8 +37,18 @@ COUNT = click.option(
 ZONE = click.option("--tz", metavar="ZONE", default="", help="Time zone of the schedule, such as Europe/Berlin (UTC).")
 
 
+def _one_word(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]) -> str:
+    """Click callback: a schedule or name that is one word of the shell."""
+    (text,) = filled(ctx, param, words)[:1]
+    if len(words) > 1:
+        refuse_pieces(ctx.command_path, words)
+    return str(text)
+
+
 @click.command("next")
-@click.argument("schedule", metavar="SCHEDULE|NAME", callback=filled, shell_complete=job_names)
+@click.argument(
+    "schedule", metavar="SCHEDULE|NAME", nargs=-1, required=True, callback=_one_word, shell_complete=job_names
+)
 @COUNT
 @ZONE
 @prints
@@ -36,24 +59,30 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
     Only a job's NAME needs an agent. The phase of "@every" is that of a job created now.
     """
     if is_name(schedule):
-        job = get_job(connect(), schedule)
-        _print_ticks(screen, job_ticks(job, screen.now_us, count), _why_never(screen, job))
+        client = connect()
+        job = get_job(client, schedule)
+        _print_ticks(screen, _real_ticks(client, job, screen.now_us, count), _why_never(screen, job), zone(job))
     else:
         parsed = _parsed(schedule, tz, screen.now_us)
-        _print_ticks(screen, next_n(parsed, screen.now_us, count), "it fires when asked to, or when an agent starts")
+        never = "it fires when asked to, or when a machine boots"
+        _print_ticks(screen, next_n(parsed, screen.now_us, count), never, _shown_zone(parsed, screen.now_us))
 
 
 @click.command()
-@click.argument("schedule")
+@click.argument("schedule", nargs=-1, required=True, callback=_one_word)
 @COUNT
 @ZONE
 @click.option("--job", "name", metavar="NAME", default="", help="The job's name, which H and ~ are spread by.")
 @prints
-def explain(screen: Screen, schedule: str, count: int, tz: str, name: str) -> None:
-    """Say in words what a schedule means.
+@may_talk
+def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str, name: str) -> None:
+    """Say in words what a schedule means, or when a job runs.
 
-    Needs no agent.
+    Only a job's NAME needs an agent.
     """
+    if is_name(schedule) and (job := _job(connect, schedule)):
+        _explain_job(connect(), screen, job, count)
+        return
     parsed = _parsed(schedule, tz, screen.now_us, name)
     ticks = next_n(parsed, screen.now_us, count)
     if screen.as_json:
@@ -68,12 +97,43 @@ def explain(screen: Screen, schedule: str, count: int, tz: str, name: str) -> No
         return
     screen.line(f"{parsed.describe()} (time zone {parsed.timezone})")
     for tick in ticks:
-        screen.line(f"  {screen.moment(tick)}")
+        screen.line(f"  {screen.moment_in(_shown_zone(parsed, screen.now_us), tick)}")
 
 
-def is_name(text: str) -> bool:
-    """True for what can only be a job's name: no schedule is a single word without "@" (API.md, Schedules)."""
-    return not text.startswith("@") and len(text.split()) == 1
+def _job(connect: Callable[[], Client], name: str) -> Job | None:
+    """A job by its name; None where there is none, or no agent: then the word is looked at as a schedule."""
+    try:
+        return find_job(connect(), name)
+    except Failure:
+        return None
+
+
+def _explain_job(client: Client, screen: Screen, job: Job, count: int) -> None:
+    """The schedule of a job, what it leaves out, and when it really runs."""
+    ticks = _real_ticks(client, job, screen.now_us, count)
+    words = parse_job(job).describe()
+    if job.get("weeks"):
+        words += f", every {job['weeks']} weeks"
+    if job.get("jitter"):
+        words += f", up to {job['jitter']} later"
+    if screen.as_json:
+        shown = {key: job.get(key) for key in ("schedule", "timezone", *OWN_TIMES)}
+        screen.data(shown | {"words": words, "next": [iso(tick) for tick in ticks]})
+        return
+    screen.line(f"{words} (time zone {zone(job) or 'UTC'})")
+    for window in job.get("blackout") or ():
+        screen.line(f"  not in {window}")
+    for calendar in job.get("skip") or ():
+        screen.line(f"  not on the days of the calendar {calendar}")
+    _print_ticks(screen, ticks, _why_never(screen, job), zone(job))
+
+
+def _real_ticks(client: Client, job: Job, now_us: int, count: int) -> list[int]:
+    """When a job runs next. The agent knows what it leaves out, such as holidays."""
+    if not any(job.get(key) for key in OWN_TIMES):
+        return job_ticks(job, now_us, count)
+    found = client.get(url_path("jobs", job["name"], "next"), {"count": count})
+    return [tick for one in found if (tick := read(one["at"])) is not None]
 
 
 def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
@@ -82,7 +142,7 @@ def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
     first = read(job["next"])
     if first is None:
         return []
-    schedule = parse(job["schedule"], timezone=job["timezone"], name=job["name"])
+    schedule = parse_job(job)
     if isinstance(schedule, EverySchedule):
         schedule = replace(schedule, anchor_us=first)
     ticks = next_n(schedule, max(first, now_us), count - 1)
@@ -90,10 +150,16 @@ def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
     return [first, *(tick for tick in ticks if expires is None or tick <= expires)]
 
 
-def _parsed(text: str, zone: str, now_us: int, name: str = "") -> Schedule:
-    if is_name(text):
-        raise Failure(f'schedule: "{text}" is not a schedule; such as "0 3 * * *", @daily or "@every 1h"', USAGE)
-    schedule = parse(text, timezone=zone, name=name, anchor_us=now_us)
+def _shown_zone(schedule: Schedule, now_us: int) -> str:
+    """The zone to show ticks in: that of the words, "" for the terminal's where it does not matter."""
+    return schedule.timezone if zone_matters(schedule, now_us) else ""
+
+
+def _parsed(text: str, timezone: str, now_us: int, name: str = "") -> Schedule:
+    refuse_other_words(text)
+    refuse_command_in(text)
+    timezone = timezone or default_zone(text, os.environ)
+    schedule = parse(text, timezone=timezone, name=name, anchor_us=now_us, crontab_days=True)
     check_fires(schedule, now_us)
     return schedule
 
@@ -108,11 +174,11 @@ def _why_never(screen: Screen, job: Job) -> str:
     return f'"{name}" has no {which}: meshcron run {name} runs it now'
 
 
-def _print_ticks(screen: Screen, ticks: list[int], why_none: str) -> None:
+def _print_ticks(screen: Screen, ticks: list[int], why_none: str, timezone: str) -> None:
     if screen.as_json:
         screen.data([iso(tick) for tick in ticks])
     elif ticks:
         for tick in ticks:
-            screen.line(screen.moment(tick))
+            screen.line(screen.moment_in(timezone, tick))
     else:
         screen.aside(why_none)

@@ -28,6 +28,8 @@ COLOURS = {
     "skipped": "yellow",
     "leaving": "yellow",
     "disabled": "yellow",
+    "paused": "yellow",
+    "no": "yellow",  # no agent has its tags
     "running": "cyan",
     "armed": "cyan",
     "waiting": "yellow",
@@ -89,6 +91,15 @@ class Screen:
         """An instant in microseconds relative to now; in UTC and absolute where that was asked for."""
         return times.absolute(instant_us, utc=True) if self.utc else times.relative(instant_us, self.now_us)
 
+    def moment_in(self, zone: str, instant_us: int) -> str:
+        """The same by the clock of a time zone, and by the one here where that shows another time; "" = only here."""
+        if self.utc or not zone:
+            return self.moment(instant_us)
+        there, here = times.local(instant_us, zone), times.local(instant_us)
+        shown, offset = there.isoformat(" ", "seconds")[:19], there.isoformat()[-6:]
+        aside = "" if there.utcoffset() == here.utcoffset() else f", {here:%H:%M} here"
+        return f"{shown} {offset}{aside} ({times.relative(instant_us, self.now_us)})"
+
     def moment(self, instant_us: int) -> str:
         """An instant in microseconds, absolute and relative."""
         absolute = times.absolute(instant_us, utc=self.utc)
@@ -145,7 +156,9 @@ def _title(padded: Sequence[str]) -> str:
 
 def _coloured(names: Sequence[str], cells: Sequence[str], padded: Sequence[str]) -> str:
     styled = [
-        click.style(shown, fg=COLOURS[cell]) if name in STATES and cell in COLOURS else shown
+        click.style(shown, fg=COLOURS[word])
+        if name in STATES and (word := cell.partition(" ")[0].rstrip(":")) in COLOURS
+        else shown
         for name, cell, shown in zip(names, cells, padded, strict=True)
     ]
     return GAP.join(styled).rstrip()

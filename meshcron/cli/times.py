@@ -3,23 +3,39 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Mapping
 from contextlib import suppress
-from datetime import UTC, datetime
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from zoneinfo import ZoneInfo
 
 from meshcron import durations
 from meshcron.cli.failures import USAGE, Failure
 
 NEVER = "0001-01-01T00:00:00Z"
-"""How the API writes "never" (API.md, Both dialects, 10)."""
+"""How the API writes "never" (API.md, What holds everywhere)."""
 
 INSTANT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d{1,9})?Z")
 
 _DATE = re.compile(r"\d{4}-")
 
+_WEEKS = re.compile(r"(\d{1,4})(?:w| weeks?)")
+_SPOKEN = re.compile(r"(\d{1,6}) (second|minute|hour|day)s?")
+_CLOCK = re.compile(r"(\d\d?):(\d\d)(?::(\d\d))?")
+
+DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
+WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+
+_ZONE = re.compile(r"[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+)+")
+
+LOCALTIME = Path("/etc/localtime")
+"""A link to the file of the machine's zone (localtime(5))."""
+
 UNITS = ((86400, "d"), (3600, "h"), (60, "m"), (1, "s"))
 """Seconds in a unit and its letter, largest first."""
 
 SECOND_US = 1_000_000
+DAY_US = 86_400 * SECOND_US
 
 
 def read(text: object) -> int | None:
@@ -35,13 +51,64 @@ def read(text: object) -> int | None:
     return int(whole.timestamp()) * SECOND_US + int(fraction)
 
 
-def instant(text: str, now_us: int) -> str:
-    """An instant for the API: a duration is that long ago, a date is the agent's to read. Raises Failure for what is
-    neither."""
-    length_us = durations.microseconds(text)
-    if length_us is None and not _DATE.match(text):
-        raise Failure(f'--since: "{text}" is no time; say 2h (that long ago) or 2030-01-31T12:00:00Z', USAGE)
-    return text if length_us is None else iso(max(0, now_us - length_us))
+def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bool = False) -> str:
+    """An instant for the API from what a person types for an option: `2h` (ago, or with `ahead` from now), `1w`,
+    `yesterday`, `friday`, `2026-12-18`, `20:00`, or both. A time without an offset is that of the terminal, as what the
+    commands print. Raises Failure for anything else."""
+    span_us = length_us(text.removeprefix("in ") if ahead else text.removesuffix(" ago"))
+    if span_us is not None:
+        return iso(max(0, now_us + (span_us if ahead else -span_us)))
+    here = UTC if utc else None
+    now = datetime.fromtimestamp(now_us // SECOND_US, UTC).astimezone(here)
+    try:
+        moment = datetime.fromisoformat(text) if _DATE.match(text) else _named(text.lower(), now, ahead=ahead)
+    except (ValueError, OverflowError):
+        said = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
+        raise Failure(f'{option}: "{text}" is not a time. Try: {said} or "2030-01-31 20:00"', USAGE) from None
+    if moment.tzinfo is None:
+        moment = moment.replace(tzinfo=here).astimezone(here)
+    return iso(int(moment.timestamp()) * SECOND_US + moment.microsecond)
+
+
+def length_us(text: str) -> int | None:
+    """A length of time as people type it (`2h`, `3 days`, `1w`), or as the commands print it (`2h 5m`)."""
+    if weeks := _WEEKS.fullmatch(text):
+        return int(weeks[1]) * 7 * DAY_US
+    if spoken := _SPOKEN.fullmatch(text):
+        text = spoken[1] + spoken[2][0]
+    lengths = [durations.microseconds(word) for word in text.split()]
+    known = [length for length in lengths if length is not None]
+    return sum(known) if known and len(known) == len(lengths) else None
+
+
+def _named(text: str, now: datetime, *, ahead: bool) -> datetime:
+    """A day by its name, a time of day, or both. What is not said is midnight, or the nearest day on the right side of
+    now. Raises ValueError for what is neither."""
+    day, _, clock = text.rpartition(" ") if ":" in text else (text, "", "00:00")
+    parts = _CLOCK.fullmatch(clock)
+    if not text or parts is None or day not in {"", *DAYS, *WEEKDAYS}:
+        raise ValueError(text)
+    hour, minute, second = (int(part or 0) for part in parts.groups())
+    at = now.replace(hour=hour, minute=minute, second=second, microsecond=0, tzinfo=None)
+    now, side = now.replace(tzinfo=None), 1 if ahead else -1
+    if day in DAYS:
+        return at + timedelta(DAYS[day])
+    while (at - now) * side < timedelta() or (day and at.weekday() != WEEKDAYS.index(day)):
+        at += timedelta(side)
+    return at
+
+
+def local(instant_us: int, zone: str = "") -> datetime:
+    """An instant by the clock of a time zone, "" for that of the terminal."""
+    return datetime.fromtimestamp(instant_us // SECOND_US, UTC).astimezone(ZoneInfo(zone) if zone else None)
+
+
+def local_zone(environment: Mapping[str, str], localtime: Path = LOCALTIME) -> str:
+    """The name of the zone of this terminal, such as Europe/Berlin; "" where nothing names it."""
+    if (named := environment.get("TZ")) is not None:
+        return named.removeprefix(":") if _ZONE.fullmatch(named.removeprefix(":")) else ""
+    _, _, name = str(localtime.resolve()).partition("/zoneinfo/")
+    return name
 
 
 def absolute(instant_us: int, *, utc: bool) -> str:

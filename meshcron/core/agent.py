@@ -1,10 +1,8 @@
-"""Routes an event to its machine, and says when to wake up; the machines do the rest."""
+"""Hands each event to the part that knows it, and says when to wake up."""
 
 from __future__ import annotations
 
-from collections import Counter, defaultdict
-
-from meshcron import entries, messages
+from meshcron import entries, ledger_messages, messages
 from meshcron.core import events
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.digest import Digest
@@ -12,29 +10,31 @@ from meshcron.core.catalog.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Alarm, Effect, Halt, StartOver
 from meshcron.core.events import Event
-from meshcron.core.heartbeats import Beats
-from meshcron.core.joining.handshake import Gate
-from meshcron.core.joining.merging import Encounters
+from meshcron.core.heartbeats import Heartbeats
+from meshcron.core.joining.handshake import Handshake
+from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.calls import Asked
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.ledger.ledger import Ledger, LedgerMessage
-from meshcron.core.ledger.raft_state import Committed
+from meshcron.core.ledger.interface import Committed
+from meshcron.core.ledger.ledger import LedgerMessage, RaftLedger
+from meshcron.core.members.descriptions import Descriptions
 from meshcron.core.members.members import KnownMembers
-from meshcron.core.members.ring import Membership, to_hear
+from meshcron.core.members.ring import Ring
 from meshcron.core.runner.runner import Runner
 from meshcron.core.settings import Settings
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.errors import NewerProtocol
-from meshcron.messages import Endpoint, Hello, MemberInfo, Profile
+from meshcron.messages import Endpoint, Hello, MemberInfo
 from meshcron.model import SECOND_US, Instant
 from meshcron.protocol import protocol_of
 from meshcron.rows import Loaded
 
 WAKE_MAX_US = SECOND_US
-"""The longest time between two wake-ups: a step of the clock, or a suspension, is noticed within it."""
+"""The longest time between two wake-ups. A step of the clock, or a suspension, is noticed within it."""
 
 APPLY_SLICE = 200
-"""Committed entries applied in one turn (PROTOCOL 8)."""
+"""How many committed entries one turn applies."""
 
 FORGOTTEN = (
     "this agent's disk has lost entries that it had acknowledged: its database is set aside and it joins anew, under a "
@@ -43,69 +43,47 @@ FORGOTTEN = (
 
 
 class Agent:
-    """One agent, as a deterministic machine."""
+    """All decisions of one agent, as a deterministic machine without side effects."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        """Raises NewerProtocol where a later build wrote what was loaded."""
+        """Raises NewerProtocol where a later version wrote what was loaded."""
         settings.vocabulary.refuse_newer_disk(loaded)
         self._settings = settings
         self.state = State.load(loaded)
         self.clock = ClusterClock()
-        self.membership = Membership(settings.node_id, settings.timing)
-        self.runner = Runner(settings.node_id, settings.name, settings.session, settings.slots, loaded, self.clock)
+        self.ring = Ring(settings.node_id, settings.timing)
+        self.runner = Runner(settings.node_id, settings.name, settings.incarnation, settings.slots, loaded, self.clock)
         self.runner.start_id = settings.start_id
-        self.ledger = Ledger(
+        self.ledger = RaftLedger(
             settings.node_id,
             settings.timing,
             loaded,
             self.state.applied,
             priority_of=self._priority_of,
-            mark_cluster_us=lambda: self.runner.mark_cluster_us,
+            mark_cluster_us=lambda: self.runner.obeyed.mark_cluster_us,
             vocabulary=settings.vocabulary,
             protocol=lambda: self.state.protocol,
         )
-        self.tags = settings.tags
-        """This agent's tags as they now are."""
         self._catalog = Catalog(self.state)
         self.digest = Digest(f"{settings.version}/{settings.vocabulary.protocol}", loaded.meta, self.state.applied[0])
-        """Of what the entries came to here."""
-        self.known = KnownMembers(settings, self.state, self.ledger, self.membership)
-        self.leadership = Leadership(
-            settings, self.state, self.clock, self.ledger, self.membership, self.runner, self.known
-        )
-        self._beats = Beats(
-            settings,
-            self.state,
-            self.clock,
-            self.ledger,
-            self.membership,
-            self.runner,
-            self.known,
-            self.leadership,
-            self.digest,
-            profile=self.profile,
+        """The digest of the rows that the entries came to on this agent."""
+        self.known = KnownMembers(settings, self.state, self.ledger, self.ring)
+        self._descriptions = Descriptions(loaded.meta)
+        self.shared = Shared(
+            settings=settings,
+            state=self.state,
+            clock=self.clock,
+            ledger=self.ledger,
+            ring=self.ring,
+            runner=self.runner,
+            known=self.known,
+            descriptions=self._descriptions,
             start_over=self._start_over,
         )
-        self._encounters = Encounters(
-            settings,
-            self.state,
-            self.ledger,
-            self.runner,
-            self.known,
-            self.leadership,
-            start_over=self._start_over,
-        )
-        self._gate = Gate(
-            settings,
-            self.state,
-            self.ledger,
-            self.membership,
-            self.runner,
-            self.known,
-            self.leadership,
-            self._encounters,
-            profile=self.profile,
-        )
+        self.leadership = Leadership(self.shared)
+        self._heartbeats = Heartbeats(self.shared, self.leadership, self.digest)
+        self._merging = Merging(self.shared, self.leadership)
+        self._handshake = Handshake(self.shared, self.leadership, self._merging)
         self._persists = 0
         self._over = False
 
@@ -118,7 +96,7 @@ class Agent:
 
     @property
     def leader(self) -> str:
-        """Node id of whom this agent takes for the leader, "" when it knows none."""
+        """Node id of the leader, as far as this agent knows; "" = it knows none."""
         return self.leadership.leader
 
     @property
@@ -128,93 +106,69 @@ class Agent:
 
     @property
     def protocol(self) -> int:
-        """What the cluster speaks, as far as this agent knows."""
+        """The protocol that the cluster speaks, as far as this agent knows."""
         return self.leadership.protocol
 
     @property
     def generation(self) -> int:
-        """The one this agent lives in; it never falls (messages.next_generation)."""
-        return self.runner.fence.generation
+        """The generation that this agent lives in. It never falls (ledger_messages.next_generation)."""
+        return self.runner.obeyed.fence.generation
 
     @property
     def holds_log(self) -> bool:
-        """Whether reads may be answered from here: the log is here, and goes on to be written here."""
-        return bool(self.state.cluster) and self.known.holds_log
+        """Whether this agent may answer reads: it has the log, and gets what is added. A newcomer has read enough once
+        it finds itself and its token in the log."""
+        return self.known.holds_log and self.state.member_of(self._settings.node_id) is not None
 
     @property
     def stands_alone(self) -> bool:
-        """Whether this agent is the only voter: nothing but its own disk can keep it from leading."""
+        """Whether this agent is the only voter. Then only its own disk can keep it from leading."""
         return self.ledger.voters == {self._settings.node_id}
 
     @property
     def endpoint(self) -> Endpoint:
-        """Where others reach it, as it now is."""
+        """Where other agents reach this one at present."""
         return self.known.endpoint
 
     @property
     def remembers(self) -> str:
-        """The cluster that this agent looks for, of whose log it holds nothing; "" = any, or it is in one."""
-        return self._gate.remembered()
+        """The former cluster that this agent looks for without holding its log; "" = any cluster, or it is in one."""
+        return self._handshake.remembered()
 
     @property
     def refused(self) -> str:
         """Why a member refuses this agent, "" while none does, or while a leader is heard."""
-        return self._gate.refused
+        return self._handshake.refused
 
     @property
     def is_copy(self) -> bool:
-        """Another start of this data directory lives, and was there first: this agent ends."""
-        return self._gate.is_copy
+        """Whether another start of this data directory lives and was there first. Then this agent ends."""
+        return self._handshake.is_copy
 
     def roster(self) -> tuple[MemberInfo, ...]:
         """Every member, as far as this agent knows."""
         return self.known.roster()
 
-    def may_command(self, node_id: str) -> bool:
+    def can_vote(self, node_id: str) -> bool:
         """Whether an order of this member's counts: one that may hold the log. A worker's key commands nobody."""
-        return self.known.may_command(node_id)
+        return self.known.can_vote(node_id)
 
     def is_heard(self, node_id: str, now: Instant) -> bool:
-        """Whether a member spoke within the last beats; this agent always does."""
+        """Whether a member was heard within the last heartbeats. This agent itself always counts as heard."""
         return self.known.is_heard(node_id, now)
 
     def is_led(self, now: Instant) -> bool:
-        """Whether writes are taken: here, or by a leader that this agent knows. Whoever holds the log hears the leader
-        by that; anybody else remembers a dead one until there is another, and has to hear it."""
+        """Whether writes are taken, by this agent or by a leader that it knows. An agent with the log knows that it has
+        a leader. Any other agent remembers a dead leader until there is another one, so it must also hear the
+        leader."""
         leader = self.leader
         if self.leading or not leader or leader == self._settings.node_id:
             return self.leading
         return self.known.holds_log or self.known.is_heard(leader, now)
 
-    def missing(self, now: Instant) -> frozenset[str]:
-        """Who is gone as far as this agent can tell by itself: of those that it listens to, whoever was not heard for
-        some ten seconds. What is left to go by where nobody leads."""
-        own, members = self._settings.node_id, self.known.roster()
-        everyone = frozenset(one.node_id for one in members) - {own}
-        listens = everyone if self.known.holds_log else to_hear(own, members, "")
-        return frozenset(one for one in listens if self.membership.is_missing(one, now.boot_us))
-
     def answer(self, hello: Hello, now: Instant) -> messages.GateMessage:
-        """Our gate's answer to a Hello; the event HelloHeard carries what follows from it."""
-        return self._gate.answer(hello, now)
-
-    def profile(self) -> Profile:
-        """What this agent says of itself."""
-        settings = self._settings
-        return Profile(
-            node_id=settings.node_id,
-            name=settings.name,
-            public_key=settings.public_key,
-            endpoint=self.endpoint,
-            tags=self.tags,
-            facts=settings.facts,
-            session=settings.session,
-            start_id=settings.start_id,
-            priority=settings.priority,
-            eligible=settings.eligible,
-            version=settings.version,
-            protocol=settings.vocabulary.protocol,
-        )
+        """The answer of our gate to a Hello. The event HelloHeard does what follows from it."""
+        return self._handshake.answer(hello, now)
 
     def _priority_of(self, node_id: str) -> int:
         member = self.state.member_of(node_id)
@@ -223,27 +177,29 @@ class Agent:
     # the one door
 
     def start(self, now: Instant) -> list[Effect]:
-        """The first call: take up what earlier sessions left, stand for leader if nobody else can."""
+        """Begin: take up what earlier starts left, and stand for leader if nobody else can. To be called before
+        everything else."""
         turn = Turn(now)
         self.leadership.start(now.boot_us)
-        self.membership.start(now.boot_us)
-        self.runner.enter(self.state.cluster, max(self.state.generation, self._settings.generation), turn)
+        self.ring.start(now.boot_us)
+        self._descriptions.keep_only({member.node_id for member in self.state.members.values()}, turn)
+        self.runner.obeyed.enter(self.state.cluster, max(self.state.generation, self._settings.generation), turn)
         self.runner.resume(turn, disown=bool(self._settings.generation))
         if self.leadership.is_recovering():
             self.ledger.recover()
         self.ledger.start(turn)
-        self._gate.start(turn)
+        self._handshake.start(turn)
         self._finish(turn)
         return self._close(turn)
 
     def handle(self, event: Event, now: Instant) -> list[Effect]:
-        """Take one event in; returns what to do, in order."""
+        """Take in one event. Returns what to do, in order."""
         turn = Turn(now)
         if self._over:
             return []
         if self.ledger.check_lease(turn):
             self.leadership.end(turn)
-        self.membership.forgive_own_pause(now.boot_us)
+        self.ring.forgive_own_pause(now.boot_us)
         try:
             self._route(event, turn)
             self._finish(turn)
@@ -253,10 +209,10 @@ class Agent:
         return self._close(turn)
 
     def _finish(self, turn: Turn) -> None:
-        """What every turn ends with, whatever happened in it."""
+        """Do what each turn ends with, whatever happened in it."""
         clocks = self.ledger.won()
         if clocks is not None:
-            self.leadership.elected(clocks, self.tags, turn)
+            self.leadership.elected(clocks, turn)
         if not self.ledger.leads:
             self.leadership.end(turn)
         self._advance(turn)
@@ -266,15 +222,15 @@ class Agent:
         self.known.connect(self.generation, self.leader, turn)
 
     def next_wakeup(self, now: Instant) -> int:
-        """When, on the suspend-counting clock, Woke is due at the latest."""
+        """When the event Woke is due at the latest, on the clock that counts suspension."""
         if self._over:
             return now.boot_us + WAKE_MAX_US  # nothing is done any more: what is due stays due while a slow disk writes
         wishes = [
             now.boot_us + WAKE_MAX_US,
             self.ledger.next_wakeup(now.boot_us),
             self.runner.next_wakeup(),
-            self._gate.next_wakeup(now),
-            self._beats.next_wakeup(),
+            self._handshake.next_wakeup(now),
+            self._heartbeats.next_wakeup(),
         ]
         if self.leadership.ours is not None:
             wishes.append(self.leadership.ours.next_wakeup(now))
@@ -296,29 +252,32 @@ class Agent:
             case events.MessageReceived():
                 self._message(event.sender, event.message, turn)
             case events.HigherGeneration():
-                if self.may_command(event.sender):
-                    self._encounters.outlived(event.generation, turn)
+                if self.can_vote(event.sender):
+                    self._merging.outlived(event.generation, turn)
             case events.PeerGone():
-                self.membership.gone(event.node_id)
+                self.ring.gone(event.node_id)
                 self.ledger.gone(event.node_id, turn)
                 self._judge(turn)
             case events.Found():
-                self._gate.found(event, turn)
+                self._handshake.found(event, turn)
             case events.HelloHeard():
-                self._gate.heard(event.hello, turn)
+                self._handshake.heard(event.hello, turn)
             case events.KnockAnswered():
-                self._gate.answered(event, turn)
+                self._handshake.answered(event, turn)
             case events.SnapshotSent():
                 self.ledger.snapshot_sent(event.to, arrived=event.arrived)
             case events.SnapshotArrived():
                 self._snapshot_arrived(event, turn)
-            case events.TagsChanged():
-                self.tags = event.tags
+            case events.Delivered():
                 if self.leadership.ours is not None:
-                    self.leadership.ours.tags_changed(event.tags, turn)
+                    self.leadership.ours.delivered(event.id, event.said)
+            case events.TagsChanged():
+                self.known.tags = event.tags
+                if self.leadership.ours is not None:
+                    self.leadership.ours.tags_changed(turn)
             case events.EndpointChanged():
-                self.known.moved(event.endpoint)
-                self._gate.moved(turn)
+                self.known.moved(event.endpoint, event.addresses)
+                self._handshake.moved(turn)
             case _:
                 self.runner.process(event, turn)
 
@@ -330,15 +289,16 @@ class Agent:
             return  # removed, or never a member
         match message:
             case messages.Heartbeat():
-                self._beats.heard(sender, message, turn)
+                self._heartbeats.heard(sender, message, turn)
             case messages.Run() | messages.Stop() | messages.ResultAck():
-                if own or self.may_command(sender):
+                if own or self.can_vote(sender):
                     self._order(sender, message, turn)
             case messages.RosterNews():
-                if self.may_command(sender):
+                if self.can_vote(sender):
                     self.known.take_news(message)
             case messages.Admit():
-                if self.leadership.ours is not None and self.may_command(sender):
+                if self.leadership.ours is not None and self.can_vote(sender):
+                    self.known.learn(message.profile)
                     self.leadership.ours.admit(message, turn)
             case messages.RunAck():
                 if self.leadership.ours is not None:
@@ -353,7 +313,7 @@ class Agent:
                 if self.leadership.ours is not None:
                     self.leadership.ours.result(sender, message)
             case _ if isinstance(message, LedgerMessage):
-                if self.may_command(sender) and self.cluster:
+                if self.can_vote(sender) and self.cluster:
                     self._ledger_message(sender, message, turn)
             case _:
                 return  # the shell's own (Call, Reply, chunks) or the gate's
@@ -374,7 +334,7 @@ class Agent:
         if self.ledger.has_forgotten and not self._over:
             turn.at_once(Alarm("amnesia", FORGOTTEN))
             self._start_over("it has forgotten entries that it had acknowledged", turn)
-        if heard and isinstance(message, messages.Append):
+        if heard and isinstance(message, ledger_messages.Append):
             self.clock.hear(turn.now, message.cluster_us)
             self.leadership.end(turn)
 
@@ -385,16 +345,16 @@ class Agent:
         self.ledger.woke(turn)
         if self.leadership.ours is not None:
             self.leadership.ours.woke(turn)
-        self._gate.woke(turn)
-        beat_boot_us = self._beats.next_wakeup()
+        self._handshake.woke(turn)
+        beat_boot_us = self._heartbeats.next_wakeup()
         if beat_boot_us is not None and turn.now.boot_us >= beat_boot_us:
             self._judge(turn)
-            self._beats.beat(turn)
-        self._encounters.woke(turn)
+            self._heartbeats.keep_time(turn)
+        self._merging.woke(turn)
 
     def _judge(self, turn: Turn) -> None:
         if self.leadership.judge(turn):
-            self._beats.beat(turn)
+            self._heartbeats.beat(turn)
 
     def _advance(self, turn: Turn) -> None:
         """Apply what is committed; then, as the leader, decide what is due."""
@@ -407,40 +367,41 @@ class Agent:
         if written:
             turn.write(self.digest.row())
         if self.leadership.leading and not led:
-            self._beats.announce(turn)
+            self._heartbeats.announce(turn)
         if self.leadership.ours is not None:
             self.leadership.ours.decide(turn)
         self.ledger.cut(turn)
 
     def _apply(self, committed: Committed, turn: Turn) -> None:
         applied, rows = self._catalog.apply(committed)
-        turn.write_all(rows)
+        turn.write(*rows)
         turn.applied_index = committed.index
         self.digest.add(committed.index, rows)
         if isinstance(committed.entry, entries.Formed):
-            self._gate.formed(turn)
-        self._encounters.applied(turn)
+            self._handshake.formed(turn)
+        self._merging.applied(turn)
         if self.leadership.ours is None and isinstance(committed.entry, entries.Noop | entries.Intents):
             self.clock.offset_us = committed.entry.wall_offset_us
         self.leadership.applied(committed, applied, rows, turn)
 
     def _start_over(self, why: str, turn: Turn) -> None:
-        """Nothing is done any more; the next start is a newcomer's."""
+        """Leave the cluster. This agent does nothing more, and its next start is that of a newcomer."""
         self.leadership.end(turn)
         self._over = True
         turn.after_writes(StartOver(why))
 
     def _snapshot_arrived(self, event: events.SnapshotArrived, turn: Turn) -> None:
-        """Too much of the log was gone for us: the catalog as a whole instead."""
+        """Take over a snapshot: the log no longer had the entries that this agent lacks."""
         if event.leader_term < self.ledger.term or event.index <= self.ledger.commit_index:
             return
-        if not self.may_command(event.sender):
+        if not self.can_vote(event.sender):
             return
         if self.ledger.holds(event.index, event.term):
             return  # what follows it here may be acknowledged and counted (Raft, 7: retain it)
         self._settings.vocabulary.refuse_newer(protocol_of(event.catalog.meta))
         self.state.take(event.catalog)
         self.digest.load(event.catalog.meta, self.state.applied[0])
+        self._descriptions.load(event.catalog.meta)
         voters = frozenset(one.node_id for one in self.state.members.values() if one.voter)
         self.ledger.installed(event.index, event.term, event.crc, voters)
         turn.install(event.index, event.term, event.crc)
@@ -448,22 +409,8 @@ class Agent:
     # invariants
 
     def check(self) -> None:
-        """What must hold after every event; raises AssertionError with what does not."""
+        """Check what must hold after every event. Raises AssertionError with what does not."""
         self.runner.check()
         if self.leadership.ours is not None:
             self.leadership.ours.check()
-        held: defaultdict[int, set[str]] = defaultdict(set)
-        for id_, execution in self.state.open.items():
-            held[execution.uid].add(id_)
-        on = Counter(execution.node_id for execution in self.state.open.values())
-        assert self.state.open_on == on, f"open executions of agents are counted wrong: {self.state.open_on}, not {on}"
-        of = Counter((execution.uid, execution.revision) for execution in self.state.open.values())
-        assert self.state.open_of == of, f"open executions of jobs are counted wrong: {self.state.open_of}, not {of}"
-        for uid, job in self.state.jobs.items():
-            assert held[uid] == set(job.open_ids), f"open executions of job {uid} are counted wrong"
-            if len(job.open_ids) < 2 or job.job.concurrency != "forbid":
-                continue
-            open_ = [self.state.open[id_] for id_ in job.open_ids]
-            if all(execution.revision == job.revision for execution in open_):  # else it was edited meanwhile
-                runs = {execution.run_id for execution in open_}
-                assert len(runs) == 1, f"runs of job {uid} overlap under forbid: {runs}"
+        self._catalog.check()

@@ -1,8 +1,8 @@
-"""Cluster time and wall time, as each agent carries them (PROTOCOL 7).
+"""Keeps cluster time and wall time on each agent.
 
-Cluster time never steps and never falls: an anchor plus the machine's suspend-counting clock. The leader's is the
-cluster's; the others map its stamps to their own clock by the fastest one. Wall time is cluster time plus an offset
-that slews after the median of the voters' wall clocks and steps only by a committed ClockStep.
+Cluster time is the leader's: an anchor plus the machine's clock that counts suspension. So it never falls while an
+agent leads. The other agents map its stamps to their own clock, by the fastest stamp. Wall time is cluster time plus an
+offset. The offset slowly follows the median of the voters' wall clocks, and steps only by a committed ClockStep.
 """
 
 from __future__ import annotations
@@ -12,25 +12,27 @@ from collections.abc import Collection, Mapping
 from meshcron.model import SECOND_US, Instant
 
 STEP_US = 30 * SECOND_US
-"""A difference above this is a step, committed as such; below it is slewed (PROTOCOL 7)."""
+"""A difference above this is committed as a step. The clock follows a smaller one slowly."""
 
 SLEW_FAST_ABOVE_US = SECOND_US
 SLEW_SLOW_US_PER_S = 500
-"""0.5 ms a second for differences under 1 s."""
+"""For differences under 1 s: 0.5 ms a second."""
 SLEW_FAST_US_PER_S = 50_000
-"""50 ms a second above: 20 s are absorbed in 7 minutes."""
+"""For larger differences: 50 ms a second, so that 20 s take 7 minutes."""
 
 AGREE_US = 2 * SECOND_US
-"""Wall clocks further apart than this do not agree."""
+"""Wall clocks that are further apart than this do not agree."""
 
 WRONG_LOOKS = 3
-"""A clock is called wrong at so many looks in a row, off by the same at each: one heartbeat may be minutes old."""
+"""How many looks in a row must find a clock off by the same before it is called wrong. A single heartbeat may be
+minutes old."""
 
 WINDOW_US = 5 * SECOND_US
 """The fastest stamp of the last two windows counts, so that clocks of different speed do not drift apart."""
 
 BACK_US = 1000
-"""By so much the mapping may fall at the end of a window: 200 ppm, more than any clock drifts, and time still rises."""
+"""How far an agent that does not lead may set cluster time back at the end of a window. This is 200 ppm, more than any
+clock drifts."""
 
 
 class ClusterClock:
@@ -51,7 +53,7 @@ class ClusterClock:
     # following
 
     def hear(self, now: Instant, cluster_us: int) -> None:
-        """A stamp of the leader's; delays only make it late, so the fastest is the truest."""
+        """Take in a stamp of the leader. Delays only make it late, so the fastest stamp is the truest."""
         if self.leads or not cluster_us:
             return
         sample_us = cluster_us - now.boot_us
@@ -68,9 +70,10 @@ class ClusterClock:
     # leading
 
     def lead(self, now: Instant, committed: tuple[int, int, int], marks_us: Collection[int], wall_us: int) -> None:
-        """Be the cluster's clock from now on: go on from the fastest stamp heard in this session; after a cold start
-        from the last committed reading (cluster, wall, offset) plus how far the wall clock moved forward since. Never
-        below what a voter has seen. A cluster without any reading starts with cluster time = wall time."""
+        """Be the cluster's clock from now on. Go on from the fastest stamp heard since the start. After a cold start,
+        go on from the last committed reading (cluster, wall, offset) plus the time that the wall clock moved forward
+        since. Never begin below what a voter has seen. A cluster without any reading starts with cluster time = wall
+        time."""
         cluster_us, committed_wall_us, offset_us = committed
         if cluster_us == 0:
             cluster_us, committed_wall_us, offset_us = wall_us, wall_us, 0
@@ -82,22 +85,22 @@ class ClusterClock:
         self.running = self.leads = True
 
     def follow(self, now: Instant) -> None:
-        """Somebody else leads; what we know stays true until its stamps say better."""
+        """Follow another leader. What is known stays true until its stamps say better."""
         self.leads = False
         self._best_us, self._window_boot_us = self._lead_us, now.boot_us
 
     # reading
 
     def cluster_us(self, now: Instant) -> int:
-        """Cluster time at a reading; only where it runs."""
+        """Cluster time at a reading of this machine's clocks. Only while `running`."""
         return self._lead_us + now.boot_us
 
     def wall_us(self, now: Instant) -> int:
-        """The cluster's wall time at a reading: what ticks are compared with."""
+        """The cluster's wall time at a reading of this machine's clocks. Ticks are compared with it."""
         return self.cluster_us(now) + self.offset_us
 
     def boot_us(self, cluster_us: int) -> int:
-        """When, on this machine's suspend-counting clock, a cluster instant comes."""
+        """When an instant of cluster time comes, on this machine's clock that counts suspension."""
         return cluster_us - self._lead_us
 
     # wall time, as leader
@@ -121,8 +124,8 @@ class ClusterClock:
 
 
 def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
-    """The median of the voters' wall clocks where a majority of the roster agrees within AGREE_US; else None: the
-    offset is kept. Never a mean: of two clocks one may be an hour off."""
+    """The median of the voters' wall clocks, where a majority of them agrees within AGREE_US. Else None, and the offset
+    is kept. This is never a mean: of two clocks one may be an hour off."""
     ordered = sorted(walls_us)
     if 2 * len(ordered) <= voters:
         return None
@@ -132,21 +135,31 @@ def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
 
 
 class WrongClocks:
-    """Whose clock stays off by the same, more than AGREE_US from the time that the voters agree on. Each is named once,
-    and again when it was right, or silent, or set to another wrong time in between."""
+    """Finds clocks that stay wrong by the same amount, more than AGREE_US from the time that the voters agree on. Each
+    is named once, and again if it was right, silent, or set to another wrong time in between."""
 
     def __init__(self) -> None:
         self._seen: dict[str, tuple[int, int]] = {}
-        """By how much it was ahead when it was first seen so, and at how many looks in a row."""
+        """For each node id, by how much its clock was ahead when it was first seen so, and at how many looks in a
+        row."""
+        self._wrong: dict[str, int] = {}
+        """By how much each clock is ahead that is known to be wrong."""
+
+    def ahead_us(self, node_id: str) -> int:
+        """By how much the clock of a member is ahead; 0 unless it is known to be wrong."""
+        return self._wrong.get(node_id, 0)
 
     def look(self, ahead_us: Mapping[str, int]) -> list[str]:
-        """`ahead_us`: by how much the clock of each member is ahead that was heard since the last look. Returns those
-        to be named now."""
+        """Returns the members whose clocks are to be named now. `ahead_us`: by how much the clock of each member is
+        ahead that was heard since the last look."""
         before, self._seen = self._seen, {}
         for node_id, ahead in ahead_us.items():
             if abs(ahead) <= AGREE_US:
+                self._wrong.pop(node_id, None)
                 continue
             first, looks = before.get(node_id, (ahead, 0))
             same = abs(ahead - first) <= AGREE_US
             self._seen[node_id] = (first, looks + 1) if same else (ahead, 1)
+            if self._seen[node_id][1] >= WRONG_LOOKS:
+                self._wrong[node_id] = ahead
         return [node_id for node_id, (_, looks) in self._seen.items() if looks == WRONG_LOOKS]

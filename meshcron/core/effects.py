@@ -1,28 +1,28 @@
 """What the core asks of the world: imperative, frozen, small. Events (events.py) are how the world answers.
 
-An effect with `after` = n leaves only when Persist number n (and all before it) is durable; `after` = 0 may leave at
-once: it shows nothing that is not durable already. The driver keeps that order; the simulator crashes in between.
+An effect with `after` = n leaves only when Persist number n, and all before it, are durable. An effect with `after` = 0
+may leave at once: it shows nothing that is not durable already. The driver keeps that order, and the simulator crashes
+in between.
 """
 
 from __future__ import annotations
 
 from msgspec import Struct
 
+from meshcron import notices
 from meshcron.messages import Hello, MemberInfo, Message
 from meshcron.model import Launch
 from meshcron.rows import Row
 
 
 class Persist(Struct, frozen=True):
-    """Write these rows in this order, durably, all or nothing. Answered by the event Persisted(n).
-
-    Groups may be committed together, in the order of their numbers, never out of it.
-    """
+    """Write these rows in this order, durably, all or none. The event Persisted(n) answers. Several groups may be
+    committed together, in the order of their numbers."""
 
     n: int
     rows: tuple[Row, ...]
     applied_index: int = 0
-    """The last entry of the log that they make the catalog show; 0 = none."""
+    """The last entry of the log that the catalog shows with these rows; 0 = none."""
 
 
 class Send(Struct, frozen=True):
@@ -67,7 +67,7 @@ class Knock(Struct, frozen=True):
 
 
 class Connect(Struct, frozen=True):
-    """From now on these are the members: let them in, and dial those that are to be heard (`dial`)."""
+    """Let these members in from now on, and no others, and dial those that are to be heard (`dial`)."""
 
     cluster: str
     generation: int
@@ -99,28 +99,36 @@ class StartProcess(Struct, frozen=True):
 
 
 class AdoptProcess(Struct, frozen=True):
-    """Find out what became of a process that an earlier session of this agent started or was about to start.
-
-    `pid` 0 = the session ended before it could write the pid down: look for the process by its folder. Ends as
-    ProcessStarted (it lives: adopted) then ProcessEnded, as ProcessEnded (its status was found), or as ProcessLost.
-    """
+    """Find out what became of a process that an earlier start of this agent has started, or was about to start. `pid` 0
+    = that start ended before it could write the pid down: look for the process by its folder. Ends as ProcessStarted
+    (it lives) and then ProcessEnded, as ProcessEnded (its status was found), or as ProcessLost."""
 
     execution_id: str
     pid: int
     process_start: int
+    memory_bytes: int = 0
+    """The limit on its memory; 0 = none."""
 
 
 class SignalProcess(Struct, frozen=True):
-    """TERM to the whole group of a process; with `force` KILL, its escaped grandchildren included."""
+    """Send TERM to the whole group of a process. With `force` send KILL, also to grandchildren that left the group."""
 
     execution_id: str
     force: bool
 
 
 class ForgetProcess(Struct, frozen=True):
-    """The outcome is committed: keep the output for `output`, release all else."""
+    """The outcome of an execution is committed: keep its output, and release all else."""
 
     execution_id: str
+    after: int = 0
+
+
+class Deliver(Struct, frozen=True):
+    """Send a notification to its receiver. The event Delivered answers, also if it cannot be sent."""
+
+    message: notices.Message
+    receiver: notices.Receiver
     after: int = 0
 
 
@@ -151,6 +159,7 @@ Effect = (
     | AdoptProcess
     | SignalProcess
     | ForgetProcess
+    | Deliver
     | Alarm
     | Halt
 )

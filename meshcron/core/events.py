@@ -1,4 +1,4 @@
-"""What happened, as the core hears it: past tense, frozen, small. Effects (effects.py) are what it asks in return."""
+"""The events that the core hears: past tense, frozen, small. Effects (effects.py) are what it asks in return."""
 
 from __future__ import annotations
 
@@ -15,8 +15,8 @@ class Woke(Struct, frozen=True):
 
 
 class Proposed(Struct, frozen=True):
-    """Somebody asks for a change; answered by the effect Answer with the same `call_id` (random, from the shell).
-    `key`: the same within ten minutes is the same call, and gets the first answer; "" = a call of its own."""
+    """Somebody asks for a change. The effect Answer with the same `call_id` (random, from the shell) answers it. `key`:
+    the same key within ten minutes means the same call, which gets the first answer; "" = a call of its own."""
 
     call_id: str
     command: Command
@@ -44,7 +44,7 @@ class HigherGeneration(Struct, frozen=True):
 
 
 class PeerGone(Struct, frozen=True):
-    """Evidence that an agent's process is gone: its host closed our connection and refuses new ones (PROTOCOL 4)."""
+    """Evidence that an agent's process is gone: its host closed our connection and refuses new ones."""
 
     node_id: str
 
@@ -60,13 +60,13 @@ class Found(Struct, frozen=True):
 
 
 class HelloHeard(Struct, frozen=True):
-    """Somebody knocked at our gate; the answer is `Agent.answer`'s."""
+    """An agent has knocked at our gate. `Agent.answer` has answered it."""
 
     hello: Hello
 
 
 class KnockAnswered(Struct, frozen=True):
-    """What a gate said to us."""
+    """A gate has answered us."""
 
     host: str
     port: int
@@ -74,7 +74,7 @@ class KnockAnswered(Struct, frozen=True):
 
 
 class SnapshotSent(Struct, frozen=True):
-    """A snapshot of ours was taken over, or not."""
+    """An agent has taken over a snapshot of ours, or has not."""
 
     to: str
     arrived: bool
@@ -89,7 +89,16 @@ class SnapshotArrived(Struct, frozen=True):
     term: int
     crc: int
     catalog: Loaded
-    """Its log, ballot and runner's rows are empty."""
+    """The catalog. Its log, ballot and runner's rows are empty."""
+
+
+class Delivered(Struct, frozen=True):
+    """What became of one try to send a notification."""
+
+    id: str
+    """The id of the message."""
+    said: str
+    """Why the receiver did not take it; "" = it took it."""
 
 
 class TagsChanged(Struct, frozen=True):
@@ -99,9 +108,11 @@ class TagsChanged(Struct, frozen=True):
 
 
 class EndpointChanged(Struct, frozen=True):
-    """This machine has another address."""
+    """This machine has other addresses, or they are told for the first time."""
 
     endpoint: Endpoint
+    addresses: tuple[str, ...] = ()
+    """Every host at which others may reach this agent (messages.Profile)."""
 
 
 class ProcessStarted(Struct, frozen=True):
@@ -115,26 +126,37 @@ class ProcessStarted(Struct, frozen=True):
 
 
 class ProcessNotStarted(Struct, frozen=True):
-    """It could not be started, for certain: nothing ran. `why` is for the record."""
+    """A process could not be started. Nothing ran, for certain. `why` is for the record."""
 
     execution_id: str
     why: str
 
 
 class ProcessEnded(Struct, frozen=True):
-    """A process ended and how is known."""
+    """A process has ended, and it is known how."""
 
     execution_id: str
     ending: Ending
     started_wall_us: int = 0
-    """Known only for one found ended after a restart; 0 otherwise."""
+    """Known only for a process that was found ended after a restart; 0 otherwise."""
+    why: str = ""
+    """What the record says besides the exit code, such as a limit that the process has passed."""
 
 
 class ProcessLost(Struct, frozen=True):
-    """No process, no status: what became of it cannot be known."""
+    """Neither a process nor a status was found. What became of the execution is unknown."""
 
     execution_id: str
     why: str
+
+
+ProcessEvent = ProcessStarted | ProcessNotStarted | ProcessEnded | ProcessLost
+
+
+class ProcessesChanged(Struct, frozen=True):
+    """What happened to several processes, in order. In a burst of jobs one turn takes them all."""
+
+    changes: tuple[ProcessEvent, ...]
 
 
 Event = (
@@ -149,10 +171,9 @@ Event = (
     | KnockAnswered
     | SnapshotSent
     | SnapshotArrived
+    | Delivered
     | TagsChanged
     | EndpointChanged
-    | ProcessStarted
-    | ProcessNotStarted
-    | ProcessEnded
-    | ProcessLost
+    | ProcessEvent
+    | ProcessesChanged
 )

@@ -1,29 +1,35 @@
-"""This agent's heartbeats, and what it makes of those of others (PROTOCOL 3).
+"""Sends the heartbeats of this agent, and does what follows from those of others.
 
-A beat says who leads and what the time is, who is not heard and who has failed.
+A heartbeat says who leads and what the time is, who is not heard and who has failed.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from meshcron.core.catalog.digest import Digest
-from meshcron.core.catalog.state import State
-from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.ledger.ledger import Ledger
-from meshcron.core.members.members import KnownMembers
-from meshcron.core.members.ring import Membership, to_hear
-from meshcron.core.runner.runner import Runner
-from meshcron.core.settings import Settings
+from meshcron.core.members.ring import PAUSE_BEATS, SMALL, to_hear
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.messages import Fence, Heartbeat, Profile
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Heartbeat
 from meshcron.model import SECOND_US
 
 BEHIND_US = SECOND_US
-"""So long whoever gets the log may lack a change of the members before it is told of it besides: an entry is there
-within milliseconds, unless it comes from somebody whom that agent does not know. Told once in so long."""
+"""How long an agent that gets the log may lack a change of the members before it is told of it besides. An entry is
+there within milliseconds, unless the agent does not know its sender. It is told once in this time."""
+
+GUIDE_MAX_US = 15 * SECOND_US
+"""The longest pause between two messages that tell a member where the others are which it does not hear. The first
+pause is BEHIND_US, and each doubles: a firewall may keep it from them for ever."""
+
+NEW_BEATS = 24
+"""An agent that runs for less time than this (6 s) tells nobody where it is, unless it leads. It may be a copy of a
+data directory, and would be heard in place of the original until it is refused (joining/clones.py)."""
+
+PAUSE_PROTOCOL = 2
+"""Agents that speak this protocol read `Heartbeat.pause_us`. Older ones suspect every agent that is silent for a
+second."""
 
 HEARTBEATS = "heartbeat"
 """The topic of heartbeats."""
@@ -34,60 +40,80 @@ ODD = (
 )
 
 
-class Beats:
-    """What is said each beat, and heard."""
+class Heartbeats:
+    """The heartbeats that this agent sends and hears."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        state: State,
-        clock: ClusterClock,
-        ledger: Ledger,
-        membership: Membership,
-        runner: Runner,
-        known: KnownMembers,
-        leadership: Leadership,
-        digest: Digest,
-        *,
-        profile: Callable[[], Profile],
-        start_over: Callable[[str, Turn], None],
-    ) -> None:
-        """`profile`: what this agent says of itself. `start_over`: as a newcomer, and why."""
-        self._settings = settings
-        self._state = state
-        self._clock = clock
-        self._ledger = ledger
-        self._membership = membership
-        self._runner = runner
-        self._known = known
+    def __init__(self, shared: Shared, leadership: Leadership, digest: Digest) -> None:
+        self._settings = shared.settings
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger = shared.ledger
+        self._ring = shared.ring
+        self._runner = shared.runner
+        self._obeyed = shared.runner.obeyed
+        self._known = shared.known
         self._leadership = leadership
         self._digest = digest
-        self._profile = profile
-        self._start_over = start_over
+        self._descriptions = shared.descriptions
+        self._start_over = shared.start_over
         self._differing: frozenset[str] = frozenset()
-        """Whose rows are not ours, as an operator was last told."""
+        """The agents whose rows differ from ours, as an operator was last told."""
+        self._latest: Heartbeat | None = None
+        """The last heartbeat that this agent sent, and when."""
         self._beat_boot_us = 0
+        self._looked_boot_us = 0
+        """When this agent last looked whether the next heartbeat is due."""
+        self._may_pause = False
+        """Whether the leader says that all members understand rare heartbeats."""
         self._tell_boot_us: dict[str, int] = {}
         """When to tell a member who the members are, while it knows less of them than we do."""
+        self._guided: dict[str, tuple[int, int]] = {}
+        """Members that do not hear others whom we hear: when to tell them where those are, and the pause after that."""
+        self._told = (0, 0)
+        """What this agent has told all members as the leader: the change of the roster, and that of the members' places
+        (`Places.changes`). A newcomer's place is known before it is a member."""
 
     def next_wakeup(self) -> int | None:
-        """On the suspend-counting clock: the next beat; None where nobody would hear it."""
-        return self._beat_boot_us + self._settings.timing.beat_us if len(self._known.roster()) > 1 else None
+        """When to call `keep_time`; None where nobody would hear a heartbeat. The leader is a little faster than the
+        others, so that its heartbeat wakes them and their own timers do not."""
+        if len(self._known.roster()) <= 1:
+            return None
+        beat_us = self._settings.timing.beat_us
+        return self._looked_boot_us + (beat_us if self._leadership.leading else beat_us + beat_us // 10)
+
+    def keep_time(self, turn: Turn) -> None:
+        """Send a heartbeat if the last one is old enough. Called by the timer, and when the leader's heartbeat arrives:
+        an agent that hears many others then wakes once for all of them."""
+        self._looked_boot_us = turn.now.boot_us
+        early_us = self._settings.timing.beat_us // 2
+        if turn.now.boot_us - self._beat_boot_us >= self._pause_us() - early_us:
+            self.beat(turn)
+
+    def _pause_us(self) -> int:
+        """The time between two heartbeats of this agent. The leader keeps the short time, for the others wait for its
+        heartbeats. A small cluster has few: there all keep it."""
+        beat_us = self._settings.timing.beat_us
+        rare = self._may_pause and len(self._known.roster()) > SMALL and not self._leadership.leading
+        return PAUSE_BEATS * beat_us if rare else beat_us
+
+    def _all_read_pauses(self) -> bool:
+        """Whether each member that this agent has heard knows that others may beat rarely."""
+        beats = (self._ring.beat_of(one.node_id) for one in self._known.roster())
+        return all(beat is None or beat.profile.protocol >= PAUSE_PROTOCOL for beat in beats)
 
     def announce(self, turn: Turn) -> None:
-        """This agent has begun to lead: who holds no log learns it now, not a beat later (PROTOCOL 4)."""
+        """This agent has begun to lead. Agents without the log learn it now, not a heartbeat later."""
         if self.next_wakeup() is not None:
             self.beat(turn)
 
     def beat(self, turn: Turn) -> None:
-        """Tell everybody, now."""
-        self._beat_boot_us = turn.now.boot_us
+        self._beat_boot_us = self._looked_boot_us = turn.now.boot_us
         leads, leader = self._leadership.leading, self._leadership.leader
         if leads:
             self._digest.name_index(turn.now.boot_us)
         others = to_hear(self._settings.node_id, self._known.roster(), leader)
         beat = Heartbeat(
-            profile=self._profile(),
+            profile=self._known.profile(),
             fence=self._fence(),
             leader=leader,
             cluster_us=self._clock.cluster_us(turn.now) if leads else 0,
@@ -98,40 +124,63 @@ class Beats:
             protocol=self._leadership.protocol,
             digest_index=self._digest.asked_index,
             digest=self._digest.told,
-            suspects=self._membership.suspects(others, turn.now.boot_us),
-            failed=tuple(sorted(self._membership.failed)) if leads else (),
+            suspects=self._ring.suspects(others, turn.now.boot_us),
+            failed=tuple(sorted(self._ring.failed)) if leads else (),
+            unheard=self._known.unheard(turn.now),
+            pause_us=self._pause_us(),
+            may_pause=leads and self._all_read_pauses(),
         )
+        self._latest = beat
         turn.at_once(Publish(HEARTBEATS, beat))
+        if leads:
+            self._tell_places(turn)
+
+    def _tell_places(self, turn: Turn) -> None:
+        """The leader tells all members where everybody is, whenever it has learned something of it."""
+        known = self._known.roster_index, self._known.places.changes
+        if self._told == known:
+            return
+        self._told = known
+        news = self._known.our_news(self._fence())
+        for one in news.members:
+            if one.node_id != self._settings.node_id:
+                turn.at_once(Send(one.node_id, news))
 
     def _fence(self) -> Fence:
-        obeyed = self._runner.fence
+        obeyed = self._obeyed.fence
         return max(obeyed, Fence(obeyed.generation, self._ledger.term))
 
     def heard(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
-        """A member's beat."""
-        before, silent = self._membership.beat_of(sender), not self._membership.is_heard(sender, turn.now.boot_us)
-        if beat.profile.node_id != sender or not self._membership.heartbeat(beat, turn.now.boot_us):
+        before, silent = self._ring.beat_of(sender), not self._ring.is_heard(sender, turn.now.boot_us)
+        if beat.profile.node_id != sender or not self._ring.heartbeat(beat, turn.now.boot_us):
             return
-        self._known.learn_endpoint(sender, beat.profile.endpoint)
-        anew = before is None or before.profile.session != beat.profile.session
+        self._known.learn(beat.profile)
+        if self._known.holds_log:
+            self._descriptions.heard(beat.profile, turn)
+        anew = before is None or before.profile.incarnation != beat.profile.incarnation
         ours = self._leadership.ours
         if ours is not None and ours.ready and (silent or anew):
             ours.heard_again(sender, turn, anew=anew)
-        if beat.leader == sender and self._known.may_command(sender) and beat.fence >= self._runner.fence:
+        if beat.leader == sender and self._known.can_vote(sender) and beat.fence >= self._obeyed.fence:
             self._settings.vocabulary.refuse_newer(beat.protocol)
             self._leadership.says_so(sender, beat.protocol)
             if ours is None:
-                self._membership.take_verdict(beat.failed)
+                self._ring.take_verdict(beat.failed)
                 self._digest.asked_index = beat.digest_index
                 self._clock.hear(turn.now, beat.cluster_us)
+                self._may_pause = beat.may_pause
+                self.keep_time(turn)
         if self._digest.differs_from(beat):
             self._compare(turn)
-        self._tell_behind(sender, beat, turn)
+        age_us = turn.now.boot_us - self._ring.started_boot_us
+        speaks = self._leadership.leading or age_us >= NEW_BEATS * self._settings.timing.beat_us
+        if speaks and not self._guide(sender, beat, turn):
+            self._tell_behind(sender, beat, turn)
 
     def _compare(self, turn: Turn) -> None:
-        """Whether the voters' rows are ours: who is alone with its own begins anew (PROTOCOL 5)."""
-        voters, ours = self._ledger.voters, self._profile()
-        beats = [beat for one in sorted(voters) if (beat := self._membership.beat_of(one)) is not None]
+        """Compare our rows with those of the voters. An agent that is alone with its rows begins anew."""
+        voters, ours = self._ledger.voters, self._known.profile()
+        beats = [beat for one in sorted(voters) if (beat := self._ring.beat_of(one)) is not None]
         alike = [
             beat for beat in beats if (beat.profile.version, beat.profile.protocol) == (ours.version, ours.protocol)
         ]
@@ -155,4 +204,26 @@ class Beats:
         at_once = self._leadership.leading and sender not in self._known.log_holders()
         if at_once or now_us >= self._tell_boot_us.setdefault(sender, now_us + BEHIND_US):
             self._tell_boot_us[sender] = now_us + BEHIND_US
+            if sender in self._guided:
+                due_us, pause_us = self._guided[sender]
+                self._guided[sender] = max(due_us, now_us + BEHIND_US), pause_us
             turn.at_once(Send(sender, self._known.our_news(self._fence())))
+
+    def _guide(self, sender: str, beat: Heartbeat, turn: Turn) -> bool:
+        """A member that does not hear others whom we hear, or us, may lack their addresses: tell it. The leader does so
+        at once, any other one a moment later. An agent that may not speak for others tells where it is itself. Returns
+        whether it was told."""
+        own, now_us = self._settings.node_id, turn.now.boot_us
+        commands = self._known.can_vote(own)
+        lost = [one for one in beat.unheard if one == own or (commands and self._ring.is_heard(one, now_us))]
+        if not lost or self._latest is None:
+            self._guided.pop(sender, None)
+            return False
+        first_us = now_us if self._leadership.leading else now_us + BEHIND_US
+        due_us, pause_us = self._guided.setdefault(sender, (first_us, BEHIND_US))
+        if now_us < due_us:
+            return False
+        self._guided[sender] = now_us + pause_us, min(2 * pause_us, GUIDE_MAX_US)
+        self._tell_boot_us[sender] = now_us + BEHIND_US
+        turn.at_once(Send(sender, self._known.our_news(self._fence()) if commands else self._latest))
+        return True

@@ -14,36 +14,40 @@ NOWHERE = Endpoint("", 0, 0, 0)
 
 
 class Settings(Struct, frozen=True, kw_only=True):
-    """From the configuration, the data directory and the sockets."""
+    """What an agent knows from its configuration, its data directory and its sockets."""
 
     node_id: str
     name: str
-    session: int
-    """The number of this start (PROTOCOL 1)."""
+    incarnation: int
+    """The number of this start."""
     start_id: str = ""
-    """Random, drawn for this start."""
+    """The random id of this start."""
+    boot_start: int = 0
+    """The number of the first start since the machine booted. 0 = not known: each start counts as a boot."""
     tags: dict[str, str]
     facts: dict[str, str]
     slots: int
     horizon_us: int
     cluster: str
-    """Random id for the cluster, used if this agent forms one."""
+    """The random id that the cluster gets if this agent forms one."""
     tokens: tuple[Token, ...]
-    """The first tokens, used likewise."""
+    """The first tokens of the cluster if this agent forms one."""
     public_key: str = ""
     endpoint: Endpoint = NOWHERE
     local_token: Token | None = None
-    """This agent's own, committed with its admission."""
+    """This agent's own token, committed with its admission."""
     priority: int = 100
-    eligible: bool = True
+    can_vote: bool = True
     """False: `voter = never`."""
     form_at_once: bool = True
-    """No key was given and nobody to join: a first start works at once."""
+    """No key and no member to join were given: a first start forms a cluster at once."""
     expect: int = 1
-    """Form no cluster before so many agents, this one among them, are there."""
+    """How many agents, this one included, must be there before it forms a cluster."""
     timing: Timing = LAN
     generation: int = 0
-    """The one that an operator's recovery of this directory opens: from here on this agent alone votes. 0 = there was
-    no recovery, or it is recorded already."""
+    """The generation that an operator's recovery of this directory opens: from here on this agent alone votes. 0 =
+    there was no recovery, or the log knows of it already."""
     version: str = ""
+    page: str = ""
+    """Where others open this agent's web page (messages.Profile)."""
     vocabulary: Vocabulary = VOCABULARY

@@ -1,4 +1,4 @@
-"""The times of the mesh (PROTOCOL 3, 4), scaled together: `lan` as they stand, `slow` for wireless and far links."""
+"""The times of the mesh, scaled together: `lan` as they stand, `slow` for wireless and far links."""
 
 from __future__ import annotations
 
@@ -9,28 +9,32 @@ MS = 1000
 
 
 class Timing(Struct, frozen=True):
-    """All in microseconds."""
+    """The times of the mesh, all in microseconds."""
 
     beat_us: int = 250 * MS
-    """Between two heartbeats."""
+    """The time between two heartbeats."""
     append_us: int = 100 * MS
-    """Between two appends of an idle leader."""
+    """The time between two appends of an idle leader."""
     sticky_us: int = 750 * MS
-    """So long after hearing its leader a voter helps nobody to replace it; the base of the election timer."""
+    """How long after hearing its leader a voter helps nobody to replace it. The election timer is based on it."""
     rank_us: int = 100 * MS
-    """A voter waits so much longer than the one of the next higher rank."""
+    """How much longer a voter waits than the voter of the next higher rank."""
     jitter_us: int = 200 * MS
     lease_us: int = 600 * MS
-    """A leader steps down when no majority has acknowledged an append sent within this. Shorter than `sticky_us`: the
-    old leader stops before a new one can be elected."""
+    """A leader steps down when no majority has acknowledged an append sent within this time. It is shorter than
+    `sticky_us`, so the old leader stops before a new one can be elected."""
     stand_us: int = 20 * MS
-    """A bully that answered stands within this; also the step between ranks where the leader is known to be gone."""
+    """How soon a voter of higher rank stands after it has answered. Also the step between ranks where the leader is
+    known to be gone."""
     fsync_us: int = 1000 * MS
-    """A leader whose own disk takes longer steps down."""
+    """A leader whose own disk takes longer than this steps down."""
     stable_us: int = 10_000 * MS
-    """A member was heard without a gap for so long before it may vote."""
+    """How long a member must have been heard without a gap before it may vote."""
+    agreed_us: int = 600_000 * MS
+    """How long every member must have been heard without a gap before the leader raises the protocol by itself."""
     lost_us: int = 60_000 * MS
-    """An agent silent for so long may be gone for good: what is open on it is `lost`, that is: unknown (PROTOCOL 6)."""
+    """How long an agent is silent before it may be gone for good. Then what is open on it is `lost`, that is:
+    unknown."""
 
 
 LAN = Timing()

@@ -1,12 +1,10 @@
-"""One call of `Agent.handle`: what is to be written, and what may leave when.
+"""Holds what one call of `Agent.handle` wants to write, and what may leave when.
 
-The rule of the house (PROTOCOL 5, Durability) lives here once: an effect asked for with `after_writes` leaves only when
-this turn's rows, and all rows of earlier turns, are durable.
+The rule of durability lives only here: an effect asked for with `after_writes` leaves only when this turn's rows, and
+all rows of earlier turns, are durable.
 """
 
 from __future__ import annotations
-
-from collections.abc import Iterable
 
 from msgspec.structs import replace
 
@@ -15,6 +13,7 @@ from meshcron.core.effects import (
     Alarm,
     Answer,
     Connect,
+    Deliver,
     Effect,
     ForgetProcess,
     Halt,
@@ -31,7 +30,7 @@ from meshcron.core.effects import (
 from meshcron.model import Instant
 from meshcron.rows import Row
 
-Deferrable = Send | Answer | StartProcess | ForgetProcess | StartOver
+Deferrable = Send | Answer | StartProcess | ForgetProcess | StartOver | Deliver
 Immediate = (
     Send
     | Publish
@@ -48,7 +47,7 @@ Immediate = (
 
 
 class Turn:
-    """Gathers rows and effects of one event; `close` gives them their order."""
+    """Gathers the rows and effects of one event. `close` puts them in order."""
 
     def __init__(self, now: Instant) -> None:
         self.now = now
@@ -59,10 +58,7 @@ class Turn:
         self._install: InstallSnapshot | None = None
 
     def write(self, *rows: Row) -> None:
-        """Rows to be made durable by this turn's Persist."""
-        self.rows.extend(rows)
-
-    def write_all(self, rows: Iterable[Row]) -> None:
+        """Let this turn's Persist make rows durable."""
         self.rows.extend(rows)
 
     def after_writes(self, effect: Deferrable) -> None:

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import socket
 
 PORT_MAX = 65535
+
+NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 
 
 def is_address(host: str) -> bool:
@@ -13,9 +16,14 @@ def is_address(host: str) -> bool:
     return any(_parses(host, family) for family in (socket.AF_INET, socket.AF_INET6))
 
 
-def is_place(host: str, *ports: int) -> bool:
-    """Somewhere one can connect to: an address and real port numbers."""
-    return is_address(host) and all(0 < port <= PORT_MAX for port in ports)
+def is_name(host: str) -> bool:
+    """A name that a machine may have, to be looked up."""
+    return NAME.fullmatch(host) is not None and not host.rstrip(".").rpartition(".")[2].isdecimal()
+
+
+def are_ports(*ports: int) -> bool:
+    """Real port numbers: 0 stands for an unknown one."""
+    return all(0 < port <= PORT_MAX for port in ports)
 
 
 def endpoint(host: str, port: int) -> str:
@@ -24,10 +32,16 @@ def endpoint(host: str, port: int) -> str:
 
 
 async def resolve(host: str) -> str:
-    """One address of a host, IPv4 before IPv6. Raises OSError or UnicodeError for a name that has none. libzmq would
+    """One address of a host, IPv4 before IPv6. Raises OSError or UnicodeError for a name that has none."""
+    return (await resolve_all(host))[0]
+
+
+async def resolve_all(host: str) -> list[str]:
+    """The addresses of a host, IPv4 before IPv6. Raises OSError or UnicodeError for a name that has none. libzmq would
     look a name up by itself, but in its only I/O thread, where everything else would wait."""
     found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
-    return str(min(found, key=lambda each: each[0] != socket.AF_INET)[4][0])
+    found.sort(key=lambda each: each[0] != socket.AF_INET)
+    return list(dict.fromkeys(str(each[4][0]) for each in found))
 
 
 def _parses(host: str, family: int) -> bool:

@@ -1,12 +1,11 @@
-"""Messages as frames and back (PROTOCOL 9): JSON in the first frame, the bytes of `payload` in frames behind it.
+"""Messages as frames and back: JSON in the first frame, the bytes of `payload` in frames behind it.
 
 The first frame is one flat object: `v`, `cluster` and `generation` are the header, `type` is the message's tag, the
 rest its fields. A message that has a field `cluster` or `generation` of its own says it once, so it must be the
 header's. Unknown fields are ignored, so that a later protocol may add some.
 
-ujson takes what JSON forbids. NaN and 1e400 end as a type error, for no field is a float; of duplicate keys the last
-counts, and there is no other parser that could read another one; raw control characters are text like any other. What
-would hurt further in is refused here: integers beyond 63 bits (SQLite has no more) and lone surrogates (not UTF-8).
+Of duplicate keys the last counts, and no other parser reads the message. What would hurt further in is refused here,
+also in fields that are not known: integers beyond 63 bits (SQLite has no more) and lone surrogates (not UTF-8).
 """
 
 from __future__ import annotations
@@ -15,24 +14,28 @@ from collections.abc import Mapping, Sequence
 from typing import Any, NamedTuple, get_args
 
 import msgspec
-import ujson
+from msgspec import UNSET, Struct, UnsetType
+from msgspec.structs import replace
 
 from meshcron.messages import Heartbeat, Hello, MeshMessage, Message, Refused, Run, Wait, Welcome
 
 VERSION = 1
-"""Of the framing itself; what a message means is negotiated by `protocol` in the profile."""
+"""The version of the framing itself; what a message means is negotiated by `protocol` in the profile."""
 
 MESSAGE_BYTES_MAX = 512 * 1024
-"""All frames of a message together (PROTOCOL 5). Half of what a socket takes, so ours is never what closes it."""
+"""All frames of a message together. Half of what a socket takes, so ours is never what closes it."""
 
 FRAMES_MAX = 4096
 """More entries than this in one Append save nothing, and each frame costs a microsecond or two."""
 
 INTEGER_MAX = 2**63 - 1
-"""Of either sign: what SQLite stores."""
+"""The largest integer of either sign: what SQLite stores."""
 
 CLUSTER_LETTERS_MAX = 64
 """A cluster id has 32; it is compared, so it needs no more than a bound."""
+
+ERROR_CHARS_MAX = 200
+"""Letters of an error text: it may quote what was sent."""
 
 PAYLOAD = "payload"
 
@@ -52,19 +55,37 @@ class Header(NamedTuple):
     generation: int
 
 
+class Envelope(Struct):
+    """What the first frame of every message holds besides the fields of its kind."""
+
+    v: int
+    cluster: str
+    generation: int
+    type: str
+    payload: UnsetType | msgspec.Raw = UNSET
+    """Never there: the payload has frames of its own."""
+
+
 class Kind(NamedTuple):
     """What one tag stands for."""
 
     message: type[Message]
     has_payload: bool
+    decoder: msgspec.json.Decoder[Message]
 
 
 def kinds(*messages: type[Message]) -> dict[str, Kind]:
     """The table of tags that a socket reads; what is not in it is malformed there."""
     return {
-        str(message.__struct_config__.tag): Kind(message, PAYLOAD in message.__struct_fields__) for message in messages
+        str(message.__struct_config__.tag): Kind(
+            message, PAYLOAD in message.__struct_fields__, msgspec.json.Decoder(message)
+        )
+        for message in messages
     }
 
+
+_encoder = msgspec.json.Encoder()
+_envelopes = msgspec.json.Decoder(Envelope)
 
 MESH = kinds(*get_args(MeshMessage))
 PUBLISHED = kinds(Heartbeat, Run)
@@ -85,7 +106,7 @@ def encode(header: Header, message: Message) -> list[bytes]:
         raise Malformed(f"a {fields['type']} about another generation than its header")
     fields["v"] = VERSION
     try:
-        text = ujson.dumps(fields, ensure_ascii=False, escape_forward_slashes=False).encode()
+        text = _encoder.encode(fields)
     except (ValueError, OverflowError) as error:
         raise Malformed(f"a {fields['type']} that is no JSON: {error}") from None
     frames = [text, *payload]
@@ -98,20 +119,20 @@ def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[He
     if not frames:
         raise Malformed("no frames")
     _refuse_size(frames)
-    fields = _object(frames[0])
-    header = _header(fields)
-    tag = fields.get("type")
-    kind = known.get(tag) if isinstance(tag, str) else None
-    if kind is None:
-        raise Malformed("a type not known here")
-    if PAYLOAD in fields or (len(frames) > 1 and not kind.has_payload):
-        raise Malformed("a payload where none belongs")
-    if kind.has_payload:
-        fields[PAYLOAD] = tuple(frames[1:])
     try:
-        return header, msgspec.convert(fields, kind.message)
-    except msgspec.MsgspecError as error:
-        raise Malformed(str(error)) from None
+        text = frames[0].decode()
+        envelope = _envelopes.decode(text)
+        _refuse_unsafe(frames[0], text)
+        header = _header(envelope)
+        kind = known.get(envelope.type)
+        if kind is None:
+            raise Malformed("a type not known here")
+        if envelope.payload is not UNSET or (len(frames) > 1 and not kind.has_payload):
+            raise Malformed("a payload where none belongs")
+        message = kind.decoder.decode(text)
+    except (msgspec.MsgspecError, ValueError, RecursionError) as error:
+        raise Malformed(str(error)[:ERROR_CHARS_MAX]) from None
+    return header, replace(message, payload=tuple(frames[1:])) if kind.has_payload else message
 
 
 def _refuse_size(frames: Sequence[bytes]) -> None:
@@ -121,22 +142,14 @@ def _refuse_size(frames: Sequence[bytes]) -> None:
         raise Malformed(f"{size} bytes, {MESSAGE_BYTES_MAX} are the limit")
 
 
-def _object(raw: bytes) -> dict[str, Any]:
-    try:
-        text = raw.decode()
-        value = ujson.loads(text)
-    except (ValueError, OverflowError, RecursionError) as error:
-        raise Malformed(f"no JSON: {str(error)[:80]}") from None
-    if not isinstance(value, dict):
-        raise Malformed("no JSON object")
+def _refuse_unsafe(raw: bytes, text: str) -> None:
+    """Refuse what must not get further in, wherever it stands."""
     # Both searches run at memory speed; a walk through every message would cost more than all the rest.
     if _LONG_INTEGER in raw.translate(_DIGITS) or any(escape in text for escape in _ESCAPED_SURROGATES):
-        _refuse_unsafe(value)
-    return value
+        _walk(msgspec.json.decode(text))
 
 
-def _refuse_unsafe(value: object) -> None:
-    """Walk a value that may hold what must not get further in."""
+def _walk(value: object) -> None:
     stack = [value]
     while stack:
         match stack.pop():
@@ -154,12 +167,11 @@ def _refuse_unsafe(value: object) -> None:
                 pass
 
 
-def _header(fields: Mapping[str, Any]) -> Header:
-    version, cluster, generation = fields.get("v"), fields.get("cluster"), fields.get("generation")
-    if version != VERSION or isinstance(version, bool):
+def _header(envelope: Envelope) -> Header:
+    if envelope.v != VERSION:
         raise Malformed("framed for another version")
-    if not isinstance(cluster, str) or len(cluster) > CLUSTER_LETTERS_MAX:
+    if len(envelope.cluster) > CLUSTER_LETTERS_MAX:
         raise Malformed("no cluster named")
-    if not isinstance(generation, int) or isinstance(generation, bool) or generation < 0:
+    if envelope.generation < 0:
         raise Malformed("no generation named")
-    return Header(cluster, generation)
+    return Header(envelope.cluster, envelope.generation)

@@ -11,6 +11,10 @@ SILENCE_SECONDS = 60.0
 REMEMBERED_MAX = 1000
 """Senders remembered, beyond which all share one line: at a gate anybody may be a sender."""
 
+OFTEN = 20
+"""In a minute. Two members that hear of each other refuse each other a few times, until both know that the other one is
+a member."""
+
 log = structlog.get_logger("meshcron.net")
 
 
@@ -20,6 +24,18 @@ class Complaints:
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._silent_until: dict[tuple[str, str], float] = {}
+        self._counted: dict[str, tuple[float, int]] = {}
+        """What is said only if it happens often: since when it is counted, and how often it has happened."""
+
+    def say_if_often(self, what: str) -> None:
+        """Log what is wrong only if it is so again and again."""
+        now = self._clock()
+        since, times = self._counted.get(what, (now, 0))
+        if now - since > SILENCE_SECONDS:
+            since, times = now, 0
+        self._counted[what] = since, times + 1
+        if times >= OFTEN:
+            self.say(what)
 
     def say(self, what: str, sender: str = "", why: str = "") -> None:
         """Log it, unless the same was said of the same sender within a minute."""

@@ -1,4 +1,4 @@
-"""What every socket of ours on the network has in common: CURVE, a ZAP domain, and limits (PROTOCOL 1)."""
+"""What every socket of ours on the network has in common: CURVE, a ZAP domain, and limits."""
 
 from __future__ import annotations
 
@@ -13,8 +13,6 @@ DOMAIN = b"meshcron"
 MESSAGE_PART_BYTES_MAX = 1024 * 1024
 """libzmq closes a connection that brings a larger frame; twice what a message may have in all."""
 
-HEARTBEAT_MS = 1000
-
 
 class Patience(Struct, frozen=True):
     """How long the other end of a connection is waited for."""
@@ -23,15 +21,18 @@ class Patience(Struct, frozen=True):
     """An attempt is given up before the kernel repeats its SYN (1 s, then doubling), so a healed cut is found
     quickly."""
     handshake_ms: int = 2000
-    """Whoever opens a connection and says nothing is cut off after this. A knock is given up, too: on a LAN a gate
+    """A connection on which nobody says anything is cut off after this. A knock is given up, too: on a LAN a gate
     answers within milliseconds."""
-    silence_ms: int = 3000
-    """A connection that is silent for so long is closed, and what waits in it dropped: after a cut, old messages would
-    otherwise arrive up to 13 s late."""
+    ping_ms: int = 1500
+    """Whoever has dialled asks this often whether the other end is there. In a large cluster most of the traffic is
+    this, so only one end asks, and tells the other one when to give up."""
+    silence_ms: int = 2500
+    """A connection on which such a question has no answer for so long is closed, and what waits in it dropped: after a
+    cut, old messages would otherwise arrive up to 13 s late."""
 
 
 LAN = Patience()
-SLOW = Patience(connect_ms=2000, handshake_ms=8000, silence_ms=12_000)
+SLOW = Patience(connect_ms=2000, handshake_ms=8000, ping_ms=6000, silence_ms=10_000)
 """Four times as long, as all of `timing = slow` (core/timing.py): a handshake crosses the link six times."""
 
 RECONNECT_MS = 50
@@ -54,13 +55,14 @@ def harden(socket: zmq.Socket[bytes], pair: CurvePair, server_key: bytes = b"", 
     socket.setsockopt(zmq.CURVE_SECRETKEY, pair.secret)
     if server_key:
         socket.setsockopt(zmq.CURVE_SERVERKEY, server_key)
+        socket.setsockopt(zmq.HEARTBEAT_IVL, patience.ping_ms)
+        socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, patience.silence_ms)
+        socket.setsockopt(zmq.HEARTBEAT_TTL, patience.ping_ms + patience.silence_ms)
     else:
         socket.setsockopt(zmq.CURVE_SERVER, 1)
     socket.setsockopt(zmq.LINGER, 0)
     socket.setsockopt(zmq.MAXMSGSIZE, MESSAGE_PART_BYTES_MAX)
     socket.setsockopt(zmq.HANDSHAKE_IVL, patience.handshake_ms)
-    socket.setsockopt(zmq.HEARTBEAT_IVL, HEARTBEAT_MS)
-    socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, patience.silence_ms)
     socket.setsockopt(zmq.CONNECT_TIMEOUT, patience.connect_ms)
     socket.setsockopt(zmq.RECONNECT_IVL, RECONNECT_MS)
     socket.setsockopt(zmq.RECONNECT_IVL_MAX, RECONNECT_MAX_MS)

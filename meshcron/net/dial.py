@@ -1,24 +1,50 @@
-"""A client socket that is connected to one endpoint, and is connected again whatever ended it."""
+"""A client socket that is connected to one of several places, and is connected again whatever ended it."""
 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+import os
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import suppress
 
 import zmq
 
+from meshcron.net.address import endpoint
 from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
-from meshcron.net.resend import resend_soon
+
+TCP_RTO_MIN_US = 45
+"""Linux 6.16, tcp(7); Python does not know it yet."""
+
+RTO_MIN_US = 50_000
+"""How soon TCP repeats what was lost; the kernel waits 200 ms. The wait doubles each time, so two losses in a row make
+150 ms of silence and not 600, which is a leader's whole lease. At a fifth of all packets lost: 9 changes of leader in
+100 s before, 1 or 2 now."""
 
 REDIAL_SECONDS = 0.1
 REDIAL_SECONDS_MAX = 1.0
 """After a refused handshake, doubling from the first to the second: the other side may learn our key any moment."""
 
+ELSEWHERE_SECONDS_MAX = 5.0
+"""The pause where somebody with another key answers, and there are other places to try: most likely another machine has
+that address, and each attempt costs it a handshake."""
+
+NEXT_SECONDS = 0.25
+"""The next place is tried so long after the one before it: one that works answers within milliseconds on a LAN, and is
+then the only one that is troubled."""
+
 WATCHED = zmq.EVENT_CONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | HANDSHAKE_FAILED
+
+Place = tuple[str, int]
+"""An IP address and a port."""
 
 
 class Dial:
-    """Keeps `socket` connected to `endpoint`. `changed(up)` tells of each connection that is made or lost.
+    """Keeps `socket` connected to one place. `changed(place)` tells of each connection that is made, `changed(None)` of
+    each that is lost.
+
+    A place works if the holder of the socket's server key answers there. All places are tried until one works, and the
+    others are left alone for as long as it does.
 
     libzmq repeats lost connections by itself. It never repeats a refused handshake, and an unfinished one as fast as it
     can; both are disconnected and connected again here.
@@ -28,50 +54,128 @@ class Dial:
         self,
         context: zmq.Context[zmq.Socket[bytes]],
         socket: zmq.Socket[bytes],
-        endpoint: str,
-        changed: Callable[[bool], None],
+        changed: Callable[[Place | None], None],
     ) -> None:
-        self.connected = False
-        """True from the end of the handshake until the connection is lost."""
+        self.connected: Place | None = None
+        """Where the connection leads, from the end of the handshake until it is lost."""
         self._socket = socket
-        self._endpoint = endpoint
         self._changed = changed
         self._monitor = Monitor(context, socket, WATCHED, self._happened)
-        self._redial: asyncio.TimerHandle | None = None
-        self._delay = REDIAL_SECONDS
+        self._places: tuple[Place, ...] = ()
+        self._tried: dict[str, Place] = {}
+        """The places that libzmq connects to, by their endpoints."""
+        self._redials: dict[Place, asyncio.TimerHandle] = {}
+        """Places that have refused the handshake, until they are tried again."""
+        self._delays: dict[Place, float] = {}
+        self._next: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Connect, in the background and for ever."""
+        """Begin; there is nothing to connect to before `dial`."""
         self._monitor.start()
-        self._socket.setsockopt(zmq.IPV6, int("[" in self._endpoint))
-        self._socket.connect(self._endpoint)
+
+    def dial(self, places: Sequence[Place]) -> None:
+        """Connect to one of these places, the first that works, in the background and for ever. A connection that works
+        is kept, wherever it leads."""
+        self._places = tuple(places)
+        if self.connected is None:
+            for place in set(self._tried.values()) - set(places):
+                self._leave(place)
+            self._try_next()
 
     def close(self) -> None:
         """Give up; the socket is its owner's to close."""
-        self.connected = False
+        self.connected = None
         self._monitor.close()
-        if self._redial is not None:
-            self._redial.cancel()
+        self._cancel()
 
-    def _happened(self, event: int, value: int) -> None:
+    def _cancel(self) -> None:
+        for timer in self._redials.values():
+            timer.cancel()
+        self._redials.clear()
+        if self._next is not None:
+            self._next.cancel()
+            self._next = None
+
+    def _try_next(self) -> None:
+        """Try one more place, and another one a moment later."""
+        if self._next is not None:
+            self._next.cancel()
+            self._next = None
+        busy = {*self._tried.values(), *self._redials}
+        left = [place for place in self._places if place not in busy]
+        if left:
+            self._connect(left[0])
+        if len(left) > 1:
+            self._next = asyncio.get_running_loop().call_later(NEXT_SECONDS, self._try_next)
+
+    def _connect(self, place: Place) -> None:
+        self._redials.pop(place, None)
+        where = endpoint(*place)
+        self._socket.setsockopt(zmq.IPV6, int("[" in where))
+        self._socket.connect(where)
+        self._tried[where] = place
+
+    def _leave(self, place: Place) -> None:
+        where = endpoint(*place)
+        del self._tried[where]
+        self._socket.disconnect(where)
+
+    def _happened(self, event: int, value: int, where: str) -> None:
         if event == zmq.EVENT_CONNECTED:
             resend_soon(value)
-        elif event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
-            self._delay = REDIAL_SECONDS
-            self._set(True)
+        place = self._tried.get(where)
+        if place is None:
+            return  # it was left meanwhile
+        if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+            self._works(place)
         elif event == zmq.EVENT_DISCONNECTED:
-            self._set(False)
-        elif self._redial is None:
-            self._set(False)
-            self._socket.disconnect(self._endpoint)
-            self._redial = asyncio.get_running_loop().call_later(self._delay, self._connect_again)
-            self._delay = min(2 * self._delay, REDIAL_SECONDS_MAX)
+            if place == self.connected:
+                self._lost(place)
+        elif event != zmq.EVENT_CONNECTED:
+            self._refused(place, event)
 
-    def _connect_again(self) -> None:
-        self._redial = None
-        self._socket.connect(self._endpoint)
+    def _works(self, place: Place) -> None:
+        self._cancel()
+        self._delays.clear()
+        for other in set(self._tried.values()) - {place}:
+            self._leave(other)
+        if self.connected != place:
+            self.connected = place
+            self._changed(place)
 
-    def _set(self, up: bool) -> None:
-        if self.connected != up:
-            self.connected = up
-            self._changed(up)
+    def _lost(self, place: Place) -> None:
+        """libzmq connects there again; the other places get their turn if that takes long."""
+        self.connected = None
+        if place in self._places:
+            self._next = asyncio.get_running_loop().call_later(NEXT_SECONDS, self._try_next)
+        else:
+            self._leave(place)
+            self._try_next()
+        self._changed(None)
+
+    def _refused(self, place: Place, event: int) -> None:
+        self._leave(place)
+        known_there = event == zmq.EVENT_HANDSHAKE_FAILED_AUTH or len(self._places) == 1
+        delay = self._delays.get(place, REDIAL_SECONDS)
+        self._delays[place] = min(2 * delay, REDIAL_SECONDS_MAX if known_there else ELSEWHERE_SECONDS_MAX)
+        self._redials[place] = asyncio.get_running_loop().call_later(delay, self._connect, place)
+        if place == self.connected:
+            self.connected = None
+            self._changed(None)
+        self._try_next()
+
+
+def resend_soon(descriptor: int) -> None:
+    """For a TCP connection; for a listening socket: for all that it will accept. Where the kernel is older than that,
+    or the connection gone already, nothing happens."""
+    try:
+        ours = os.dup(descriptor)
+    except OSError:
+        return
+    try:
+        connection = socket.socket(fileno=ours)
+    except OSError:  # somebody else's by now: a file's, a pipe's
+        os.close(ours)
+        return
+    with connection, suppress(OSError):
+        connection.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MIN_US, RTO_MIN_US)

@@ -1,4 +1,4 @@
-"""mDNS: announce this agent's gate and hear of others (PROTOCOL 1). Trusted for nothing but an address to knock at.
+"""mDNS: announce this agent's gate and hear of others. Trusted for nothing but an address to knock at.
 
 Anybody on the network may announce anything, and a killed agent stays announced for over an hour: mDNS neither says who
 is a member nor who lives.
@@ -18,15 +18,16 @@ SERVICE = "_meshcron._tcp.local."
 PROTOCOL = "1"
 
 INSTANCE_ID_LETTERS = 24
-"""Of the node id, in an instance name: a label has 63 bytes at most, and 96 bits are unique."""
+"""Letters of the node id in an instance name: a label has 63 bytes at most, and 96 bits are unique."""
 
 INSTANCES_MAX = 1000
 """Announcements remembered: a stranger may invent any number. A new one takes the place of the oldest."""
 
 ADDRESSES_MAX = 8
-"""Of one announcement: how many network cards a machine has, generously."""
+"""Addresses of one announcement: more than a machine has network cards."""
 
 NODE_ID = re.compile(rb"[0-9a-z]{1,64}")
+FINGERPRINT = re.compile(rb"[0-9a-f]{16}")
 
 log = structlog.get_logger("meshcron.net")
 
@@ -34,7 +35,7 @@ log = structlog.get_logger("meshcron.net")
 class Discovery:
     """Announces the gate at `addresses` and calls `found(node id, host, gate port)` for others' of our `fingerprint`.
 
-    `addresses` are this machine's own, on the interfaces to use (`interface_addresses`). `session` tells this start
+    `addresses` are this machine's own, on the interfaces to use (`interface_addresses`). `incarnation` tells this start
     from earlier ones: those may still be announced. `found` hears of an address once while it stays announced, and with
     each `tell_again`.
     """
@@ -44,18 +45,20 @@ class Discovery:
         *,
         fingerprint: str,
         node_id: str,
-        session: int,
+        incarnation: int,
         gate_port: int,
         addresses: Sequence[str],
         found: Callable[[str, str, int], None],
     ) -> None:
         self._fingerprint = fingerprint
         self._node_id = node_id
-        self._session = session
+        self._incarnation = incarnation
         self._gate_port = gate_port
         self._addresses = list(addresses)
         self._found = found
         self._heard: dict[str, frozenset[tuple[str, str, int]]] = {}
+        self._strangers: dict[str, str] = {}
+        """Agents of other keys, by the name of their announcement: where each of them is."""
         self._zeroconf: AsyncZeroconf | None = None
         self._service: AsyncServiceInfo | None = None
         self._failed = False
@@ -77,16 +80,21 @@ class Discovery:
         else:
             self._failed = False
 
-    async def move(self, addresses: Sequence[str]) -> None:
-        """Go on at other addresses of this machine; the same ones are tried again where the start failed, as without
-        a free descriptor, and else nothing happens."""
-        if self._failed or list(addresses) != self._addresses:
+    async def move(self, addresses: Sequence[str], *, anew: bool = False) -> None:
+        """Go on at these addresses of this machine. Where they are the same nothing happens, unless the last start
+        failed, as without a free descriptor, or `anew` asks for another start."""
+        if anew or self._failed or list(addresses) != self._addresses:
             await self.close()
             self._addresses = list(addresses)
             await self.start()
 
+    @property
+    def strangers(self) -> list[str]:
+        """Addresses of agents with another cluster's key that are on this network."""
+        return sorted(set(self._strangers.values()))
+
     def tell_again(self) -> None:
-        """Of everything that is announced now."""
+        """Tell again of everything that is announced now."""
         for places in list(self._heard.values()):
             for place in sorted(places):
                 self._found(*place)
@@ -96,6 +104,7 @@ class Discovery:
         zeroconf, self._zeroconf = self._zeroconf, None
         service, self._service = self._service, None
         self._heard.clear()
+        self._strangers.clear()
         if zeroconf is None:
             return
         try:
@@ -108,7 +117,9 @@ class Discovery:
             log.warning("mDNS ended without a goodbye", why=str(error))
 
     async def _start(self) -> None:
-        self._zeroconf = AsyncZeroconf(interfaces=self._addresses, ip_version=IPVersion.V4Only)
+        # A socket for both versions fails where the kernel has no IPv6.
+        versions = IPVersion.All if any(":" in one for one in self._addresses) else IPVersion.V4Only
+        self._zeroconf = AsyncZeroconf(interfaces=self._addresses, ip_version=versions)
         await self._zeroconf.zeroconf.async_wait_for_start()
         AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._changed])
         if self._gate_port:
@@ -119,7 +130,7 @@ class Discovery:
             await announced
 
     def _announcement(self) -> AsyncServiceInfo:
-        instance = f"{self._fingerprint}-{self._node_id[:INSTANCE_ID_LETTERS]}-{self._session:x}"
+        instance = f"{self._fingerprint}-{self._node_id[:INSTANCE_ID_LETTERS]}-{self._incarnation:x}"
         return AsyncServiceInfo(
             SERVICE,
             f"{instance}.{SERVICE}",
@@ -134,6 +145,7 @@ class Discovery:
         before = self._heard.get(name, frozenset())
         if state_change is ServiceStateChange.Removed:
             self._heard.pop(name, None)
+            self._strangers.pop(name, None)
             return
         now = self._read(zeroconf, service_type, name)
         if now:
@@ -149,22 +161,35 @@ class Discovery:
         try:
             service = AsyncServiceInfo(service_type, name)
             complete = service.load_from_cache(zeroconf)
-            node_id = self._other(service.properties) if complete else ""
+            properties = service.properties if complete else {}
         except (Error, ValueError):
             return frozenset()
-        if not node_id or not service.port:
+        hosts = [host for host in service.parsed_addresses() if _reachable(host)][:ADDRESSES_MAX]
+        if not hosts or not service.port:
             return frozenset()
-        hosts = [host for host in service.parsed_addresses(IPVersion.V4Only) if _reachable(host)]
-        return frozenset((node_id, host, service.port) for host in hosts[:ADDRESSES_MAX])
+        if properties.get(b"fp") != self._fingerprint.encode():
+            self._note_stranger(name, properties, hosts[0])
+            return frozenset()
+        node_id = self._other(properties)
+        return frozenset((node_id, host, service.port) for host in hosts if node_id)
+
+    def _note_stranger(self, name: str, properties: Mapping[bytes, bytes | None], host: str) -> None:
+        """Remember an agent of another cluster. This agent itself may still be announced under an earlier key."""
+        is_agent = FINGERPRINT.fullmatch(properties.get(b"fp") or b"") and NODE_ID.fullmatch(
+            properties.get(b"id") or b""
+        )
+        if is_agent and properties[b"id"] != self._node_id.encode() and len(self._strangers) < INSTANCES_MAX:
+            self._strangers[name] = host
 
     def _other(self, properties: Mapping[bytes, bytes | None]) -> str:
-        """The node id of another agent with our fingerprint, else ""."""
+        """The node id of another agent, else ""."""
         node_id = properties.get(b"id") or b""
-        ours = properties.get(b"fp") == self._fingerprint.encode() and node_id != self._node_id.encode()
-        return node_id.decode() if ours and NODE_ID.fullmatch(node_id) else ""
+        return node_id.decode() if node_id != self._node_id.encode() and NODE_ID.fullmatch(node_id) else ""
 
 
 def _reachable(host: str) -> bool:
-    """False for what is no machine's address."""
+    """False for what is no machine's address. A link-local IPv6 address means nothing without its network card."""
     address = ipaddress.ip_address(host)
+    if address.version == 6 and address.is_link_local:
+        return False
     return not (address.is_multicast or address.is_unspecified or address.is_reserved)

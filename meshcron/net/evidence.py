@@ -1,4 +1,4 @@
-"""Evidence that a process is gone (PROTOCOL 4): its host itself closed our connection and refuses new ones.
+"""Evidence that a process is gone: its host itself closed our connection and refuses new ones.
 
 A cut or an overloaded machine looks different: there nobody refuses. So a voter with this evidence need not wait.
 """
@@ -18,13 +18,13 @@ BETWEEN_SECONDS = 0.02
 """Between two refusals: a port that is only bound anew is back by then."""
 
 REFUSALS = 2
-"""In a row, with nothing heard from the peer in between (PROTOCOL 4)."""
+"""In a row, with nothing heard from the peer in between."""
 
 PROBES = 5
 """In one try: some for the moment of dying, two for the evidence."""
 
 TRY_SECONDS = 0.25
-"""A try begins at most so often (PROTOCOL 4)."""
+"""A try begins at most so often."""
 
 TRIES = 4
 """1 s long: whoever is not refused by then was not killed, and whatever is refused later needs no haste."""
@@ -78,13 +78,14 @@ class Probe:
 
 
 class Evidence:
-    """Watches one peer's mesh port. `gone` is called once for each connection lost, when its process is gone."""
+    """Watches the place where a peer was connected. `gone` is called once for each connection lost, when its process is
+    gone. No other address of the peer proves that: one may belong to another machine."""
 
     def __init__(self, address: str, port: int, gone: Callable[[], None]) -> None:
         self.silent = True
         """Set to False with everything heard from the peer."""
-        self._address = address
-        self._port = port
+        self.place = address, port
+        """Where the last connection led."""
         self._gone = gone
         self._probe: Probe | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -127,7 +128,7 @@ class Evidence:
     def _look(self) -> None:
         self._timer = None
         self._probes -= 1
-        self._probe = Probe(self._address, self._port, self._looked)
+        self._probe = Probe(*self.place, self._looked)
         self._probe.start()
 
     def _looked(self, refused: bool) -> None:

@@ -1,4 +1,4 @@
-"""The gate: where newcomers knock, and how we knock at others' gates (PROTOCOL 1).
+"""The gate: where newcomers knock, and how we knock at others' gates.
 
 It has a zmq context of its own: whatever floods it shares neither thread nor ZAP handler with the mesh. Who holds the
 cluster key derives both the gate's key pair and the one that clients show; members may show their own instead.
@@ -19,7 +19,7 @@ from meshcron.net.codec import KNOCKS, Header, Malformed, decode, encode
 from meshcron.net.complaints import Complaints
 from meshcron.net.curve import LAN, Patience, harden
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair
-from meshcron.net.knock import Knock
+from meshcron.net.knock import KnockConnection
 from meshcron.net.listener import Listener
 from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.reader import Reader
@@ -34,9 +34,15 @@ no descriptors left to start a job."""
 
 SHUT_SECONDS = 1.0
 
+REFUSALS_SURE = 3
+"""After so many refusals in a row a gate has another key. A single one may come from an agent that is ending."""
+
 ANOTHER_KEY = "the gate at {}:{} does not accept this key: another cluster's?"
 
 NO_ADDRESS = "no address is found for this name: correct --join, or what this machine knows of it (DNS, /etc/hosts)"
+
+IPV4_IN_IPV6 = "::ffff:"
+"""How a socket that listens on both versions writes an IPv4 address."""
 
 WATCHED = HANDSHAKE_FAILED | zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
 
@@ -72,17 +78,22 @@ class Gate:
         knocked: Callable[[Hello], GateMessage | None],
         gate_key: bytes = b"",
         patience: Patience = LAN,
+        seen: Callable[[Hello, str], Hello] = lambda hello, _address: hello,
     ) -> None:
+        """`seen(hello, address)`: a knock with a note of the address that it came from."""
         self.counters = GateCounters()
         self._server = key.curve_pair(GATE) if key else None
         self._client = key.curve_pair(GATE_CLIENT) if key else pair
         self._gate_key = self._server.public if self._server else gate_key
         self._members: frozenset[str] = frozenset()
         self._knocked = knocked
+        self._seen = seen
         self._patience = patience
         self._complaints = Complaints(lambda: asyncio.get_running_loop().time())
         self._listener = Listener(bind, port, "gate-port", self._complaints)
         self._open: set[int] = set()
+        self._refusals: dict[tuple[str, int], int] = {}
+        """How often in a row our knock was refused, by place."""
         self._context: zmq.Context[zmq.Socket[bytes]]
         self._router: zmq.Socket[bytes]
         self._zap: Zap
@@ -120,12 +131,16 @@ class Gate:
         """The node keys (Z85) that may enter besides the gate-client key: members that forgot the cluster key."""
         self._members = frozenset(public_keys)
 
+    def refused_at(self, host: str, port: int) -> bool:
+        """Whether the gate there does not accept our key."""
+        return self._refusals.get((host, port), 0) >= REFUSALS_SURE
+
     async def knock(self, host: str, port: int, hello: Hello) -> GateMessage | None:
         """Knock at another gate. None when there is no such host or gate, it does not answer in time (Patience), or
         it does not know our key (`counters.another_key`)."""
         if not self._gate_key:
             return None
-        knock, address = Knock(self._context, self._client, self._gate_key, self._patience), ""
+        knock, address = KnockConnection(self._context, self._client, self._gate_key, self._patience), ""
         try:
             async with asyncio.timeout(self._patience.handshake_ms / 1000):
                 address = await resolve(host)
@@ -138,7 +153,10 @@ class Gate:
             self.counters.malformed += knock.malformed
             if knock.refused:
                 self.counters.another_key += 1
+                self._refusals[host, port] = self._refusals.get((host, port), 0) + 1
                 self._complaints.say(ANOTHER_KEY.format(host, port))
+            else:
+                self._refusals.pop((host, port), None)
 
     async def close(self) -> None:
         """Shut the gate, and end every knock of ours without an answer."""
@@ -155,7 +173,7 @@ class Gate:
     def _allowed(self, key: str) -> bool:
         return key.encode() == self._client.public or key in self._members
 
-    def _happened(self, event: int, descriptor: int) -> None:
+    def _happened(self, event: int, descriptor: int, _endpoint: str) -> None:
         if event == zmq.EVENT_ACCEPTED:
             if self._listener.listening:
                 self._open.add(descriptor)
@@ -187,7 +205,8 @@ class Gate:
         if key.encode() != self._client.public and key != hello.profile.public_key:
             self._uninvited("knocks with a member's key about another agent")
             return
-        if (answer := self._knocked(hello)) is not None:
+        address = str(parts[1].get(b"Peer-Address")).removeprefix(IPV4_IN_IPV6)
+        if (answer := self._knocked(self._seen(hello, address))) is not None:
             self._answer(who, answer)
 
     def _uninvited(self, what: str) -> None:

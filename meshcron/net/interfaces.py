@@ -1,56 +1,141 @@
-"""The addresses of this machine, for mDNS, which must be told each one it shall use."""
+"""The addresses of this machine: where others may reach it, and on which network cards mDNS speaks."""
 
 from __future__ import annotations
 
-import fcntl
+import re
 import socket
-import struct
 from collections.abc import Sequence
+from ipaddress import IPv6Address
+from pathlib import Path
+
+import psutil
+from msgspec import Struct
 
 from meshcron.net.address import is_address
 
-SIOCGIFFLAGS = 0x8913
-SIOCGIFADDR = 0x8915
-"""Linux, netdevice(7)."""
+IPV6_FLAGS_FLEETING = 0x01 | 0x08 | 0x20 | 0x40
+"""Linux, if_addr.h: temporary (privacy extensions), duplicate, deprecated, tentative."""
 
-IFF_UP = 0x1
-IFF_LOOPBACK = 0x8
+VIRTUAL = re.compile(r"docker|podman|veth|virbr|lxcbr|lxdbr|vmnet|vboxnet|cni|flannel|cali|br-[0-9a-f]{12}$")
+"""How the names of cards begin that belong to containers and virtual machines. Many machines have the same addresses
+there."""
 
-_NAME_BYTES_MAX = 15
-"""IFNAMSIZ without its NUL."""
+IPV6_ADDRESSES = Path("/proc/net/if_inet6")
+IPV4_ROUTES = Path("/proc/net/route")
 
-_FLAGS = struct.Struct("16xH")
-_ADDRESS = struct.Struct("20x4s")
-_IFREQ_BYTES = 40
+RTMGRP_LINK = 0x1
+RTMGRP_IPV4_IFADDR = 0x10
+RTMGRP_IPV6_IFADDR = 0x100
+"""Linux, rtnetlink(7)."""
+
+_NOTICE_BYTES_MAX = 65536
+
+
+class OwnAddress(Struct, frozen=True):
+    """An address of this machine."""
+
+    host: str
+    card: int = 0
+    """The kernel's number of the network card: a card that is plugged in again has another one. 0 = no card has this
+    address."""
+
+
+class AddressNotices:
+    """The kernel's notices about this machine's cards and addresses. To look for them costs a microsecond, to ask for
+    the addresses themselves a millisecond."""
+
+    def __init__(self) -> None:
+        self._socket: socket.socket | None = None
+        try:
+            self._socket = socket.socket(socket.AF_NETLINK, socket.SOCK_RAW | socket.SOCK_NONBLOCK)
+            self._socket.bind((0, RTMGRP_LINK | RTMGRP_IPV4_IFADDR | RTMGRP_IPV6_IFADDR))
+        except OSError:  # a sandbox may forbid it, or no descriptor is left
+            self.close()
+
+    def came(self) -> bool:
+        """Whether something may have changed since the last call."""
+        came = self._socket is None
+        while self._socket is not None:
+            try:
+                self._socket.recv(_NOTICE_BYTES_MAX)
+            except BlockingIOError:
+                break
+            except OSError:  # more notices than the socket holds
+                pass
+            came = True
+        return came
+
+    def close(self) -> None:
+        """Look for no more notices."""
+        if self._socket is not None:
+            self._socket.close()
+            self._socket = None
+
+
+def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
+    """The addresses under which others may reach this machine, the likeliest first.
+
+    Where names of cards or addresses are given, those alone, in that order; a given address that no card has yet is
+    kept. Raises OSError where the kernel cannot be asked, as without a free descriptor.
+    """
+    cards = _addresses_by_card()
+    if not names_or_addresses:
+        stats, routed = psutil.net_if_stats(), _cards_with_default_route()
+        flags = {name: stats[name].flags.split(",") if name in stats else [] for name in cards}
+        usable = [name for name in cards if "up" in flags[name] and "loopback" not in flags[name]]
+        usable.sort(key=lambda name: ("running" not in flags[name], name not in routed))
+        found = [one for name in usable for one in cards[name]]
+        virtual = {one for name in cards if VIRTUAL.match(name) for one in cards[name]}
+        # An agent of the first release dials the first address only, and listens on IPv4 alone.
+        return sorted(found, key=lambda one: (one in virtual, ":" in one.host))
+    by_host = {one.host: one for some in cards.values() for one in some}
+    chosen: list[OwnAddress] = []
+    for each in names_or_addresses:
+        if each in cards:
+            chosen += [one for one in cards[each] if ":" not in one.host]
+        elif is_address(each):
+            chosen.append(by_host.get(each, OwnAddress(each)))
+    return list(dict.fromkeys(chosen))
 
 
 def interface_addresses(names_or_addresses: Sequence[str]) -> list[str]:
-    """Addresses for mDNS: those given, and the first IPv4 one of each interface named; with none given, of every
-    interface that is up and not loopback. A name that is unknown or without an address contributes nothing."""
-    wanted = names_or_addresses or [name for _index, name in socket.if_nameindex() if _usable(name)]
-    found = [name if is_address(name) else _address(name) for name in wanted]
-    return list(dict.fromkeys(address for address in found if address))
+    """The hosts of `own_addresses`."""
+    return list(dict.fromkeys(one.host for one in own_addresses(names_or_addresses)))
 
 
-def _usable(name: str) -> bool:
-    answer = _ask(SIOCGIFFLAGS, name)
-    flags = _FLAGS.unpack_from(answer)[0] if answer else 0
-    return bool(flags & IFF_UP) and not flags & IFF_LOOPBACK
+def _addresses_by_card() -> dict[str, list[OwnAddress]]:
+    """The lasting addresses of each network card. A link-local IPv6 address means nothing on another machine."""
+    numbers = {name: number for number, name in socket.if_nameindex()}
+    useless = _fleeting()
+    return {
+        name: [
+            OwnAddress(one.address, numbers.get(name, 0))
+            for one in some
+            if one.family in {socket.AF_INET, socket.AF_INET6} and "%" not in one.address and one.address not in useless
+        ]
+        for name, some in psutil.net_if_addrs().items()
+    }
 
 
-def _address(name: str) -> str:
-    """The interface's first IPv4 address, or ""."""
-    answer = _ask(SIOCGIFADDR, name)
-    return socket.inet_ntop(socket.AF_INET, _ADDRESS.unpack_from(answer)[0]) if answer else ""
+def _fleeting() -> frozenset[str]:
+    """The IPv6 addresses that are gone soon, or cannot be used."""
+    lines = [line.split() for line in _lines(IPV6_ADDRESSES)]
+    return frozenset(
+        str(IPv6Address(int(address, 16)))
+        for address, _card, _prefix, _scope, flags, *_name in lines
+        if int(flags, 16) & IPV6_FLAGS_FLEETING
+    )
 
 
-def _ask(question: int, name: str) -> bytes:
-    """The kernel's `struct ifreq` about an interface, or nothing."""
-    raw = name.encode()
-    if not raw or len(raw) > _NAME_BYTES_MAX or b"\0" in raw:
-        return b""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as handle:
-        try:
-            return fcntl.ioctl(handle, question, raw.ljust(_IFREQ_BYTES, b"\0"))
-        except OSError:
-            return b""
+def _cards_with_default_route() -> frozenset[str]:
+    """The names of the cards that lead to everywhere: most likely the network that people mean."""
+    lines = [line.split() for line in _lines(IPV4_ROUTES)[1:]]
+    return frozenset(name for name, destination, *_ in lines if int(destination, 16) == 0)
+
+
+def _lines(file: Path) -> list[str]:
+    """The lines of a file of the kernel's; none where this kernel does not have it."""
+    try:
+        return file.read_text(encoding="ascii").splitlines()
+    except FileNotFoundError:
+        return []

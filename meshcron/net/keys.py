@@ -1,4 +1,4 @@
-"""The cluster key: its text form, what is refused, what derives from it, where a machine keeps it (PROTOCOL 1)."""
+"""The cluster key: its text form, what is refused, what derives from it, where a machine keeps it."""
 
 from __future__ import annotations
 
@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from meshcron.errors import StartRefused
+from meshcron.files import SAVE_AS_UTF_8, saved_text
 
 PREFIX = "mk1-"
 """Version of the text form; a later one gets another prefix, so that an old agent refuses it by name."""
@@ -25,7 +26,7 @@ TEXT_LETTERS = (SECRET_BYTES + CHECKSUM_BYTES) * 8 // 5
 """Length of a key's text behind the prefix."""
 
 FINGERPRINT_BYTES = 8
-"""Public name of a key in mDNS (PROTOCOL 1): too short to be worth attacking, long enough never to meet by chance."""
+"""Public name of a key in mDNS: too short to be worth attacking, long enough never to meet by chance."""
 
 DISTINCT_BYTES_MIN = 12
 """Fewer distinct bytes than this in 32 come from a pattern: by chance 21 of 32 would have to repeat (below 1e-14)."""
@@ -43,7 +44,7 @@ FILE_NAME = "cluster.key"
 """In the data directory: the key made at a first start without one, or the one that MESHCRON_KEY gave."""
 
 FILE_BYTES_MAX = 4096
-"""Of a key file: a key and some blank lines; a device or a disk image named by a slip is not read to its end."""
+"""Bytes of a key file: a key and some blank lines. A device or a disk image named by a slip is not read to its end."""
 
 REMEDY = 'copy it again from "meshcron key show --secret" on a machine that has it, or make one with "meshcron key new"'
 
@@ -144,11 +145,11 @@ def read_key(file: Path) -> ClusterKey:
     """The key in a file. Raises StartRefused for one that is refused, missing or unreadable."""
     try:
         with file.open("rb") as stream:
-            return _parsed(stream.read(FILE_BYTES_MAX).decode(), str(file))
+            return _parsed(saved_text(stream.read(FILE_BYTES_MAX)), str(file))
     except OSError as error:
         raise StartRefused(f"{file}: cannot be read ({error.strerror}); correct the path or its mode") from None
-    except UnicodeDecodeError:
-        raise StartRefused(f"{file}: is not text; {REMEDY}") from None
+    except ValueError as error:
+        raise StartRefused(f"{file}: {error}; {SAVE_AS_UTF_8}, or {REMEDY}") from None
 
 
 def _parsed(text: str, source: str) -> ClusterKey:

@@ -16,7 +16,7 @@ from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.reader import Reader
 
 
-class Knock:
+class KnockConnection:
     """Shows `client` to the gate that holds `gate_key`, says Hello, hears the answer. Used once."""
 
     def __init__(
@@ -53,7 +53,7 @@ class Knock:
         assert answer is None or isinstance(answer, GateMessage)
         return answer
 
-    def _failed(self, _event: int, _value: int) -> None:
+    def _failed(self, _event: int, _value: int, _endpoint: str) -> None:
         self.refused = 1
         self._settle(None)
 

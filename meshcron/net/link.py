@@ -8,9 +8,9 @@ from contextlib import ExitStack
 import zmq
 from msgspec import Struct
 
-from meshcron.net.address import endpoint, is_place
+from meshcron.net.address import are_ports, is_address
 from meshcron.net.curve import LAN, Patience, harden
-from meshcron.net.dial import Dial
+from meshcron.net.dial import Dial, Place
 from meshcron.net.evidence import Evidence
 from meshcron.net.keys import CurvePair
 from meshcron.net.reader import Reader, attend
@@ -24,20 +24,21 @@ PUBLISHED_MESSAGES_MAX = 1000
 
 
 class Peer(Struct, frozen=True):
-    """An agent that may talk to us. Port 0 = address unknown: it is let in, not dialled. So is one whose `host` is a
-    name, or nonsense: `host` is its own word, and looking names up is not for libzmq's only thread."""
+    """An agent that may talk to us. Port 0 = address unknown: it is let in, not dialled. So is an agent whose `hosts`
+    are all nonsense: they are its own word."""
 
     node_id: str
     public_key: str
     """CURVE, Z85."""
-    host: str = ""
+    hosts: tuple[str, ...] = ()
+    """Its addresses, the best first. Names are looked up elsewhere (runtime/peers/names.py)."""
     mesh_port: int = 0
     pub_port: int = 0
 
     @property
     def dialled(self) -> bool:
-        """Its whole address is known, and is one."""
-        return is_place(self.host, self.mesh_port, self.pub_port)
+        """There is a place to connect to, as far as its words tell."""
+        return are_ports(self.mesh_port, self.pub_port) and any(map(is_address, self.hosts))
 
 
 class Link:
@@ -53,7 +54,7 @@ class Link:
         gone: Callable[[], None],
         patience: Patience = LAN,
     ) -> None:
-        self.evidence = Evidence(peer.host, peer.mesh_port, gone)
+        self.evidence = Evidence("", 0, gone)
         self._context = context
         self._peer = peer
         self._pair = pair
@@ -63,11 +64,12 @@ class Link:
         self._dealer: zmq.Socket[bytes]
         self._sub: zmq.Socket[bytes]
         self._say: Dial
+        self._hear: Dial
 
     @property
     def connected(self) -> bool:
         """The peer's mesh port has let us in and has not been lost since."""
-        return self._say.connected
+        return self._say.connected is not None
 
     def start(self, topics: frozenset[bytes]) -> None:
         """Dial both ports of the peer; called on the loop. Raises ZMQError where the process has no descriptors left;
@@ -85,8 +87,21 @@ class Link:
         reader = Reader(self._sub, self._take)
         self._opened.callback(reader.close)
         reader.start()
-        self._say = self._dial(self._dealer, self._peer.mesh_port, self.evidence.connection)
-        self._dial(self._sub, self._peer.pub_port, lambda _up: None)
+        self._say = self._dial(self._dealer, self._connection)
+        self._hear = self._dial(self._sub, lambda _place: None)
+        self.move(self._peer)
+
+    def move(self, peer: Peer) -> None:
+        """The peer has other addresses or ports: they count once the present connections are lost."""
+        self._peer = peer
+        addresses = [one for one in peer.hosts if is_address(one)]
+        self._say.dial([(one, peer.mesh_port) for one in addresses])
+        self._hear.dial([(one, peer.pub_port) for one in addresses])
+
+    def _connection(self, place: Place | None) -> None:
+        if place is not None:
+            self.evidence.place = place
+        self.evidence.connection(place is not None)
 
     def subscribe(self, more: frozenset[bytes], less: frozenset[bytes]) -> None:
         """Hear `more` topics and no longer `less`."""
@@ -116,8 +131,8 @@ class Link:
         harden(socket, self._pair, self._peer.public_key.encode(), self._patience)
         return socket
 
-    def _dial(self, socket: zmq.Socket[bytes], port: int, changed: Callable[[bool], None]) -> Dial:
-        dial = Dial(self._context, socket, endpoint(self._peer.host, port), changed)
+    def _dial(self, socket: zmq.Socket[bytes], changed: Callable[[Place | None], None]) -> Dial:
+        dial = Dial(self._context, socket, changed)
         self._opened.callback(dial.close)
         dial.start()
         return dial

@@ -11,6 +11,9 @@ from meshcron.errors import StartRefused
 from meshcron.net.address import endpoint
 from meshcron.net.complaints import Complaints
 
+EVERYWHERE = "::"
+"""All addresses, IPv4 and IPv6."""
+
 REBIND_SECONDS = 0.002
 """libzmq lets go of a port a moment after `unbind` returned; until then it is ours and taken."""
 
@@ -44,7 +47,8 @@ class Listener:
         self._socket = socket
         self._socket.setsockopt(zmq.IPV6, int(":" in self._address))
         try:
-            self._socket.bind(endpoint(self._address, self.port))
+            # libzmq understands the star also where the kernel has no IPv6.
+            self._socket.bind(endpoint("*" if self._address == EVERYWHERE else self._address, self.port))
         except zmq.ZMQError as error:
             raise StartRefused(self._refusal(error)) from None
         self._endpoint = self._socket.getsockopt_string(zmq.LAST_ENDPOINT)

@@ -21,14 +21,15 @@ _numbers = itertools.count()
 
 
 class Monitor:
-    """Calls `happened(event, value)` for the wanted events of one socket, from `start` to `close`."""
+    """Calls `happened(event, value, endpoint)` for the wanted events of one socket, from `start` to `close`. `endpoint`
+    is the one that the socket was bound or connected to."""
 
     def __init__(
         self,
         context: zmq.Context[zmq.Socket[bytes]],
         socket: zmq.Socket[bytes],
         wanted: int,
-        happened: Callable[[int, int], None],
+        happened: Callable[[int, int, str], None],
     ) -> None:
         self._context = context
         self._watched = socket
@@ -59,4 +60,4 @@ class Monitor:
 
     def _take(self, parts: list[zmq.Frame]) -> None:
         event, value = _EVENT.unpack(parts[0].bytes)
-        self._happened(event, value)
+        self._happened(event, value, parts[1].bytes.decode())

@@ -11,7 +11,7 @@ TURN_MESSAGES = 200
 """Messages taken in one turn of the loop, at a few tens of microseconds each."""
 
 TURN_SECONDS = 0.005
-"""A turn ends after this long whatever is left: a quarter of what one may take (PROTOCOL 8), for others want theirs."""
+"""A turn ends after this long whatever is left: a quarter of what one may take, for others want theirs."""
 
 PARTS_MAX = 4100
 """Parts of a message that are kept: more than any message of ours has, its routing id or topic included."""
@@ -24,6 +24,10 @@ def attend(socket: zmq.Socket[bytes]) -> Callable[[], object]:
     loop, news = asyncio.get_running_loop(), int(socket.getsockopt(zmq.FD))
     loop.add_reader(news, socket.getsockopt, zmq.EVENTS)
     return lambda: loop.remove_reader(news)
+
+
+_READABLE = int(zmq.POLLIN)
+"""A plain number: pyzmq's own makes a new object of each comparison."""
 
 
 class Reader:
@@ -83,6 +87,9 @@ class Reader:
         clock = asyncio.get_running_loop().time
         until = clock() + TURN_SECONDS
         for _ in range(TURN_MESSAGES):
+            # Asked first: most turns bring one message, and the exception of an empty socket costs more than that.
+            if not int(self._socket.getsockopt(zmq.EVENTS)) & _READABLE:
+                return True
             try:
                 parts = self._receive()
             except zmq.Again:

@@ -1,4 +1,4 @@
-"""The mesh: what agents say to one another, over ZeroMQ (PROTOCOL 1, 9). Best effort: the protocol repeats.
+"""The mesh: what agents say to one another, over ZeroMQ. Best effort: the protocol repeats.
 
 ROUTER hears what has one addressee, PUB tells everybody. Each peer is dialled by a `Link`. Who may talk is the list of
 peers: their keys pass the handshake, and every message is checked against the list again, because a handshake is never
@@ -18,12 +18,12 @@ from meshcron.messages import Message
 from meshcron.net.codec import MESH, PUBLISHED, Header, Kind, Malformed, decode, encode
 from meshcron.net.complaints import Complaints
 from meshcron.net.curve import LAN, Patience, harden
+from meshcron.net.dial import resend_soon
 from meshcron.net.keys import CurvePair
 from meshcron.net.link import PUBLISHED_MESSAGES_MAX, Link, Peer
 from meshcron.net.listener import Listener
 from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.reader import Reader, attend
-from meshcron.net.resend import resend_soon
 from meshcron.net.zap import Zap
 
 __all__ = ["Counters", "Peer", "Transport"]
@@ -36,7 +36,7 @@ SOCKETS_MAX = 16384
 """In one context: six for a peer (two and their monitors, which have two ends). libzmq's own limit is 1023."""
 
 DIALS_A_TURN = 8
-"""A link takes about a millisecond to set up, a turn of the loop at most 20 (PROTOCOL 8)."""
+"""A link takes about a millisecond to set up, a turn of the loop at most 20."""
 
 DIAL_AGAIN_SECONDS = 1.0
 """After a failure of our own, as without free descriptors."""
@@ -65,7 +65,7 @@ class Transport:
     """Messages from and to the peers, on the running event loop.
 
     `heard(node id, generation, message)` is called for each message of a peer in our cluster; the node id is proven by
-    its key, the rest is its word. `gone(node id)` is called when a peer's process is evidently gone (PROTOCOL 4).
+    its key, the rest is its word. `gone(node id)` is called when a peer's process is evidently gone.
     `clock` counts seconds, for log lines. Everything is called on the loop; nothing here waits.
     """
 
@@ -142,7 +142,8 @@ class Transport:
 
     def set_peers(self, peers: Iterable[Peer]) -> None:
         """Who may talk to us, and where they are. Repeating it changes nothing; an entry with our own key is passed
-        over. Who is no longer named is ignored from this moment, and cut off from what we publish."""
+        over. A connection that works is kept, also where other addresses are told. Who is no longer named is ignored
+        from this moment, and cut off from what we publish."""
         wanted = {peer.node_id: peer for peer in peers if peer.public_key.encode() != self._pair.public}
         if wanted != self._peers:
             self._replace_peers(wanted)
@@ -150,12 +151,14 @@ class Transport:
 
     def _replace_peers(self, wanted: dict[str, Peer]) -> None:
         keys_before = set(self._by_key)
-        changed = [peer for peer in self._peers.values() if wanted.get(peer.node_id) != peer]
-        self._peers = wanted
+        before, self._peers = self._peers, wanted
         self._by_key = {peer.public_key: peer for peer in wanted.values()}
-        for peer in changed:
-            if link := self._links.pop(peer.node_id, None):
-                link.close()
+        for node_id, link in list(self._links.items()):
+            peer = wanted.get(node_id)
+            if peer is None or not peer.mesh_port or peer.public_key != before[node_id].public_key:
+                self._links.pop(node_id).close()
+            elif peer != before[node_id] and peer.dialled:
+                link.move(peer)
         if keys_before - set(self._by_key):
             self._published.rebind()
 
@@ -245,12 +248,12 @@ class Transport:
             raise
         return link
 
-    def _happened(self, event: int, value: int) -> None:
+    def _happened(self, event: int, value: int, _endpoint: str) -> None:
         if event == zmq.EVENT_LISTENING:
             resend_soon(value)
             return
         self.counters.refused += 1
-        self._complaints.say("handshakes failed: another key, none, or broken off")
+        self._complaints.say_if_often("handshakes failed: another key, none, or broken off")
 
     def _take(self, parts: list[zmq.Frame]) -> None:
         """A message at the ROUTER: routing id (libzmq's, of no use to us), then our frames."""

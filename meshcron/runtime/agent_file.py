@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
-from collections.abc import Callable, Mapping
+import ssl
+from collections.abc import Callable
 from pathlib import Path
 
 from meshcron.files import AGENT_FILE
@@ -13,10 +15,19 @@ from meshcron.net.keys import VARIABLE, FoundKey
 from meshcron.runtime.credentials import prepare_private
 
 
-def prepare(folder: Path, name: str, node_id: str, url: str, endpoint: Endpoint, key: FoundKey) -> Callable[[], None]:
-    """Write that this process is the agent of this folder; what this returns shows it, and takes no more room. `url`:
-    of its API. `key`: only what may be shown of it is written, and where it came from. Both raise OSError."""
-    record: Mapping[str, object] = {
+def prepare(
+    folder: Path,
+    name: str,
+    node_id: str,
+    url: str,
+    endpoint: Endpoint,
+    key: FoundKey,
+    tls_cert: Path | None = None,
+) -> Callable[[], None]:
+    """Write that this process is the agent of this folder; what this returns shows it, and takes no more room. `url`
+    and `tls_cert`: of its API. `key`: only what may be shown of it is written, and where it came from. Both raise
+    OSError."""
+    record: dict[str, object] = {
         "pid": os.getpid(),
         "name": name,
         "node_id": node_id,
@@ -27,7 +38,16 @@ def prepare(folder: Path, name: str, node_id: str, url: str, endpoint: Endpoint,
         "fingerprint": key.key.fingerprint,
         "key_from": VARIABLE if key.source == VARIABLE else str(Path(key.source).absolute()),
     }
+    if tls_cert is not None:
+        record |= {"tls_sha256": certificate_sha256(tls_cert)}
     return prepare_private(folder / AGENT_FILE, json.dumps(record, indent=2) + "\n")
+
+
+def certificate_sha256(chain: Path) -> str:
+    """The fingerprint of the first certificate of a PEM file, which is the server's own. Raises OSError."""
+    text = chain.read_text(encoding="utf-8", errors="replace")
+    first = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
+    return hashlib.sha256(ssl.PEM_cert_to_DER_cert(first)).hexdigest()
 
 
 def withdraw(folder: Path) -> None:

@@ -7,6 +7,8 @@ import hashlib
 import os
 import secrets
 import shlex
+import stat
+import time
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,7 +18,6 @@ from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
 from meshcron.model import Token
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
-from meshcron.runtime import clock
 from meshcron.store.directory import NODE_FILE, Identity
 
 ADMIN_FILE = "admin.token"
@@ -77,17 +78,29 @@ def _has_had_a_key(folder: Path) -> bool:
 
 def keep_key(found: FoundKey, folder: Path) -> None:
     """The next start finds a key that MESHCRON_KEY gave, without the variable. Another one that is kept already stays,
-    and a line of the log says which of the two counts. Raises OSError."""
+    and a line of the log says which of the two counts. So does a line where all users can read the key. Raises
+    OSError."""
     file = folder / FILE_NAME
+    if _all_can_read(found, folder):
+        log.warning(
+            "every user of this machine can read the cluster key, and so run commands on all machines",
+            remedy=f"chmod 600 {shlex.quote(found.source)}",
+        )
     if file.exists():
         if not _holds(file, found.key):
             log.warning(
-                "the cluster key that was given counts, not the other one that is kept: take the wrong one away",
+                "found two different cluster keys: using the one that was given; delete the wrong one",
                 given=found.source,
                 kept=str(file),
             )
     elif found.source == VARIABLE:
         write_private(file, found.key.text + "\n")
+
+
+def _all_can_read(found: FoundKey, folder: Path) -> bool:
+    """Whether the key lies in a file for everybody. Nobody else gets into the data directory."""
+    file = Path(found.source)
+    return found.source != VARIABLE and file.parent != folder and bool(file.stat().st_mode & stat.S_IROTH)
 
 
 def _holds(file: Path, key: ClusterKey) -> bool:
@@ -104,7 +117,7 @@ def new_identity() -> Identity:
         node_id=random_id(),
         public_key=pair.public.decode(),
         secret_key=pair.secret.decode(),
-        created_wall_us=clock.wall_clock_us(),
+        created_wall_us=time.time_ns() // 1000,
     )
 
 

@@ -10,8 +10,9 @@ from __future__ import annotations
 
 import asyncio
 import secrets
+import time
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Protocol, assert_never
 
 import structlog
@@ -20,10 +21,22 @@ from meshcron.commands import Command
 from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
-from meshcron.core.events import Event, HelloHeard, MessageReceived, Persisted, Proposed, Woke
+from meshcron.core.events import (
+    Delivered,
+    Event,
+    HelloHeard,
+    MessageReceived,
+    Persisted,
+    ProcessesChanged,
+    ProcessEvent,
+    Proposed,
+    Woke,
+)
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.messages import GateMessage, Hello, Message
 from meshcron.model import Instant, Launch
+from meshcron.notices import Message as Notification
+from meshcron.notices import Receiver
 from meshcron.rows import Row
 
 ENDING = "this agent is ending; ask another one"
@@ -31,10 +44,39 @@ ENDING = "this agent is ending; ask another one"
 OF_ONE_PROCESS = (effects.StartProcess, effects.AdoptProcess, effects.SignalProcess, effects.ForgetProcess)
 """Where the system may refuse something (no descriptor left, a full disk) and nothing but one process is concerned."""
 
-Passing = Callable[[Event | Effect], None]
-"""Told of each event right before it is handled, and of each effect right before it is performed (failpoint.py)."""
+Shown = Callable[[Sequence[Row]], None]
+"""Told of the rows by which the disk shows more of the log; of none where a snapshot took the place of everything."""
+
+Deliverer = Callable[[Notification, Receiver], None]
+"""Begins to send a notification, and returns at once. It gives the driver the event Delivered when the receiver has
+answered, and also when the receiver cannot be reached."""
+
+NO_DELIVERER = "this agent cannot send notifications"
+
+CHANGES_PER_TURN = 64
+"""How many changes of processes the core hears of at once: some 5 ms. Messages that keep a leader come in between."""
+
+FINISH_SECONDS = 5.0
+"""How long an agent that ends waits for the disk, to start what is to start."""
+
+FINISH_LOOK_SECONDS = 0.002
 
 log = structlog.get_logger("meshcron")
+
+
+def now() -> Instant:
+    """Both clocks of this machine: CLOCK_BOOTTIME counts suspension, unlike the loop's own clock."""
+    return Instant(time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000, wall_clock_us())
+
+
+def wall_clock_us() -> int:
+    """The wall clock, in microseconds since the Unix epoch."""
+    return time.time_ns() // 1000
+
+
+def monotonic_seconds() -> float:
+    """A clock for intervals."""
+    return time.monotonic()
 
 
 class Writer(Protocol):
@@ -59,7 +101,7 @@ class Processes(Protocol):
     """Runs commands."""
 
     def launch(self, launch: Launch) -> None: ...
-    def adopt(self, execution_id: str, pid: int, process_start: int) -> None: ...
+    def adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int) -> None: ...
     def signal(self, execution_id: str, force: bool) -> None: ...
     def forget(self, execution_id: str) -> None: ...
 
@@ -78,7 +120,6 @@ class Driver:
         now: Callable[[], Instant],
         on_halt: Callable[[str], None],
         on_start_over: Callable[[str], None],
-        passing: Passing | None = None,
     ) -> None:
         self._agent = agent
         self._node_id = node_id
@@ -88,20 +129,25 @@ class Driver:
         self._now = now
         self._on_halt = on_halt
         self._on_start_over = on_start_over
-        self._passing = passing
         self._loop: asyncio.AbstractEventLoop
         self._timer: asyncio.TimerHandle | None = None
         self._setting = False
         self._inbox: deque[Event] = deque()
+        self._changes: deque[ProcessEvent] = deque()
+        """What happened to processes, for the next turn of the loop."""
         self._handling = False
         self._durable = 0
-        self._showing: deque[tuple[int, int]] = deque()
-        """Numbers of what is not durable yet, and up to which entry the catalog shows the log once it is."""
+        self._showing: deque[tuple[int, int, Sequence[Row]]] = deque()
+        """Numbers of what is not durable yet, up to which entry the catalog shows the log once it is, and the rows."""
+        self._on_shown: Shown | None = None
+        self._deliverer: Deliverer | None = None
         self.index_on_disk = agent.state.applied[0]
         """The last entry of the log that whoever reads the database sees."""
         self._held: deque[Effect] = deque()
         self._answers: dict[str, asyncio.Future[object]] = {}
         self._closed = False
+        self._finishing = False
+        """It is closed, and waits for the last starts."""
         self._leader = ""
 
     def start(self) -> None:
@@ -120,15 +166,51 @@ class Driver:
                 # It may be in the log already, and be committed by others.
                 answer.set_result(OutcomeUnknown("this agent is ending; the write may still take effect"))
 
+    async def finish(self) -> None:
+        """Close, and wait for the last starts. The disk says already that these processes are starting, or will in a
+        moment: the next session would take them for lost."""
+        if self._closed:
+            return
+        self.close()
+
+        def any_start() -> bool:
+            return any(isinstance(one, effects.StartProcess) for one in self._held)
+
+        self._finishing = True
+        until = self._loop.time() + FINISH_SECONDS
+        while self._loop.time() < until and any_start():  # noqa: ASYNC110 - an agent does this once, for a moment
+            await asyncio.sleep(FINISH_LOOK_SECONDS)
+        self._finishing = False
+
+    def tell_what_is_shown(self, on_shown: Shown) -> None:
+        """From now on call this with each write to the catalog, once it is durable."""
+        self._on_shown = on_shown
+
+    def deliver_with(self, deliverer: Deliverer) -> None:
+        """From now on give notifications to this. Before, every try to send one fails, and the core tries it again."""
+        self._deliverer = deliverer
+
     # events in
 
     def handle(self, event: Event) -> None:
-        """Give the core an event, now or right after the one it is handling."""
+        """Give the core an event, now or right after the one it is handling. What happened to processes is gathered
+        until the next turn of the loop."""
         if self._closed:
+            return
+        if isinstance(event, ProcessEvent):
+            if not self._changes:
+                self._loop.call_soon(self._tell_changes)
+            self._changes.append(event)
             return
         self._inbox.append(event)
         if not self._handling:
             self._drain()
+
+    def _tell_changes(self) -> None:
+        some = [self._changes.popleft() for _ in range(min(len(self._changes), CHANGES_PER_TURN))]
+        if self._changes:
+            self._loop.call_soon(self._tell_changes)
+        self.handle(ProcessesChanged(tuple(some)))
 
     def knocked(self, hello: Hello) -> GateMessage:
         """Somebody at our gate: the answer at once, what follows from it as an event."""
@@ -136,16 +218,23 @@ class Driver:
         self.handle(HelloHeard(hello))
         return answer
 
-    def may_command(self, node_id: str) -> bool:
+    def can_vote(self, node_id: str) -> bool:
         """Whether this member's word about the log counts."""
-        return self._agent.may_command(node_id)
+        return self._agent.can_vote(node_id)
 
     def persisted(self, n: int) -> None:
         """The writer's word: everything up to n is durable."""
         self._durable = max(self._durable, n)
+        shown = []
         while self._showing and self._showing[0][0] <= n:
-            _, self.index_on_disk = self._showing.popleft()
+            _, self.index_on_disk, rows = self._showing.popleft()
+            shown.append(rows)
         self.handle(Persisted(n))
+        if self._finishing:
+            self._start_last()
+        if self._on_shown:
+            for rows in shown:
+                self._on_shown(rows)
 
     async def propose(self, command: Command, key: str = "") -> object:
         """Ask for a change; returns the outcome, which may be one of our errors. The same `key` within ten minutes gets
@@ -173,8 +262,6 @@ class Driver:
     def _handle_all(self) -> None:
         while self._inbox and not self._closed:
             event = self._inbox.popleft()
-            if self._passing:
-                self._passing(event)
             self._perform(self._agent.handle(event, self._now()))
             if isinstance(event, Persisted):
                 self._release()
@@ -228,9 +315,12 @@ class Driver:
         while self._held and getattr(self._held[0], "after", 0) <= self._durable:
             self._do(self._held.popleft())
 
+    def _start_last(self) -> None:
+        while self._held and getattr(self._held[0], "after", 0) <= self._durable:
+            if isinstance(effect := self._held.popleft(), effects.StartProcess):
+                self._do(effect)
+
     def _do(self, effect: Effect) -> None:
-        if self._passing:
-            self._passing(effect)
         try:
             self._act(effect)
         except OSError:
@@ -242,7 +332,7 @@ class Driver:
         match effect:
             case effects.Persist():
                 if effect.applied_index:
-                    self._showing.append((effect.n, effect.applied_index))
+                    self._showing.append((effect.n, effect.applied_index, effect.rows))
                 self._writer.submit(effect.n, effect.rows)
             case effects.Send():
                 self._send(effect)
@@ -257,18 +347,20 @@ class Driver:
             case effects.SendSnapshot():
                 self._network.send_snapshot(effect)
             case effects.InstallSnapshot():
-                self._showing.append((effect.n, effect.index))
+                self._showing.append((effect.n, effect.index, ()))
                 self._network.install_snapshot(effect)
             case effects.StartOver():
                 self._on_start_over(effect.why)
             case effects.StartProcess():
                 self._processes.launch(effect.launch)
             case effects.AdoptProcess():
-                self._processes.adopt(effect.execution_id, effect.pid, effect.process_start)
+                self._processes.adopt(effect.execution_id, effect.pid, effect.process_start, effect.memory_bytes)
             case effects.SignalProcess():
                 self._processes.signal(effect.execution_id, effect.force)
             case effects.ForgetProcess():
                 self._processes.forget(effect.execution_id)
+            case effects.Deliver():
+                self._deliver(effect)
             case effects.Alarm():
                 log.warning(effect.text, code=effect.code)
             case effects.Halt():
@@ -281,6 +373,12 @@ class Driver:
             self._inbox.append(MessageReceived(self._node_id, effect.message))
         else:
             self._network.send(effect.to, effect.message)
+
+    def _deliver(self, effect: effects.Deliver) -> None:
+        if self._deliverer is None:
+            self._inbox.append(Delivered(effect.message.id, NO_DELIVERER))
+        else:
+            self._deliverer(effect.message, effect.receiver)
 
     def _answer(self, effect: effects.Answer) -> None:
         answer = self._answers.pop(effect.call_id, None)

@@ -10,7 +10,7 @@ START_OVER = -1
 """Not an exit code: begin again as a newcomer."""
 
 
-class Finish:
+class Shutdown:
     """The one ending of a process: what comes first counts. Made while the loop runs."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:

@@ -1,27 +1,51 @@
-"""What this agent says of itself to the API: its place in the cluster, its members, whether it can take writes."""
+"""Describes the cluster to the API as this agent sees it: itself, every member, and whether writes are taken.
+
+It also says why an execution waits, and checks and explains schedules.
+"""
 
 from __future__ import annotations
 
+import os
 import platform
-from collections.abc import Callable, Mapping, Sequence
+import pwd
+import re
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from typing import Protocol
 
 from msgspec import Struct
 
-from meshcron import __version__
+from meshcron.cluster_views import AgentView, MemberView
 from meshcron.commands import PutJob
 from meshcron.core.agent import Agent
+from meshcron.core.catalog.state import JobState
+from meshcron.core.leader.quiet_times import QuietTimes
+from meshcron.core.leader.scheduler import next_tick
 from meshcron.core.schedule import schedule as grammar
-from meshcron.messages import MemberInfo, generation_number
-from meshcron.model import SECOND_US, Execution, Instant, Status
-from meshcron.service import AgentView, Explained, MemberView
+from meshcron.core.schedule.blackouts import read_window
+from meshcron.core.schedule.calendars import calendar_body
+from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.errors import InvalidRequest
+from meshcron.ledger_messages import generation_number
+from meshcron.messages import MemberInfo, Profile
+from meshcron.model import SECOND_US, Condition, Execution, Instant, Job, Status
+from meshcron.notices import Delivery
+from meshcron.pauses import FOR_GOOD_US
+from meshcron.service_sources import Explained
+from meshcron.values import Address
+from meshcron.version import version
 
 ALIVE = 1
 LEAVING = 2
 FAILED = 4
 """Serf's numbers for a member that is heard, for one that was asked to go, and for one that is not heard."""
 
+_PAGE = re.compile(r"(?P<scheme>https?)://(?P<host>[\w.-]*|\[[0-9a-f:.]+\]):(?P<port>[0-9]{1,5})", re.ASCII)
+
+LOOKS_MAX = 1000
+"""Ticks and quiet times that are looked at to find the next ticks of a job: up to some tens of milliseconds."""
+
 WAITING_US = SECOND_US
-"""So long after its time an execution may be starting, and the record of that be on its way to the disk."""
+"""How long an execution may be starting after its time, with its record on the way to the disk."""
 
 
 class Facts(Struct, frozen=True, kw_only=True):
@@ -34,18 +58,64 @@ class Facts(Struct, frozen=True, kw_only=True):
     machine: dict[str, str]
     started_wall_us: int
     warnings: tuple[str, ...]
+    join: tuple[str, ...] = ()
+    """Where the operator said that a cluster is."""
 
 
-def machine_facts(host: str) -> dict[str, str]:
-    """What can be selected of a machine besides the user's tags (API.md, Jobs, `tags`)."""
+def _url(profile: Profile) -> str:
+    """The address of an agent's web page, "" where others do not reach it. A member may say anything, so
+    only an address counts."""
+    found = _PAGE.fullmatch(profile.page)
+    if found is None:
+        return ""
+    host = found["host"] or str(Address(profile.endpoint.host, 0)).removesuffix(":0")
+    return f"{found['scheme']}://{host}:{found['port']}"
+
+
+def machine_facts(host: str, run_as: Sequence[str] = ()) -> dict[str, str]:
+    """What can be selected of a machine besides the user's tags (API.md, Fields, `tags`). `run_as`: the users that jobs
+    may run as there, besides the agent's own."""
     return {
+        "meshcron.user": user_name(os.geteuid()),
+        **({"meshcron.run_as": ",".join(run_as)} if run_as else {}),
         "meshcron.host": host,
         "meshcron.os": platform.system().lower(),
         "meshcron.arch": platform.machine(),
     }
 
 
-class Standing:
+def user_name(uid: int) -> str:
+    """The name of a user, or the number of one that has none."""
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
+
+
+def condition(slots: int, started_wall_us: int) -> Condition:
+    """How this agent and its machine are doing now."""
+    try:
+        load = round(os.getloadavg()[0], 2)
+    except OSError:
+        load = None
+    return Condition(slots, os.cpu_count() or 1, load, started_wall_us)
+
+
+def unreached(deliveries: Iterable[Delivery]) -> Iterator[str]:
+    """A warning for each receiver of notifications that did not take its last message."""
+    failed = {one.receiver: one for one in deliveries if one.said}
+    for name, one in failed.items():
+        yield f"nothing reaches the receiver {name!r}: {one.said}. Try: meshcron notify test {name}"
+
+
+class Disk(Protocol):
+    """The disk of the data directory (runtime/processes/disk.py)."""
+
+    def is_full(self) -> bool: ...
+    def warning(self) -> str: ...
+
+
+class AgentStatus:
     """Answers from the core's committed state; changes nothing."""
 
     def __init__(
@@ -54,23 +124,28 @@ class Standing:
         facts: Facts,
         now: Callable[[], Instant],
         refused: Callable[[], Mapping[tuple[str, str], int]] = dict,
+        disk: Disk | None = None,
+        other_clusters: Callable[[], str] = str,
     ) -> None:
-        """`refused`: how often somebody was not let in, by (where, why)."""
+        """`refused` tells how often somebody was not let in, by (where, why). `disk` is that of the data directory.
+        `other_clusters` warns of another cluster on this network, "" = there is nothing to say."""
         self._agent = agent
         self._facts = facts
         self._now = now
         self._refused = refused
+        self._disk = disk
+        self._other_clusters = other_clusters
 
     def agent_view(self) -> AgentView:
         """This agent and its place in the cluster."""
         agent, facts = self._agent, self._facts
         names = {one.node_id: one.name for one in agent.roster()}
-        beat = agent.membership.beat_of(agent.leader)
+        beat = agent.ring.beat_of(agent.leader)
         state = agent.state if agent.holds_log else None  # what is left of it elsewhere is old
         return AgentView(
-            name=facts.name,
-            version=__version__,
-            tags=agent.tags,
+            name=names.get(facts.node_id, facts.name),
+            version=version(),
+            tags=agent.known.tags,
             cluster=agent.cluster,
             fingerprint=facts.fingerprint,
             term=max(agent.ledger.term, beat.fence.term if beat else 0),
@@ -79,29 +154,48 @@ class Standing:
             leader=names.get(agent.leader, ""),
             commit_index=agent.ledger.commit_index,
             applied_index=state.applied[0] if state else 0,
-            jobs=len(state.jobs) if state else 0,
+            jobs=len(state.uids) if state else 0,
             open_executions=len(state.open) if state else 0,
             paused=bool(state and state.paused),
             encrypted=True,
             started_wall_us=facts.started_wall_us,
-            warnings=facts.warnings,
+            warnings=facts.warnings + tuple(one for one in self._warnings(names) if one),
             refused=self._refused(),
         )
+
+    def _warnings(self, names: Mapping[str, str]) -> Iterator[str]:
+        """What a person should know now; "" = nothing. `names`: of the members, by node id."""
+        if self._disk is not None:
+            yield self._disk.warning()
+        yield self._other_clusters()
+        if self._agent.holds_log:
+            yield from unreached(self._agent.state.deliveries())
+        wanted = self._facts.name
+        if wanted in names.values() and names.get(self._facts.node_id, wanted) != wanted:
+            yield (
+                f"this agent cannot be called {wanted!r}: another member has that name. "
+                f"Try: meshcron members rm {wanted}, if that machine is gone, or choose another --name"
+            )
+
+    def page_url(self) -> str:
+        """The address of this agent's web page, without a slash at its end; "" = only its own machine reaches it."""
+        return _url(self._agent.known.profile())
 
     def member_views(self) -> Sequence[MemberView]:
         """Every member, by name, as committed and as last heard here."""
         agent, now = self._agent, self._now()
-        missing = None if agent.is_led(now) else agent.missing(now)
+        missing = None if agent.is_led(now) else agent.known.missing(now)
         return [self._member_view(one, missing, now) for one in sorted(agent.roster(), key=lambda one: one.name)]
 
     def _member_view(self, member: MemberInfo, missing: frozenset[str] | None, now: Instant) -> MemberView:
         """`missing`: who has failed as far as this agent can tell, where nobody leads."""
         agent, facts = self._agent, self._facts
         own = member.node_id == facts.node_id
-        beat = agent.membership.beat_of(member.node_id)
+        beat = agent.ring.beat_of(member.node_id)
+        profile = agent.known.profile() if own else beat.profile if beat else None
         endpoint = member.endpoint
         unheard = beat is None and agent.holds_log  # any other one hears few, and takes the leader's word
-        failed = member.node_id in agent.membership.failed or unheard
+        failed = member.node_id in agent.ring.failed or unheard
         if missing is not None:  # the last leader's word may be old
             failed = member.node_id in missing or (failed and not agent.is_heard(member.node_id, now))
         return MemberView(
@@ -109,21 +203,30 @@ class Standing:
             name=member.name,
             address=agent.endpoint.host if own else endpoint.host if endpoint else "",
             port=agent.endpoint.mesh_port if own else endpoint.mesh_port if endpoint else 0,
-            tags=agent.tags if own else beat.profile.tags if beat else {},
+            tags=agent.known.tags if own else beat.profile.tags if beat else {},
             facts=facts.machine if own else beat.profile.facts if beat else {},
             status=FAILED if failed and not own else LEAVING if member.leaving else ALIVE,
             voter=member.voter,
             leader=member.node_id == agent.leader,
-            version=__version__ if own else beat.profile.version if beat else "",
+            version=version() if own else beat.profile.version if beat else "",
             running=agent.runner.running if own else beat.running if beat else 0,
             clock_skew_ms=0 if own or not beat else self._skew_ms(member.node_id, beat.wall_us, now),
+            url=_url(profile) if profile else "",
+            condition=condition(facts.slots, facts.started_wall_us) if own else beat.condition if beat else None,
+            silent_us=0 if own else agent.ring.silent_us(member.node_id, now.boot_us) if beat else None,
         )
 
     def _skew_ms(self, node_id: str, wall_us: int, now: Instant) -> int:
         """How far a member's wall clock is ahead of ours."""
-        return (wall_us + self._agent.membership.silent_us(node_id, now.boot_us) - now.wall_us) // 1000
+        return (wall_us + self._agent.ring.silent_us(node_id, now.boot_us) - now.wall_us) // 1000
 
     def why_not_ready(self) -> str | None:
+        """None while this agent takes writes and can keep the outputs of jobs."""
+        if self._disk and self._disk.is_full():
+            return self._disk.warning()
+        return self.why_no_writes()
+
+    def why_no_writes(self) -> str | None:
         """None while writes are taken: here, or by a leader this agent knows."""
         agent, now = self._agent, self._now()
         if agent.refused:
@@ -134,18 +237,19 @@ class Standing:
             gone = "if that is gone for good, start with an empty data directory"
             return f"this agent is looking for the cluster that it was a member of; {gone}"
         if not agent.cluster:
-            return "this agent is looking for a cluster"
+            at = f" at {' and '.join(self._facts.join)}" if self._facts.join else ""
+            return f"this agent is looking for a cluster{at}"
         return self._without_majority(now) or "no leader at the moment"
 
     def _without_majority(self, now: Instant) -> str:
         """Who is missing, and what to do, where the voters that are heard are no majority; "" where they are one."""
-        agent, gone = self._agent, self._agent.missing(now)
+        agent, gone = self._agent, self._agent.known.missing(now)
         voters = [one for one in agent.roster() if one.voter]
         missing = [one for one in voters if one.node_id in gone]
         if not missing or 2 * (len(voters) - len(missing)) > len(voters):
             return ""
         names = ", ".join(sorted(one.name for one in missing))
-        silent_us = min(agent.membership.silent_us(one.node_id, now.boot_us) for one in missing)
+        silent_us = min(agent.ring.silent_us(one.node_id, now.boot_us) for one in missing)
         remedy = "meshcron recover" if agent.holds_log else "meshcron recover on an agent that holds the log"
         return (
             f"no majority of the voters: {names} not heard for {silent_us // SECOND_US} s; "
@@ -165,15 +269,56 @@ class Standing:
     def check_job(self, command: PutJob) -> None:
         """Refuse a schedule that is wrong or never fires. Raises InvalidSchedule."""
         job, now = command.job, self._now()
-        schedule = grammar.parse(job.schedule, timezone=job.timezone, name=job.name, anchor_us=now.wall_us)
+        schedule = grammar.parse(
+            job.schedule,
+            timezone=job.timezone,
+            name=job.name,
+            anchor_us=now.wall_us,
+            crontab_days=job.crontab_days,
+        )
+        for window in job.blackout:
+            read_window(window)
+        if job.weeks > 1 and not job.starts_at_wall_us:
+            raise InvalidRequest("weeks", "are counted from starts_at, which is missing", "a day of the first week")
         old = self._agent.state.job_view(job.name)
         if old is None or old.job.schedule != job.schedule:
-            # An instant that lies a little behind us still runs, late by less than start_deadline (API.md, @at).
+            # An instant that lies a little behind us still runs, late by less than start_deadline (API.md, Fields).
             grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))
 
-    def explain(self, schedule: str, timezone: str, name: str, count: int) -> Explained:
+    def coming(self, name: str, count: int) -> tuple[int, ...]:
+        """The next ticks at which a job really runs: outside of its blackouts, calendars and pauses."""
+        state = self._agent.state.named(name)
+        return self._outside_quiet_times(state, count) if state else ()
+
+    def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
+        """The next ticks at which a job would really run if it were stored now. Raises InvalidSchedule."""
+        wall_us, stored = self._now().wall_us, self._agent.state.named(job.name)
+        created_us = stored.created_wall_us if stored else wall_us
+        tick = next_tick(job_schedule(job, created_us), job, wall_us)
+        draft = JobState(job, 0, 0, created_us, self._agent.state.epoch, wall_us, tick)
+        return self._outside_quiet_times(draft, count)
+
+    def _outside_quiet_times(self, state: JobState, count: int) -> tuple[int, ...]:
+        quiet, schedule = QuietTimes(self._agent.state), job_schedule(state.job, state.created_wall_us)
+        found: list[int] = []
+        tick = state.next_wall_us
+        for _ in range(LOOKS_MAX):
+            if not tick or len(found) == count:
+                break
+            if why := quiet.of_job(state, tick):
+                tick = next_tick(schedule, state.job, why.until_wall_us - 1) if why.until_wall_us < FOR_GOOD_US else 0
+            else:
+                found.append(tick)
+                tick = next_tick(schedule, state.job, tick)
+        return tuple(found)
+
+    def calendar_body(self, text: str) -> str:
+        """The days of a file as a calendar is stored. Raises InvalidRequest."""
+        return calendar_body(text)
+
+    def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
         """A schedule in words and its next ticks. Raises InvalidSchedule."""
         now = self._now()
-        parsed = grammar.parse(schedule, timezone=timezone, name=name, anchor_us=now.wall_us)
+        parsed = grammar.parse(schedule, timezone=timezone, name=name, anchor_us=now.wall_us, crontab_days=crontab_days)
         found = grammar.explain(parsed, now.wall_us, count)
         return Explained(schedule, found.timezone, found.words, tuple(found.next_us))

@@ -3,12 +3,27 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Coroutine
 from typing import Any
 
 import structlog
 
 log = structlog.get_logger("meshcron")
+
+_BEGAN_SECONDS = time.monotonic()
+"""Another moment in each agent, so that those on one machine do not all wake at once."""
+
+
+def seconds_to_look(every_seconds: float, now_seconds: float) -> float:
+    """How long to sleep until it is time to look again. All that look equally often do so in the same moment, and an
+    agent with nothing to do wakes once for all of them. `now_seconds` is the loop's time."""
+    return every_seconds - (now_seconds - _BEGAN_SECONDS) % every_seconds
+
+
+async def next_look(every_seconds: float) -> None:
+    """Sleep until it is time to look again."""
+    await asyncio.sleep(seconds_to_look(every_seconds, asyncio.get_running_loop().time()))
 
 
 class Tasks:

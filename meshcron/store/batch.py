@@ -1,30 +1,29 @@
-"""What a group of rows comes to: for each key the last word, and for the log its final shape.
+"""Batches: groups of rows reduced to the last row of each key and the final change of the log.
 
-Pure. Writing a batch leaves the tables as writing its rows one by one would (a property test says so), in a handful of
-statements.
+A batch takes a handful of SQL statements, and the tables are then the same as after writing its rows one by one.
 """
 
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from meshcron.rows import Drop, DropHistory, ExecutionRow, LogCut, LogRow, Row
-from meshcron.store.shapes import SHAPES, Key, KeyedRow
+from meshcron.rows import Drop, DropHistory, ExecutionRow, KeyedRow, LogCut, LogRow, Row
+from meshcron.store.shapes import SHAPES, Key
 
 
 class LogChange:
-    """What becomes of the log: cut back to before `rows`, then `rows`, then all up to `cut` forgotten."""
+    """A change of the log: remove its end from `truncate_from` on, add `rows`, then remove everything up to `cut`."""
 
     __slots__ = ("cut", "rows", "truncate_from")
 
     def __init__(self) -> None:
         self.truncate_from: int | None = None
-        """The lowest index written: whatever stood there or behind it is void."""
+        """The lowest index written. Older rows from there on are void."""
         self.rows: list[LogRow] = []
         self.cut: int | None = None
 
     def append(self, row: LogRow) -> None:
-        """A row voids every row from its own index on: a follower learns that its tail was never committed."""
+        """Add a row. It replaces every row from its own index on: a follower learns that these were never committed."""
         while self.rows and self.rows[-1].index >= row.index:
             self.rows.pop()
         self.rows.append(row)
@@ -33,18 +32,18 @@ class LogChange:
 
 
 class Batch:
-    """Rows taken together. `puts` holds for each table and key the row to write, or None for one to remove."""
+    """Rows that are written together. `puts` has the row to write for each table and key, or None to remove it."""
 
     __slots__ = ("history", "log", "puts")
 
     def __init__(self) -> None:
         self.puts: dict[str, dict[Key, KeyedRow | None]] = {}
         self.history: dict[int, DropHistory] = {}
-        """By job: what goes once everything is put."""
+        """For each job the old executions to remove, after all rows are written."""
         self.log = LogChange()
 
     def add(self, row: Row) -> bool:
-        """Take a row. False: it can only be written after this batch."""
+        """Add a row. False: it must wait for the next batch."""
         match row:
             case LogRow():
                 return self._append(row)
@@ -90,7 +89,7 @@ class Batch:
 
 
 def fold(rows: Iterable[Row]) -> Iterator[Batch]:
-    """The batches, nearly always one, that together do what the rows do in their order."""
+    """The batches that have the same effect as the rows in their order. Nearly always there is one."""
     batch = Batch()
     for row in rows:
         if not batch.add(row):

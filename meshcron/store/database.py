@@ -1,8 +1,8 @@
 """The two connections to one agent's database: the one that writes and checkpoints, and one that reads.
 
-Exactly one connection ever writes or checkpoints, and nobody else opens a live agent's database (PROTOCOL 5: a bug of
-SQLite 3.7.0-3.51.2 resets the `-wal` under a second one). SQLite is kept from checkpointing by itself, also when it
-closes: page_sums.py must be told first.
+Only one connection writes and makes checkpoints, and no other program may open the database of a running agent: SQLite
+3.7.0 to 3.51.2 can then lose the `-wal`. SQLite never makes a checkpoint by itself, not even when it closes the
+database, because the page sums must be written first.
 """
 
 from __future__ import annotations
@@ -17,14 +17,12 @@ from pathlib import Path
 import msgspec
 
 from meshcron.errors import StartRefused
-from meshcron.store.damage import damaged
-from meshcron.store.files import sync_folder, write_new
+from meshcron.files import sync_folder, write_new
+from meshcron.store.errors import damaged, words
 from meshcron.store.migrations import VERSION, migrate
 from meshcron.store.page_sums import PageSums, pages_of
-from meshcron.store.queries import schema
-from meshcron.store.refusals import words
-from meshcron.store.wal import images
-from meshcron.store.wal_index import WalIndex, WalReach
+from meshcron.store.statements import schema
+from meshcron.store.wal import WalIndex, WalReach, images
 
 DATABASE = "database"
 WAL = "database-wal"
@@ -32,13 +30,13 @@ SHM = "database-shm"
 SUMS = "database.sums"
 
 PAGE_BYTES = 4096
-"""A block of nearly every file system."""
+"""The size of a page: a block of nearly every file system."""
 
 STATEMENTS_CACHED = 128
-"""Prepared statements kept: some ten tables in the few sizes that are in use at one time."""
+"""How many prepared statements are kept: those for some ten tables, in a few sizes each."""
 
 WRITER_CACHE_KIB = 8192
-"""Pages kept by the writing connection: a group of the greatest size fits."""
+"""The page cache of the writing connection. The largest transaction fits into it."""
 
 
 class Database:
@@ -82,8 +80,11 @@ class Database:
         return self.index.reach()
 
     def checkpoint(self) -> bool:
-        """Copy what is committed from the `-wal` into the database file, its page sums first. True: all of it; the
-        next write begins the `-wal` anew. False: a reader was in the way. Raises OSError, sqlite3.Error."""
+        """Write the page sums, then copy the committed pages from the `-wal` into the database file.
+
+        True: all are copied, and the next write begins the `-wal` anew. False: a reader was in the way. Raises
+        OSError, sqlite3.Error.
+        """
         reach = self.reach()
         self.sums.record(images(self._wal, reach.frames), reach)
         self.sums.save()
@@ -130,7 +131,7 @@ def read_only(path: Path) -> sqlite3.Connection:
 
 @contextmanager
 def translated(path: Path) -> Iterator[None]:
-    """Turn SQLite's and the system's complaints at a start into ours."""
+    """Turn errors of SQLite and of the system at a start into DamagedStore or StartRefused."""
     try:
         yield
     except sqlite3.OperationalError as error:

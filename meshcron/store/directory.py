@@ -1,7 +1,7 @@
-"""The data directory: whose it is, that only one agent uses it, and that it still lies where it was made.
+"""The data directory. It belongs to one agent, only one process uses it, and it stays where it was made.
 
-`node.json` is what makes it ours. No identity in it is ever overwritten: an adopted directory keeps the old file. It
-also says whether this identity has ever gone beyond its first start: then what is missing beside it is lost.
+`node.json` names the agent. An identity is never overwritten: an adopted directory keeps the old file. `node.json` also
+says whether the agent has ever started completely. From then on a missing file is damage.
 """
 
 from __future__ import annotations
@@ -17,27 +17,29 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
 from meshcron.errors import StartRefused
-from meshcron.store.files import PRIVATE_FILE_MODE, PRIVATE_FOLDER_MODE, replace_whole
-from meshcron.store.refusals import words
+from meshcron.files import PRIVATE_FILE_MODE, PRIVATE_FOLDER_MODE, replace_whole
+from meshcron.store.errors import words
 
 FORMAT = 1
-"""Of node.json; a newer one is refused."""
+"""The format of node.json; a newer one is refused."""
 
 NODE_FILE = "node.json"
 LOCK_FILE = "lock"
 COPY_FILE = "copy"
-"""Stands in a directory whose agent was told that another one lives with a copy of it."""
+"""The mark of a directory whose agent was told that another agent uses a copy of it."""
 BEFORE_FIRST_START = frozenset({LOCK_FILE, NODE_FILE + ".new", "lost+found", "cluster.key"})
-"""What a directory may hold and still be new: a start that died early, an empty file system's own folder, and the
-key that an operator put there beforehand."""
+"""The files that a new directory may hold: those of a start that died early, the folder of an empty file system, and
+the cluster key that an operator put there."""
 
 MACHINE_ID = Path("/etc/machine-id")
+MOUNTS = Path("/proc/self/mountinfo")
+MEMORY_FILE_SYSTEMS = frozenset({"tmpfs", "ramfs"})
 _NODE_ID_DIGITS = 32
 _Z85_KEY_LENGTH = 40
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    """Who this agent is. The caller draws it; it is kept for life."""
+    """The identity of an agent. The caller makes it, and it never changes."""
 
     node_id: str
     """128 random bits in hex."""
@@ -47,33 +49,34 @@ class Identity(Struct, frozen=True, kw_only=True):
     created_wall_us: int
 
 
-class Place(Struct, frozen=True, kw_only=True):
-    """Where a directory lies: a copy of it lies elsewhere."""
+class DirectoryPlace(Struct, frozen=True, kw_only=True):
+    """The place of a directory. A copy of the directory has another place."""
 
     machine_id: str
     st_dev: int
+    """The number of the disk. It is not compared, because the kernel may change it at each boot."""
     st_ino: int
 
 
 class _NodeFile(Struct, frozen=True, kw_only=True):
-    """node.json. `check` is a CRC of all but the mark: a garbled node id is still a node id."""
+    """The content of node.json. `check` is a CRC of everything but `started`: it finds a garbled node id."""
 
     format: int = FORMAT
     identity: Identity
-    place: Place
+    place: DirectoryPlace
     check: str = ""
     started: bool | UnsetType = UNSET
-    """The mark: all other files were there once. Not in `check`, so that an earlier version reads the rest as ever."""
+    """All other files were there once. `check` leaves it out, so that an earlier version can still read the file."""
 
 
 class _Format(Struct):
-    """As much of node.json as every version can read."""
+    """The part of node.json that every version can read."""
 
     format: int
 
 
 class DataDirectory:
-    """One agent's folder. Locked from `lock` to `close`: a second agent is refused, whatever it wants there."""
+    """One agent's folder. It is locked from `lock` to `close`, and any second agent is refused."""
 
     def __init__(self, path: Path, machine_id: str) -> None:
         self.path = path
@@ -81,8 +84,10 @@ class DataDirectory:
         self._lock = -1
 
     def lock(self) -> None:
-        """Make the folder where there is none, and take it for this process. Raises StartRefused: in use, not ours,
-        or not accessible. May be called again while locked."""
+        """Make the folder if it is missing, and lock it for this process. May be called again while locked.
+
+        Raises StartRefused when the folder is in use, not a data directory, or not accessible.
+        """
         if self._lock >= 0:
             return
         try:
@@ -94,8 +99,10 @@ class DataDirectory:
             raise StartRefused(f"the data directory cannot be used: {words(error, self.path)}") from error
 
     def identity(self, make: Callable[[], Identity]) -> Identity:
-        """Who this agent is; at a first start `make` says so, and it is durable when this returns. Raises
-        StartRefused: node.json is unreadable, of a newer version, or of another place."""
+        """The identity of this agent. At a first start `make` makes it, and it is durable when this returns.
+
+        Raises StartRefused when node.json is unreadable, of a newer version, or of another place.
+        """
         kept = self._read()
         if kept is None:
             return self._write(make())
@@ -108,8 +115,8 @@ class DataDirectory:
         return kept.identity
 
     def adopt(self, make: Callable[[], Identity]) -> Identity:
-        """As `identity`, but a copied or moved directory goes on as somebody new; so does one whose agent was told that
-        another lives with a copy of it."""
+        """The identity as `identity` tells it, or a new one where the directory was copied or moved. An agent that was
+        told of a copy in use gets a new one too."""
         kept, copy = self._read(), self.path / COPY_FILE
         if kept is None or not (self._moved(kept.place) or copy.exists()):
             return self.identity(make)
@@ -119,24 +126,26 @@ class DataDirectory:
 
     @property
     def node_id(self) -> str:
-        """Whose it says it is, wherever it lies; "" = nobody's yet. Raises StartRefused: node.json is unreadable."""
+        """The node id in node.json, also of a directory that was moved; "" = none yet. Raises StartRefused when
+        node.json is unreadable."""
         kept = self._read()
         return kept.identity.node_id if kept else ""
 
     def has_started(self) -> bool:
-        """Whether this identity has been beyond its first start, so that others may have its word. False as well where
-        only an earlier version has started it. Raises StartRefused."""
+        """Whether this agent has ever started completely, so that others may rely on its votes. Also False when only an
+        earlier version has started it. Raises StartRefused."""
         kept = self._read()
         return kept is not None and kept.started is True
 
     def mark_started(self) -> None:
-        """From now on whatever is missing is lost; durable when this returns. Raises OSError, StartRefused."""
+        """Note that the agent has started completely: from now on a missing file is damage. The note is durable when
+        this returns. Raises OSError, StartRefused."""
         kept = self._read()
         if kept is not None and kept.started is not True:
             self._replace(msgspec.structs.replace(kept, started=True))
 
     def rename(self, identity: Identity) -> Identity:
-        """Go on as somebody new (adoption, salvage). The old file stays as node.json.old-1, -2, ... Raises
+        """Take a new identity, after an adoption or a salvage. The old file stays as node.json.old-1, -2, ... Raises
         StartRefused."""
         kept = next(name for n in count(1) if not (name := self.path / f"{NODE_FILE}.old-{n}").exists())
         try:
@@ -200,16 +209,16 @@ class DataDirectory:
         data = msgspec.json.encode(msgspec.structs.replace(file, check=_check(file)))
         replace_whole(self.path / NODE_FILE, msgspec.json.format(data) + b"\n")
 
-    def _place(self) -> Place:
+    def _place(self) -> DirectoryPlace:
         there = self.path.stat()
-        return Place(machine_id=self._machine_id, st_dev=there.st_dev, st_ino=there.st_ino)
+        return DirectoryPlace(machine_id=self._machine_id, st_dev=there.st_dev, st_ino=there.st_ino)
 
-    def _moved(self, kept: Place) -> str:
+    def _moved(self, kept: DirectoryPlace) -> str:
         here = self._place()
         if kept.machine_id and here.machine_id and kept.machine_id != here.machine_id:
             return f"made on the machine with machine-id {kept.machine_id}, this one is {here.machine_id}"
-        if kept.st_ino != here.st_ino or (_lasts(kept) and _lasts(here) and kept.st_dev != here.st_dev):
-            return f"made as inode {kept.st_ino} of device {kept.st_dev}, here {here.st_ino} of {here.st_dev}"
+        if kept.st_ino != here.st_ino:
+            return f"made as inode {kept.st_ino}, here {here.st_ino}"
         return ""
 
 
@@ -217,17 +226,24 @@ _GARBLED_HINT = "Nothing was changed. Restore it from a backup, or set the direc
 
 
 def machine_id() -> str:
-    """What systemd and D-Bus know this installation by; "" where there is none."""
+    """The machine id of systemd and D-Bus; "" where there is none that outlasts a reboot."""
     try:
-        return MACHINE_ID.read_text(encoding="ascii", errors="replace").strip()
+        found = MACHINE_ID.read_text(encoding="ascii", errors="replace").strip()
+        return "" if found == "uninitialized" or _is_in_memory(MACHINE_ID) else found
     except OSError:
         return ""
 
 
-def _lasts(place: Place) -> bool:
-    """Whether the device number means anything next time: major 0 (btrfs, overlayfs, NFS, tmpfs) is handed out anew
-    at each mount."""
-    return os.major(place.st_dev) != 0
+def _is_in_memory(file: Path) -> bool:
+    """Whether a file is gone after a reboot. Where /etc is read-only and has no machine-id, systemd makes one at each
+    boot, keeps it in /run and mounts it over /etc/machine-id."""
+    device = file.stat().st_dev
+    number = f"{os.major(device)}:{os.minor(device)}"
+    for line in MOUNTS.read_text(encoding="utf-8", errors="replace").splitlines():
+        place, _, source = line.partition(" - ")  # proc(5): "... major:minor ... - type source options"
+        if place.split()[2] == number:
+            return source.split()[0] in MEMORY_FILE_SYSTEMS
+    return False
 
 
 def _check(file: _NodeFile) -> str:

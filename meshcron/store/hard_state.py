@@ -1,8 +1,8 @@
-"""The few facts about one agent that must never fall: start number, term, vote, and what its database had reached.
+"""The file `hard_state`: start number, term, vote, and how far the database had come.
 
-Two slots in one file, each with a CRC and a block of its own: a write that tears spoils one slot, never both. The file
-is written after the database's commit and before the core hears of it, so a database behind it was rolled back or
-damaged, while the file behind the database is an ordinary crash (PROTOCOL 2, Amnesia).
+It has two slots, each with a CRC and its own block, so an interrupted write spoils only one. It is written after the
+database. So a database that holds less was rolled back or damaged. A file that says less than the database is normal
+after a crash.
 """
 
 from __future__ import annotations
@@ -17,14 +17,14 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.errors import StartRefused
-from meshcron.store.damage import damaged
-from meshcron.store.files import replace_whole
+from meshcron.files import replace_whole
+from meshcron.store.errors import damaged
 
 FORMAT = 1
-"""Of the payload; a file of a newer format is refused."""
+"""The format of the payload. A file of a newer format is refused."""
 
 SLOT_BYTES = 4096
-"""One slot to a block of the file system: the two are never in one sector."""
+"""The size of a slot: a block of the file system, so that the slots never share a sector."""
 
 SLOTS = 2
 _MAGIC = b"mcstate\0"
@@ -32,26 +32,25 @@ _HEAD = struct.Struct(">8sQII")  # magic, sequence, CRC of the payload, its leng
 
 
 class HardState(Struct, frozen=True, kw_only=True):
-    """What the file says. All of it only ever rises, but for `last_index`, which a follower's truncation may lower
-    beforehand."""
+    """The content of the file. Start number and term only rise. `last_index` falls before a follower's log is cut."""
 
     format: int = FORMAT
     start: int = 0
-    """How often this agent has started; 0 = never yet."""
+    """How often this agent has started; 0 = never."""
     term: int = 0
     voted_for: str = ""
     last_index: int = 0
     """The log reached at least this index."""
     wal_salts: str = ""
-    """Hex of the salts that name the generation of the `-wal`; "" = it held nothing."""
+    """The generation of the `-wal`: its salts in hex; "" = it held nothing."""
     wal_frames: int = 0
     """That generation held at least this many committed frames."""
     settled: bool = False
-    """The agent stopped by itself, and every frame of the `-wal` stands in the database file as well."""
+    """The agent was stopped, not killed, and the database file also holds everything from the `-wal`."""
 
 
 class HardStateFile:
-    """The file, held open between `open` and `close`. `state` is what it holds."""
+    """The file, open between `open` and `close`. `state` is its content."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -60,7 +59,7 @@ class HardStateFile:
         self.state = HardState()
 
     def create(self, state: HardState | None = None) -> None:
-        """Make the file, in place of any that is there, and open it. Raises OSError."""
+        """Make the file or replace it, and open it. Raises OSError."""
         replace_whole(self._path, _slot(1, state or HardState()) + _slot(2, state or HardState()))
         self.open()
 
@@ -81,8 +80,10 @@ class HardStateFile:
         self.state = self._decode(payload)
 
     def write(self, state: HardState) -> None:
-        """`state` is durable when this returns; after a crash within, the file holds it or the one before. Raises
-        OSError, after which nothing is known and the agent must exit."""
+        """Write `state`, which is durable when this returns. After a crash the file holds `state` or the one before.
+
+        Raises OSError. Then nobody knows what the file holds, and the agent must exit.
+        """
         sequence = self._sequence + 1
         if os.pwrite(self._descriptor, _slot(sequence, state), sequence % SLOTS * SLOT_BYTES) != SLOT_BYTES:
             raise OSError(errno.EIO, f"{self._path}: a slot was written in part")
@@ -90,8 +91,7 @@ class HardStateFile:
         self.state = state
 
     def write_both(self, state: HardState) -> None:
-        """As `write`, in both slots: the loss of either one loses nothing of it (the start number has no other
-        copy)."""
+        """Write `state` into both slots. The start number needs this, because no other file has it."""
         for _ in range(SLOTS):
             self.write(state)
 
@@ -114,7 +114,7 @@ class HardStateFile:
 
 
 class _Format(Struct):
-    """As much of a payload as every version can read."""
+    """The part of a payload that every version can read."""
 
     format: int
 
@@ -126,7 +126,7 @@ def _slot(sequence: int, state: HardState) -> bytes:
 
 
 def _read_slot(data: bytes) -> tuple[int, bytes] | None:
-    """Sequence and payload of a whole slot, None for a torn or damaged one."""
+    """Sequence and payload of a slot; None when it is incomplete or damaged."""
     if len(data) < SLOT_BYTES:
         return None
     magic, sequence, crc, length = _HEAD.unpack_from(data)

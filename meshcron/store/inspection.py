@@ -1,8 +1,8 @@
-"""The look at a database's files before SQLite opens them. It changes nothing.
+"""Checks of a database before an agent trusts it. They change nothing.
 
-Taken together: every page of the file is as its checksum says or hidden by the durable part of the `-wal`, and that
-part reaches at least as far as `hard_state` proves. What can still go unseen is one thing: the loss of the last
-transaction of an agent that was killed within a second after it, which looks like the torn write of a crash.
+Before SQLite opens the files, every page must match its checksum or stand in the durable part of the `-wal`. This part
+must reach as far as `hard_state` says. One loss stays unseen: the last transaction of an agent that was killed within a
+second after it. It looks like a write that the crash interrupted.
 """
 
 from __future__ import annotations
@@ -10,8 +10,9 @@ from __future__ import annotations
 from pathlib import Path
 
 from meshcron.errors import StartRefused
-from meshcron.store.damage import damaged
+from meshcron.rows import BallotRow
 from meshcron.store.database import DATABASE, SUMS, WAL
+from meshcron.store.errors import damaged
 from meshcron.store.hard_state import HardState
 from meshcron.store.migrations import VERSION
 from meshcron.store.page_sums import PageSums
@@ -24,7 +25,10 @@ _HALF_WAY = 1 << 31
 
 
 def inspect(folder: Path, proof: HardState) -> WalScan:
-    """What the `-wal` durably holds. Raises DamagedStore, naming what is wrong, StartRefused for a newer version."""
+    """Check the files and return what the `-wal` durably holds.
+
+    Raises DamagedStore, and StartRefused when a newer version wrote the database.
+    """
     database, wal = folder / DATABASE, folder / WAL
     if not database.exists():
         raise damaged(database, "missing, though the agent has started before")
@@ -42,10 +46,9 @@ def inspect(folder: Path, proof: HardState) -> WalScan:
 
 
 def behind(found: WalScan, proof: HardState) -> str:
-    """Why the `-wal` is behind what `hard_state` proves; empty = it is not.
+    """Why the `-wal` holds less than `hard_state` says; empty = it does not.
 
-    SQLite raises the first salt by one whenever it begins the file anew, and does so only when all of it stands in
-    the database file.
+    SQLite begins the file anew only when the database file has all of it. Each time it adds one to the first salt.
     """
     if not proof.wal_frames:
         return ""
@@ -59,8 +62,25 @@ def behind(found: WalScan, proof: HardState) -> str:
     return "" if 0 < ahead < _HALF_WAY else "older than what hard_state says: the folder was rolled back"
 
 
+def rolled_back(proof: HardState, ballot: BallotRow, last_index: int) -> str:
+    """Why the database holds less than this agent has promised to others; empty = it does not.
+
+    `hard_state` is written after the database, so after a crash the database may be ahead by any number of changes.
+    It is never behind: terms only rise, and an agent votes once in a term.
+    """
+    if ballot.term < proof.term:
+        did = "voted in" if proof.voted_for else "entered"
+        return f"rolled back: it holds term {ballot.term}, this agent has {did} term {proof.term}"
+    if ballot.term == proof.term and proof.voted_for and ballot.voted_for != proof.voted_for:
+        what = "another vote" if ballot.voted_for else "no vote"
+        return f"rolled back: it holds {what} in term {ballot.term}, in which this agent has voted"
+    if last_index < proof.last_index:
+        return f"rolled back: its log ends with entry {last_index}, this agent has acknowledged {proof.last_index}"
+    return ""
+
+
 def refuse_newer(database: Path, wal: Path, found: WalScan) -> None:
-    """Raises StartRefused when a newer version of ours wrote the database: read from its first page, untouched."""
+    """Read the version from the first page, without SQLite. Raises StartRefused when a newer meshcron wrote it."""
     head = _first_page(database, wal, found)
     version = int.from_bytes(head[_VERSION_AT], "big")
     if head.startswith(_SQLITE) and version > VERSION:

@@ -1,4 +1,4 @@
-"""The log table: entries in an unbroken chain from the one that was cut off last."""
+"""The table `log`. Its entries form an unbroken chain, which begins after the last entry that was removed."""
 
 from __future__ import annotations
 
@@ -7,20 +7,20 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from meshcron.chain import CHAIN_START, chain
-from meshcron.errors import DamagedStore
+from meshcron.entries import CHAIN_START, chain
 from meshcron.rows import LogRow
 from meshcron.store.batch import LogChange
-from meshcron.store.queries import queries
-from meshcron.store.statements import insert
+from meshcron.store.statements import insert, queries
 
 _SQL = queries()
 _COLUMNS = 4
 
 
 class LogBase(Struct, frozen=True, array_like=True):
-    """An entry that others follow: of the log's end, or the one cut off last. `crc` None = nobody told us, so the next
-    entry is taken at its word."""
+    """The entry that the next one follows: the last entry of the log, or the last one removed from its front.
+
+    `crc` None = unknown, so the checksum of the next entry is not checked.
+    """
 
     index: int = 0
     term: int = 0
@@ -28,7 +28,7 @@ class LogBase(Struct, frozen=True, array_like=True):
 
 
 def read_base(connection: sqlite3.Connection) -> LogBase:
-    """The entry that was cut off last; index 0 when none ever was. Raises sqlite3.Error."""
+    """The last entry removed from the front of the log; index 0 = none. Raises sqlite3.Error."""
     found = connection.execute(_SQL["log_base"]).fetchone()
     return LogBase(*found) if found else LogBase()
 
@@ -39,11 +39,11 @@ def write_base(connection: sqlite3.Connection, base: LogBase) -> None:
 
 
 def read_log(connection: sqlite3.Connection) -> list[LogRow]:
-    """Every entry kept, in order. Raises DamagedStore where the chain is broken, sqlite3.Error."""
+    """Every entry kept, in order. Raises ValueError where the chain is broken, and sqlite3.Error."""
     rows = [LogRow(*found) for found in connection.execute(_SQL["log"])]
     intact = intact_rows(read_base(connection), rows)
     if intact < len(rows):
-        raise DamagedStore(f"the log is damaged at entry {rows[intact].index}: its chain of checksums is broken")
+        raise ValueError(f"the log is damaged at entry {rows[intact].index}: its chain of checksums is broken")
     return rows
 
 
@@ -59,13 +59,15 @@ def intact_rows(base: LogBase, rows: Iterable[LogRow]) -> int:
 
 
 def log_end(base: LogBase, rows: list[LogRow]) -> LogBase:
-    """The last entry, kept or cut off."""
+    """The last entry of the log, or `base` when the log is empty."""
     return LogBase(rows[-1].index, rows[-1].term, rows[-1].crc) if rows else base
 
 
 def write_log(connection: sqlite3.Connection, end: LogBase, change: LogChange) -> LogBase:
-    """Write a change to a log that ends with `end`; its new end. Raises sqlite3.Error, and ValueError for rows that do
-    not continue the log: they are no log, and the agent that asked for them must stop."""
+    """Write a change to a log that ends with `end`, and return its new end.
+
+    Raises sqlite3.Error, and ValueError for rows that do not continue the log. Then the agent must stop.
+    """
     if change.rows:
         end = _append(connection, end, change.rows)
     if change.cut is not None:
@@ -100,7 +102,7 @@ def _before(connection: sqlite3.Connection, first: int) -> LogBase:
 
 
 def _cut(connection: sqlite3.Connection, end: LogBase, cut: int) -> LogBase:
-    """Forget up to `cut`. Behind the end there is nothing to remember but the number."""
+    """Remove the entries up to `cut`. Where `cut` is beyond the end of the log, only its number is kept."""
     if cut > end.index:
         end = LogBase(cut, 0, None)
         write_base(connection, end)

@@ -6,7 +6,7 @@ import sqlite3
 from collections.abc import Callable
 
 VERSION = 6
-"""Of schema.sql, in PRAGMA user_version."""
+"""The version of schema.sql, in PRAGMA user_version."""
 
 
 def _log_base(connection: sqlite3.Connection) -> None:

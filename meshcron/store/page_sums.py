@@ -1,30 +1,28 @@
-"""A CRC for every page of the database file, beside it: SQLite keeps none, and reads a flipped bit as data.
+"""A checksum for every page of the database file, in a file beside it. SQLite has none and reads a flipped bit as data.
 
-They are brought up to date from the `-wal` and synced before each checkpoint begins, so that at any instant every page
-of the file either has the sum written down here or stands in the durable part of the `-wal`, which has checksums of its
-own and hides the page. A crash between the two steps changes neither half of that sentence.
+Before each checkpoint the sums of the pages in the `-wal` are written down and synced. So at every moment a page of the
+database has the sum in this file, or it also stands in the durable part of the `-wal`. SQLite reads such a page from
+the `-wal`, which has its own checksums.
 """
 
 from __future__ import annotations
 
 import struct
-import sys
 import zlib
 from array import array
 from collections.abc import Container, Iterable, Iterator
 from pathlib import Path
 
-from meshcron.store.damage import damaged
-from meshcron.store.files import replace_whole
-from meshcron.store.wal import READ_BYTES
-from meshcron.store.wal_index import WalReach
+from meshcron.files import replace_whole
+from meshcron.store.errors import damaged
+from meshcron.store.wal import READ_BYTES, WalReach
 
 _MAGIC = b"mcsums1\0"
 _HEAD = struct.Struct(">8sII8sI")  # magic, page size, number of pages, and how far the `-wal` is in them: salts, frames
 _CRC = struct.Struct(">I")  # of the head and the sums, between the two
 _BODY = _HEAD.size + _CRC.size
 _UNKNOWN = 0
-"""Of a page that was never written: SQLite leaves holes where a page was freed before it reached the disk."""
+"""The sum of a page that was never written. SQLite leaves a hole where a page was freed before a checkpoint."""
 
 
 class PageSums:
@@ -35,7 +33,7 @@ class PageSums:
         self._sums = array("I")
         self.page_bytes = 0
         self.reach = WalReach()
-        """The part of the `-wal` that the sums know: the file holds it, or held it once the checkpoint was over."""
+        """How much of the `-wal` the sums include."""
 
     def open(self) -> None:
         """Read the file. Raises DamagedStore when it is missing or not whole."""
@@ -50,12 +48,10 @@ class PageSums:
         if magic != _MAGIC or not self.page_bytes or len(body) != 4 * count:
             raise damaged(self._path, "not a file of page sums")
         self.reach = WalReach(salts, frames) if frames else WalReach()
-        self._sums = array("I", body)
-        if sys.byteorder == "big":
-            self._sums.byteswap()
+        self._sums = array("I", struct.unpack(f"<{count}I", body))
 
     def record(self, pages: Iterable[tuple[int, bytes]], reach: WalReach) -> None:
-        """Take the sums of these (page number from 1, page), of the `-wal` up to `reach`. In memory only."""
+        """Note the sums of these pages, each with its number from 1. The sums then include the `-wal` up to `reach`."""
         self.reach = reach
         for number, image in pages:
             self.page_bytes = len(image)
@@ -64,17 +60,14 @@ class PageSums:
             self._sums[number - 1] = _sum(image)
 
     def save(self) -> None:
-        """What was recorded is durable when this returns. Raises OSError."""
-        sums = array("I", self._sums)
-        if sys.byteorder == "big":
-            sums.byteswap()
-        body = sums.tobytes()
+        """Write the file. The sums are durable when this returns. Raises OSError."""
+        body = struct.pack(f"<{len(self._sums)}I", *self._sums)
         salts = self.reach.salts or bytes(8)
-        head = _HEAD.pack(_MAGIC, self.page_bytes, len(sums), salts, self.reach.frames)
+        head = _HEAD.pack(_MAGIC, self.page_bytes, len(self._sums), salts, self.reach.frames)
         replace_whole(self._path, head + _CRC.pack(zlib.crc32(body, zlib.crc32(head))) + body)
 
     def wrong_pages(self, database: Path, hidden: Container[int]) -> list[int]:
-        """The pages of the file that are not as written down, but for those `hidden` by the `-wal`. Raises OSError.
+        """The pages of the database that do not match their sum, without those `hidden` by the `-wal`. Raises OSError.
 
         2 us a page: a database of 270 MB takes 0.15 s once it is in the page cache.
         """
@@ -90,7 +83,7 @@ class PageSums:
 
 
 def pages_of(database: Path, page_bytes: int) -> Iterator[tuple[int, bytes]]:
-    """(page number, page) of a database file at rest, for `record`. Raises OSError."""
+    """The pages of a database that nobody has open, each with its number from 1, for `record`. Raises OSError."""
     with database.open("rb", buffering=READ_BYTES) as file:
         yield from enumerate(iter(lambda: file.read(page_bytes), b""), start=1)
 

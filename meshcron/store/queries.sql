@@ -27,9 +27,33 @@ ORDER BY idx DESC, rowid DESC LIMIT :limit OFFSET :offset;
 SELECT :columns FROM executions INDEXED BY executions_by_job WHERE uid = :uid
 ORDER BY idx, rowid LIMIT :limit OFFSET :offset;
 
+-- name: skipped_executions
+-- Why a job's newest run started nowhere, and the time of its tick; no row where it started on some agent.
+SELECT reason, max(scheduled_wall_us, until_wall_us) FROM executions AS newest
+WHERE newest.rowid = (
+    SELECT rowid FROM executions INDEXED BY executions_by_job WHERE uid = :uid ORDER BY idx DESC, rowid DESC LIMIT 1
+)
+AND status = 'skipped' AND attempt = 1 AND NOT EXISTS (
+    SELECT 1 FROM executions AS same_run INDEXED BY executions_by_job
+    WHERE same_run.uid = newest.uid AND same_run.idx = newest.idx AND same_run.run_id = newest.run_id
+    AND same_run.status <> 'skipped'
+);
+
 -- name: execution_count
 -- How many executions of a job are kept, open ones included.
 SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid;
+
+-- name: count_due
+-- How many executions of all jobs were due in some time. The index alone answers.
+SELECT count(*) FROM executions INDEXED BY executions_by_time
+WHERE scheduled_wall_us >= :since_wall_us AND scheduled_wall_us < :until_wall_us;
+
+-- name: ended_amiss
+-- Of which job, and when they ended: executions with one of the outcomes that are not success, by when they were due.
+SELECT uid, finished_wall_us FROM executions INDEXED BY executions_amiss
+WHERE status NOT IN ('armed', 'running', 'success')
+AND status = :status AND scheduled_wall_us >= :since_wall_us AND scheduled_wall_us < :until_wall_us
+ORDER BY scheduled_wall_us, rowid LIMIT :limit OFFSET :offset;
 
 -- name: newest_index
 -- The log index of a job's newest execution.

@@ -1,4 +1,4 @@
-"""Space put by for the day the disk is full, so that what runs can still be written down (FAULTS 22)."""
+"""Disk space that is kept free, so that an agent can still record its runs when the disk is full."""
 
 from __future__ import annotations
 
@@ -6,13 +6,13 @@ import errno
 import os
 from pathlib import Path
 
-from meshcron.store.files import PRIVATE_FILE_MODE
+from meshcron.files import PRIVATE_FILE_MODE
 
 RESERVE_BYTES = 8 * 1024 * 1024
-"""Some ten thousand states of executions (PROTOCOL 6, Runner)."""
+"""Enough to record some ten thousand changes of executions."""
 
 ROOM_FACTOR = 4
-"""The reserve is made only where this many times its size is free: it must not itself fill the disk."""
+"""The reserve is made only if this many times its size is free, so that it does not fill the disk itself."""
 
 
 class Reserve:
@@ -23,8 +23,8 @@ class Reserve:
         self.held = False
 
     def fill(self) -> bool:
-        """Make the file where there is room enough; True when it is there. Raises OSError other than a lack of
-        space."""
+        """Make the file if there is enough space. True: the file is there. Raises OSError for anything but a full
+        disk."""
         self.held = self._path.exists() and self._path.stat().st_size == RESERVE_BYTES
         if not self.held and self._room():
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT, PRIVATE_FILE_MODE)
@@ -40,7 +40,7 @@ class Reserve:
         return self.held
 
     def release(self) -> bool:
-        """Give the space back; False when there was none to give. Raises OSError."""
+        """Delete the file to free its space. False: there was no file. Raises OSError."""
         if not self.held:
             return False
         self._path.unlink()

@@ -1,68 +1,150 @@
-"""Going on after damage, offline: what is provably intact moves into a new database, the damaged files stay aside.
-
-Kept is the committed prefix of the `-wal` and every page whose checksum matches; of the log, one unbroken chain that
-reaches the applied entry. The caller gives the agent a new identity (DataDirectory.rename) and the cluster a new
-generation, and records what the lost entries may have held as `lost: recovered` (PROTOCOL 2 and 5).
-"""
+"""Salvage of a damaged database: the rows before and behind a bad page, and an unbroken part of the log."""
 
 from __future__ import annotations
 
+import os
 import shutil
 import sqlite3
-from collections.abc import Callable
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
+from itertools import islice
 from pathlib import Path
+from typing import Any
 
+import msgspec
 from msgspec import Struct
 
 from meshcron.errors import DamagedStore, StartRefused
+from meshcron.files import PRIVATE_FOLDER_MODE, sync_folder
 from meshcron.rows import BallotRow, LogRow
-from meshcron.store.database import DATABASE, SHM, SUMS, WAL, create_empty, settle, translated
-from meshcron.store.files import PRIVATE_FOLDER_MODE, sync_folder
+from meshcron.store.database import DATABASE, PAGE_BYTES, SHM, SUMS, WAL, create_empty, settle, translated
 from meshcron.store.hard_state import HardState, HardStateFile
 from meshcron.store.inspection import refuse_newer
-from meshcron.store.log import LogBase, log_end, read_base, write_base, write_entries
+from meshcron.store.log import LogBase, intact_rows, log_end, read_base, write_base, write_entries
 from meshcron.store.migrations import migrate
 from meshcron.store.page_sums import PageSums
-from meshcron.store.remains import chain_through, copy_rows, readable_log
-from meshcron.store.shapes import BY_TABLE, SHAPES
+from meshcron.store.shapes import BY_TABLE, SHAPES, Shape, SqlValue
 from meshcron.store.statements import upsert
 from meshcron.store.store import HARD_STATE
 from meshcron.store.tables import Tables
-from meshcron.store.wal import WalScan, copy_prefix, copy_repaired, scan
+from meshcron.store.wal import WalScan, copy_repaired, scan
+
+_ROWS_COPIED = 256
+"""How many rows are copied at a time."""
+
+LOG_COLUMNS = ("idx", "term", "crc", "body")
+
+
+def copy_rows(source: sqlite3.Connection, target: sqlite3.Connection, shape: Shape) -> bool:
+    """Copy the rows of a table that can be read and have valid values. True: no row is missing. Raises sqlite3.Error
+    when the target cannot be written."""
+    complete = True
+    for order in ("ASC", "DESC"):
+        found = Reading(source, shape.table, shape.columns, order)
+        while part := list(islice(found.rows, _ROWS_COPIED)):
+            rows = _valid(shape, part)
+            complete = complete and len(rows) == len(part)
+            upsert(target, shape, rows)
+        if found.whole:
+            return complete
+        complete = False
+    return False
+
+
+def readable_log(source: sqlite3.Connection) -> list[LogRow]:
+    """The entries that can be read, in order. Their chain is not checked."""
+    entries: dict[int, LogRow] = {}
+    for order in ("ASC", "DESC"):
+        found = Reading(source, "log", LOG_COLUMNS, order)
+        for values in found.rows:
+            if [type(value) for value in values] == [int, int, int, bytes]:
+                entries[values[0]] = LogRow(*values)
+        if found.whole:
+            break
+    return [entries[index] for index in sorted(entries)]
+
+
+class Reading:
+    """The rows of a table in order of their rowid, up to the first bad page. `whole` says whether all were read."""
+
+    def __init__(self, source: sqlite3.Connection, table: str, columns: Sequence[str], order: str) -> None:
+        self.whole = False
+        self.rows = self._walk(source, f"SELECT {', '.join(columns)} FROM {table} NOT INDEXED ORDER BY rowid {order}")
+
+    def _walk(self, source: sqlite3.Connection, sql: str) -> Iterator[tuple[Any, ...]]:
+        try:
+            yield from source.execute(sql)
+            self.whole = True
+        except (sqlite3.DatabaseError, UnicodeDecodeError):
+            return
+
+
+def chain_through(applied: LogBase, base: LogBase, log: Sequence[LogRow]) -> tuple[LogBase, list[LogRow]]:
+    """The unbroken part of the log that includes the applied entry, and the entry before this part.
+
+    The catalog holds the effect of all entries up to `applied`. So entries before `applied` may be missing, but none
+    after it. Where no part includes `applied`, the new log is empty and begins after it.
+    """
+    rest = list(log)
+    while True:
+        count = intact_rows(base, rest)
+        run, rest = rest[:count], rest[count:]
+        if _reaches(applied, [base, *(LogBase(row.index, row.term, row.crc) for row in run)]):
+            return base, run
+        if not rest:
+            return applied, []
+        if rest[0].index == applied.index + 1:
+            base = applied
+        else:
+            base, rest = LogBase(rest[0].index, rest[0].term, rest[0].crc), rest[1:]
+
+
+def _reaches(applied: LogBase, run: list[LogBase]) -> bool:
+    place = applied.index - run[0].index
+    return 0 <= place < len(run) and (applied.crc is None or run[place].crc in {None, applied.crc})
+
+
+def _valid(shape: Shape, found: list[tuple[Any, ...]]) -> list[tuple[SqlValue, ...]]:
+    try:
+        return [shape.values(row) for row in shape.rows(found)]
+    except (msgspec.MsgspecError, ValueError):
+        if len(found) == 1:
+            return []
+        return [values for one in found for values in _valid(shape, [one])]
+
 
 WORK_FOLDER = "salvage.work"
-"""Beside the database while it is made; a leftover of a salvage that died is removed by the next."""
+"""The folder for the new database while it is made. The next salvage removes what a crash left there."""
 
 
 class SalvageReport(Struct, frozen=True, kw_only=True):
-    """What was kept and what was not."""
+    """The result of a salvage."""
 
     set_aside: tuple[str, ...]
-    """The old files, in the data directory."""
+    """The new names of the damaged files, in the data directory."""
     last: LogBase
     """The last entry kept."""
     entries_lost_max: int
-    """How many entries are known to have followed it. A database rolled back as a whole may have had more."""
+    """How many entries are known to have followed `last`. A database that was rolled back may have had more."""
     incomplete: tuple[str, ...]
-    """Tables that lost rows to a damaged page."""
+    """The tables that lost rows."""
     verified: bool
-    """False: the page checksums were lost too, so that a flipped bit within a row may have been kept."""
+    """False: the page checksums are lost too, so a row may contain a flipped bit."""
     meta: dict[str, str]
-    """The catalog's scalars as kept."""
+    """The catalog's scalars in the new database."""
 
 
 class _Source(Struct, frozen=True):
-    """What of the files to go by."""
+    """The part of the old files that can be trusted."""
 
-    wal_frames: int
+    wal_bytes: int
     bad_pages: list[int]
     page_bytes: int
     verified: bool
 
 
 class _Kept(Struct, frozen=True):
-    """What the new database holds."""
+    """The content of the new database."""
 
     base: LogBase
     log: list[LogRow]
@@ -75,10 +157,11 @@ class _Kept(Struct, frozen=True):
 def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBase]) -> SalvageReport:
     """Set the database of a stopped agent aside and put what is intact in its place. The caller holds the lock.
 
-    `label` goes into the names of what is set aside; `applied` finds the last applied entry among the catalog's
-    scalars, and raises KeyError or ValueError where it is not there. Raises StartRefused when too little is left to go
-    on with, or something of a newer version is; then nothing was changed. A crash in between leaves a directory that
-    is refused as damaged, and all old files under their new names.
+    `label` becomes a part of the damaged files' new names. `applied` finds the last applied entry among the catalog's
+    scalars, and raises KeyError or ValueError where it is missing.
+
+    Raises StartRefused when too little is left, or when a newer version wrote the database. Then nothing has changed.
+    After a crash in between, all old files are still there, and a start refuses the directory as damaged.
     """
     proof = _proof(folder / HARD_STATE)
     work = folder / WORK_FOLDER
@@ -105,7 +188,7 @@ def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBas
 
 
 def _proof(path: Path) -> HardState:
-    """What is still known of the agent's promises; nothing where both copies are gone."""
+    """What hard_state still says; an empty state where both of its copies are damaged."""
     file = HardStateFile(path)
     try:
         file.open()
@@ -117,7 +200,7 @@ def _proof(path: Path) -> HardState:
 
 
 def _copy(folder: Path, work: Path) -> _Source:
-    """A working copy of the trustworthy part: bad pages blank, so that SQLite stumbles over them and not us."""
+    """Copy the part that can be trusted, with zeros for the bad pages: SQLite reports them when it reads them."""
     database, wal = folder / DATABASE, folder / WAL
     if not database.exists():
         raise StartRefused(
@@ -130,26 +213,27 @@ def _copy(folder: Path, work: Path) -> _Source:
     shutil.copyfile(database, work / DATABASE)
     with (work / DATABASE).open("r+b") as file:
         for number in source.bad_pages:
-            if number > 1:  # without its head the file is nothing; a bit flipped there is mostly harmless
+            if number > 1:  # SQLite cannot read a database without page 1, and most bits there do no harm
                 file.seek((number - 1) * source.page_bytes)
                 file.write(bytes(source.page_bytes))
-    if source.wal_frames:
-        copy_prefix(wal, work / WAL, source.wal_frames)
+    if source.wal_bytes:
+        shutil.copyfile(wal, work / WAL)
+        os.truncate(work / WAL, source.wal_bytes)
     return source
 
 
 def _source(folder: Path, found: WalScan) -> _Source:
-    """Where a checkpoint went beyond the good part of the `-wal`, the database file alone is newer, and whole."""
+    """Choose what to trust. After a checkpoint the database file may be newer than the good part of the `-wal`."""
     sums = PageSums(folder / SUMS)
     try:
         sums.open()
     except DamagedStore:
-        return _Source(found.frames, [], found.page_bytes, verified=False)
+        return _Source(found.size, [], PAGE_BYTES, verified=False)
     alone = sums.wrong_pages(folder / DATABASE, ())
     covered = sums.reach.salts == found.salts and sums.reach.frames >= found.frames
     if not found.frames or (covered and not alone):
         return _Source(0, alone, sums.page_bytes, verified=True)
-    return _Source(found.frames, [page for page in alone if page not in found.pages], sums.page_bytes, verified=True)
+    return _Source(found.size, [page for page in alone if page not in found.pages], sums.page_bytes, verified=True)
 
 
 def _rescue(work: Path, proof: HardState, applied: Callable[[dict[str, str]], LogBase]) -> _Kept:
@@ -188,7 +272,7 @@ def _base(source: sqlite3.Connection, log: list[LogRow]) -> LogBase:
 
 
 def _peek(folder: Path, work: Path) -> int:
-    """The newest entry that ever stood in the `-wal`, 0 where it cannot be seen."""
+    """The index of the newest entry in the `-wal`, also behind the damage; 0 where it cannot be read."""
     if not (folder / WAL).exists():
         return 0
     peep = work / "peek"
@@ -202,8 +286,8 @@ def _peek(folder: Path, work: Path) -> int:
 
 
 def _exchange(folder: Path, work: Path, label: str) -> tuple[str, ...]:
-    """The old files under new names, then the new ones in their place; the `-wal` goes first, for it would be read
-    into the new database."""
+    """Give the old files new names and put the new files in their place. The old `-wal` goes first: SQLite would
+    otherwise read it into the new database."""
     names = [name for name in (DATABASE, WAL, SUMS, HARD_STATE) if (folder / name).exists()]
     aside = tuple(f"{name}.damaged-{label}" for name in names)
     for name, kept in zip(names, aside, strict=True):

@@ -1,4 +1,4 @@
-"""How the rows of meshcron/rows.py lie in tables: names, keys and the two conversions."""
+"""The tables for the rows of meshcron/rows.py: their names, keys and columns, and the conversion of rows."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from meshcron.rows import (
     ExecutionRow,
     JobRow,
     JobStateRow,
+    KeyedRow,
     MarkRow,
     MemberRow,
     MetaRow,
@@ -27,20 +28,6 @@ from meshcron.rows import (
 
 SqlValue: TypeAlias = int | float | str | bytes | None
 Key: TypeAlias = str | int | tuple[int, int]
-KeyedRow: TypeAlias = (
-    BallotRow
-    | MarkRow
-    | MetaRow
-    | JobRow
-    | JobStateRow
-    | ExecutionRow
-    | OwedRow
-    | CallRow
-    | MemberRow
-    | TokenRow
-    | SeenRow
-    | SpecRow
-)
 
 ONLY = 1
 """The key of a table that holds one row."""
@@ -55,9 +42,9 @@ class Shape:
     keys: int
     key: Callable[[Any], Key]
     values: Callable[[Any], tuple[SqlValue, ...]]
-    """A row as its columns."""
+    """Turns a row into the values of its columns."""
     rows: Callable[[Iterable[Sequence[Any]]], list[Any]]
-    """Rows from their columns. Raises msgspec.ValidationError."""
+    """Turns values of columns into rows. Raises msgspec.ValidationError."""
 
     @property
     def key_columns(self) -> tuple[str, ...]:
@@ -66,7 +53,7 @@ class Shape:
 
 
 def execution_values(execution: Execution) -> tuple[SqlValue, ...]:
-    """An execution as its columns."""
+    """The values of an execution's columns."""
     values = list(astuple(execution))
     values[_STATUS] = execution.status.value  # a str itself: sqlite3 would look for an adapter first
     values[_ENV] = None if execution.env is None else msgspec.json.encode(execution.env).decode()
@@ -114,7 +101,7 @@ def _only(table: str, kind: type[msgspec.Struct]) -> Shape:
 
 
 def _members(found: Iterable[Sequence[Any]]) -> list[MemberRow]:
-    named = [dict(zip(Member.__struct_fields__, values, strict=True)) for values in found]
+    named = [dict(zip(Member.__struct_encode_fields__, values, strict=True)) for values in found]
     return [MemberRow(member) for member in msgspec.convert(named, list[Member], strict=False)]
 
 
@@ -145,7 +132,7 @@ SHAPES: dict[type[KeyedRow], Shape] = {
     CallRow: _flat("calls", CallRow, 1),
     MemberRow: Shape(
         "members",
-        Member.__struct_fields__,
+        Member.__struct_encode_fields__,
         1,
         lambda row: row.member.node_id,
         lambda row: astuple(row.member),
@@ -166,4 +153,4 @@ SHAPES: dict[type[KeyedRow], Shape] = {
 BY_TABLE: dict[str, Shape] = {shape.table: shape for shape in SHAPES.values()}
 
 CATALOG: tuple[str, ...] = ("meta", "jobs", "job_states", "executions", "owed", "members", "tokens", "calls")
-"""The tables that are a function of the log: what a snapshot holds, in the order in which it holds them."""
+"""The tables that follow from the log, in the order in which a snapshot holds them."""

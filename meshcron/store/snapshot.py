@@ -1,4 +1,4 @@
-"""The catalog as chunks that another agent can take over: rows in key order, never the file (PROTOCOL 5)."""
+"""The catalog as chunks of rows, in the order of their keys, for another agent."""
 
 from __future__ import annotations
 
@@ -11,17 +11,18 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from meshcron.rows import KeyedRow
 from meshcron.store.database import read_only
-from meshcron.store.shapes import BY_TABLE, CATALOG, KeyedRow, Shape
+from meshcron.store.shapes import BY_TABLE, CATALOG, Shape
 
 CHUNK_BYTES = 256 * 1024
-"""A chunk ends before the row that would pass this: none has more, unless it is one row. A message has 512 KiB."""
+"""The largest chunk, unless a single row is larger. A message can have 512 KiB."""
 
 READ_ERRORS = (sqlite3.Error,)
-"""What reading a snapshot may raise besides OSError."""
+"""The errors that reading a snapshot may raise besides OSError."""
 
 _ROWS_FETCHED = 64
-"""Between two looks at the size of a chunk."""
+"""How many rows are read at a time."""
 
 
 class Chunk(Struct, frozen=True, kw_only=True):
@@ -33,29 +34,29 @@ class Chunk(Struct, frozen=True, kw_only=True):
     """JSON: an array of arrays, the columns in the order of shapes.py."""
     sha256: str
     last: bool = False
-    """Nothing follows. The last chunk holds no rows."""
+    """The last chunk holds no rows."""
 
 
 class Snapshot:
-    """One instant of the catalog, held from `start` to `close` while the writer goes on.
+    """The catalog as it was at `start`, until `close`. The writer goes on meanwhile.
 
-    Its connection is its own: take one chunk a turn. As long as it is open the `-wal` cannot begin anew, so it grows.
+    Read one chunk in each turn of the event loop. While a snapshot is open, the `-wal` file grows.
     """
 
     def __init__(self, database: Path) -> None:
         self._path = database
         self._connection: sqlite3.Connection | None = None
         self.meta: dict[str, str] = {}
-        """The catalog's scalars of that instant: applied index, term and chain CRC among them."""
+        """The catalog's scalars at `start`, with the index, term and CRC of the last applied entry."""
 
     def start(self) -> None:
-        """Take hold of the present instant. Raises sqlite3.Error."""
+        """Begin to read the catalog as it is at this moment. Raises sqlite3.Error."""
         self._connection = read_only(self._path)
         self._connection.execute("BEGIN")
         self.meta = dict(self._connection.execute("SELECT key, value FROM meta"))
 
     def chunks(self) -> Iterator[Chunk]:
-        """All of it; each step reads about CHUNK_BYTES. Raises sqlite3.Error."""
+        """All chunks in order. Each step reads about CHUNK_BYTES. Raises sqlite3.Error."""
         number = 0
         for table in CATALOG:
             for rows in self._parts(BY_TABLE[table]):
@@ -64,7 +65,7 @@ class Snapshot:
         yield _chunk(number, "", b"[]", last=True)
 
     def close(self) -> None:
-        """Let the instant go. May be called twice."""
+        """End the snapshot. May be called twice."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -89,7 +90,7 @@ class Snapshot:
 
 
 def open_chunk(chunk: Chunk) -> list[KeyedRow]:
-    """The rows of a chunk. Raises ValueError when it is not what its SHA-256 says or holds no such rows."""
+    """The rows of a chunk. Raises ValueError when the SHA-256 does not match or the rows are not valid."""
     if not is_sound(chunk):
         raise ValueError(f"chunk {chunk.number} of the snapshot does not match its SHA-256")
     if chunk.table not in CATALOG and not chunk.last:
@@ -114,7 +115,7 @@ def _chunk(number: int, table: str, rows: bytes, *, last: bool = False) -> Chunk
 
 
 def is_sound(chunk: Chunk) -> bool:
-    """Whether a chunk is what its SHA-256 says, which is of all else in it."""
+    """Whether the SHA-256 of a chunk matches the rest of it."""
     return chunk.sha256 == _digest(chunk.number, chunk.table, chunk.rows, last=chunk.last)
 
 

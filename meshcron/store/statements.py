@@ -1,5 +1,6 @@
-"""The SQL that writes a batch: many rows to a statement, so that a group costs a handful of steps.
+"""The SQL of the store: what schema.sql and queries.sql hold, and the statements that write a batch.
 
+A statement writes many rows, so that a batch costs a handful of steps.
 Each step of SQLite lets go of the interpreter lock, and a busy loop gives it back up to half a millisecond later: 500
 rows one by one took 72 ms beside a busy loop, in one statement 8 ms (measured). The rows are bound as parameters of one
 multi-row VALUES; a bound JSON array read by json_each is as fast but cuts a text at a NUL, which output may hold.
@@ -10,6 +11,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
+from importlib.resources import files
 
 from meshcron.model import OPEN_STATUSES
 from meshcron.rows import DropHistory
@@ -17,10 +19,30 @@ from meshcron.store.batch import Batch
 from meshcron.store.shapes import BY_TABLE, Shape, SqlValue
 
 PARAMETERS_MAX = 2048
-"""Of one statement: well under SQLite's 32,766, and a prepared statement of that size is 0.3 MB."""
+"""Variables of one statement: well under SQLite's 32,766, and a prepared statement of that size is 0.3 MB."""
 
+_NAME = "-- name: "
 _DROP_COLUMNS = 3
 _OPEN = ", ".join(f"'{status.value}'" for status in sorted(OPEN_STATUSES))
+
+
+def schema() -> str:
+    """The statements that make an empty database of the present version."""
+    return _text("schema.sql")
+
+
+def queries() -> dict[str, str]:
+    """The statements of queries.sql by name, without their comments and semicolons."""
+    found = {}
+    for part in _text("queries.sql").split(_NAME)[1:]:
+        name, _, rest = part.partition("\n")
+        lines = [line for line in rest.splitlines() if line and not line.startswith("--")]
+        found[name] = "\n".join(lines).rstrip(";")
+    return found
+
+
+def _text(name: str) -> str:
+    return files("meshcron.store").joinpath(name).read_text(encoding="utf-8")
 
 
 def write_rows(connection: sqlite3.Connection, batch: Batch) -> None:

@@ -1,4 +1,4 @@
-"""What is read back: everything at a start, and for the API pages of executions, each by an index."""
+"""Reading rows: all that an agent needs at a start, and pages of executions for the API."""
 
 from __future__ import annotations
 
@@ -12,20 +12,20 @@ from msgspec import Struct
 from meshcron.model import OPEN_STATUSES, Execution, Status
 from meshcron.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.log import read_log
-from meshcron.store.queries import queries
 from meshcron.store.shapes import BY_TABLE, executions_from
+from meshcron.store.statements import queries
 
 _SQL = queries()
 _COLUMNS = ", ".join(BY_TABLE["executions"].columns)
 _LAST_WALL_US = (1 << 63) - 1
 _INDEX_DIGITS = 9
-"""Of a public id: the log index modulo 10**9 (model.Execution.public_id)."""
+"""Digits of a public id: the log index modulo 10**9 (model.Execution.public_id)."""
 _PUBLIC_DIGITS_MAX = 21
 """Seconds up to the year 33658, then the index: in microseconds they fit SQLite's integer."""
 
 
 class _HistoryFilter(Struct, frozen=True, forbid_unknown_fields=True):
-    """What `history` may be asked for; a default filters nothing."""
+    """The filters of `history`. A default filters nothing."""
 
     uid: int | None = None
     agent: str = ""
@@ -35,14 +35,17 @@ class _HistoryFilter(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Tables:
-    """The committed rows. Every query is paged and walks an index; the connection is used by one thread at a time."""
+    """The committed rows. Every query uses an index. Only one thread at a time may use the connection."""
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
     def load(self) -> Loaded:
-        """Everything an agent reads at start, in key order. Raises DamagedStore (a broken chain of the log),
-        sqlite3.Error and msgspec.MsgspecError (a row that is none): the caller takes these as damage too."""
+        """Everything an agent reads at a start, in key order.
+
+        Raises ValueError for a broken chain of the log, msgspec.MsgspecError for a row with wrong values, and
+        sqlite3.Error. The caller reports them as damage.
+        """
         mark = self._all("mark")
         return Loaded(
             ballot=self.ballot(),
@@ -74,9 +77,26 @@ class Tables:
         name = "executions_newest_first" if newest_first else "executions_oldest_first"
         return self._executions(name, uid=uid, offset=offset, limit=limit)
 
+    def skipped(self, uid: int) -> tuple[str, int] | None:
+        """Why a job's newest run started on no agent, and the time of its tick; None where it started."""
+        found: tuple[str, int] | None = self._connection.execute(_SQL["skipped_executions"], {"uid": uid}).fetchone()
+        return found
+
     def execution_count(self, uid: int) -> int:
         """How many executions of a job are kept, open ones included."""
         return self._number("execution_count", uid=uid)
+
+    def count_due(self, since_wall_us: int, until_wall_us: int) -> int:
+        """How many executions of all jobs were due from one instant until just before another."""
+        return self._number("count_due", since_wall_us=since_wall_us, until_wall_us=until_wall_us)
+
+    def ended_amiss(
+        self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
+    ) -> list[tuple[int, int]]:
+        """A page of the executions that were due in this time and ended with this status, which is not success. Each is
+        the uid of its job and the time of its end."""
+        values = {"since_wall_us": since_wall_us, "until_wall_us": until_wall_us, "offset": offset, "limit": limit}
+        return self._connection.execute(_SQL["ended_amiss"], {"status": status.value, **values}).fetchall()
 
     def execution(self, uid: int, public_id: str) -> Execution | None:
         """One execution of a job by the id people see."""

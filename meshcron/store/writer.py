@@ -1,7 +1,7 @@
-"""The one thread that writes: whatever is queued becomes one transaction, and each durable group is told.
+"""The thread that writes. All rows that wait become one transaction. Then the core hears that they are durable.
 
 Set `sys.setswitchinterval(0.0005)` where it runs beside a busy loop: at the default a commit of 0.2 ms takes 20-40 ms
-(PROTOCOL 5, measured).
+(measured).
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from meshcron.store.statements import write_rows
 from meshcron.store.store import Store
 
 GROUP_COST_MAX = 5000
-"""Of one transaction, about 5 us each: a commit stays under 50 ms."""
+"""Rows of one transaction, about 5 us each: a commit stays under 50 ms."""
 
 EXECUTION_COST = 10
 """An execution stands in six indexes, of which three are scattered over the jobs."""
@@ -34,13 +34,13 @@ COST_BYTES = 512
 """Each further half kilobyte of a body or definition costs about as much as a row."""
 
 FLOOR_SECONDS = 1.0
-"""How often at most hard_state follows the database when the ballot has not changed (PROTOCOL 2, Amnesia)."""
+"""The shortest time between two writes of hard_state, unless the agent votes or enters a new term."""
 
 CHECKPOINT_FRAMES = 1000
-"""4 MiB, which a start scans in 70 ms."""
+"""4 MiB, which a start reads in 0.1 s."""
 
 IDLE_CHECKPOINT_FRAMES = 250
-"""When nothing has been written for FLOOR_SECONDS, a checkpoint disturbs nobody."""
+"""The limit after FLOOR_SECONDS without a write, when a checkpoint disturbs nobody."""
 
 
 class Hop(Protocol):
@@ -50,7 +50,7 @@ class Hop(Protocol):
 
 
 class _Rows(Struct, frozen=True):
-    """What one Persist asks for."""
+    """The rows of one `Persist`."""
 
     n: int
     rows: tuple[Row, ...]
@@ -68,8 +68,8 @@ class Writer:
     """The writing thread, between `start` and `close`.
 
     `on_persisted(n)`: all groups up to n are durable. `on_failure(error)`: a write or fsync failed; called once, after
-    which nothing is written and nothing retried: the process must exit (FAULTS 23). `on_low_disk()`: the disk was
-    full, the reserve was given back and the write done after all (FAULTS 22). All three come by way of `hop`. `clock`
+    which nothing is written and nothing retried: the process must exit. `on_low_disk()`: the disk was
+    full, the reserve was given back and the write done after all. All three come by way of `hop`. `clock`
     is any monotonic one, in seconds.
     """
 
@@ -103,17 +103,21 @@ class Writer:
         self._thread.start()
 
     def submit(self, n: int, rows: tuple[Row, ...]) -> None:
-        """Have these rows written in this order, all or nothing; `on_persisted(n)` or a higher n will say so. Never
-        blocks. Groups of several calls are committed together, never out of order."""
+        """Queue these rows. They are written in this order, all or none. Never blocks.
+
+        `on_persisted` then reports `n` or a higher number. Several groups may share a transaction, in their order.
+        """
         self._queue.put(_Rows(n, rows))
 
     def install(self, n: int, base: LogBase, chunks: Sequence[Chunk]) -> None:
-        """Have a snapshot take the place of catalog and log, all or nothing; the log goes on after `base`. The chunks
-        are whole and were opened once (snapshot.py: is_whole, open_chunk). Never blocks."""
+        """Queue a snapshot. It replaces catalog and log, both or neither. The log goes on after `base`. Never blocks.
+
+        The caller has checked the chunks with `is_whole` and `open_chunk`.
+        """
         self._queue.put(_Install(n, base, chunks))
 
     def close(self) -> None:
-        """Write what was submitted, checkpoint, and end the thread; waits for it."""
+        """Write what is queued, make a checkpoint, and wait for the end of the thread."""
         self._queue.put(None)
         self._thread.join()
 
@@ -126,8 +130,7 @@ class Writer:
             self._hop(self._on_failure, error)
 
     def _work(self) -> bool:
-        """The next piece of work; False where that was the last. Nothing of it is held while the next one is waited
-        for: a snapshot may be as large as the catalog."""
+        """Do the next piece of work. False: there is no more. The memory of a snapshot is free before the next wait."""
         work = self._next()
         match work:
             case None:
@@ -139,7 +142,7 @@ class Writer:
         return True
 
     def _next(self) -> _Rows | _Install | None:
-        """Waits for work. A quiet second is used to prove the last commit and to checkpoint; then the wait is long."""
+        """Wait for work. After a second without any, bring hard_state up to date and make a checkpoint."""
         while not self._held:
             try:
                 return self._queue.get(timeout=FLOOR_SECONDS if self._proof_due else None)
@@ -149,7 +152,7 @@ class Writer:
         return self._held.pop()
 
     def _group(self, first: _Rows) -> list[_Rows]:
-        """What is queued now, as far as one transaction should go; the rest is held for the next."""
+        """The groups for one transaction: as many as wait and fit. A group that does not fit is held for the next."""
         group, cost = [first], _cost(first.rows)
         while cost < GROUP_COST_MAX:
             try:
@@ -194,8 +197,8 @@ class Writer:
         return work.base
 
     def _transact(self, write: Callable[[], LogBase]) -> None:
-        """One transaction. It is tried again only where the disk was full, so that SQLite has rolled it back, and the
-        reserve makes room."""
+        """Run one transaction. Try again only after a full disk: SQLite has rolled the transaction back, and the
+        reserve gives it space."""
         try:
             self._attempt(write)
         except sqlite3.OperationalError as error:
@@ -209,7 +212,7 @@ class Writer:
         try:
             end = write()
             if end.index < self._store.hard_state.state.last_index:
-                # A follower's log becomes shorter: what was proved must not outlive it, whenever the power goes.
+                # A follower's log becomes shorter. Lower `last_index` first, or a crash looks like a lost entry.
                 self._store.hard_state.write(replace(self._store.hard_state.state, last_index=end.index))
             connection.execute("COMMIT")
         except BaseException:
@@ -219,7 +222,7 @@ class Writer:
         self._store.log_end = end
 
     def _after(self, n: int, ballot: BallotRow | None) -> None:
-        """A promise about votes is in both places before anybody hears of it; the floor may follow."""
+        """Report that the rows are durable. A vote is written to hard_state before that, everything else after it."""
         if ballot is not None:
             self._prove(ballot)
         self._hop(self._on_persisted, n)
@@ -227,7 +230,7 @@ class Writer:
             self._prove()
 
     def _prove(self, ballot: BallotRow | None = None, *, settled: bool = False) -> None:
-        """Write down how far the database has come."""
+        """Write to hard_state how far the database has come."""
         before, reach = self._store.hard_state.state, self._database.reach()
         state = replace(
             before,
@@ -243,7 +246,7 @@ class Writer:
         self._proof_due = False
 
     def _checkpoint_at(self, frames: int) -> None:
-        """Checkpoint when the `-wal` has grown by so much since the last try; a reader may have been in the way."""
+        """Make a checkpoint if the `-wal` has grown by this many frames since the last try."""
         now = self._database.reach().frames
         if now < self._tried_frames:
             self._tried_frames = 0  # it began anew
@@ -252,7 +255,7 @@ class Writer:
             self._checkpoint()
 
     def _checkpoint(self) -> bool:
-        """A full disk is no failure here, nor is a lack of descriptors: everything is durable in the `-wal`."""
+        """Make a checkpoint. A full disk or too many open files only delay it: everything is durable in the `-wal`."""
         try:
             return self._database.checkpoint()
         except (sqlite3.OperationalError, OSError) as error:

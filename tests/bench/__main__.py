@@ -15,16 +15,21 @@ from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 import burst
+import crowd
 import cut
 import failover
+import followers
 import forming
 import http_get
 import http_post
 import idle
+import instant
 import lateness
 import limits
 import loss
 import many_jobs
+import page
+import readers
 import ring
 import simulator
 import starting
@@ -42,6 +47,7 @@ SHARED: dict[str, Measure] = {
     "limits": limits.measure,
     "lateness": lateness.measure,
     "burst": burst.measure,
+    "instant": instant.measure,
     "sustained": sustained.measure,
     "get": http_get.measure,
     "post": http_post.measure,
@@ -50,6 +56,13 @@ SHARED: dict[str, Measure] = {
     "tick": tick_cost.measure,
     "simulator": simulator.measure,
 }
+BY_NAME: dict[str, Measure] = {
+    "crowd": crowd.measure,
+    "readers": readers.measure,
+    "page": page.measure,
+    "events": followers.measure,
+}
+"""Measured only where they are asked for."""
 ALONE: dict[str, Measure] = {"starting": starting.measure}
 TOGETHER: dict[str, Measure] = {
     "forming": forming.measure,
@@ -58,10 +71,10 @@ TOGETHER: dict[str, Measure] = {
     "loss": loss.measure,
 }
 COLUMNS: dict[str, tuple[Goals, dict[str, Measure]]] = {
-    "one": (ONE_AGENT, SHARED | ALONE),
-    "three": (THREE_VOTERS, SHARED | TOGETHER),
+    "one": (ONE_AGENT, SHARED | ALONE | BY_NAME),
+    "three": (THREE_VOTERS, SHARED | TOGETHER | BY_NAME),
 }
-FIGURES = SHARED | ALONE | TOGETHER
+FIGURES = SHARED | ALONE | TOGETHER | BY_NAME
 
 
 def arguments() -> argparse.Namespace:
@@ -101,7 +114,8 @@ def column(name: str, chosen: Sequence[str], folder: Path) -> list[Figure]:
     goals, known = COLUMNS[name]
     bench = Bench(folder / name, folder / "bytecode", goals)
     bench.folder.mkdir()
-    figures = [row for one in known if not chosen or one in chosen for row in measured(one, known[one], bench)]
+    wanted = chosen or known.keys() - BY_NAME.keys()
+    figures = [row for one in known if one in wanted for row in measured(one, known[one], bench)]
     print(f"{goals.column}: {description()}")
     print(f"machine before: {before}; after: {how_quiet()}; took {time.perf_counter() - began:.0f} s\n")
     print(table(figures))

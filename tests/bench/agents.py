@@ -82,6 +82,7 @@ class Agent:
                 stdout=subprocess.PIPE,
                 stderr=stderr,
                 text=True,
+                start_new_session=True,  # as a service
             )
 
     def wait(self) -> None:
@@ -137,15 +138,20 @@ class Agent:
 
     def call(self, method: str, path: str, body: object = None) -> Any:
         """One request with the local token, and its JSON. Raises Failed where it is refused or nobody answers."""
+        return json.loads(self.read(path, method, body))
+
+    def read(self, path: str, method: str = "GET", body: object = None, **headers: str) -> bytes:
+        """The same, as it comes. `X_Page_State=...` is the header `X-Page-State`."""
         request = urllib.request.Request(
             self.url + path,
             method=method,
             data=None if body is None else json.dumps(body).encode(),
-            headers={"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"},
+            headers={"Authorization": f"Bearer {self.token}", "Content-Type": "application/json"}
+            | {name.replace("_", "-"): value for name, value in headers.items()},
         )
         try:
             with self._opener.open(request, timeout=CALL_SECONDS) as answer:
-                return json.loads(answer.read())
+                return answer.read()
         except HTTPError as refused:
             raise Failed(f"{method} {path}: {refused.code} {refused.read().decode(errors='replace')}") from refused
         except OSError as error:

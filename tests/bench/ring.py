@@ -16,9 +16,11 @@ from typing import Literal
 
 from plot import Line, Panel, drawn
 
-from meshcron.core.members.ring import Membership, to_hear
+from meshcron.core.members.ring import Ring as MemberRing
+from meshcron.core.members.ring import to_hear
 from meshcron.core.timing import LAN
-from meshcron.messages import Endpoint, Fence, Heartbeat, MemberInfo, Profile
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Endpoint, Heartbeat, MemberInfo, Profile
 from meshcron.model import SECOND_US
 
 SIZES = (10, 30, 100, 300, 1000)
@@ -41,7 +43,7 @@ class Peer:
     def __init__(self, info: MemberInfo, members: Iterable[MemberInfo], leader: str) -> None:
         self.info = info
         self.hears = to_hear(info.node_id, members, leader)
-        self.membership = Membership(info.node_id, LAN)
+        self.ring = MemberRing(info.node_id, LAN)
         self.listeners: list[Peer] = []
         self.sent = 0
         self.heard = 0
@@ -62,7 +64,7 @@ class Ring:
         self.peers = [Peer(info, infos, self.leader) for info in infos]
         for peer in self.peers:
             peer.listeners = [other for other in self.peers if peer.info.node_id in other.hears]
-            peer.membership.start(self.now_us)
+            peer.ring.start(self.now_us)
             self._later(self.random.randrange(LAN.beat_us), lambda peer=peer: self._beats(peer))  # type: ignore[misc]
 
     def _info(self, number: int) -> MemberInfo:
@@ -73,7 +75,7 @@ class Ring:
             public_key="",
             voter=number < VOTERS,
             priority=100,
-            eligible=True,
+            can_vote=True,
         )
 
     def _later(self, delay_us: int, act: Callable[[], None]) -> None:
@@ -96,14 +98,14 @@ class Ring:
         if peer.gone:
             return
         self._later(LAN.beat_us, lambda: self._beats(peer))
-        peer.membership.forgive_own_pause(self.now_us)
+        peer.ring.forgive_own_pause(self.now_us)
         if peer.info.node_id == self.leader:
-            peer.membership.judge(self.nodes, SECOND_US, self.now_us)
+            peer.ring.judge(self.nodes, SECOND_US, self.now_us)
         self._say(peer)
 
     def _say(self, peer: Peer) -> None:
         leads = peer.info.node_id == self.leader
-        failed = tuple(sorted(peer.membership.failed)) if leads else ()
+        failed = tuple(sorted(peer.ring.failed)) if leads else ()
         beat = Heartbeat(
             profile=Profile(
                 node_id=peer.info.node_id,
@@ -112,9 +114,9 @@ class Ring:
                 endpoint=Endpoint("", 0, 0, 0),
                 tags={},
                 facts={},
-                session=1,
+                incarnation=1,
                 priority=100,
-                eligible=True,
+                can_vote=True,
                 version="",
             ),
             fence=Fence(),
@@ -124,7 +126,7 @@ class Ring:
             running=0,
             applied_index=0,
             roster_index=0,
-            suspects=peer.membership.suspects(peer.hears, self.now_us),
+            suspects=peer.ring.suspects(peer.hears, self.now_us),
             failed=failed,
         )
         for other in peer.listeners:
@@ -135,14 +137,14 @@ class Ring:
         if peer.gone:
             return
         peer.heard += 1
-        peer.membership.forgive_own_pause(self.now_us)
-        peer.membership.heartbeat(beat, self.now_us)
+        peer.ring.forgive_own_pause(self.now_us)
+        peer.ring.heartbeat(beat, self.now_us)
         if beat.profile.node_id == self.leader and peer.info.node_id != self.leader:
-            peer.membership.take_verdict(beat.failed)
+            peer.ring.take_verdict(beat.failed)
 
     def _told(self, peer: Peer, gone: str) -> None:
-        peer.membership.gone(gone)
-        if peer.info.node_id == self.leader and peer.membership.judge(self.nodes, SECOND_US, self.now_us):
+        peer.ring.gone(gone)
+        if peer.info.node_id == self.leader and peer.ring.judge(self.nodes, SECOND_US, self.now_us):
             self._say(peer)
 
     # the fault
@@ -158,7 +160,7 @@ class Ring:
         others = [peer for peer in self.peers if peer is not victim]
 
         def agree() -> bool:
-            while others and victim.info.node_id in others[-1].membership.failed:
+            while others and victim.info.node_id in others[-1].ring.failed:
                 others.pop()
             return not others
 

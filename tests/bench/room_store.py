@@ -22,7 +22,7 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from meshcron.chain import chain
+from meshcron.entries import chain
 from meshcron.model import Execution, Status
 from meshcron.rows import BallotRow, ExecutionRow, JobRow, JobStateRow, LogRow, MetaRow, Row
 from meshcron.store import wal

@@ -5,12 +5,11 @@ from __future__ import annotations
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from threading import Event
 
 import msgspec
 
-from meshcron.model import SECOND_US, Job
-from meshcron.rows import JobRow, JobStateRow
+from meshcron.model import SECOND_US, Execution, History, Job, Status, execution_id
+from meshcron.rows import ExecutionRow, JobRow, JobStateRow, Row
 from meshcron.store.directory import machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
@@ -20,46 +19,73 @@ FIRST_UID = 1_000_000_000
 
 DAY_US = 86_400 * SECOND_US
 GROUP = 1000
-WRITE_SECONDS = 60.0
 
 
-def rows(count: int, wall_us: int) -> Iterator[tuple[JobRow, JobStateRow]]:
-    """Jobs of the size of the reference's example, whose ticks spread over the day after tomorrow."""
+def rows(count: int, wall_us: int, runs: int = 0) -> Iterator[tuple[Row, ...]]:
+    """Jobs of the size of the reference's example, whose ticks spread over the day after tomorrow, and so many
+    executions of each in the last day."""
     for number in range(count):
         uid, second = FIRST_UID + number, number % 86_400
         schedule = f"{second % 60} {second // 60 % 60} {second // 3600} * * *"
-        job = Job(name=f"stored-{number}", schedule=schedule, command="/usr/bin/date", owner="John Doe")
+        job = Job(
+            name=f"stored-{number}",
+            schedule=schedule,
+            command="/usr/bin/date",
+            owner="John Doe",
+            history=History(runs=max(100, runs)),
+        )
         due_us = (wall_us // DAY_US + 2) * DAY_US + second * SECOND_US
         yield (
             JobRow(uid, uid, job.name, msgspec.json.encode(job).decode(), True, False, wall_us),
-            JobStateRow(uid, 0, wall_us, due_us, 0, 0, 0, 0, "", 0),
+            JobStateRow(uid, 0, wall_us, due_us, runs, 0, wall_us if runs else 0, 0, "success" if runs else "", runs),
+            *executions(uid, runs, wall_us),
         )
 
 
-def fill(folder: Path, count: int) -> None:
+def executions(uid: int, runs: int, wall_us: int) -> Iterator[ExecutionRow]:
+    """Runs that went well but for one in fifty, evenly over the last day."""
+    for number in range(runs):
+        at_us = wall_us - (runs - number) * (DAY_US // runs) - uid % 60 * SECOND_US
+        run_id, failed = f"{uid}-0-{at_us // SECOND_US}", (uid + number) % 50 == 0
+        execution = Execution(
+            id=execution_id("", run_id, "", 1),
+            uid=uid,
+            run_id=run_id,
+            index=number + 1,
+            revision=uid,
+            attempt=1,
+            trigger="schedule",
+            scheduled_wall_us=at_us,
+            due_cluster_us=at_us,
+            start_by_cluster_us=at_us,
+            agent="stored",
+            status=Status.FAILED if failed else Status.SUCCESS,
+            started_wall_us=at_us,
+            finished_wall_us=at_us + SECOND_US,
+            exit_code=int(failed),
+            output_tail="Thu Jan  1 00:00:00 UTC 1970\n",
+            output_bytes=29,
+        )
+        yield ExecutionRow(execution)
+
+
+def fill(folder: Path, count: int, runs: int = 0) -> None:
     """Write them into the data directory of an agent that does not run."""
     store = Store(folder, machine_id())
     store.open(lambda: store.identity)
-    durable = Event()
     failures: list[BaseException] = []
-
-    def failed(error: BaseException) -> None:
-        failures.append(error)
-        durable.set()
-
     writer = Writer(
         store,
-        on_persisted=lambda n: durable.set() if n == count // GROUP else None,
-        on_failure=failed,
+        on_persisted=lambda n: None,
+        on_failure=failures.append,
         on_low_disk=lambda: None,
         hop=lambda callback, *arguments: callback(*arguments),
         clock=time.monotonic,
     )
     writer.start()
-    pairs = rows(count, time.time_ns() // 1000)
+    jobs = rows(count, time.time_ns() // 1000, runs)
     for group in range(1, count // GROUP + 1):
-        writer.submit(group, tuple(row for _ in range(GROUP) for row in next(pairs)))
-    durable.wait(WRITE_SECONDS)
+        writer.submit(group, tuple(row for _ in range(GROUP) for row in next(jobs)))
     writer.close()
     store.close()
     if failures:

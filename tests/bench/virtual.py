@@ -24,7 +24,7 @@ class VirtualAgent:
         settings = Settings(
             node_id=NODE,
             name="one",
-            session=1,
+            incarnation=1,
             tags={},
             facts={},
             slots=64,

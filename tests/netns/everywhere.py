@@ -75,8 +75,10 @@ class Everywhere:
             "concurrency": "allow",
             "history": {"runs": RUNS_MAX, "days": 1},
         }
-        answer = self._lan.machines[0].ask("POST", "/v1/jobs", body)
-        assert answer.status == 201, answer
+        # 503: the leader changed, or the machine is so busy that the answer came too late.
+        wait_for(
+            lambda: self._lan.machines[0].ask("POST", "/v1/jobs", body).status in {200, 201}, f"{self.name} is added"
+        )
         names = {one.name for one in self._lan.machines}
         wait_for(lambda: {one.agent for one in self.starts()} == names, f"a start of {self.name} everywhere")
 

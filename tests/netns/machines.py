@@ -7,7 +7,7 @@ import json
 import signal
 import subprocess
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -20,6 +20,9 @@ from tests.netns.network import Network, connection
 
 ANSWER_SECONDS = 10.0
 """A write without a majority is given up by the agent after 5 s."""
+
+STOPPED_SECONDS = 20.0
+"""An agent hands its runs and its leadership over before it ends."""
 
 FORMED_SECONDS = 30.0
 """Three members stand within 3 s and vote within 15; the machine of a test is slow and busy."""
@@ -54,6 +57,8 @@ class Machine:
         self._key = key
         self._log = folder / f"{name}.log"
         self._process: subprocess.Popen[bytes] | None = None
+        self.module = "meshcron"
+        """What is installed."""
 
     @property
     def running(self) -> bool:
@@ -65,12 +70,12 @@ class Machine:
         """What it ever said, over all its starts."""
         return self._log.read_text()
 
-    def launch(self, *flags: str) -> None:
-        """Start it; the processes of a test end with the test, however that ends."""
+    def launch(self, *flags: str, before: Sequence[str] = ()) -> None:
+        """Start it, with the words `before` its command. The processes of a test end with the test, come what may."""
         (self.folder / "agent.json").unlink(missing_ok=True)
         inside = ("ip", "netns", "exec", self._network.namespace(self.name), "setpriv", "--pdeathsig", "KILL")
-        up = (sys.executable, "-m", "meshcron", "up", "--data-dir", str(self.folder), "--name", self.name)
-        words = [*inside, *up, "--http", "127.0.0.1:0", *flags]
+        up = (sys.executable, "-m", self.module, "up", "--data-dir", str(self.folder), "--name", self.name)
+        words = [*inside, *before, *up, "--http", "127.0.0.1:0", *flags]
         with self._log.open("ab") as log:
             self._process = subprocess.Popen(words, env=environment(MESHCRON_KEY=self._key), stdout=log, stderr=log)
 
@@ -84,6 +89,22 @@ class Machine:
         if self._process is not None:
             self._process.send_signal(signal.SIGKILL)
             self._process.wait()
+
+    def stop(self) -> None:
+        """End it as systemd does, and wait for its end."""
+        assert self._process is not None
+        self._process.send_signal(signal.SIGTERM)
+        self._process.wait(STOPPED_SECONDS)
+
+    def sleep(self) -> None:
+        """It does nothing until `wake`."""
+        assert self._process is not None
+        self._process.send_signal(signal.SIGSTOP)
+
+    def wake(self) -> None:
+        """It goes on where it was."""
+        assert self._process is not None
+        self._process.send_signal(signal.SIGCONT)
 
     def ask(self, method: str, path: str, body: object = None) -> Answer:
         """One request from this machine, with its token. Raises OSError."""
@@ -130,7 +151,9 @@ class Machine:
 class Lan:
     """Machines `a`, `b`, `c` ... on one network, 10.77.0.1 and on, with one key; all gone after `close`."""
 
-    def __init__(self, name: str, folder: Path, count: int) -> None:
+    def __init__(self, name: str, folder: Path, count: int, module: str = "meshcron") -> None:
+        """`module`: what is installed on all of them."""
+        self._module = module
         self.network = Network(name)
         self.key = new_key().text
         self._folder = folder
@@ -145,8 +168,15 @@ class Lan:
 
     def add(self, name: str, address: str, key: str) -> Machine:
         """One more machine; no agent runs there yet."""
-        self.network.add(name, address)
-        machine = Machine(self.network, name, self._folder, key)
+        machine = self.add_bare(name, key)
+        self.network.plug(name, address)
+        return machine
+
+    def add_bare(self, name: str, key: str | None = None) -> Machine:
+        """The same without a network card, and with the network's key where no other one is given; "" = without any."""
+        self.network.add_bare(name)
+        machine = Machine(self.network, name, self._folder, self.key if key is None else key)
+        machine.module = self._module
         self.machines.append(machine)
         return machine
 
@@ -161,7 +191,10 @@ class Lan:
 
     def whole(self, machines: Iterable[Machine], voters: int) -> bool:
         """These agents agree on one leader, on so many voters, and hear one another."""
-        seen = [one.mesh() for one in machines]
+        try:
+            seen = [one.mesh() for one in machines]
+        except OSError:  # an agent that has met an older cluster starts anew, to join it
+            return False
         views = {(mesh["cluster"], mesh["leader"], mesh["term"], mesh["voters"]) for mesh in seen}
         agreed = len(views) == 1 and bool(seen[0]["leader"]) and seen[0]["voters"] == voters
         return agreed and all(mesh["alive"] == mesh["members"] == len(seen) for mesh in seen)

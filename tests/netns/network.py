@@ -14,6 +14,7 @@ import subprocess
 import threading
 from collections.abc import Iterable
 from pathlib import Path
+from typing import Literal
 
 PREFIX = "mesh-test"
 
@@ -21,6 +22,9 @@ CLONE_NEWNET = 0x40000000
 """Linux, setns(2); Python knows it from 3.12 on."""
 
 NAMESPACES = Path("/run/netns")
+
+CABLE = "br0"
+"""What all machines are plugged into, where a test says nothing else."""
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 
@@ -69,7 +73,8 @@ class Network:
 
     def __init__(self, name: str) -> None:
         self._prefix = f"{PREFIX}-{os.getpid()}-{name}"
-        self._machines: dict[str, str] = {}
+        self._machines: list[str] = []
+        self._cables: set[str] = set()
 
     @property
     def _switch(self) -> str:
@@ -83,33 +88,67 @@ class Network:
         """An empty switch. What a killed test left behind is removed."""
         sweep()
         run("ip", "netns", "add", self._switch)
+        self._add_cable(CABLE)
+
+    def _add_cable(self, cable: str) -> None:
         # Without a querier on the switch, snooping would forget who listens to mDNS.
-        run("ip", "-n", self._switch, "link", "add", "br0", "type", "bridge", "mcast_snooping", "0")
-        run("ip", "-n", self._switch, "link", "set", "br0", "up")
+        run("ip", "-n", self._switch, "link", "add", cable, "type", "bridge", "mcast_snooping", "0")
+        run("ip", "-n", self._switch, "link", "set", cable, "up")
+        self._cables.add(cable)
 
     def add(self, machine: str, address: str) -> None:
         """One more machine, on a network of 24 bits."""
+        self.add_bare(machine)
+        self.plug(machine, address)
+
+    def add_bare(self, machine: str) -> None:
+        """One more machine, without a network card."""
         inside = self.namespace(machine)
-        port = ("ip", "-n", self._switch, "link")
         run("ip", "netns", "add", inside)
-        self._machines[machine] = address
-        run(*port, "add", f"p-{machine}", "type", "veth", "peer", "name", "eth0", "netns", inside)
-        run(*port, "set", f"p-{machine}", "master", "br0", "up")
+        self._machines.append(machine)
         run("ip", "-n", inside, "link", "set", "lo", "up")
-        run("ip", "-n", inside, "link", "set", "eth0", "up")
-        run("ip", "-n", inside, "address", "add", f"{address}/24", "dev", "eth0")
+
+    def plug(self, machine: str, *addresses: str, card: str = "eth0", cable: str = CABLE) -> None:
+        """Give a machine a new network card. Machines on one `cable` reach each other."""
+        inside, port = self.namespace(machine), _port(machine, card)
+        if cable not in self._cables:
+            self._add_cable(cable)
+        switch = ("ip", "-n", self._switch, "link")
+        run(*switch, "add", port, "type", "veth", "peer", "name", card, "netns", inside)
+        run(*switch, "set", port, "master", cable, "up")
+        run("ip", "-n", inside, "link", "set", card, "up")
+        for address in addresses:
+            self.give(machine, address, card)
+
+    def unplug(self, machine: str, card: str = "eth0") -> None:
+        """Take a network card away, as a USB adapter is pulled."""
+        run("ip", "-n", self._switch, "link", "delete", _port(machine, card))
+
+    def set_cable(self, machine: str, state: Literal["up", "down"], card: str = "eth0") -> None:
+        """Pull the cable out of a network card, or put it back; the card keeps its addresses."""
+        run("ip", "-n", self._switch, "link", "set", _port(machine, card), state)
+
+    def add_docker(self, machine: str) -> None:
+        """The bridge that Docker makes, with the same address on every machine, and no container."""
+        inside = self.namespace(machine)
+        run("ip", "-n", inside, "link", "add", "docker0", "type", "bridge")
+        run("ip", "-n", inside, "link", "set", "docker0", "up")
+        run("ip", "-n", inside, "address", "add", "172.17.0.1/16", "dev", "docker0")
+
+    def give(self, machine: str, address: str, card: str = "eth0") -> None:
+        """One more address; an IPv6 address can be used at once."""
+        words = (f"{address}/64", "nodad") if ":" in address else (f"{address}/24",)
+        run("ip", "-n", self.namespace(machine), "address", "add", *words, "dev", card)
 
     def remove(self, machine: str) -> None:
         """One machine less."""
-        del self._machines[machine]
+        self._machines.remove(machine)
         run("ip", "netns", "delete", self.namespace(machine))
 
     def move(self, machine: str, address: str) -> None:
         """Another address instead of the one it had."""
-        inside = self.namespace(machine)
-        run("ip", "-n", inside, "address", "flush", "dev", "eth0")
-        run("ip", "-n", inside, "address", "add", f"{address}/24", "dev", "eth0")
-        self._machines[machine] = address
+        run("ip", "-n", self.namespace(machine), "address", "flush", "dev", "eth0")
+        self.give(machine, address)
 
     def cut(self, ways: Iterable[Way]) -> None:
         """Nothing arrives on these ways from now on, and everything on all others.
@@ -142,6 +181,11 @@ class Network:
             if (NAMESPACES / name).exists():
                 run("ip", "netns", "delete", name)
         self._machines.clear()
+
+
+def _port(machine: str, card: str) -> str:
+    """The switch's end of a machine's cable."""
+    return f"p-{machine}" if card == "eth0" else f"p-{machine}-{card}"
 
 
 def sweep() -> None:

@@ -15,8 +15,11 @@ FLAP_SECONDS = 0.7
 LEADER_CHANGES_MAX = 2
 
 LED_SECONDS = 20
-"""So long a leader stays where a fifth of all packets is lost, on average; without net/resend.py half as long. A lease
-of 0.6 s is over when its appends or their answers to both followers are lost three times in a row."""
+"""So long a leader stays where a fifth of all packets is lost, on average; without `resend_soon` (net/dial.py) half as
+long. A lease of 0.6 s is over when its appends or their answers to both followers are lost three times in a row."""
+
+PATIENT_SECONDS = 21
+"""For so long after bad times the voters wait longer for a silent leader (core/ledger/patience.py)."""
 
 LATE_MS_MAX = 1000
 """At p99: what is armed ahead has three seconds to arrive."""
@@ -37,7 +40,9 @@ def lossy(lan: Lan, ticks: Everywhere, seconds: float) -> None:
     lan.wait_until_whole(voters=3)
     assert not dead
     assert lan.term() - before <= max(LEADER_CHANGES_MAX, seconds / LED_SECONDS)
-    assert ticks.check().lateness_p99_ms(lan.machines) < LATE_MS_MAX
+    lateness_ms = ticks.check().lateness_p99_ms(lan.machines)
+    ticks.pass_by(PATIENT_SECONDS)
+    assert lateness_ms < LATE_MS_MAX
 
 
 def flapping(lan: Lan, ticks: Everywhere, seconds: float) -> None:

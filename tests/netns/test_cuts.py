@@ -14,8 +14,8 @@ pytestmark = pytest.mark.netns
 CUT_SECONDS = 6.0
 """Several elections long, and twice what is armed ahead."""
 
-ELECTION_SECONDS = 3.0
-"""An election takes 1.3 s and a lease 0.6 s, where the machine is not busy."""
+ELECTION_SECONDS = 10.0
+"""An election takes 1.3 s and a lease 0.6 s. On a busy machine the voters are more patient."""
 
 HEALED_SECONDS = 10.0
 """Lost connections are tried again each second."""

@@ -82,7 +82,7 @@ def moved(lan: Lan) -> None:
 
 
 def test_a_fourth_with_another_key_stays_outside(trio: Lan, tmp_path: Path) -> None:
-    """It hears of the others and forms a cluster of its own; told where they are, it knocks there and is refused. Their
+    """It hears of the others and forms a cluster of its own; told to join there, it knocks, is refused, and ends. Their
     logs say so, once, and a counter how often."""
     network, knocked_at = trio.network, trio.machines[0]
     attempts, before = knocked_at.metrics()[REFUSED], knocked_at.log.count(SAID)
@@ -90,9 +90,11 @@ def test_a_fourth_with_another_key_stays_outside(trio: Lan, tmp_path: Path) -> N
     stranger = Machine(network, "stranger", tmp_path, new_key().text)
     try:
         stranger.launch("--join", "10.77.0.1")
+        wait_for(lambda: not stranger.running, "its end")
+        wait_for(lambda: knocked_at.metrics()[REFUSED] >= attempts + KNOCKS, "its attempts are counted")
+        stranger.launch()
         stranger.wait()
         wait_for(lambda: stranger.mesh()["leader"] == "stranger", "a cluster of its own")
-        wait_for(lambda: knocked_at.metrics()[REFUSED] >= attempts + KNOCKS, "its attempts are counted")
         said = knocked_at.log.count(SAID) - before
         assert said == 1 or (before and not said)  # within a minute of knocks that an earlier story's cuts broke off
         assert stranger.mesh()["members"] == 1

@@ -1,6 +1,6 @@
 """Many agents in virtual time: a network that delays, loses, repeats and cuts, machines that crash, pause and drift.
 
-Everything random comes from one seed; a crash may fall between any two effects. The invariants of PROTOCOL 10 that can
+Everything random comes from one seed; a crash may fall between any two effects. The invariants of the core that can
 be seen from outside are checked as things happen.
 """
 
@@ -16,10 +16,10 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from meshcron import commands, entries, messages
+from meshcron import commands, entries, ledger_messages, messages, notices
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
-from meshcron.core.catalog import members
+from meshcron.core.catalog import away, members
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.members import HOLD_DOWN_MAX_US
 from meshcron.core.catalog.outcomes import RERUNS_MAX
@@ -29,14 +29,17 @@ from meshcron.core.events import Event
 from meshcron.core.heartbeats import HEARTBEATS
 from meshcron.core.joining.admission import KNOCK_TAKES_US
 from meshcron.core.leader.dispatch import ALL, tag_topic
-from meshcron.core.ledger.raft_state import Committed, Voter
+from meshcron.core.ledger.interface import Committed
+from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import IN_FLIGHT_MAX
+from meshcron.core.members.places import hosts_of, in_present_words, seen_at
 from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
-from meshcron.messages import Endpoint
+from meshcron.messages import Endpoint, MemberInfo
 from meshcron.model import SECOND_US, Ending, Execution, Instant, Member, Status
-from meshcron.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, Row, SeenRow
+from meshcron.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, OwedRow, Row, SeenRow
 from tests.fits import assert_fits
+from tests.simulation.network import LAN, Card, address_seen, machine_at
 from tests.simulation.world import START_WALL_US, Disk
 
 BOOT_US = 1_000_000_000
@@ -47,7 +50,10 @@ WAITING_MAX = 1_000
 of the first fifty seeds has, and soon reached by what is repeated and never taken away."""
 
 SAMPLE_EVERY = 1_000
-"""Events between two looks at whole logs and states (PROTOCOL 10)."""
+"""Events between two looks at whole logs and states."""
+
+DELIVERY_US = SECOND_US // 5
+"""How long a receiver of notifications takes to answer."""
 
 STALLED_US = 10 * SECOND_US
 """A snapshot is sent once a second until it gets through, and given up after so long (runtime/peers/snapshots.py)."""
@@ -106,6 +112,17 @@ class Weather(Struct):
     straggle_us: int = 3_600 * SECOND_US
 
 
+class Line(Struct, frozen=True):
+    """A connection from one machine to another, or that there is none."""
+
+    told: MemberInfo | None
+    """Where the dialling agent takes the other one to be."""
+    ports: tuple[int, int, int]
+    rewired: int
+    host: str
+    """The address that works; "" = none does."""
+
+
 class Process(Struct):
     """A command that runs on a host."""
 
@@ -116,13 +133,13 @@ class Process(Struct):
 class Host:
     """One machine: its disk and its processes outlive its agent."""
 
-    def __init__(self, world: Cluster, number: int, tags: dict[str, str], *, eligible: bool, priority: int) -> None:
+    def __init__(self, world: Cluster, number: int, tags: dict[str, str], *, can_vote: bool, priority: int) -> None:
         self.world = world
         self.number = number
         self.node_id = f"{world.random.getrandbits(128):032x}"
         self.name = f"host{number}"
         self.tags = tags
-        self.eligible = eligible
+        self.can_vote = can_vote
         self.priority = priority
         self.slots = 8
         self.expect = 0
@@ -131,13 +148,15 @@ class Host:
         self._agent: Agent | None = None
         self.build: Callable[[Settings, Loaded], Agent] = Agent
         """Which version of the agent is installed; holds from its next start on."""
-        self.session = 0
+        self.incarnation = 0
         """Of the agent: counts starts and ends, so that what belonged to an earlier one is void."""
         self.starts_taken = 0
+        self.boot_start = 0
+        """The start that was the first since the machine booted; 0 = each start is."""
         self.boot_shift_us = world.random.randrange(1, 10**6) * 1_000_000
         self.wall_shift_us = world.random.randrange(-20_000, 20_000)
         self.drift_ppm = 2 * world.random.randrange(-50, 50)
-        """Two clocks differ by 200 ppm at most, the worst that PROTOCOL 7 expects."""
+        """Two clocks differ by 200 ppm at most, the worst that is expected of a clock."""
         self.wall_drift_ppm = 0
         """How much faster than that the wall clock runs."""
         self.paused_until_us = 0
@@ -153,8 +172,19 @@ class Host:
         """Executions that this session has started or adopted: while they run, each has a slot."""
         self.ended: dict[str, Ending] = {}
         self.connected: effects.Connect | None = None
-        self.known: dict[str, Endpoint | None] = {}
-        """The members that it is connected to, and where it takes them to be."""
+        self.known: dict[str, MemberInfo] = {}
+        """The members that it lets in, and where it takes them to be."""
+        self.cards: tuple[Card, ...] = (Card(LAN, f"host{number}"),)
+        """Its network cards, in the order in which it names their addresses."""
+        self.has_mdns = True
+        self.joins: tuple[str, ...] = ()
+        """Hosts that are given to its agent with `--join`."""
+        self.keeps_ports = False
+        """Its agent listens on the same ports after each start, as it does with the default configuration."""
+        self.names: tuple[str, ...] = ()
+        """What it says of its addresses (`--advertise`), instead of those of its cards."""
+        self.lines: dict[Host, Line] = {}
+        """Its connections to other machines."""
         self.arrived: events.SnapshotArrived | None = None
         self.wake_us = 0
         """When it wants to be woken."""
@@ -193,7 +223,48 @@ class Host:
 
     @property
     def endpoint(self) -> Endpoint:
-        return Endpoint(f"host{self.number}", 1000 + self.session, 2000 + self.session, 3000 + self.session)
+        """Where its agent listens, as agents of the first release read it."""
+        return Endpoint(self.cards[0].address if self.cards else "", *self.ports)
+
+    @property
+    def ports(self) -> tuple[int, int, int]:
+        """Of gate, mesh and publisher."""
+        start = 0 if self.keeps_ports else self.incarnation
+        return 1000 + start, 2000 + start, 3000 + start
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        """What it names to others."""
+        return self.names or tuple(card.address for card in self.cards)
+
+    def plug(self, *cards: Card) -> None:
+        """Its network cards are these from now on. Its agent notices that within two seconds."""
+        self.cards = cards
+        self.world.rewired += 1
+        self.later(self.world.random.randrange(10_000, 2 * SECOND_US), self._tell_addresses)
+
+    def _tell_addresses(self) -> None:
+        if self.cards:
+            self.give(events.EndpointChanged(self.endpoint, self.addresses))
+            self.world.announce(self)
+
+    def reaches(self, peer: Host) -> bool:
+        """Whether it is connected to a peer, or gets a connection at one of the addresses that it knows. A connection
+        that works is kept, whatever addresses are told meanwhile (net/dial.py)."""
+        told = self.known.get(peer.node_id)
+        line = self.lines.get(peer)
+        if line is not None and line.told is told and line.ports == peer.ports and line.rewired == self.world.rewired:
+            return bool(line.host)
+        same = line is not None and line.told is not None and line.told.node_id == peer.node_id
+        host = line.host if line is not None and same and line.ports == peer.ports else ""
+        if told is None or told.endpoint is None:
+            host = ""
+        elif not host or self.world.machine_at(self, host) is not peer:
+            right = (told.endpoint.gate_port, told.endpoint.mesh_port, told.endpoint.pub_port) == peer.ports
+            hosts = hosts_of(told) if right else ()
+            host = next((one for one in hosts if self.world.machine_at(self, one) is peer), "")
+        self.lines[peer] = Line(told, peer.ports, self.world.rewired, host)
+        return bool(host)
 
     # life of the agent
 
@@ -201,18 +272,19 @@ class Host:
         """Have its agent run; one whose disk is damaged refuses (DamagedStore)."""
         if not self.disk.is_whole():
             return
-        self.session += 1
+        self.incarnation += 1
         self.starts_taken += 1
         self.durable, self.held, self.holding = 0, [], set()
         self.unwritten, self.writing = [], False
-        self.connected, self.known = None, {}
+        self.connected, self.known, self.lines = None, {}, {}
         self.waking_us = NEVER_US
         self.checked_index = 0
         settings = Settings(
             node_id=self.node_id,
             name=self.name,
-            session=self.starts_taken,
-            start_id=f"start{self.number}.{self.session}",
+            incarnation=self.starts_taken,
+            start_id=f"start{self.number}.{self.incarnation}",
+            boot_start=self.boot_start,
             tags=self.tags,
             facts={},
             slots=self.slots,
@@ -222,11 +294,11 @@ class Host:
             public_key=f"key-{self.node_id}",
             endpoint=self.endpoint,
             priority=self.priority,
-            eligible=self.eligible,
+            can_vote=self.can_vote,
             form_at_once=False,
             expect=self.expect,
             timing=self.world.timing,
-            generation=messages.next_generation(self.disk.mark.generation, self.node_id) if self.recovers else 0,
+            generation=ledger_messages.next_generation(self.disk.mark.generation, self.node_id) if self.recovers else 0,
         )
         self.recovers = False
         if not self.is_copy:
@@ -234,13 +306,18 @@ class Host:
         self._agent = self.build(settings, self.disk.load())
         self.checked_commit = self.agent.ledger.commit_index
         self.perform(self.agent.start(self.now()))
+        if len(self.cards) > 1 or self.names:
+            self.give(events.EndpointChanged(self.endpoint, self.addresses))
+        for host in self.joins:
+            self.give(events.Found(host, 1000, joined=True))
         self.set_wake()
         self.world.announce(self)
 
     def crash(self) -> None:
         """All that was not persisted is gone; processes run on; the others see its connections close, or nothing."""
+        connected = [one for one in self.world.hosts if one is not self and one.connected and one.reaches(self)]
         self._agent = None
-        self.session += 1
+        self.incarnation += 1
         self.backlog.clear()
         self.paused_until_us = 0
         silent = self.world.deaths.random() < self.world.silent_chance
@@ -248,7 +325,7 @@ class Host:
         for other in self.world.hosts:
             if other is not self and other.connected and self.node_id in other.connected.dial:
                 delay = self.world.random.randrange(20_000, 60_000)
-                if not silent:
+                if not silent and other in connected:
                     other.later(delay, lambda o=other: self._seen_gone(o))  # type: ignore[misc]
 
     def roll_back(self, disk: Disk) -> None:
@@ -299,10 +376,10 @@ class Host:
 
     def later(self, delay_us: int, act: Callable[[], None]) -> None:
         """Have something happen while this session of the agent lives."""
-        session = self.session
+        incarnation = self.incarnation
 
         def if_alive() -> None:
-            if self.session == session:
+            if self.incarnation == incarnation:
                 act()
 
         self.world.later(delay_us, if_alive)
@@ -317,7 +394,7 @@ class Host:
             assert len(self.backlog) <= BACKLOG_MAX, f"17: {len(self.backlog)} events wait at {self.name}"
             return
         self.world.events += 1
-        fence = self.agent.runner.fence
+        fence = self.agent.runner.obeyed.fence
         wanted = self.agent.handle(event, self.now())
         self.world.watch(self)
         for effect in wanted:
@@ -347,7 +424,7 @@ class Host:
             "groups of rows": len(self.unwritten),
             "results": len(runner._outbox),
             "deadlines": len(runner._deadlines),
-            "due times": len(runner._due),
+            "due times": len(runner._queue._due),
             "remembered": len(runner._seen),
             "to be forgotten": len(runner._forgettable),
         }
@@ -355,6 +432,8 @@ class Host:
             waiting["orders"] = len(ours._dispatch._pending)
             waiting["repetitions"] = len(ours._dispatch._resend)
             waiting["unsent"] = len(ours._dispatch._unsent)
+            locks = ours._scheduler.owed._locks
+            waiting["runs that want a lock"] = max(len(locks._alarms), sum(map(len, locks._waiting.values())))
         assert max(waiting.values()) <= WAITING_MAX, f"17: at {self.name} wait {waiting}"
         if self.agent.ledger.leads:
             for one in self.agent.ledger._replication._progress.values():
@@ -429,12 +508,12 @@ class Host:
                 world.knock(self, effect)
             case effects.Connect():
                 self.connected = effect
-                self.known = {one.node_id: one.endpoint for one in effect.members}
+                self.known = {one.node_id: one for one in effect.members}
             case effects.StartOver():
                 self._agent = None
                 # set aside (recovery/quarantine.py); under the old id it must not vote again without its memory
                 self.wipe()
-                self.session += 1
+                self.incarnation += 1
                 self.later(100_000, self.start)
             case effects.Answer():
                 world.answers[effect.call_id] = effect.outcome
@@ -450,6 +529,11 @@ class Host:
                 assert effect.code != "clock_wrong" or world.clocks_turned, f"a right clock is called wrong: {effect}"
                 assert effect.code != "rows_differ" or world.differ, f"5: like rows are said to differ: {effect}"
                 world.alarms[effect.code] += 1
+            case effects.Deliver():
+                told = next((one for one in world.notified if one.id == effect.message.id), effect.message)
+                assert told == effect.message, "a message that is sent again says something else"
+                world.notified.append(effect.message)
+                self.later(DELIVERY_US, lambda: self.give(events.Delivered(effect.message.id, "")))
             case effects.ForgetProcess():
                 pass
             case effects.Halt():
@@ -552,6 +636,12 @@ class Cluster:
         self.now_us = BOOT_US
         self.hosts: list[Host] = []
         self.weather = Weather()
+        self.wire: Callable[[Host], None] = lambda _host: None
+        """Gives a new machine its network cards, where a seed has other networks than one LAN."""
+        self.rewired = 0
+        """How often any machine's network cards changed."""
+        self.dns: dict[str, str] = {}
+        """Addresses by name."""
         self.cuts: set[tuple[Host, Host]] = set()
         """Directed: messages from the one to the other vanish."""
         self.crash_chance = 0.0
@@ -601,6 +691,8 @@ class Cluster:
         self.alone: set[str] = set()
         """Ids of executions that may not overlap what was decided before them: their job forbids it, has them wait, or
         has them take its place."""
+        self.locks: dict[str, str] = {}
+        """The lock of each run: the first that its job named when an attempt of the run was decided."""
         self.pruned: set[int] = set()
         """Uids of jobs of which somebody has dropped records."""
         self.chains: dict[tuple[str, int, int, int], int] = {}
@@ -638,13 +730,15 @@ class Cluster:
         self.lost_disks: dict[str, Disk] = {}
         """By node id: what was on disks that are no more. They may have acknowledged an entry just before."""
         self.home = ""
-        """The cluster that people ask once it is lived in. A newcomer that nobody answers forms one of its own, and
+        """The cluster that people ask once they use it. A newcomer that nobody answers forms one of its own, and
         joins this one when it can; whoever asked that one would have two that never merge."""
         """A script put an older disk into some machine: nobody accuses a follower of that otherwise."""
         self.lasts_us = 0
         """How long every process runs, and then ends well; 0 = the seed decides."""
         self.says = ""
         """What every process writes."""
+        self.notified: list[notices.Message] = []
+        """Every notification that a receiver got. It answers each after DELIVERY_US."""
         self.tap: Callable[[Host, Effect], bool] | None = None
         """A script sees every effect at the moment it leaves; True = it does not leave."""
         self.hold: Callable[[Host, Host, messages.Message], bool] | None = None
@@ -656,9 +750,10 @@ class Cluster:
 
     # building
 
-    def add(self, tags: dict[str, str] | None = None, *, eligible: bool = True, priority: int = 100) -> Host:
-        host = Host(self, len(self.hosts), tags or {"role": "web"}, eligible=eligible, priority=priority)
+    def add(self, tags: dict[str, str] | None = None, *, can_vote: bool = True, priority: int = 100) -> Host:
+        host = Host(self, len(self.hosts), tags or {"role": "web"}, can_vote=can_vote, priority=priority)
         self.hosts.append(host)
+        self.wire(host)
         return host
 
     def by_node(self, node_id: str) -> Host | None:
@@ -669,7 +764,7 @@ class Cluster:
         return known
 
     def leader(self) -> Host | None:
-        """The leader of the highest generation and term, of the cluster that is lived in where one is."""
+        """The leader of the highest generation and term, of the cluster that is in use where one is."""
         leading = [
             (host, host.agent)
             for host in self.hosts
@@ -724,7 +819,8 @@ class Cluster:
                 if target.node_id != receiver or sender not in target.known:
                     return  # a machine with a new disk has new keys
                 if generation == target.connected.generation:
-                    target.give(events.MessageReceived(sender, message))
+                    heard = in_present_words(message) if isinstance(message, messages.Heartbeat) else message
+                    target.give(events.MessageReceived(sender, heard))
                 elif generation > target.connected.generation:
                     target.give(events.HigherGeneration(sender, generation))
 
@@ -741,7 +837,7 @@ class Cluster:
 
     def send(self, source: Host, to: str, message: messages.Message) -> None:
         named = [host for host in self.hosts if host.node_id == to]
-        target = next((host for host in named if host is source or self._dials(source, host)), None)
+        target = next((host for host in named if host is source or source.reaches(host)), None)
         self.check_message(source, to, message)
         if target is source:
             source.later(5, lambda: source.give(events.MessageReceived(source.node_id, message)))
@@ -754,37 +850,36 @@ class Cluster:
         for target in self.hosts:
             if target is source or not target.is_up or target.connected is None:
                 continue
-            if source.node_id not in target.connected.dial or not self._knows_endpoint(target, source):
+            if source.node_id not in target.connected.dial or not target.reaches(source):
                 continue
-            if topic in {HEARTBEATS, ALL} or topic in {tag_topic(*tag) for tag in target.agent.tags.items()}:
+            if topic in {HEARTBEATS, ALL} or topic in {tag_topic(*tag) for tag in target.agent.known.tags.items()}:
                 self._carry(source, target, message)
 
-    def _dials(self, source: Host, target: Host) -> bool:
-        return source.connected is not None and self._knows_endpoint(source, target)
-
-    def _knows_endpoint(self, subscriber: Host, source: Host) -> bool:
-        return source.node_id in subscriber.known and subscriber.known[source.node_id] == source.endpoint
+    def machine_at(self, source: Host, host: str) -> Host | None:
+        """The machine that answers at an address or a name when another one dials it."""
+        return machine_at(self.dns.get(host, host), source, self.hosts)
 
     def announce(self, host: Host) -> None:
         """mDNS: each learns of the other, after a while."""
         for other in self.hosts:
-            if other is host or not other.is_up:
+            if other is host or not other.is_up or not (host.has_mdns and other.has_mdns):
+                continue
+            if not address_seen(host, other):
                 continue
             for one, another in ((host, other), (other, host)):
-                endpoint = another.endpoint
+                self._until_found(one, another, another.ports, self.random.randrange(1_000, 300_000))
 
-                self._until_found(one, another, endpoint, self.random.randrange(1_000, 300_000))
-
-    def _until_found(self, one: Host, another: Host, endpoint: Endpoint, delay_us: int) -> None:
-        """A browser asks again until it hears the answer."""
+    def _until_found(self, one: Host, another: Host, ports: tuple[int, int, int], delay_us: int) -> None:
+        """A browser asks again until it hears the answer, which names every address."""
 
         def hear() -> None:
-            if not another.is_up or another.endpoint != endpoint:
+            if not another.is_up or another.ports != ports:
                 return
             if (another, one) in self.cuts or (one, another) in self.cuts:
-                self._until_found(one, another, endpoint, 2 * SECOND_US)
+                self._until_found(one, another, ports, 2 * SECOND_US)
             else:
-                one.give(events.Found(endpoint.host, endpoint.gate_port, another.node_id))
+                for card in another.cards:
+                    one.give(events.Found(card.address, ports[0], another.node_id))
 
         one.later(delay_us, hear)
 
@@ -792,18 +887,14 @@ class Cluster:
         """A connection of its own each time, with a handshake, which is given up after KNOCK_TAKES_US."""
 
         def at_gate() -> None:
-            target = next(
-                (
-                    host
-                    for host in self.hosts
-                    if host.is_up and (host.endpoint.host, host.endpoint.gate_port) == (effect.host, effect.port)
-                ),
-                None,
-            )
-            if target is None or not target.is_up or target.paused_until_us or not self._passes(source, target):
+            target = self.machine_at(source, effect.host)
+            if target is None or not target.is_up or target.ports[0] != effect.port:
                 return
-            answer = target.agent.answer(effect.hello, target.now())
-            target.give(events.HelloHeard(effect.hello))
+            if target.paused_until_us or not self._passes(source, target):
+                return
+            hello = seen_at(effect.hello, address_seen(source, target))
+            answer = target.agent.answer(hello, target.now())
+            target.give(events.HelloHeard(hello))
 
             def back() -> None:
                 if self._passes(target, source):
@@ -900,10 +991,10 @@ class Cluster:
         if agent.ledger.leads and agent.cluster:
             key = agent.cluster, agent.generation, agent.ledger.term
             assert self.leaders.setdefault(key, host.node_id) == host.node_id, f"1: two leaders in term {key[2]}"
-            voter = agent.ledger._voter
-            if (voter.term, voter.rosters[-1][0]) > host.checked_roster:
-                self._check_rosters(voter, host.checked_roster)
-                host.checked_roster = voter.term, voter.rosters[-1][0]
+            raft = agent.ledger._raft
+            if (raft.term, raft.rosters[-1][0]) > host.checked_roster:
+                self._check_rosters(raft, host.checked_roster)
+                host.checked_roster = raft.term, raft.rosters[-1][0]
         applied = agent.state.applied
         if applied[0] != host.checked_index and agent.cluster:
             host.checked_index = applied[0]
@@ -928,16 +1019,16 @@ class Cluster:
             host.checked_commit = agent.ledger.commit_index
 
     @staticmethod
-    def _check_rosters(voter: Voter, checked: tuple[int, int]) -> None:
+    def _check_rosters(raft: RaftState, checked: tuple[int, int]) -> None:
         """13: a leader changes one voter, behind a committed entry of its term and a committed roster. Looked at when
         it proposes: a roster that is overwritten is in no log at the end."""
-        for before, (index, after) in pairwise(voter.rosters):
-            if index < voter.first_index or (voter.term, index) <= checked:
+        for before, (index, after) in pairwise(raft.rosters):
+            if index < raft.first_index or (raft.term, index) <= checked:
                 continue
-            if not isinstance(entries.decode(voter.log.row(index).body), entries.Roster):
+            if not isinstance(entries.decode(raft.log.row(index).body), entries.Roster):
                 continue  # a cluster is formed, or recovered
-            assert voter.commit_index >= voter.first_index, f"13: no entry of term {voter.term} is committed"
-            assert before[0] <= voter.commit_index, "13: who votes changes before the last change is committed"
+            assert raft.commit_index >= raft.first_index, f"13: no entry of term {raft.term} is committed"
+            assert before[0] <= raft.commit_index, "13: who votes changes before the last change is committed"
             assert len(before[1] ^ after) == 1, "13: more than one voter changed at once"
 
     def _watch_state(self, agent: Agent) -> None:
@@ -970,6 +1061,8 @@ class Cluster:
                 some.append(row.execution)
             elif isinstance(row, DropHistory):
                 self.pruned.add(row.uid)
+            elif isinstance(row, OwedRow):
+                self.happened["waited for a lock"] += row.kind == "lock"
             elif isinstance(row, MetaRow) and row.key == "applied":
                 index, found, some = int(row.value.split()[0]), some, []
                 if index > self.folded.get(life, 0):
@@ -995,11 +1088,16 @@ class Cluster:
         badly = told.status in {Status.FAILED, Status.TIMEOUT, Status.LOST} and told.stop != "kill"
         if ends and badly and told.attempt <= most_attempts:
             self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
+        never_started = told.status is Status.SKIPPED and told.reason.startswith("late")
+        if never_started and agent.state.protocol >= away.SINCE:  # its machine makes up for it
+            self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
         if not opens:
             return
         job = agent.state.definition(told.uid, told.revision)
         if job is not None and job.concurrency != "allow":
             self.alone.add(told.id)
+        if job is not None and not self.locks.get(told.run_id):
+            self.locks[told.run_id] = job.lock
         for key, value in ((job.tags if job is not None else None) or {}).items():
             wanted, _, most = value.partition(":")
             assert self.tags[told.node_id].get(key) == wanted or self._stays(agent, told), (
@@ -1027,7 +1125,7 @@ class Cluster:
                 self._check_fold(agent, life)
 
     def _check_fold(self, agent: Agent, life: tuple[str, int]) -> None:
-        log, state = agent.ledger._voter.log, agent.state
+        log, state = agent.ledger._raft.log, agent.state
         if life not in self.folds and log.base_index == 0:
             self.folds[life] = Catalog(fresh := State.load(Disk().load())), fresh
         if life not in self.folds:
@@ -1092,17 +1190,17 @@ class Cluster:
         assert_fits(message)
         assert agent is not None
         match message:
-            case messages.Vote():
+            case ledger_messages.Vote():
                 self._vote(source, message.term, source.node_id)
-            case messages.VoteReply(granted=True):
+            case ledger_messages.VoteReply(granted=True):
                 self._vote(source, message.term, to)
-            case messages.Appended(ok=True):
+            case ledger_messages.Appended(ok=True):
                 held = max(_durable_index(source.disk), source.disk.left.get(message.term, 0))
                 assert message.match_index <= held, f"{source.name} acknowledges {message.match_index}, holds {held}"
             case messages.RunAck():
                 taken = {ack.execution_id for ack in message.acks if ack.state == "accepted"}
                 assert taken <= source.disk.taken, f"{source.name} accepts before it is written down"
-            case messages.TakeOver():
+            case ledger_messages.TakeOver():
                 self._check_hand_over(agent, source.node_id)
             case messages.Run():
                 for order in message.orders:
@@ -1120,7 +1218,7 @@ class Cluster:
     def _check_hand_over(self, agent: Agent, leader: str) -> None:
         """Each follows from an entry of its own, and those keep their distance, unless the leader must not stay."""
         member = agent.state.member_of(leader)
-        if member is None or member.leaving or not member.eligible or not agent._settings.eligible:
+        if member is None or member.leaving or not member.can_vote or not agent._settings.can_vote:
             return
         at_us, last_us = agent.state.hand_over[0], self.taken_over.get(agent.cluster, -HOLD_DOWN_MAX_US)
         assert at_us, "15: an heir is told, and nothing was decided"
@@ -1136,7 +1234,7 @@ class Cluster:
         assert durable, f"2: {source.name} votes in term {term} before the vote is durable"
 
     @staticmethod
-    def check_fence(event: Event, fence: messages.Fence, wanted: list[Effect]) -> None:
+    def check_fence(event: Event, fence: ledger_messages.Fence, wanted: list[Effect]) -> None:
         """An order of an old leader changes nothing: nothing is accepted or stopped, nor what runs killed."""
         if not isinstance(event, events.MessageReceived):
             return
@@ -1157,6 +1255,7 @@ class Cluster:
         running = [self.told[other_id] for other in self.hosts for other_id in other.processes]
         for other_run in running:
             self.check_overlap(self.told[execution_id], other_run)
+            self.check_locks(self.told[execution_id], other_run)
 
     def check_overlap(self, one: Execution, other: Execution) -> None:
         """16: a run is decided while nothing of its job is open (unless its definition allows that); so two run at once
@@ -1166,6 +1265,15 @@ class Cluster:
         if first.uid != second.uid or first.run_id == second.run_id or second.id not in self.alone:
             return
         assert first.status is Status.LOST, f"16: {second.run_id} overlaps {first.run_id}, which is {first.status}"
+
+    def check_locks(self, one: Execution, other: Execution) -> None:
+        """19: two runs with one lock are at once only where the one decided first was recorded as lost."""
+        first, second = sorted((one, other), key=lambda told: told.index)
+        lock = self.locks.get(first.run_id)
+        if first.run_id == second.run_id or not lock or lock != self.locks.get(second.run_id):
+            return
+        why = f"19: {second.run_id} runs beside {first.run_id} in spite of lock {lock}, which is {first.status}"
+        assert first.status is Status.LOST, why
 
     def record(self, execution_id: str) -> Execution | None:
         """The newest record of an execution that anybody has applied."""
@@ -1194,6 +1302,6 @@ class Cluster:
                     f"{host.name} {host.node_id[:4]} {agent.ledger.role} term {agent.ledger.term} "
                     f"commit {agent.ledger.commit_index}/{agent.ledger.last_index} voters "
                     f"{sorted(one[:4] for one in agent.ledger.voters)} cluster {agent.cluster[:4]} "
-                    f"leader {agent.leader[:4]} failed {[one[:4] for one in agent.membership.failed]}"
+                    f"leader {agent.leader[:4]} failed {[one[:4] for one in agent.ring.failed]}"
                 )
         return "\n".join(lines)

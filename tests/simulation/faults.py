@@ -11,6 +11,7 @@ import msgspec
 from meshcron import commands
 from meshcron.model import SECOND_US, Concurrency, Job
 from tests.simulation.cluster import Cluster, Host, Weather, own_dice
+from tests.simulation.networks import Networks
 
 POLICIES: tuple[Concurrency, ...] = ("allow", "forbid", "queue", "replace")
 """Jobs of these names keep their schedule: each of their ticks is accounted for."""
@@ -29,6 +30,14 @@ STEPS_US = (1_500_000, 20 * SECOND_US, 45 * SECOND_US, 3_600 * SECOND_US)
 ASKED_US = 10 * SECOND_US
 """So long after `members rm` it may still take effect unseen."""
 
+MOVE_CHANCE = 0.04
+"""How likely a machine gets another address with each fault."""
+
+LOCK_CHANCE = 0.4
+"""How likely a job has the lock that some jobs of a seed share."""
+
+LOCK_WAIT_US = 20 * SECOND_US
+
 GONE_S = 0.6
 """Who was heard within 500 ms may be given a seat."""
 
@@ -39,7 +48,7 @@ UNSEEN_US = SECOND_US
 """A death that is so fresh may be known to nobody yet."""
 
 DRIFT_PPM = 200
-"""What PROTOCOL 7 expects of a clock at the worst, in the seconds of the product."""
+"""The worst drift that is expected of a clock, in the seconds of the product."""
 
 
 class Faults:
@@ -55,6 +64,9 @@ class Faults:
         self.scale = scale
         """So many times faster than in the product things go here: a clock drifts away as much faster."""
         self._sky = own_dice(world.seed, "weather")
+        self._networks = Networks(world)
+        self._moves = own_dice(world.seed, "moves")
+        self._locks = own_dice(world.seed, "edited locks")
         self._asked: dict[str, int] = {}
         """When who was asked to go."""
         self._lost_us = 0
@@ -90,6 +102,8 @@ class Faults:
         """One thing goes wrong, or right again."""
         dice = self.world.random
         self.replace_leavers()
+        if self._moves.random() < MOVE_CHANCE:
+            self._networks.move(self._moves.choice(self.world.hosts))
         if self.flapping is not None and dice.random() < 0.3:
             (self.crash if self.flapping.is_up else self.start)(self.flapping)
             return
@@ -155,7 +169,9 @@ class Faults:
         first, so the copy is refused. Adopted, it is somebody new, and the database of a cluster in which others vote
         is set aside (runtime/recovery/quarantine.py). As long as it lives nothing else goes wrong but late, repeated
         and slow messages, and it is none of an only voter: nothing is promised of a copy whose original nobody else
-        hears (README)."""
+        hears (README), nor of one that finds nobody."""
+        if not self._finds_others(host):
+            return
         original = self.world.random.choice(self.world.hosts)
         if original is host or not self._all_hear(original, besides=host) or not self._may_lose(host):
             return
@@ -176,6 +192,11 @@ class Faults:
         host.wipe()
         world.rolled_back, world.crash_chance = may_go_back, crash_chance
         host.start()
+
+    def _finds_others(self, host: Host) -> bool:
+        """Whether an agent that starts there learns of others: by mDNS, or by an address that leads to one."""
+        named = (self.world.machine_at(host, address) for address in host.joins)
+        return host.has_mdns or any(one is not None and one is not host and one.is_up for one in named)
 
     def _all_hear(self, host: Host, besides: Host) -> bool:
         """Whether all that run are in one cluster with this one and hear it, which cannot decide alone."""
@@ -272,20 +293,17 @@ class Faults:
     def edit(self, _host: Host) -> None:
         """A new schedule, another policy, switched off or on."""
         dice = self.world.random
-        self.world.ask(
-            commands.PutJob(
-                Job(
-                    name=dice.choice(SCRATCH),
-                    schedule=dice.choice(self.schedules),
-                    command="true",
-                    concurrency=dice.choice(POLICIES),
-                    disabled=dice.random() < 0.3,
-                    catch_up=dice.choice(("skip", "latest")),
-                    retries=dice.choice((0, 1)),
-                    tags=dice.choice(WANTED),
-                )
-            )
+        job = Job(
+            name=dice.choice(SCRATCH),
+            schedule=dice.choice(self.schedules),
+            command="true",
+            concurrency=dice.choice(POLICIES),
+            disabled=dice.random() < 0.3,
+            catch_up=dice.choice(("skip", "latest")),
+            retries=dice.choice((0, 1)),
+            tags=dice.choice(WANTED),
         )
+        self.world.ask(commands.PutJob(locked(job) if self._locks.random() < LOCK_CHANCE else job))
 
     def delete(self, _host: Host) -> None:
         self.world.deletable.add(SCRATCH[0])
@@ -299,12 +317,12 @@ class Faults:
     def newcomer(self, _host: Host) -> None:
         if len(self.world.hosts) < self.hosts_max:
             tags = {"role": self.world.random.choice(ROLES)}
-            self.world.add(tags, eligible=self.world.random.random() < 0.6).start()
+            self.world.add(tags, can_vote=self.world.random.random() < 0.6).start()
 
     def remove(self, host: Host) -> None:
         """`members rm`, one at a time; somebody who may vote stays. Of three that vote, one that dies for good and one
         that is asked to go in the same instant are a lost majority (`recover`)."""
-        others = [one for one in self.world.hosts if one.eligible and one is not host and one.is_up]
+        others = [one for one in self.world.hosts if one.can_vote and one is not host and one.is_up]
         if self.world.now_us - self._lost_us < UNSEEN_US:
             return
         if not self.leaving() and len(others) > 1 and self.world.leader() is not None:
@@ -340,9 +358,16 @@ class Faults:
             self.start(host)
 
 
+def locked(job: Job) -> Job:
+    """A job that shares a lock with others. Its runs wait for a short time only, or a backlog would outlast the
+    seed."""
+    return msgspec.structs.replace(job, lock="db", start_deadline_us=min(job.start_deadline_us, LOCK_WAIT_US))
+
+
 def some_jobs(world: Cluster, schedules: tuple[str, ...], deadlines_s: tuple[int, ...]) -> None:
     """One job a policy, each with whatever else the dice say, and some that will be edited."""
-    dice = world.random
+    dice, locks = world.random, own_dice(world.seed, "locks")
+    lock_chance = locks.choice((0, LOCK_CHANCE, 1))
     for policy in POLICIES:
         job = Job(
             name=policy,
@@ -358,6 +383,6 @@ def some_jobs(world: Cluster, schedules: tuple[str, ...], deadlines_s: tuple[int
             start_deadline_us=dice.choice(deadlines_s) * SECOND_US,
             history=msgspec.structs.replace(Job(name="x", schedule="x").history, runs=100_000),
         )
-        call = world.ask(commands.PutJob(job))
+        call = world.ask(commands.PutJob(locked(job) if locks.random() < lock_chance else job))
         assert world.run_until(partial(world.answers.__contains__, call), 5), "no answer to a write"
         assert isinstance(world.answers[call], commands.JobAnswer), world.answers[call]

@@ -1,4 +1,4 @@
-"""What is looked at when a seed is quiet again, by the numbers of PROTOCOL 10; the rest is checked as things happen."""
+"""What is looked at when a seed is quiet again, numbered as in core/DESIGN.md; the rest is checked as things happen."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from meshcron import entries
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state import State
 from meshcron.core.leader import intents
-from meshcron.core.ledger.raft_state import Committed
+from meshcron.core.ledger.interface import Committed
 from meshcron.core.runner.runner import FORGET_EVERY_US
 from meshcron.model import Status
 from tests.simulation.cluster import Cluster, Host, unlike
@@ -77,14 +77,28 @@ def check_recorded(disk: Disk, pruned: Collection[int] = ()) -> None:
         assert state.recorded == kept[uid], f"10: job {state.job.name} counts {state.recorded} records of {kept[uid]}"
 
 
+def awaits_the_dead(leader: Host, cluster_us: int) -> set[str]:
+    """The ids of executions that wait for a machine which nobody repairs, as they may until the deadline of their
+    job."""
+    state, failed = leader.agent.state, leader.agent.ring.failed
+    return {
+        key.removeprefix("away|")
+        for key, row in state.owed.items()
+        if row.kind == "away"
+        and row.node_id in failed
+        and cluster_us < row.due_cluster_us + state.jobs[row.uid].job.start_deadline_us
+    }
+
+
 def check_ends(world: Cluster, leader: Host) -> None:
     """11: nothing is open for ever. 6: what succeeded was started once."""
     settled_us = leader.agent.clock.cluster_us(leader.now()) - (world.now_us - world.healed_us)
+    waiting = awaits_the_dead(leader, settled_us)
     for execution in leader.disk.executions.values():
         old = execution.due_cluster_us < settled_us and not execution.status.final
         host = world.by_node(execution.node_id)
         lives = host is not None and execution.id in host.processes
-        assert not old or lives, f"11: {execution} is open for ever"
+        assert not old or lives or execution.id in waiting, f"11: {execution} is open for ever"
         if execution.status is Status.SUCCESS:
             assert world.starts[execution.id] == 1, f"6: {execution} succeeded, {world.starts[execution.id]} starts"
 
@@ -182,9 +196,9 @@ def check_forgotten(host: Host) -> None:
     assert remembered == sorted(runner._seen), f"17: {host.name} remembers for ever what is over"
     latest_us = cluster_us + intents.START_WINDOW_US + host.agent._settings.horizon_us
     past_us, looked_us = cluster_us - 2 * FORGET_EVERY_US, host.now().boot_us - runner._forgot_boot_us
-    for at_us, id_ in (*runner._due, *runner._forgettable):
+    for at_us, id_ in (*runner._queue._due, *runner._forgettable):
         assert at_us <= latest_us, f"17: {host.name} remembers {id_} for too long"
-    assert all(at_us > past_us for at_us, _ in runner._due), f"17: {host.name} remembers what was due"
+    assert all(at_us > past_us for at_us, _ in runner._queue._due), f"17: {host.name} remembers what was due"
     if looked_us >= 2 * FORGET_EVERY_US:
         assert all(at_us > past_us for at_us, _ in runner._forgettable), f"17: {host.name} does not forget"
 

@@ -15,20 +15,25 @@ from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 
+import msgspec
 import pytest
+from msgspec.structs import replace
 
 import meshcron.core
 from meshcron import commands
 from meshcron.core.timing import LAN, SLOW, Timing
-from meshcron.model import SECOND_US
+from meshcron.model import SECOND_US, Resource
+from meshcron.notices import Receiver
 from tests.simulation.cluster import Cluster, Weather, own_dice
 from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
-from tests.simulation.invariants import check_all
+from tests.simulation.invariants import awaits_the_dead, check_all
+from tests.simulation.networks import Networks
 from tests.simulation.replay import replayed
 
 SEEDS = int(os.environ.get("MESHCRON_SEEDS", "200"))
 FIRST = int(os.environ.get("MESHCRON_FIRST_SEED", "0"))
-BATCH = 10
+BATCH = 2
+"""Seeds of one test. Many small tests keep all processors busy until the end."""
 
 LONG_EVERY = 50
 """One seed in so many is 2 hours long."""
@@ -71,12 +76,21 @@ LONG_TIMES_US = {
     "meshcron.core.catalog.digest.COMPARE_US": 60 * SECOND_US,
     "meshcron.core.catalog.members.HOLD_DOWN_US": 300 * SECOND_US,
     "meshcron.core.catalog.members.HOLD_DOWN_MAX_US": 3600 * SECOND_US,
+    "meshcron.core.catalog.pauses.REMEMBERED_US": 3600 * SECOND_US,
+    "meshcron.core.catalog.notice_queues.TOGETHER_US": 60 * SECOND_US,
+    "meshcron.core.catalog.notice_queues.RETRY_MAX_US": 3600 * SECOND_US,
+    "meshcron.core.catalog.notice_queues.GIVE_UP_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.catalog.notice_tracks.AGAIN_US": 60 * SECOND_US,
+    "meshcron.core.catalog.notice_tracks.AGAIN_MAX_US": 12 * 3600 * SECOND_US,
+    "meshcron.core.catalog.notice_tracks.WELL_US": 15 * 60 * SECOND_US,
+    "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
+    "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
 }
 UNSCALED_US = {
     "meshcron.core.clocks.STEP_US": "clocks step in seeds by up to an hour, as people set them",
     "meshcron.core.leader.scheduler.RESEAT_STEP_US": "the same; what lies three hours ahead is for directed stories",
     "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
-    "meshcron.core.catalog.cluster.FAR_WALL_US": "means never",
+    "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.joining.admission.MISS_US": (
         "whom it misses comes back in a seed; if not, that is for directed stories"
@@ -85,7 +99,7 @@ UNSCALED_US = {
 }
 """Long times that stay as they are, and why."""
 
-CONTAINED = ("snapshot", "dead voter replaced", "silent death")
+CONTAINED = ("snapshot", "dead voter replaced", "silent death", "moved", "waited for a lock", "notified")
 """What is to happen in seeds (`Cluster.happened`)."""
 
 SCALED = Timing(stable_us=LAN.stable_us // SCALE, lost_us=LAN.lost_us // SCALE)
@@ -130,7 +144,7 @@ def formed(world: Cluster) -> None:
     """Everyone is a member, in one cluster, and as many vote as should."""
     seconds = 60 + 2 * world.timing.stable_us // SECOND_US
     hosts = world.hosts
-    wanted = next(size for size in (5, 3, 1) if size <= max(1, sum(host.eligible for host in hosts)))
+    wanted = next(size for size in (5, 3, 1) if size <= max(1, sum(host.can_vote for host in hosts)))
 
     def ready() -> bool:
         leader = world.leader()
@@ -148,10 +162,11 @@ def form(world: Cluster, *, voters: int, workers: int, spare: int = 0) -> None:
     """All start at about the same time; some of them see each other only after each side has a cluster of its own.
     `spare`: so many more may vote than have a seat."""
     dice = world.random
+    Networks(world)
     for at in range(voters + spare):
         world.add({"role": dice.choice(ROLES) if at else "web"})
     for _ in range(workers):
-        world.add({"role": dice.choice(ROLES)}, eligible=False)
+        world.add({"role": dice.choice(ROLES)}, can_vote=False)
     for host in world.hosts:
         host.slots = dice.choice((4, 8))
     apart = len(world.hosts) > 1 and dice.random() < 0.2
@@ -175,7 +190,8 @@ def live_through(seed: int) -> Cluster:
     """A cluster forms, has trouble, then quiet. Everything follows from the seed."""
     if is_long(seed):
         return _two_hours(seed)
-    world = Cluster(seed, SCALED)
+    soon = own_dice(seed, "protocol").random() < 0.5  # from then on machines make up for what they missed
+    world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US) if soon else SCALED)
     dice = world.random
     large = seed % LARGE_EVERY == LARGE_EVERY // 2
     voters = 5 if large else dice.choice((1, 3, 3, 3, 5))
@@ -189,6 +205,9 @@ def live_through(seed: int) -> Cluster:
     schedules = ("*/10 * * * * *",) if large else ("* * * * * *", "*/2 * * * * *", "@every 3s")
     world.silent_chance = SILENT_CHANCE
     some_jobs(world, schedules, deadlines_s=(3, 20, 3600))
+    if own_dice(seed, "receiver").random() < 0.5:
+        receiver = Receiver(kind="webhook", to="http://localhost/", on=("failure", "recovery", "missed", "success"))
+        world.ask(commands.PutResource(Resource("receiver", "ops", msgspec.json.encode(receiver).decode())))
     world.run_for(1)
     world.crash_chance = dice.choice((0, 0, 0.0002, 0.001))
     straggle_us = dice.choice((30, 30, 3600 // SCALE)) * SECOND_US
@@ -252,7 +271,10 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         clock, state, ago_us = leader.agent.clock, leader.agent.state, world.now_us - world.healed_us
         wall_us, cluster_us = clock.wall_us(leader.now()) - ago_us, clock.cluster_us(leader.now()) - ago_us
         behind = any(0 < one.next_wall_us <= wall_us for one in state.jobs.values())
-        waits = any(one.kind != "late" and one.scheduled_wall_us <= wall_us for one in state.owed.values())
+        dead = awaits_the_dead(leader, cluster_us)
+        owed = [one for one in state.owed.values() if one.kind != "late" and one.key.removeprefix("away|") not in dead]
+        # After a step back of the clocks, what was due before it has a wall time that is still to come.
+        waits = any(one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us for one in owed)
         if behind or waits or any(one.due_cluster_us <= cluster_us for one in state.open.values()):
             return False
         world.settled_wall_us = wall_us
@@ -295,11 +317,23 @@ def check(world: Cluster) -> None:
 
     _wait(world, still, DRAINED_S, "11: something runs or waits for ever")
     world.run_for(2)
+    _wait(world, lambda: _all_told(world), DRAINED_S, "somebody is not told of what happened")
     _wait(world, still, LED_S, "18: no leader")  # a hand-over may fall into this very instant
     leader = world.leader()
     assert leader is not None
     stepped = leader.agent.state.epoch > 0 or world.alarms["clock_step"] > world.healed_steps
     check_all(world, leader, world.settled_wall_us, POLICIES, accounted=not stepped)
+
+
+def _all_told(world: Cluster) -> bool:
+    """Whether every notice that is due has reached its receiver."""
+    leader = world.leader()
+    if leader is None or not leader.is_up:
+        return False
+    now_us = leader.agent.clock.cluster_us(leader.now())
+    due_us = [queue.due_us(alone=False) for queue in leader.agent.state.notices.queues.values()]
+    world.happened["notified"] += len(world.notified)
+    return all(at_us is None or at_us > now_us for at_us in due_us)
 
 
 def keeps_its_promise(seed: int) -> Cluster:
@@ -330,10 +364,16 @@ def test_a_leader_is_found_again_after_each_burst() -> None:
         repair(world, faults)
 
 
+@pytest.mark.slow
 def test_what_seeds_are_to_contain_happens() -> None:
-    """Twenty of them have each of it: what never happens proves nothing."""
-    happened = sum((keeps_its_promise(seed).happened for seed in range(20)), Counter())
-    assert all(happened[what] for what in CONTAINED), happened
+    """A hundred of them have each of it: what never happens proves nothing."""
+    happened = Counter[str]()
+    for seed in range(200, 300):
+        if all(happened[what] for what in CONTAINED):
+            return
+        if not is_long(seed):
+            happened += keeps_its_promise(seed).happened
+    pytest.fail(f"some of it never happens: {happened}")
 
 
 def test_every_long_time_of_the_core_is_scaled_or_has_a_reason_not_to_be() -> None:

@@ -1,4 +1,4 @@
-"""Rows are compared between those that hold the log (PROTOCOL 5): who is alone with its own begins anew."""
+"""Rows are compared between those that hold the log: who is alone with its own begins anew."""
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ def miscounts(world: Cluster, host: Host) -> Iterator[None]:
         yield
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leads", [False, True])
 def test_a_voter_that_computes_other_rows_is_set_aside(leads: bool) -> None:
     """Two of three agree on what the log comes to: the third begins anew, also where it leads."""
@@ -67,6 +68,7 @@ def compares(host: Host) -> bool:
     return host.agent.digest.at(host.agent.state.applied[0]) != 0
 
 
+@pytest.mark.slow
 def test_rows_are_compared_across_restarts_and_snapshots() -> None:
     """The digest goes on where the disk says; one that came with a snapshot counts as one's own."""
     with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 20):

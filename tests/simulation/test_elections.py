@@ -36,13 +36,13 @@ from pathlib import Path
 import pytest
 
 from meshcron import entries
-from meshcron.chain import CHAIN_START, chain
 from meshcron.core import effects
 from meshcron.core.ledger import replication
-from meshcron.core.ledger.ledger import Ledger, LedgerMessage
+from meshcron.core.ledger.ledger import LedgerMessage, RaftLedger
 from meshcron.core.timing import LAN, MS
 from meshcron.core.turn import Turn
-from meshcron.messages import Vote, VoteReply
+from meshcron.entries import CHAIN_START, chain
+from meshcron.ledger_messages import Vote, VoteReply
 from meshcron.model import Instant, Member
 from meshcron.rows import LogRow, Row
 from tests.simulation.world import Disk
@@ -62,7 +62,7 @@ class Node:
     def __init__(self, name: str) -> None:
         self.name = name
         self.disk = Disk()
-        self.ledger: Ledger | None = None
+        self.ledger: RaftLedger | None = None
         self.persists = self.durable = 0
         self.pending: deque[tuple[int, tuple[Row, ...]]] = deque()
         self.held: list[effects.Send] = []
@@ -97,7 +97,7 @@ class Bench:
         node.persists = node.durable = 0
         node.pending.clear()
         node.held.clear()
-        node.ledger = Ledger(
+        node.ledger = RaftLedger(
             node.name,
             LAN,
             loaded,
@@ -190,7 +190,7 @@ class Bench:
         if ledger.leads:
             first = self.leaders.setdefault(ledger.term, node.name)
             assert first == node.name, f"1: {first} and {node.name} lead in term {ledger.term}"
-        log = ledger._voter.log
+        log = ledger._raft.log
         for index in range(1, ledger.commit_index + 1):
             term = log.term_at(index)
             assert term is not None
@@ -298,7 +298,7 @@ class Bench:
 
     def expect(self, node: Node, wanted: list[str]) -> None:
         assert node.ledger is not None, f"{node.name} is down"
-        voter = node.ledger._voter
+        voter = node.ledger._raft
         log = ",".join(str(voter.log.term_at(index)) for index in range(1, voter.log.last_index + 1))
         found = {
             "term": str(voter.term),
@@ -314,7 +314,7 @@ class Bench:
             assert is_so == (value or what), f"{node.name}: {word} expected, {is_so} found ({voter.role} {found})"
 
 
-def _persisted(ledger: Ledger, n: int, turn: Turn) -> None:
+def _persisted(ledger: RaftLedger, n: int, turn: Turn) -> None:
     ledger.persisted(n, turn.now.boot_us)
 
 

@@ -1,7 +1,7 @@
-"""Test the tests: each rule of the protocol is taken out, and something here must break (PROTOCOL 10).
+"""Test the tests: each rule of the protocol is taken out, and something here must break.
 
 A rule is taken out in its source text, so that it is gone and nothing else is; where the text is no longer found, the
-mutation says so instead of passing. docs/SIMULATION.md has the table.
+mutation says so instead of passing.
 """
 
 from __future__ import annotations
@@ -19,27 +19,35 @@ from meshcron.core.agent import Agent
 from meshcron.core.catalog import catalog, cluster, members, ticks
 from meshcron.core.catalog.digest import Digest
 from meshcron.core.catalog.outcomes import Outcomes
+from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.clocks import ClusterClock
+from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.admission import Admission
-from meshcron.core.joining.handshake import Gate
-from meshcron.core.joining.merging import Encounters
+from meshcron.core.joining.handshake import Handshake
+from meshcron.core.joining.merging import Merging
 from meshcron.core.leader import dispatch, leader
 from meshcron.core.leader.calls import Calls
 from meshcron.core.leader.intents import Intents
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.leader.member_changes import Stewardship
+from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.proposals import Proposals
+from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger import replication
 from meshcron.core.ledger.election import Election
-from meshcron.core.ledger.follower import Following
-from meshcron.core.ledger.ledger import Ledger
-from meshcron.core.ledger.raft_state import Voter
-from meshcron.core.members import ring
+from meshcron.core.ledger.follower import Follower
+from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
-from meshcron.core.runner import runner
+from meshcron.core.members.ring import Ring
+from meshcron.core.runner import outbox, runner
+from meshcron.core.runner.obeyed import Obeyed
+from meshcron.core.runner.slot_queue import SlotQueue
+from tests.next_build import TOO_OLD
+from tests.simulation import test_addresses as addresses
 from tests.simulation import test_cluster_seeds as seeds
 from tests.simulation import test_comparing as comparing
 from tests.simulation import test_elections as elections
+from tests.simulation import test_locks as locks
 from tests.simulation import test_scripts as scripts
 from tests.simulation import test_senders as senders
 from tests.simulation import test_upgrades as upgrades
@@ -49,6 +57,13 @@ def unnamed(story: Callable[[int], None], seconds: int) -> None:
     """A story whose orders do not name the start of the agent that they are for: another rule would refuse them."""
     with scripts.nobody_names_the_start():
         story(seconds)
+
+
+def not_joined(story: Callable[[], None]) -> None:
+    """A story whose agents may form a cluster although `--join` names one: another rule would keep them from it."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(Admission, "_waits_for_join", lambda _self: False)
+        story()
 
 
 class Mutation(Struct, frozen=True):
@@ -95,18 +110,18 @@ def why_broken(story: Callable[[], None]) -> str:
 MUTATIONS = (
     Mutation(
         "no worker votes by its own word",
-        Stewardship,
+        MemberChanges,
         "_says",
-        "said.eligible and (member.eligible or member.voter)",
-        "said.eligible",
+        "said.can_vote and (member.can_vote or member.voter)",
+        "said.can_vote",
         scripts.test_a_worker_that_says_it_may_vote_stays_a_worker,
         "a worker may vote because it says so",
     ),
     Mutation(
         "a voter gives up its seat first",
-        Stewardship,
+        MemberChanges,
         "_watch_facts",
-        "said = replace(said, eligible=said.eligible or member.eligible)",
+        "said = replace(said, can_vote=said.can_vote or member.can_vote)",
         "pass",
         scripts.test_a_voter_that_wants_no_vote_gives_up_its_seat_first,
         "the right to vote before the seat",
@@ -115,16 +130,16 @@ MUTATIONS = (
         "who wants no vote is counted on until it has none",
         KnownMembers,
         "may_hold_log",
-        "self._settings.eligible or (ours is not None and ours.eligible)",
-        "self._settings.eligible",
+        "self._settings.can_vote or (ours is not None and ours.can_vote)",
+        "self._settings.can_vote",
         scripts.test_a_majority_that_wants_no_vote_stays_until_it_is_not_needed,
         "18: no leader",
     ),
     Mutation(
         "a worker's key commands nobody",
         KnownMembers,
-        "may_command",
-        "member is not None and member.eligible",
+        "can_vote",
+        "member is not None and member.can_vote",
         "member is not None",
         senders.outsiders_story,
         "a Run of a worker",
@@ -140,7 +155,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a majority elects",
-        Voter,
+        RaftState,
         "is_majority",
         "return 2 * len(self.voters & some) > len(self.voters)",
         "return bool(self.voters & some)",
@@ -176,7 +191,7 @@ MUTATIONS = (
     ),
     Mutation(
         "one vote a term is durable",
-        Voter,
+        RaftState,
         "enter_term",
         "turn.write(BallotRow(term, vote))",
         "pass",
@@ -196,32 +211,32 @@ MUTATIONS = (
         "an entry of the own term commits",
         replication.Replication,
         "count_copies",
-        "index > voter.commit_index and voter.log.term_at(index) == voter.term",
-        "index > voter.commit_index",
+        "index > raft.commit_index and raft.log.term_at(index) == raft.term",
+        "index > raft.commit_index",
         script("figure_8"),
         "4: entry 2 is committed with term 2 and with 3",
     ),
     Mutation(
         "who votes changes behind an entry of the own term",
-        Ledger,
+        RaftLedger,
         "roster_may_change",
-        " and voter.commit_index >= voter.first_index",
+        " and raft.commit_index >= raft.first_index",
         "",
         script("the_bug_of_2015"),
         "4: entry 2 is committed with term 2 and with 1",
     ),
     Mutation(
         "who votes changes behind the last change",
-        Ledger,
+        RaftLedger,
         "roster_may_change",
-        " and voter.roster_is_committed()",
+        " and raft.roster_is_committed()",
         "",
         script("two_changes_at_once"),
         "4: entry 2 is committed with term 1 and with 2",
     ),
     Mutation(
         "who votes changes behind the last change, in a whole cluster",
-        Stewardship,
+        MemberChanges,
         "_watch_roster",
         "self._reshaping or not self._ledger.roster_may_change() or",
         "",
@@ -230,7 +245,7 @@ MUTATIONS = (
     ),
     Mutation(
         "one voter at a time",
-        Stewardship,
+        MemberChanges,
         "_watch_roster",
         "if voters is not None:",
         "if voters is not None and (voters := voters | set(health)):",
@@ -241,14 +256,14 @@ MUTATIONS = (
         "the own copy counts at Persisted",
         replication.Replication,
         "_durable_at",
-        "return self._voter.durable_index",
-        "return self._voter.log.last_index",
+        "return self._raft.durable_index",
+        "return self._raft.log.last_index",
         script("own_disk"),
         "4: 2 is committed, and only on",
     ),
     Mutation(
         "a follower acknowledges what is durable",
-        Following,
+        Follower,
         "_answer",
         "turn.after_writes(Send(",
         "turn.at_once(Send(",
@@ -257,16 +272,16 @@ MUTATIONS = (
     ),
     Mutation(
         "a follower acknowledges again what is durable",
-        Following,
+        Follower,
         "_answer",
-        "min(match, voter.durable_index) if ok else match",
+        "min(match, raft.durable_index) if ok else match",
         "match",
         scripts.test_slow_disks_of_followers_take_no_lease,
         "acknowledges \\d+, holds \\d+",
     ),
     Mutation(
         "a follower commits what matches",
-        Following,
+        Follower,
         "append",
         "min(message.commit_index, match)",
         "message.commit_index",
@@ -275,7 +290,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a follower compares terms",
-        Following,
+        Follower,
         "_conflict",
         "if term == message.prev_term:",
         "if True:",
@@ -284,7 +299,7 @@ MUTATIONS = (
     ),
     Mutation(
         "an order follows its commit",
-        Voter,
+        RaftState,
         "has_committed",
         "return self.applied_index < self.commit_index",
         'return self.applied_index < (self.log.last_index if self.role == "leader" else self.commit_index)',
@@ -328,6 +343,15 @@ MUTATIONS = (
         "overlap under forbid",
     ),
     Mutation(
+        "apply checks again: the lock",
+        ticks.Ticks,
+        "_holds",
+        "if not self._state.locks.lets_in(state.job, item):",
+        "if False:",
+        locks.test_two_jobs_with_one_lock_are_run_in_the_same_instant,
+        "19: .* runs beside .* in spite of lock db",
+    ),
+    Mutation(
         "apply checks again: the pause",
         ticks.Ticks,
         "_holds",
@@ -349,7 +373,7 @@ MUTATIONS = (
         "apply checks again: the cluster is unused",
         cluster.Cluster,
         "dissolve",
-        "if not self._state.is_virgin():",
+        "if not self._state.unused:",
         "if False:",
         scripts.test_a_cluster_that_is_used_in_the_instant_of_its_end_goes_on,
         "a cluster with a job dissolves",
@@ -392,10 +416,10 @@ MUTATIONS = (
     ),
     Mutation(
         "who says that all is paused has paused it",
-        cluster.Cluster,
-        "pause",
-        "if entry.paused and not self._state.paused:",
-        "if False:",
+        Pauses,
+        "_pause_all",
+        "self._state.paused = True",
+        "pass",
         partial(scripts.test_who_has_answered_reads_its_write_after_a_crash, "pause"),
         "14: host. says that paused=True is written",
     ),
@@ -410,8 +434,8 @@ MUTATIONS = (
     ),
     Mutation(
         "a pause is written down",
-        cluster.Cluster,
-        "pause",
+        Pauses,
+        "_pause_all",
         "self._write_pauses()",
         "pass",
         scripts.test_the_disks_of_all_hold_all_that_their_agents_know,
@@ -457,8 +481,8 @@ MUTATIONS = (
         "an answer follows its row",
         runner.Runner,
         "run",
-        "turn.after_writes(Send(sender, RunAck(self._fence, acks)))",
-        "turn.at_once(Send(sender, RunAck(self._fence, acks)))",
+        "turn.after_writes(Send(sender, RunAck(self.obeyed.fence, acks)))",
+        "turn.at_once(Send(sender, RunAck(self.obeyed.fence, acks)))",
         scripts.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
         "accepts before it is written down",
     ),
@@ -466,7 +490,7 @@ MUTATIONS = (
         "the mark T",
         runner.Runner,
         "_accept",
-        "order.start_by_cluster_us <= self._mark_cluster_us",
+        "order.start_by_cluster_us <= self.obeyed.mark_cluster_us",
         "False",
         partial(unnamed, scripts.a_copy_hangs, 150),
         "6: .* started twice",
@@ -475,7 +499,7 @@ MUTATIONS = (
         "the fence",
         runner.Runner,
         "run",
-        "message.fence < self._fence",
+        "message.fence < self.obeyed.fence",
         "False",
         scripts.test_an_order_of_an_old_leader_is_stale,
         "9: an order of .* is obeyed",
@@ -484,7 +508,7 @@ MUTATIONS = (
         "the fence of a kill",
         runner.Runner,
         "stop",
-        "message.fence < self._fence",
+        "message.fence < self.obeyed.fence",
         "False",
         scripts.test_a_kill_of_an_old_leader_is_stale,
         "9: an order of .* is obeyed",
@@ -541,9 +565,9 @@ MUTATIONS = (
     ),
     Mutation(
         "start_by holds again after a restart",
-        runner.Runner,
+        SlotQueue,
         "_wait",
-        "if seen.session == self._session:",
+        "if seen.incarnation == self._incarnation:",
         "if True:",
         scripts.test_what_waits_for_a_slot_waits_no_longer_than_start_by_after_a_restart,
         "it starts after start_by",
@@ -586,8 +610,8 @@ MUTATIONS = (
     ),
     Mutation(
         "outcomes are cut by their bytes",
-        runner.Runner,
-        "_send_outbox",
+        outbox.Outbox,
+        "take",
         "json_bytes, MESSAGE_ITEMS_BYTES",
         "json_bytes, 1 << 40",
         scripts.test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same,
@@ -631,25 +655,25 @@ MUTATIONS = (
     ),
     Mutation(
         "a higher generation ends the old one",
-        Encounters,
+        Merging,
         "outlived",
-        "if generation <= self._runner.fence.generation:",
+        "if generation <= self._obeyed.fence.generation:",
         "if True:",
         scripts.test_a_survivor_goes_on_alone_and_the_dead_come_back_as_newcomers,
         "the old generation lives on",
     ),
     Mutation(
         "a member's word makes no other cluster",
-        Gate,
+        Handshake,
         "heard",
-        "self.found(Found(profile.endpoint.host, profile.endpoint.gate_port, profile.node_id), turn)",
-        "self._encounters.met(hello.cluster, turn, virgin=hello.virgin)",
+        "self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)",
+        "self._merging.met(hello.cluster, turn, unused=hello.unused)",
         partial(senders.test_a_member_s_word_makes_no_other_cluster, "", silent=False),
         "an unused cluster dissolves",
     ),
     Mutation(
         "who was refused moves nothing",
-        Gate,
+        Handshake,
         "heard",
         "self._why_not(hello, member)",
         "False",
@@ -667,10 +691,10 @@ MUTATIONS = (
     ),
     Mutation(
         "a generation outranks every term",
-        runner.Runner,
+        Obeyed,
         "enter",
         "Fence(generation, 0)",
-        "self._fence",
+        "self.fence",
         scripts.test_a_worker_follows_a_recovery,
         "orders of the old generation still count",
     ),
@@ -685,9 +709,9 @@ MUTATIONS = (
     ),
     Mutation(
         "a snapshot is acknowledged",
-        Following,
+        Follower,
         "append",
-        "match=voter.commit_index",
+        "match=raft.commit_index",
         "match=0",
         scripts.test_a_follower_far_behind_gets_a_snapshot,
         "the follower gets nothing after its snapshot",
@@ -696,7 +720,7 @@ MUTATIONS = (
         "a snapshot that died with its receiver is sent again",
         replication.Replication,
         "appended",
-        "0 <= message.last_index < voter.log.base_index",
+        "0 <= message.last_index < raft.log.base_index",
         "False",
         scripts.test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one,
         "the follower gets nothing",
@@ -721,7 +745,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a leader with a mute disk steps down",
-        Voter,
+        RaftState,
         "syncing_since_us",
         "return self._unsynced[0][2] if self._unsynced else None",
         "return None",
@@ -732,14 +756,14 @@ MUTATIONS = (
         "the lease counts from the sending",
         replication.Replication,
         "appended",
-        "max(one.acked_sent_us, message.sent_boot_us)",
-        "turn.now.boot_us",
+        "one.acked_sent_us, one.promised_us = message.sent_boot_us, message.patience_us",
+        "one.acked_sent_us, one.promised_us = turn.now.boot_us, message.patience_us",
         scripts.test_a_leader_whose_answers_come_late_stops_before_another_one_leads,
         "lead in the same instant",
     ),
     Mutation(
         "the leader's verdict needs another watcher",
-        ring.Membership,
+        Ring,
         "_has_failed",
         "not watchers or any(node_id in self._heard[one].beat.suspects for one in watchers)",
         "True",
@@ -750,7 +774,7 @@ MUTATIONS = (
         "a cold start waits for those that still start",
         leader.Leading,
         "_name_candidates",
-        "self._cold = early and len(found) < len(staying)",
+        "self._cold = early and bool(unheard)",
         "self._cold = False",
         partial(scripts.test_after_a_cold_start_ticks_wait_for_those_that_still_start, comes_back=True),
         "ticks of an agent that may still start are decided",
@@ -759,7 +783,7 @@ MUTATIONS = (
         "pre-vote",
         Election,
         "_ask",
-        'voter.become("asking")',
+        'raft.become("asking")',
         "return self._stand(turn)",
         script("cut_off_and_back"),
         "c: term=1 expected, \\d+ found",
@@ -768,7 +792,7 @@ MUTATIONS = (
         "pre-vote, in a whole cluster",
         Election,
         "_ask",
-        'voter.become("asking")',
+        'raft.become("asking")',
         "return self._stand(turn)",
         partial(scripts.test_a_cut_between_two_of_three_changes_no_term, middle_leads=False),
         "terms rise",
@@ -777,7 +801,7 @@ MUTATIONS = (
         "who hears its leader is sticky",
         Election,
         "vote",
-        "message.term > voter.term and not message.hand_over and not self._lost_leader(turn)",
+        "message.term > raft.term and not message.hand_over and not self._lost_leader(turn)",
         "False",
         script("deaf_to_higher_terms"),
         "b: term=1 expected, 2 found",
@@ -793,9 +817,9 @@ MUTATIONS = (
     ),
     Mutation(
         "a fence is of one cluster",
-        runner.Runner,
+        Obeyed,
         "enter",
-        "if self._cluster:",
+        "if self.cluster:",
         "if False:",
         scripts.test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own,
         "no order is obeyed",
@@ -832,7 +856,7 @@ MUTATIONS = (
         runner.Runner,
         "resume",
         "self._unconfirmed.add(seen.execution_id)",
-        "heapq.heappush(self._due, (seen.order.due_cluster_us, seen.execution_id))",
+        "self._queue.add(seen.order.due_cluster_us, seen.execution_id)",
         scripts.test_a_copy_made_while_orders_are_armed_starts_none_of_them,
         "6: .* started twice",
     ),
@@ -847,7 +871,7 @@ MUTATIONS = (
     ),
     Mutation(
         "no voter is let in that remembers nothing",
-        Gate,
+        Handshake,
         "_why_not",
         "member.voter and not hello.cluster",
         "False",
@@ -955,7 +979,7 @@ MUTATIONS = (
     ),
     Mutation(
         "silence is forgiven after an own pause",
-        ring.Membership,
+        Ring,
         "forgive_own_pause",
         "if pause_us > 0:",
         "if False:",
@@ -964,7 +988,7 @@ MUTATIONS = (
     ),
     Mutation(
         "an old word lets nobody in",
-        Stewardship,
+        MemberChanges,
         "admit",
         "0 <= message.roster_index < self._removed_index",
         "False",
@@ -973,7 +997,7 @@ MUTATIONS = (
     ),
     Mutation(
         "who remembers that it was a member is refused",
-        Gate,
+        Handshake,
         "_claimed",
         "hello.remembers if hello.remembers == self._known.cluster else hello.cluster",
         "hello.cluster",
@@ -982,11 +1006,11 @@ MUTATIONS = (
     ),
     Mutation(
         "who is refused forms no cluster",
-        Gate,
+        Handshake,
         "_refused",
         "self._admission.heard_of_cluster(turn.now.boot_us)",
         "pass",
-        scripts.test_who_is_refused_forms_no_cluster_of_its_own,
+        partial(not_joined, scripts.test_who_is_refused_forms_no_cluster_of_its_own),
         "it was a cluster of its own, and began anew",
     ),
     Mutation(
@@ -1000,7 +1024,7 @@ MUTATIONS = (
     ),
     Mutation(
         "who forms a cluster looks for none",
-        Gate,
+        Handshake,
         "remembered",
         " or self._known.is_forming()",
         "",
@@ -1011,8 +1035,8 @@ MUTATIONS = (
         "nobody waits for one that looks for its own",
         Admission,
         "heard_newcomer",
-        "profile.eligible and (not remembers or bool(self._remembers()))",
-        "profile.eligible",
+        "profile.can_vote and (not remembers or bool(self._remembers()))",
+        "profile.can_vote",
         scripts.test_who_looks_for_its_own_cluster_keeps_nobody_from_forming_one,
         "18: no leader",
     ),
@@ -1020,14 +1044,14 @@ MUTATIONS = (
         "who forms a cluster forgets whom it obeyed",
         Leadership,
         "elected",
-        "self._runner.enter(formed.cluster if formed else self._settings.cluster, 0, turn)",
+        "self._obeyed.enter(formed.cluster if formed else self._settings.cluster, 0, turn)",
         "pass",
         scripts.test_a_former_worker_that_forms_a_cluster_obeys_itself,
         "no order is obeyed",
     ),
     Mutation(
         "what is too late does not run",
-        runner.Runner,
+        SlotQueue,
         "_wait",
         "heapq.heappush(self._given_up, (until, execution_id))",
         "pass",
@@ -1036,34 +1060,71 @@ MUTATIONS = (
     ),
     Mutation(
         "a protocol waits for the last to announce it",
-        Stewardship,
-        "_watch_protocol",
-        "spoken.append(beat.profile.protocol)",
-        "pass",
+        Upgrades,
+        "_too_old",
+        "if beat.profile.protocol < needed:",
+        "if False:",
         upgrades.test_nothing_new_is_written_until_the_last_is_upgraded,
-        "the cluster speaks protocol 2, this agent only 1",
+        TOO_OLD,
     ),
     Mutation(
         "a voter that is away is waited for",
-        Stewardship,
-        "_watch_protocol",
-        "elif node_id in holders:",
+        Upgrades,
+        "_too_old",
+        "elif member.node_id in holders:",
         "elif False:",
         upgrades.test_a_voter_that_is_away_is_waited_for,
         "the cluster moves on without a voter",
     ),
     Mutation(
         "nothing of a later protocol is written before",
-        Ledger,
+        RaftLedger,
         "_body",
         "if needed > spoken:",
         "if False:",
-        upgrades.test_nothing_new_is_written_until_the_last_is_upgraded,
-        "the log holds an entry that this agent cannot read",
+        upgrades.test_the_log_takes_nothing_that_the_cluster_does_not_speak,
+        "a later entry stands in the log",
+    ),
+    Mutation(
+        "the leader tells where everybody is",
+        Heartbeats,
+        "_tell_places",
+        "turn.at_once(Send(one.node_id, news))",
+        "pass",
+        addresses.test_agents_of_the_first_release_learn_all_addresses_from_the_leader,
+        "not all reach each other",
+    ),
+    Mutation(
+        "a member that does not hear others is told where they are",
+        Heartbeats,
+        "_guide",
+        "if now_us < due_us:",
+        "if True:",
+        addresses.test_a_member_to_which_the_leader_s_word_got_lost_is_told_again,
+        "not all reach each other",
+    ),
+    Mutation(
+        "an address that leads to this machine is no other newcomer",
+        Admission,
+        "heard_newcomer",
+        "profile.node_id == self._node_id",
+        "False",
+        addresses.test_a_container_network_that_is_older_than_the_network_card,
+        "not all reach each other",
+    ),
+    Mutation(
+        "newcomers that know only a third learn of each other",
+        Admission,
+        "answer_as_newcomer",
+        "gates=tuple(gates[:GATES_MAX])",
+        "gates=()",
+        partial(addresses.test_two_members_that_know_only_the_first_find_each_other, 2),
+        "not all reach each other",
     ),
 )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mutation", MUTATIONS, ids=lambda one: one.rule.replace(" ", "_"))
 def test_a_rule_taken_out_is_missed(mutation: Mutation, monkeypatch: pytest.MonkeyPatch) -> None:
     """The story that holds with the rule breaks without it, and for that reason."""

@@ -13,18 +13,17 @@ from typing import Any
 import msgspec
 import pytest
 
-from meshcron import commands, entries, messages
+from meshcron import commands, entries, ledger_messages, messages
 from meshcron.core import effects
 from meshcron.core.events import Found, KnockAnswered, MessageReceived, Proposed
-from meshcron.core.leader.intents import NO_MATCH
-from meshcron.core.ledger.ledger import Ledger
+from meshcron.core.ledger.ledger import RaftLedger
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.core.turn import Turn
 from meshcron.errors import Conflict, NoLeader, RefusedByMembers, UnknownJob
 from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US, Execution, History, Job, Member, Status, Token, execution_id
 from meshcron.rows import SeenRow
-from meshcron.runtime.peers.forwarding import OtherAgents
-from meshcron.runtime.status import ALIVE, FAILED, Facts, Standing
+from meshcron.runtime.peers.forwarding import MeshForwarder
+from meshcron.runtime.status import ALIVE, FAILED, AgentStatus, Facts
 from tests.simulation.cluster import SHORT, Cluster, Host, Weather, unlike
 from tests.simulation.invariants import check_bounds, check_fold, check_recorded, check_same_everywhere
 from tests.simulation.test_cluster_seeds import keeps_its_promise
@@ -174,7 +173,7 @@ def changed(target: str, value: object) -> Iterator[None]:
 
 def intents_in(effect: effects.Effect) -> list[entries.Intent]:
     """The decisions that an Append carries."""
-    if not isinstance(effect, effects.Send) or not isinstance(effect.message, messages.Append):
+    if not isinstance(effect, effects.Send) or not isinstance(effect.message, ledger_messages.Append):
         return []
     found = [entries.decode(body) for body in effect.message.payload]
     return [item for entry in found if isinstance(entry, entries.Intents) for item in entry.items]
@@ -371,6 +370,7 @@ def test_a_start_that_only_the_dead_leader_has_recorded_is_owed_by_the_next_one(
 # orders that hang, hurry and overtake
 
 
+@pytest.mark.slow
 def test_17_a_copy_of_an_order_that_hung_for_an_hour_starts_nothing() -> None:
     """The agent has long forgotten the execution, and even the hour: its durable mark has not."""
     a_copy_hangs(3_600)
@@ -381,6 +381,7 @@ def nobody_names_the_start() -> AbstractContextManager[None]:
     return changed("meshcron.core.leader.leader.Leading._start_of", lambda _leading, _node_id: "")
 
 
+@pytest.mark.slow
 def test_17_nor_does_a_copy_that_does_not_name_the_start_it_is_for() -> None:
     """Such a one is refused because of the mark alone."""
     with nobody_names_the_start():
@@ -421,9 +422,10 @@ def a_copy_hangs(hung_s: int) -> None:
     at_end(world)
 
 
-def far_away(timing: Timing) -> tuple[Cluster, int, int]:
+def far_away(timing: Timing, learning_seconds: float = 0) -> tuple[Cluster, int, int]:
     """Three voters whose messages take 300 ms, more or less: they overtake one another, and many come twice. Lasts a
-    minute; returns the job of each second on all of them, and by how much the term rose."""
+    minute after the first `learning_seconds`; returns the job of each second on all of them, and by how much the term
+    rose in that minute."""
     world = Cluster(16, timing)
     for at in range(3):
         world.add({"role": "web", "at": str(at)})
@@ -431,8 +433,10 @@ def far_away(timing: Timing) -> tuple[Cluster, int, int]:
         host.start()
     voters_are(world, 3)
     world.lasts_us = 1000
-    uid, term = put(world, "tick", concurrency="allow"), led(world).agent.ledger.term
+    uid = put(world, "tick", concurrency="allow")
     world.weather = Weather(delay_us=(150_000, 450_000), duplicate=0.2)
+    world.run_for(learning_seconds)
+    term = max(host.agent.ledger.term for host in world.hosts)
     world.run_for(60)
     rose = max(host.agent.ledger.term for host in world.hosts) - term
     at_end(world)
@@ -448,10 +452,12 @@ def test_16_delay_jitter_reorder_and_duplicates() -> None:
     assert len(ended) > 3 * 60
 
 
-def test_16_delay_jitter_reorder_and_duplicates_are_too_much_for_the_times_of_a_lan() -> None:
-    """A lease there is shorter than two journeys, so leaders come and go; the promise holds all the same (`at_end`)."""
-    world, uid, rose = far_away(SHORT)
-    assert rose > 0
+@pytest.mark.slow
+def test_16_delay_jitter_reorder_and_duplicates_take_no_leader_with_the_times_of_a_lan() -> None:
+    """A lease there begins shorter than two journeys. The leader measures that and asks the others to wait longer.
+    After some elections, within 15 seconds, no leader is lost any more."""
+    world, uid, rose = far_away(SHORT, learning_seconds=15)
+    assert rose == 0
     ended = {one.status for one in runs_of(world, uid) if one.status.final}
     assert ended <= {Status.SUCCESS, Status.SKIPPED, Status.LOST}
 
@@ -551,7 +557,7 @@ def test_a_kill_of_an_old_leader_is_stale() -> None:
     """It comes out of a queue like the order above. What runs goes on until the leader that is obeyed by now wants its
     end, too."""
     world = grown(68)
-    target = world.add({"role": "web", "at": "3"}, eligible=False)
+    target = world.add({"role": "web", "at": "3"}, can_vote=False)
     target.start()
     voters_are(world, 3)
     old = led(world)
@@ -605,7 +611,7 @@ def test_the_parameters_of_a_run_are_told_to_its_agents_only() -> None:
     """They may be secret, and PUB is heard by whoever listens to a topic: such an order goes to each target by itself,
     also when it is repeated to all by the next leader. One without parameters is published."""
     world = grown(49)
-    worker = world.add({"role": "db", "at": "3"}, eligible=False)
+    worker = world.add({"role": "db", "at": "3"}, can_vote=False)
     worker.start()
     voters_are(world, 3)
     put(world, "plain", "@manually", tags={"role": "web"})
@@ -780,7 +786,7 @@ def test_only_a_run_that_is_lost_may_be_overlapped_by_one_that_forbids_it() -> N
     """Its agent is cut off while it runs: the record says lost, which means that it may still run, and it does. Any
     other word on it would say that it is over."""
     world = grown(53)
-    workers = [world.add({"role": "db"}, eligible=False) for _ in range(2)]
+    workers = [world.add({"role": "db"}, can_vote=False) for _ in range(2)]
     for worker in workers:
         worker.start()
     voters_are(world, 3)
@@ -834,10 +840,10 @@ def test_a_job_that_is_edited_before_it_is_run_runs_as_edited() -> None:
 def test_a_tick_that_is_decided_twice_runs_once() -> None:
     """A leader that forgets what it has in the log: an entry comes again when its tick has long run."""
     world = grown(50)
-    propose = Ledger.propose
+    propose = RaftLedger.propose
     decided: list[entries.Intents] = []
 
-    def again(ledger: Ledger, entry: entries.Entry, turn: Turn) -> int:
+    def again(ledger: RaftLedger, entry: entries.Entry, turn: Turn) -> int:
         index = propose(ledger, entry, turn)
         if isinstance(entry, entries.Intents):
             decided.append(entry)
@@ -845,7 +851,7 @@ def test_a_tick_that_is_decided_twice_runs_once() -> None:
                 propose(ledger, decided[0], turn)
         return index
 
-    with changed("meshcron.core.ledger.ledger.Ledger.propose", again):
+    with changed("meshcron.core.ledger.ledger.RaftLedger.propose", again):
         uid = put(world, "tick", tags={"role": "web:1"}, concurrency="allow")
         world.run_for(6)
         at_end(world)
@@ -856,16 +862,16 @@ def test_a_tick_that_is_decided_twice_runs_once() -> None:
 
 def followed_by(found: Callable[[entries.Entry], entries.Entry | None]) -> AbstractContextManager[None]:
     """Another entry stands in the log right behind one, before either is applied: decided a moment too early."""
-    propose_all = Ledger.propose_all
+    propose_all = RaftLedger.propose_all
 
-    def more(ledger: Ledger, some: Sequence[entries.Entry], turn: Turn) -> int:
+    def more(ledger: RaftLedger, some: Sequence[entries.Entry], turn: Turn) -> int:
         index = propose_all(ledger, some, turn)
         for entry in some:
             if another := found(entry):
                 propose_all(ledger, (another,), turn)
         return index
 
-    return changed("meshcron.core.ledger.ledger.Ledger.propose_all", more)
+    return changed("meshcron.core.ledger.ledger.RaftLedger.propose_all", more)
 
 
 def a_minute_later(decided: entries.Intents) -> entries.Intents:
@@ -1060,7 +1066,9 @@ def test_a_bully_that_answers_and_stays_mute_blocks_nobody() -> None:
     bully = others[-1]
 
     def tap(host: Host, effect: effects.Effect) -> bool:
-        return host is bully and isinstance(getattr(effect, "message", None), messages.Vote | messages.PreVote)
+        return host is bully and isinstance(
+            getattr(effect, "message", None), ledger_messages.Vote | ledger_messages.PreVote
+        )
 
     world.tap = tap
     old.crash()
@@ -1109,7 +1117,7 @@ def test_a_new_leader_says_so_at_once() -> None:
     """A worker holds no log, so no Append tells it: it hears one beat in the moment in which the new leader may act,
     and the next one a beat later. Three times, for a beat that was due anyhow would do as well."""
     world = grown(14)
-    worker = world.add(eligible=False)
+    worker = world.add(can_vote=False)
     worker.start()
     world.run_for(5)
     beats: list[int] = []
@@ -1153,7 +1161,7 @@ def test_a_leader_that_was_stopped_finds_its_lease_void_before_it_acts() -> None
         message = getattr(effect, "message", None)
         if host is old and isinstance(message, messages.Run) and message.fence.term <= term:
             said.append(message)
-        if host is old and isinstance(message, messages.Append) and message.term <= term:
+        if host is old and isinstance(message, ledger_messages.Append) and message.term <= term:
             said.append(message)
         return False
 
@@ -1170,7 +1178,7 @@ def test_a_leader_whose_answers_come_late_stops_before_another_one_leads() -> No
     long ago it was heard, not that it is: the others wait no longer than from then on."""
     world = grown(52)
     old = led(world)
-    world.hold = lambda _source, target, message: target is old and isinstance(message, messages.Appended)
+    world.hold = lambda _source, target, message: target is old and isinstance(message, ledger_messages.Appended)
     world.run_for(0.3)
     world.split([old])
     hung, world.hung = world.hung, []
@@ -1240,6 +1248,7 @@ def test_a_leader_cut_off_says_so_at_once() -> None:
 # disks and logs
 
 
+@pytest.mark.slow
 def test_a_machine_with_a_new_disk_takes_its_old_name_and_then_its_seat() -> None:
     """The old identity keeps its vote until a majority has replaced it; nobody votes in its name. Then it is gone."""
     with changed("meshcron.core.ledger.voters.DEAD_US", 40 * SECOND_US):
@@ -1266,7 +1275,7 @@ def test_a_worker_with_a_new_disk_is_one_member() -> None:
     """It has no seat to give up: with its name the old identity is gone in one entry, and what was open on it is lost,
     not open for a minute more, nor its ticks recorded twice from then on."""
     world = grown(17)
-    machine = world.add({"at": "3"}, eligible=False)
+    machine = world.add({"at": "3"}, can_vote=False)
     machine.start()
     voters_are(world, 3)
     world.run_for(2)
@@ -1312,7 +1321,7 @@ def test_a_follower_far_behind_gets_a_snapshot() -> None:
         world.tap = tap
         world.heal()
         world.run_for(3)
-        assert sent == [lagging.node_id]
+        assert sent == [lagging.node_id], "the follower gets nothing after its snapshot but another one"
         ours, theirs = led(world).agent.state, lagging.agent.state
         assert theirs.applied[0] >= ours.applied[0] - 3, "the follower gets nothing after its snapshot"
         lagging.crash()
@@ -1364,7 +1373,8 @@ def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
         at_end(world)
 
 
-@pytest.mark.parametrize("seed", [4, 7, 13, 17])
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", [4, 15, 17])
 def test_seeds_whose_followers_lack_too_much_of_a_short_log(seed: int) -> None:
     """Two such were stuck for ever, and so would these be if what a follower says to a snapshot did not count."""
     assert keeps_its_promise(seed).happened["snapshot"]
@@ -1377,7 +1387,7 @@ def test_a_snapshot_that_comes_late_takes_nothing_back() -> None:
     follows, away = (host for host in world.hosts if host is not leader)
     world.run_for(1)
     world.split([away])
-    world.hold = lambda source, to, message: to is follows and isinstance(message, messages.Append)
+    world.hold = lambda source, to, message: to is follows and isinstance(message, ledger_messages.Append)
     for paused in (True, False):
         leader.give(Proposed(f"pause-{paused}", commands.SetPaused(paused=paused)))
     both = list(world.hung)
@@ -1472,7 +1482,7 @@ def test_a_follower_whose_disk_went_back_votes_no_more() -> None:
     def tap(_host: Host, effect: effects.Effect) -> bool:
         if not isinstance(effect, effects.Send) or effect.to != behind.node_id:
             return False
-        return isinstance(effect.message, messages.Append) and bool(effect.message.heads)
+        return isinstance(effect.message, ledger_messages.Append) and bool(effect.message.heads)
 
     world.tap = tap
     put(world, "kept", tags={"at": str(leader.number)})  # nothing is open for long on whoever is gone
@@ -1504,7 +1514,7 @@ def test_a_voter_that_has_its_identity_alone_is_let_in_by_nobody() -> None:
     def tap(_host: Host, effect: effects.Effect) -> bool:
         if not isinstance(effect, effects.Send) or effect.to != behind.node_id:
             return False
-        return isinstance(effect.message, messages.Append) and bool(effect.message.heads)
+        return isinstance(effect.message, ledger_messages.Append) and bool(effect.message.heads)
 
     world.tap = tap
     put(world, "kept", tags={"at": str(leader.number)})
@@ -1535,10 +1545,10 @@ def test_late_answers_accuse_nobody() -> None:
     world = grown(62)
     slow = follower(world)
     put(world, "tick", tags={"role": "web:1"})
-    hung: list[messages.Appended] = []
+    hung: list[ledger_messages.Appended] = []
 
     def hold(source: Host, _target: Host, message: messages.Message) -> bool:
-        if source is not slow or not isinstance(message, messages.Appended) or world.random.random() < 0.5:
+        if source is not slow or not isinstance(message, ledger_messages.Appended) or world.random.random() < 0.5:
             return False
         hung.append(message)
         return True
@@ -1617,7 +1627,7 @@ def test_an_agent_that_starts_again_at_once_is_no_copy() -> None:
     put(world, "tick", tags={"at": str(again.number)}, concurrency="allow")
     for _ in range(3):
         again._agent = None  # no connection is seen to close: its machine lost power
-        again.session += 1
+        again.incarnation += 1
         world.run_for(0.1)
         again.start()
         world.run_for(4)
@@ -1631,7 +1641,7 @@ def let_hear(copied: Host, leader: Host) -> None:
     world = leader.world
     world.cuts |= {(copied, host) for host in world.hosts if host is not copied}
     welcome = messages.Welcome(
-        profile=leader.agent.profile(),
+        profile=leader.agent.known.profile(),
         cluster=leader.agent.cluster,
         generation=0,
         roster_index=leader.agent.state.roster_index + 1,
@@ -1734,11 +1744,11 @@ def test_a_voter_cut_off_while_its_cluster_dissolved_follows_it() -> None:
     world = grown(69)
     cut_off = follower(world)
     world.split([cut_off])
-    lived_in = world.add()
-    world.cuts |= {pair for host in world.hosts for pair in ((host, lived_in), (lived_in, host))}
-    lived_in.start()
+    used = world.add()
+    world.cuts |= {pair for host in world.hosts for pair in ((host, used), (used, host))}
+    used.start()
     world.run_for(5)
-    lived_in.give(Proposed("put", commands.PutJob(Job(name="mine", schedule="@every 1h", command="true"))))
+    used.give(Proposed("put", commands.PutJob(Job(name="mine", schedule="@every 1h", command="true"))))
     world.run_for(1)
     gone = cut_off.agent.cluster
     world.cuts = {pair for pair in world.cuts if cut_off in pair}
@@ -1747,7 +1757,7 @@ def test_a_voter_cut_off_while_its_cluster_dissolved_follows_it() -> None:
     assert cut_off.agent.cluster == gone
     world.heal()
     world.run_for(45)
-    assert {host.agent.cluster for host in world.hosts} == {lived_in.agent.cluster}
+    assert {host.agent.cluster for host in world.hosts} == {used.agent.cluster}
     assert len(led(world).agent.state.members) == 4
     at_end(world)
 
@@ -1796,7 +1806,7 @@ def test_a_worker_that_heard_nothing_of_the_end_of_its_cluster_follows() -> None
     """It holds no log, so nobody tells it; the machine whose cluster it was in belongs to the other one by now."""
     world = Cluster(52)
     one, other = world.add(), world.add()
-    workers = [world.add(eligible=False) for _ in range(2)]
+    workers = [world.add(can_vote=False) for _ in range(2)]
     world.split([one, workers[0]], [other, workers[1]])
     for host in world.hosts:
         host.start()
@@ -1821,7 +1831,7 @@ def obey_in_a_higher_term(world: Cluster, worker: Host) -> None:
         world.run_for(3)
     put(world, "tick", tags={"role": "worker"}, concurrency="allow")
     world.run_for(4)
-    assert worker.agent.runner.fence.term > 2
+    assert worker.agent.runner.obeyed.fence.term > 2
 
 
 def test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own() -> None:
@@ -1830,7 +1840,7 @@ def test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own() -> None:
     world = Cluster(76)
     for at in range(3):
         world.add({"at": str(at)}).turn_clock(3_600 * SECOND_US)
-    worker = world.add({"role": "worker"}, eligible=False)
+    worker = world.add({"role": "worker"}, can_vote=False)
     for host in world.hosts:
         host.start()
     voters_are(world, 3)
@@ -1853,7 +1863,7 @@ def test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own() -> None:
 def test_a_worker_cut_off_stays_with_its_cluster() -> None:
     """Another cluster of its key answers, and its own is silent: it was not dissolved, so it waits."""
     world = Cluster(53)
-    home, worker, away = world.add(), world.add(eligible=False), world.add()
+    home, worker, away = world.add(), world.add(can_vote=False), world.add()
     world.split([home, worker], [away])
     for host in world.hosts:
         host.start()
@@ -1866,7 +1876,7 @@ def test_a_worker_cut_off_stays_with_its_cluster() -> None:
     assert (worker.agent.cluster, worker.node_id) == (cluster, node_id)
 
 
-def test_a_lived_in_cluster_absorbs_an_unused_one_whatever_their_ids() -> None:
+def test_a_used_cluster_absorbs_an_unused_one_whatever_their_ids() -> None:
     """And a job that was put is never given up for a cluster without any."""
     for seed in (21, 22):
         world = Cluster(seed)
@@ -1880,7 +1890,7 @@ def test_a_lived_in_cluster_absorbs_an_unused_one_whatever_their_ids() -> None:
         world.heal()
         world.run_for(20)
         assert one.agent.cluster == other.agent.cluster
-        assert [view.job.name for view in led(world).agent.state.job_views()] == ["mine"]
+        assert sorted(led(world).agent.state.uids) == ["mine"]
         at_end(world)
 
 
@@ -1903,7 +1913,7 @@ def test_who_asks_a_cluster_that_goes_over_is_refused_at_once() -> None:
     assert old.agent.ledger.last_index == last
 
 
-def test_two_lived_in_clusters_do_not_merge() -> None:
+def test_two_used_clusters_do_not_merge() -> None:
     """Both hold somebody's jobs: a person decides, and is told on both."""
     world = Cluster(23)
     one, other = world.add(), world.add()
@@ -1985,6 +1995,7 @@ def test_of_three_that_expect_each_other_nobody_forms_a_cluster_alone() -> None:
     assert not any(host.agent.cluster for host in early), "two of three that are expected form a cluster"
     late.start()
     voters_are(world, 3, 10)
+    world.run_for(0.05)  # the last change of the voters is on its way to the disk, where the steps are read
     assert {host.agent.cluster for host in world.hosts} == {led(world).agent.cluster}
     first, *_ = steps = single_steps(world)
     assert [len(voters) for voters in steps] == [1, 2, 3]
@@ -2018,7 +2029,7 @@ def test_who_votes_changes_once_the_last_change_is_committed() -> None:
 
     def tap(host: Host, effect: effects.Effect) -> bool:
         message = getattr(effect, "message", None)
-        bodies = message.payload if isinstance(message, messages.Append) else ()
+        bodies = message.payload if isinstance(message, ledger_messages.Append) else ()
         if any(isinstance(entries.decode(body), entries.Roster) for body in bodies):
             for other in world.hosts[1:]:
                 other.hanging_disk = True
@@ -2044,7 +2055,7 @@ def test_a_new_member_runs_what_matches_it_before_its_first_beat() -> None:
     new.start()
     leader = led(world)
     assert world.run_until(lambda: leader.agent.state.member_of(new.node_id) is not None, 20), world.describe()
-    assert leader.agent.membership.beat_of(new.node_id) is None
+    assert leader.agent.ring.beat_of(new.node_id) is None
     run_now(world, "new")
     world.run_for(5)
     assert [(one.agent, one.status) for one in runs_of(world, uid)] == [(new.name, Status.SUCCESS)]
@@ -2104,7 +2115,7 @@ def test_a_knock_that_hung_lets_nobody_back_in() -> None:
     """A gate's word to the leader comes when its newcomer was a member, and was removed: also at the next leader."""
     world = grown(91, 4)
     leaving = next(host for host in world.hosts if host.node_id not in led(world).agent.ledger.voters)
-    beat = led(world).agent.membership.beat_of(leaving.node_id)
+    beat = led(world).agent.ring.beat_of(leaving.node_id)
     assert beat is not None
     hung = messages.Admit(beat.profile, None, led(world).agent.state.roster_index)
     ask(world, commands.RemoveMember(leaving.name))
@@ -2125,7 +2136,7 @@ def test_a_knock_that_hung_lets_nobody_back_in() -> None:
 def test_a_worker_that_was_removed_while_it_was_down_stays_away() -> None:
     """It holds no log, and cannot know: but it remembers whose orders it obeyed, and is refused by that."""
     world = grown(92, 3)
-    worker = world.add({"role": "worker"}, eligible=False)
+    worker = world.add({"role": "worker"}, can_vote=False)
     worker.start()
     assert world.run_until(lambda: led(world).agent.state.member_of(worker.node_id) is not None, 20), world.describe()
     world.run_for(2)
@@ -2148,7 +2159,7 @@ def test_a_worker_of_before_a_recovery_that_starts_again_joins_as_a_new_one() ->
     world = grown(93, 3)
     survivor = follower(world)
     survivor.crash()
-    worker = world.add({"role": "worker"}, eligible=False)
+    worker = world.add({"role": "worker"}, can_vote=False)
     worker.start()
     assert world.run_until(lambda: led(world).agent.state.member_of(worker.node_id) is not None, 20), world.describe()
     world.run_for(2)
@@ -2254,13 +2265,13 @@ def test_who_looks_for_its_own_cluster_keeps_nobody_from_forming_one() -> None:
 def test_a_former_worker_that_forms_a_cluster_obeys_itself() -> None:
     """What it obeyed in another one had higher terms."""
     world = grown(95, 3)
-    worker = world.add({"role": "worker"}, eligible=False)
+    worker = world.add({"role": "worker"}, can_vote=False)
     worker.start()
     voters_are(world, 3)
     obey_in_a_higher_term(world, worker)
     for host in world.hosts:
         host.crash()
-    worker.eligible = True
+    worker.can_vote = True
     worker.start()
     with changed("meshcron.core.joining.admission.MISS_US", 5 * SECOND_US):
         assert led(world, 20) is worker
@@ -2299,42 +2310,42 @@ def test_a_voter_that_leaves_does_not_take_the_last_majority_along() -> None:
     at_end(world, restart=False)
 
 
-def others_of(host: Host) -> OtherAgents:
+def others_of(host: Host) -> MeshForwarder:
     """What its API asks who leads."""
-    return OtherAgents(host.agent, host.node_id, None, "", auth_on=True, index_on_disk=lambda: 0)  # type: ignore[arg-type]
+    return MeshForwarder(host.agent, host.node_id, None, "", auth_on=True, index_on_disk=lambda: 0)  # type: ignore[arg-type]
 
 
-def standing(host: Host) -> Standing:
+def standing(host: Host) -> AgentStatus:
     """What an agent says of itself."""
     facts = Facts(
         node_id=host.node_id, name=host.name, fingerprint="", slots=8, machine={}, started_wall_us=0, warnings=()
     )
-    return Standing(host.agent, facts, host.now)
+    return AgentStatus(host.agent, facts, host.now)
 
 
 REMOVED = "a member refuses this agent: it was removed from this cluster; start with an empty data directory"
+REMOVED_S = 8
+"""An agent asks why it hears no leader once an election would be over (handshake.UNLED_US)."""
 
 
-@pytest.mark.parametrize("eligible", [True, False], ids=["voter", "worker"])
-def test_a_removed_member_says_so(eligible: bool) -> None:
+@pytest.mark.parametrize("can_vote", [True, False], ids=["voter", "worker"])
+def test_a_removed_member_says_so(can_vote: bool) -> None:
     """Of itself, and to whoever wants it to do something; also after it was started again."""
     world = grown(51, 3)
-    leaving = world.add(eligible=eligible)
+    leaving = world.add(can_vote=can_vote)
     leaving.start()
     assert world.run_until(lambda: standing(leaving).why_not_ready() is None, 10)
-    if eligible:
+    if can_vote:
         leaving = next(one for one in world.hosts if one is not led(world))
     ask(world, commands.RemoveMember(leaving.name))
     assert world.run_until(lambda: led(world).agent.state.member_of(leaving.node_id) is None, 40), world.describe()
     world.hold = lambda source, target, message: target is leaving  # the others' sockets let it in no more
-    world.run_for(5)
-    assert standing(leaving).why_not_ready() == REMOVED
+    assert world.run_until(lambda: standing(leaving).why_not_ready() == REMOVED, REMOVED_S)
     with pytest.raises(RefusedByMembers, match="it was removed from this cluster"):
         others_of(leaving).where()
     leaving.crash()
     leaving.start()
-    world.run_for(5)
-    assert standing(leaving).why_not_ready() == REMOVED
+    assert world.run_until(lambda: standing(leaving).why_not_ready() == REMOVED, REMOVED_S)
     leaving.crash()
     at_end(world, restart=False)
 
@@ -2404,6 +2415,7 @@ def test_a_voter_of_higher_priority_is_handed_the_lead() -> None:
     assert max(world.late_us.values()) < 300_000, "the old leader stopped first, and ticks were armed"
 
 
+@pytest.mark.slow
 def test_an_agent_that_flaps_is_not_handed_the_lead_each_time() -> None:
     """At most one hand-over in five minutes, whoever comes back with whatever priority."""
     world = Cluster(27)
@@ -2483,7 +2495,7 @@ def test_a_worker_asks_at_another_worker_s_gate_who_leads() -> None:
     tells nothing by itself, but its gate answers."""
     world = grown(4)
     old = list(world.hosts)
-    cut_off, near = (world.add({"role": role}, eligible=False) for role in ("cut off", "near"))
+    cut_off, near = (world.add({"role": role}, can_vote=False) for role in ("cut off", "near"))
     for host in (cut_off, near):
         host.start()
     voters_are(world, 3)
@@ -2502,10 +2514,10 @@ def test_a_worker_asks_at_another_worker_s_gate_who_leads() -> None:
 # what a member says of itself changes
 
 
-def restarted(world: Cluster, host: Host, *, priority: int = 100, eligible: bool = True) -> None:
+def restarted(world: Cluster, host: Host, *, priority: int = 100, can_vote: bool = True) -> None:
     """Its agent starts again with other words."""
     host.crash()
-    host.priority, host.eligible = priority, eligible
+    host.priority, host.can_vote = priority, can_vote
     world.run_for(1)
     host.start()
 
@@ -2513,7 +2525,7 @@ def restarted(world: Cluster, host: Host, *, priority: int = 100, eligible: bool
 def facts_of(world: Cluster, host: Host) -> tuple[int, bool, bool]:
     """What is committed of a member: priority, eligible, voter."""
     member = member_of(led(world), host.node_id)
-    return member.priority, member.eligible, member.voter
+    return member.priority, member.can_vote, member.voter
 
 
 def member_puts(world: Cluster, host: Host) -> list[entries.MemberPut]:
@@ -2544,6 +2556,43 @@ def test_a_member_that_comes_back_with_another_priority_is_believed_once() -> No
     at_end(world)
 
 
+def test_a_machine_that_was_renamed_has_one_name_everywhere() -> None:
+    """Its next start says the new name, and all commit it, once. A new machine may have the old name then."""
+    world = grown(69)
+    world.lasts_us = 1000
+    uid = put(world, "there", tags={"at": "1"})
+    renamed, before = world.hosts[1], len(member_puts(world, world.hosts[1]))
+    old, renamed.name = renamed.name, "renamed"
+    restarted(world, renamed)
+    world.run_for(15)
+    assert {member_of(host, renamed.node_id).name for host in world.hosts} == {"renamed"}
+    assert len(member_puts(world, renamed)) == before + 1
+    works(world, uid)
+    assert runs_of(world, uid)[-5].agent == "renamed"
+    newcomer = world.add({"role": "web"})
+    newcomer.name = old
+    newcomer.start()
+    assert world.run_until(lambda: bool(newcomer.agent.cluster), 10)
+    assert member_of(led(world), newcomer.node_id).name == old
+    at_end(world)
+
+
+def test_a_machine_cannot_be_renamed_to_another_one() -> None:
+    """The name of a member stays that member's, also while it is silent: the renamed machine keeps its old one. It gets
+    the new one once that is free."""
+    world = grown(70)
+    renamed, holder = world.hosts[1], world.hosts[2]
+    old, renamed.name = renamed.name, holder.name
+    restarted(world, renamed)
+    holder.crash()
+    world.run_for(60)
+    assert member_of(led(world), renamed.node_id).name == old
+    assert member_of(led(world), holder.node_id).name == holder.name
+    holder.start()
+    world.run_for(10)
+    at_end(world)
+
+
 def test_a_voter_that_wants_no_vote_gives_up_its_seat_first() -> None:
     """Another one has its seat; only then it loses the right to it, and works on as a worker without the log."""
     world = grown(62, 4)
@@ -2552,7 +2601,7 @@ def test_a_voter_that_wants_no_vote_gives_up_its_seat_first() -> None:
     world.lasts_us = 1000
     uid = put(world, "there", tags={"at": str(quitter.number)})
     grew, told = len(single_steps(world)), len(member_puts(world, quitter))
-    restarted(world, quitter, eligible=False)
+    restarted(world, quitter, can_vote=False)
     assert world.run_until(lambda: facts_of(world, quitter) == (100, False, False), 20)
     voters_are(world, 3)
     assert [len(one) for one in single_steps(world)[grew:]] == [2, 3]
@@ -2574,7 +2623,7 @@ def test_a_voter_that_wants_no_vote_gives_up_its_seat_first() -> None:
 def test_a_worker_that_says_it_may_vote_stays_a_worker() -> None:
     """It need not have the cluster key, so its word is not enough: whoever took it over would be a voter."""
     world = grown(63)
-    worker = world.add({"role": "web", "at": "3"}, eligible=False)
+    worker = world.add({"role": "web", "at": "3"}, can_vote=False)
     worker.start()
     voters_are(world, 3)
     world.lasts_us = 1000
@@ -2597,7 +2646,7 @@ def test_a_majority_that_wants_no_vote_stays_until_it_is_not_needed() -> None:
     uid = put(world, "tick", tags={"at": str(left.number)})
     for host in world.hosts:
         if host is not left:
-            restarted(world, host, eligible=False)
+            restarted(world, host, can_vote=False)
     assert world.run_until(lambda: led(world, 20).agent.ledger.voters == {left.node_id}, 60), world.describe()
     world.run_for(5)
     assert [facts_of(world, host)[1] for host in world.hosts].count(True) == 1
@@ -2613,7 +2662,7 @@ def test_a_leader_that_wants_no_vote_hands_over() -> None:
     first.start()
     voters_are(world, 1)
     put(world, "tick", tags={"role": "web:1"})
-    restarted(world, first, eligible=False)
+    restarted(world, first, can_vote=False)
     assert led(world, 10) is first
     world.run_for(5)
     assert facts_of(world, first) == (100, True, True)
@@ -2711,7 +2760,7 @@ def two_workers(seed: int, name: str, **more: object) -> tuple[Cluster, int]:
     for _ in range(3):
         world.add().start()
     for _ in range(2):
-        world.add({"role": "worker"}, eligible=False).start()
+        world.add({"role": "worker"}, can_vote=False).start()
     voters_are(world, 3)
     return world, put(world, name, "@manually", tags={"role": "worker:1"}, on_lost="rerun", **more)
 
@@ -2846,6 +2895,7 @@ def test_what_waits_for_a_slot_waits_no_longer_than_start_by_after_a_restart() -
     at_end(world)
 
 
+@pytest.mark.slow
 def test_ticks_that_are_due_together_are_spread_over_idle_agents() -> None:
     """Each of the 300 jobs wants one of three agents, in the same second: "the least busy" are those that have the
     fewest to do, not those that said so in their last beat (API.md, Jobs, tags)."""
@@ -2960,7 +3010,7 @@ def test_a_death_that_only_the_leader_has_seen_is_a_verdict() -> None:
     world = Cluster(62)
     for _ in range(3):
         world.add().start()
-    dead = world.add(eligible=False)
+    dead = world.add(can_vote=False)
     dead.start()
     voters_are(world, 3)
     followers = [follower(world), follower(world, 1)]
@@ -2970,7 +3020,7 @@ def test_a_death_that_only_the_leader_has_seen_is_a_verdict() -> None:
     world.run_for(0.05)
     for host in followers:
         host.start()
-    assert world.run_until(lambda: dead.node_id in led(world).agent.membership.failed, 15), world.describe()
+    assert world.run_until(lambda: dead.node_id in led(world).agent.ring.failed, 15), world.describe()
 
 
 def test_a_rerun_does_not_wait_for_an_agent_that_nobody_alive_has_heard() -> None:
@@ -2978,7 +3028,7 @@ def test_a_rerun_does_not_wait_for_an_agent_that_nobody_alive_has_heard() -> Non
     world = Cluster(63)
     for _ in range(3):
         world.add().start()
-    dead = world.add({"role": "worker"}, eligible=False)
+    dead = world.add({"role": "worker"}, can_vote=False)
     dead.start()
     voters_are(world, 3)
     uid = put(world, "rerun", "@every 24h", tags={"role": "worker"}, on_lost="rerun")
@@ -2996,6 +3046,7 @@ def test_a_rerun_does_not_wait_for_an_agent_that_nobody_alive_has_heard() -> Non
     assert not led(world).agent.state.open
 
 
+@pytest.mark.slow
 def test_a_member_that_only_the_leader_does_not_hear_has_not_failed() -> None:
     """Its beats do not reach the leader (PUB may drop them), and all else does: the others hear it and do not agree, so
     that it goes on getting its runs."""
@@ -3009,16 +3060,16 @@ def test_a_member_that_only_the_leader_does_not_hear_has_not_failed() -> None:
     )
     for _ in range(40):
         world.run_for(0.1)
-        assert unheard.node_id not in leader.agent.membership.failed, "the leader alone says that a member has failed"
-    assert unheard.node_id in leader.agent.membership.suspects([unheard.node_id], leader.now().boot_us)
+        assert unheard.node_id not in leader.agent.ring.failed, "the leader alone says that a member has failed"
+    assert unheard.node_id in leader.agent.ring.suspects([unheard.node_id], leader.now().boot_us)
     at_end(world)
     assert {one.reason for one in runs_of(world, uid)} == {""}
 
 
 @pytest.mark.parametrize("comes_back", [True, False])
 def test_after_a_cold_start_ticks_wait_for_those_that_still_start(comes_back: bool) -> None:
-    """All machines were off. The leader has not heard the one that runs the job, so it does not know its tags: until it
-    does it decides no tick, for ten seconds at most (decisions/0004)."""
+    """All machines were off, and the one that runs the job starts last. The leader decides no tick before it has heard
+    that agent, for ten seconds at most. After that it records the ticks as `agent down`."""
     world = grown(65)
     world.lasts_us = SECOND_US // 2
     late = follower(world)
@@ -3040,7 +3091,7 @@ def test_after_a_cold_start_ticks_wait_for_those_that_still_start(comes_back: bo
         assert {one.reason for one in runs_of(world, uid)} == {""}
     else:
         world.run_for(7)
-        assert NO_MATCH in {one.reason for one in runs_of(world, uid)}
+        assert "agent down" in {one.reason for one in runs_of(world, uid)}
 
 
 def test_slow_beats_are_fresh_enough_to_vote() -> None:
@@ -3061,7 +3112,7 @@ def test_who_has_no_leader_says_who_is_missing() -> None:
     """Two of three voters die, one of them the leader: nobody is left to give a verdict, and each tells what it hears
     itself, a worker as well. Then they are back."""
     world = grown(64)
-    worker = world.add(eligible=False)
+    worker = world.add(can_vote=False)
     worker.start()
     assert world.run_until(lambda: len(standing(worker).member_views()) == 4, 10)
     world.run_for(5)
@@ -3093,7 +3144,7 @@ def survivor_of_three(seed: int) -> tuple[Cluster, int, Host, list[Host]]:
     world = Cluster(seed)
     for at in range(3):
         world.add({"role": "web", "at": str(at)})
-    world.add({"role": "web", "at": "worker"}, eligible=False)
+    world.add({"role": "web", "at": "worker"}, can_vote=False)
     for host in world.hosts:
         host.start()
     voters_are(world, 3)
@@ -3103,7 +3154,7 @@ def survivor_of_three(seed: int) -> tuple[Cluster, int, Host, list[Host]]:
     left = follower(world)
     if left.node_id not in led(world).agent.ledger.voters:
         left = follower(world, 1)
-    dead = [host for host in world.hosts if host.eligible and host is not left]
+    dead = [host for host in world.hosts if host.can_vote and host is not left]
     for host in dead:
         host.crash()
     world.run_for(10)
@@ -3125,8 +3176,8 @@ def commands_of(world: Cluster, hosts: list[Host]) -> list[messages.Message]:
 
     def tap(host: Host, effect: effects.Effect) -> bool:
         message = getattr(effect, "message", None)
-        votes = isinstance(message, messages.VoteReply) and message.granted
-        leads = isinstance(message, messages.Run | messages.Append | messages.Vote)
+        votes = isinstance(message, ledger_messages.VoteReply) and message.granted
+        leads = isinstance(message, messages.Run | ledger_messages.Append | ledger_messages.Vote)
         if message is not None and host in hosts and (votes or leads):
             said.append(message)
         return False
@@ -3135,6 +3186,7 @@ def commands_of(world: Cluster, hosts: list[Host]) -> list[messages.Message]:
     return said
 
 
+@pytest.mark.slow
 def test_a_survivor_goes_on_alone_and_the_dead_come_back_as_newcomers() -> None:
     """Every tick has its record, those of the gap are `lost: recovered`. The other two neither lead nor vote nor
     schedule: each hears that the cluster lives in a higher generation, sets its database aside and joins anew."""
@@ -3159,7 +3211,7 @@ def test_a_survivor_goes_on_alone_and_the_dead_come_back_as_newcomers() -> None:
     voters_are(world, 3)
     at_end(world)
     assert {host.agent.generation for host in world.hosts} == {left.agent.generation}
-    assert messages.generation_number(left.agent.generation) == 1
+    assert ledger_messages.generation_number(left.agent.generation) == 1
 
 
 def test_a_lost_majority_that_still_lives_stops_when_it_hears_of_the_recovery() -> None:
@@ -3188,16 +3240,17 @@ def test_a_lost_majority_that_still_lives_stops_when_it_hears_of_the_recovery() 
     at_end(world)
 
 
+@pytest.mark.slow
 def test_a_worker_follows_a_recovery() -> None:
     """It holds no log that could differ: it keeps its identity and its processes. What it ran meanwhile is told, and
     the record of a lost run becomes the truth."""
     world, _, left, _ = survivor_of_three(62)
     worker = world.hosts[3]
-    node_id, fence = worker.node_id, worker.agent.runner.fence
+    node_id, fence = worker.node_id, worker.agent.runner.obeyed.fence
     recover(left)
     assert world.run_until(lambda: worker.agent.generation == left.agent.generation, 10), world.describe()
     assert worker.node_id == node_id
-    assert worker.agent.runner.fence > fence, "orders of the old generation still count"
+    assert worker.agent.runner.obeyed.fence > fence, "orders of the old generation still count"
     worker.crash()
     worker.start()  # and remembers it
     assert worker.agent.generation == left.agent.generation
@@ -3211,7 +3264,7 @@ def test_a_process_that_ran_across_a_recovery_is_recorded_as_lost_and_then_as_it
     """Unknown until its agent is heard."""
     world = Cluster(63)
     hosts = [world.add({"role": "web"}) for _ in range(3)]
-    worker = world.add({"role": "worker"}, eligible=False)
+    worker = world.add({"role": "worker"}, can_vote=False)
     for host in world.hosts:
         host.start()
     voters_are(world, 3)
@@ -3232,6 +3285,7 @@ def test_a_process_that_ran_across_a_recovery_is_recorded_as_lost_and_then_as_it
     assert sum(world.starts.values()) == 1
 
 
+@pytest.mark.slow
 def test_an_agent_recovered_once_leads_again_like_any_other() -> None:
     """In the same process, with others who vote: what was recovered is not recovered again."""
     world, _, left, dead = survivor_of_three(64)
@@ -3241,13 +3295,13 @@ def test_an_agent_recovered_once_leads_again_like_any_other() -> None:
         host.wipe()
         host.start()
     voters_are(world, 3)
-    session = left.session
+    incarnation = left.incarnation
     world.split([left], [host for host in world.hosts if host is not left])
     world.run_for(5)
     assert led(world) is not left
     world.heal()
     assert world.run_until(lambda: left.agent.leading, 60), world.describe()
-    assert left.session == session
+    assert left.incarnation == incarnation
     everybody = {left.node_id, *(host.node_id for host in dead)}
     assert left.agent.ledger.voters == everybody, "it has thrown the others out once more"
     at_end(world)
@@ -3277,12 +3331,13 @@ def test_of_two_survivors_recovered_apart_one_gives_way() -> None:
 # many agents
 
 
+@pytest.mark.slow
 def test_in_a_large_cluster_nobody_knocks_where_others_listen() -> None:
     """Above eight members a worker listens to the voters and a few more. It leaves the gates of all others alone: each
     knock is a handshake, and there are as many pairs as agents squared. Who is really lost is found again."""
     world = Cluster(30)
     for at in range(14):
-        world.add({"at": str(at)}, eligible=at < 3)
+        world.add({"at": str(at)}, can_vote=at < 3)
     for host in world.hosts:
         host.start()
     voters_are(world, 3)

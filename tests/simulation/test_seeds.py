@@ -16,7 +16,8 @@ from tests.simulation.world import World, unaccounted_ticks
 
 SEEDS = int(os.environ.get("MESHCRON_SEEDS", "200"))
 FIRST = int(os.environ.get("MESHCRON_FIRST_SEED", "0"))
-BATCH = 10
+BATCH = 2
+"""Seeds of one test. Many small tests keep all processors busy until the end."""
 POLICIES = ("allow", "forbid", "queue", "replace")
 
 
@@ -67,7 +68,7 @@ def live_through(seed: int) -> World:
 
 
 def check(world: World) -> None:
-    """The invariants of PROTOCOL 10 that concern one agent."""
+    """The invariants of core/DESIGN.md that concern one agent."""
     assert world.is_up
     assert world.agent.leading, "18: after 10 s without faults there is a leader"
     settled_us = world.settled_us

@@ -15,12 +15,13 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import commands, entries, messages
+from meshcron import commands, entries, ledger_messages, messages
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.leader.reports import RESULTS_BYTES_MAX
 from meshcron.entries import ENTRY_BYTES_MAX
-from meshcron.messages import Endpoint, Fence, MeshMessage, Profile
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Endpoint, MeshMessage, Profile
 from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US, Ending, Instant, Token
 from tests.fits import assert_fits
 from tests.simulation.cluster import Cluster, Host
@@ -62,7 +63,7 @@ class Scene:
     def __init__(self) -> None:
         world = self.world = Cluster(7)
         for number in range(7):
-            world.add({"at": str(number)}, eligible=number < 4)
+            world.add({"at": str(number)}, can_vote=number < 4)
         for host in world.hosts:
             host.start()
         assert world.run_until(self._grown, 60), world.describe()
@@ -117,7 +118,7 @@ class Scene:
             agent.handle(events.Woke(), now)
             assert agent.ledger.role == "asking"
         if at == "candidate":
-            granted = messages.PreVoteReply(term=self.term + 1, granted=True)
+            granted = ledger_messages.PreVoteReply(term=self.term + 1, granted=True)
             wanted = agent.handle(events.MessageReceived(self.other.node_id, granted), now)
             (persist,) = [one for one in wanted if isinstance(one, effects.Persist)]
             agent.handle(events.Persisted(persist.n), now)
@@ -134,15 +135,15 @@ def scene() -> Scene:
 def power(agent: Agent) -> tuple[object, ...]:
     """What nobody without a say may move: who leads, what is in the log, what is known of executions, what the time is,
     who is a member, who has failed."""
-    voter, runner, leading = agent.ledger._voter, agent.runner, agent.leadership.ours
+    voter, runner, leading = agent.ledger._raft, agent.runner, agent.leadership.ours
     return (
         (voter.term, voter.voted_for, voter.role, voter.leader, voter.voters, voter.log.last_index),
         (voter.commit_index, agent.state.applied, sorted(agent.state.open), agent.leader, agent.cluster),
-        (runner.fence, runner.mark_cluster_us, [seen.row() for seen in runner._seen.values()]),
-        (vars(agent.clock).copy(), agent.roster(), agent.membership.failed),
-        (agent.ledger._election.won, agent.ledger._election._bully, sorted(agent.ledger._election._granted)),
+        (runner.obeyed.fence, runner.obeyed.mark_cluster_us, [seen.row() for seen in runner._seen.values()]),
+        (vars(agent.clock).copy(), agent.roster(), agent.ring.failed),
+        (agent.ledger._election.won, sorted(agent.ledger._election._granted)),
         (leading and (list(leading._reports._results), dict(leading._reports._started))),
-        (leading and dict(leading._stewardship._admitting)),
+        (leading and dict(leading._member_changes._admitting)),
         (leading and sorted(leading._dispatch._pending), agent.ledger.has_forgotten),
         {id_: (one.match_index, one.acked_sent_us) for id_, one in agent.ledger._replication._progress.items()},
     )
@@ -155,7 +156,7 @@ def heartbeat(scene: Scene, sender: str, term: int) -> messages.Heartbeat:
     """I lead, the time is another one, and everybody else is dead."""
     host = scene.world.by_node(sender) or scene.worker
     return messages.Heartbeat(
-        profile=profile(sender, host.starts_taken),
+        profile=profile(sender, host.starts_taken, host.tags),
         fence=Fence(0, term),
         leader=sender,
         cluster_us=scene.leader.agent.clock.cluster_us(scene.leader.now()) + 3600 * SECOND_US,
@@ -167,15 +168,15 @@ def heartbeat(scene: Scene, sender: str, term: int) -> messages.Heartbeat:
     )
 
 
-def profile(node_id: str, session: int = 1) -> Profile:
+def profile(node_id: str, incarnation: int = 1, tags: dict[str, str] | None = None) -> Profile:
     return Profile(
         node_id=node_id,
         name=node_id[:8],
         public_key="k",
         endpoint=Endpoint("", 0, 0, 0),
-        tags={},
+        tags=tags or {},
         facts={},
-        session=session,
+        incarnation=incarnation,
     )
 
 
@@ -213,17 +214,17 @@ def result_ack(scene: Scene, sender: str, term: int) -> messages.ResultAck:
     return messages.ResultAck(tuple(scene.leader.agent.state.open), 1 << 61)
 
 
-def append(scene: Scene, sender: str, term: int) -> messages.Append:
+def append(scene: Scene, sender: str, term: int) -> ledger_messages.Append:
     """I lead; and here is an entry of mine."""
-    log = scene.leader.agent.ledger._voter.log
-    return messages.Append(
+    log = scene.leader.agent.ledger._raft.log
+    return ledger_messages.Append(
         term=term,
         prev_index=log.last_index,
         prev_term=log.last_term,
         commit_index=log.last_index,
         sent_boot_us=1,
         cluster_us=1 << 61,
-        heads=(messages.LogHead(log.last_index + 1, term, 1),),
+        heads=(ledger_messages.LogHead(log.last_index + 1, term, 1),),
         payload=(entries.encode(entries.Pause(True, 1)),),
     )
 
@@ -253,9 +254,9 @@ def snapshot(scene: Scene, sender: str, term: int) -> events.SnapshotArrived:
     return events.SnapshotArrived(sender, term, index, term, 1, scene.leader.disk.load())
 
 
-def vote(scene: Scene, sender: str, term: int) -> messages.Vote:
+def vote(scene: Scene, sender: str, term: int) -> ledger_messages.Vote:
     """By order of the leader, so that nobody need wait."""
-    return messages.Vote(term=term + 1, last_index=10**6, last_term=term, hand_over=True)
+    return ledger_messages.Vote(term=term + 1, last_index=10**6, last_term=term, hand_over=True)
 
 
 ROWS: dict[type, Row] = {
@@ -263,35 +264,37 @@ ROWS: dict[type, Row] = {
     messages.Run: Row("other_worker", order, IN_TERM),
     messages.Stop: Row("other_worker", stop, IN_TERM),
     messages.ResultAck: Row("follower", result_ack, MEMBERS),
-    messages.Append: Row("follower", append, IN_TERM),
+    ledger_messages.Append: Row("follower", append, IN_TERM),
     messages.RosterNews: Row("other_worker", news, MEMBERS),
     messages.Heartbeat: Row("follower", heartbeat, IN_TERM),
-    messages.SnapshotChunk: Row("follower", snapshot, IN_TERM),
+    ledger_messages.SnapshotChunk: Row("follower", snapshot, IN_TERM),
     messages.Admit: Row("leader", admit, MEMBERS - {"leader"}),
     # votes: who votes
-    messages.Vote: Row("follower", vote, IN_TERM),
-    messages.PreVote: Row(
+    ledger_messages.Vote: Row("follower", vote, IN_TERM),
+    ledger_messages.PreVote: Row(
         "follower",
-        lambda _, __, term: messages.PreVote(term=term + 1, last_index=10**6, last_term=term),
+        lambda _, __, term: ledger_messages.PreVote(term=term + 1, last_index=10**6, last_term=term),
         NOBODY,
     ),
-    messages.PreVoteReply: Row(
-        "asking", lambda scene, _, term: messages.PreVoteReply(term=scene.term + 1, granted=True), ROSTER
+    ledger_messages.PreVoteReply: Row(
+        "asking", lambda scene, _, term: ledger_messages.PreVoteReply(term=scene.term + 1, granted=True), ROSTER
     ),
-    messages.VoteReply: Row(
+    ledger_messages.VoteReply: Row(
         "candidate",
-        lambda scene, _, term: messages.VoteReply(term=scene.term + 1, granted=True, mark_cluster_us=1),
+        lambda scene, _, term: ledger_messages.VoteReply(term=scene.term + 1, granted=True, mark_cluster_us=1),
         ROSTER,
     ),
-    messages.TakeOver: Row("follower", lambda scene, _, term: messages.TakeOver(scene.term), frozenset({"leader"})),
-    messages.Forgotten: Row(
+    ledger_messages.TakeOver: Row(
+        "follower", lambda scene, _, term: ledger_messages.TakeOver(scene.term), frozenset({"leader"})
+    ),
+    ledger_messages.Forgotten: Row(
         "follower",
-        lambda scene, _, term: messages.Forgotten(term=scene.term, match_index=10**6),
+        lambda scene, _, term: ledger_messages.Forgotten(term=scene.term, match_index=10**6),
         frozenset({"leader"}),
     ),
-    messages.Appended: Row(
+    ledger_messages.Appended: Row(
         "leader",
-        lambda scene, _, term: messages.Appended(term=term, ok=True, match_index=10**6, sent_boot_us=1 << 61),
+        lambda scene, _, term: ledger_messages.Appended(term=term, ok=True, match_index=10**6, sent_boot_us=1 << 61),
         frozenset({"learner", "voter"}),
     ),
     # reports: whose execution it is
@@ -316,7 +319,7 @@ ROWS: dict[type, Row] = {
         "leader", lambda scene, _, term: messages.Result((ended(scene.theirs),)), frozenset({"voter", "old_leader"})
     ),
     # the shell's: a Call is judged by the token in it, the others are heard from whom we asked (tests of runtime)
-    messages.SnapshotWanted: Row("leader", lambda *_: messages.SnapshotWanted(0, 0), NOBODY),
+    ledger_messages.SnapshotWanted: Row("leader", lambda *_: ledger_messages.SnapshotWanted(0, 0), NOBODY),
     messages.Call: Row(
         "leader", lambda *_: messages.Call(call_id="c", method="DELETE", path="/v1/jobs/long", headers={}), NOBODY
     ),
@@ -415,10 +418,10 @@ def bodies_of(persist: effects.Persist) -> list[bytes]:
 
 def test_a_newcomer_s_token_opens_its_own_agent_only(scene: Scene) -> None:
     """Whatever it says of the token that it brings; a worker's opens no job."""
-    for eligible, role in ((True, "admin"), (False, "local")):
+    for can_vote, role in ((True, "admin"), (False, "local")):
         agent, now = scene.hearer("leader")
         message = admit(scene, "", 0)
-        newcomer = messages.Profile(**{**vars_of(message.profile), "eligible": eligible})
+        newcomer = messages.Profile(**{**vars_of(message.profile), "can_vote": can_vote})
         wanted = agent.handle(events.MessageReceived(scene.other.node_id, messages.Admit(newcomer, message.token)), now)
         bodies = [body for one in wanted if isinstance(one, effects.Persist) for body in bodies_of(one)]
         (put_member,) = [entry for entry in map(entries.decode, bodies) if isinstance(entry, entries.MemberPut)]
@@ -435,7 +438,7 @@ def test_a_member_s_key_makes_no_second_member(scene: Scene) -> None:
     agent, now = scene.hearer("leader")
     worker = agent.state.member_of(scene.other_worker.node_id)
     assert worker is not None
-    disguised = messages.Profile(**{**vars_of(profile("9" * 32)), "public_key": worker.public_key, "eligible": True})
+    disguised = messages.Profile(**{**vars_of(profile("9" * 32)), "public_key": worker.public_key, "can_vote": True})
     answer = agent.answer(messages.Hello(disguised, "", 0), now)
     assert isinstance(answer, messages.Refused)
     assert "another member has this agent's key" in answer.why
@@ -465,7 +468,7 @@ def unused() -> tuple[Cluster, Host, Host]:
     """A cluster without jobs, who leads it, and a worker of it."""
     world = Cluster(9)
     world.add()
-    worker = world.add(eligible=False)
+    worker = world.add(can_vote=False)
     for host in world.hosts:
         host.start()
     assert world.run_until(
@@ -476,10 +479,10 @@ def unused() -> tuple[Cluster, Host, Host]:
 
 
 def claim(host: Host, **said: object) -> events.HelloHeard:
-    """A Hello, with its sender's key, of a lived-in cluster that nobody has seen."""
+    """A Hello, with its sender's key, of a cluster in use that nobody has seen."""
     (info,) = [one for one in host.agent.roster() if one.node_id == host.node_id]
     fields = {**vars_of(profile(host.node_id)), "public_key": info.public_key, "endpoint": host.endpoint}
-    return events.HelloHeard(messages.Hello(messages.Profile(**{**fields, **said}), "0" * 32, 0, virgin=False))
+    return events.HelloHeard(messages.Hello(messages.Profile(**{**fields, **said}), "0" * 32, 0, unused=False))
 
 
 @pytest.mark.parametrize("silent", [False, True])
@@ -532,7 +535,7 @@ def test_everything_that_was_ever_said_is_said_again() -> None:
     leader = led(world)
     assert leader is not old
     term, starts = leader.agent.ledger.term, dict(world.starts)
-    assert {messages.Run, messages.Vote, messages.VoteReply, messages.Append, messages.Result} <= {
+    assert {messages.Run, ledger_messages.Vote, ledger_messages.VoteReply, ledger_messages.Append, messages.Result} <= {
         type(one[2]) for one in said
     }
     for sender, to, message in said:

@@ -1,4 +1,4 @@
-"""The tables behind the diagrams of docs/PROTOCOL.md, against what agents do in directed stories.
+"""The tables behind the diagrams of the DESIGN.md pages, against what agents do in directed stories.
 
 Nothing happens that they do not list, and what they list happens.
 """
@@ -6,6 +6,8 @@ Nothing happens that they do not list, and what they list happens.
 from __future__ import annotations
 
 from collections.abc import Callable, Collection
+
+import pytest
 
 from meshcron import commands, messages
 from meshcron.core import effects
@@ -169,6 +171,7 @@ STORIES: tuple[Callable[[], None], ...] = (
 )
 
 
+@pytest.mark.slow
 def test_what_happens_is_what_the_tables_say() -> None:
     """Each change that a story makes is listed, and each that is listed happens in one of them, or says why not."""
     with watched() as found:

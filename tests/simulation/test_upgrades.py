@@ -1,4 +1,4 @@
-"""Upgrades: agents of protocol n and n + 1 in one cluster (PROTOCOL 5, FAULTS 48). Each is a short story."""
+"""Upgrades: agents of protocol n and n + 1 in one cluster (fault 48). Each is a short story."""
 
 from __future__ import annotations
 
@@ -7,17 +7,23 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron import messages
+from meshcron import entries
+from meshcron.commands import JobAnswer, PutJob
 from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
-from meshcron.errors import NewerProtocol
-from meshcron.protocol import VOCABULARY
+from meshcron.core.turn import Turn
+from meshcron.entries import JobPut
+from meshcron.errors import Conflict, NewerProtocol
+from meshcron.model import SECOND_US, Job
+from meshcron.protocol import FIRST, VOCABULARY, Vocabulary
 from meshcron.rows import Loaded
-from tests.next_build import NEXT, NextAgent
-from tests.simulation.cluster import Cluster, Host
-from tests.simulation.test_scripts import at_end, follower, grown, led, put, voters_are
+from tests.next_build import NEXT, TOO_OLD, NextAgent
+from tests.simulation.cluster import SHORT, Cluster, Host
+from tests.simulation.test_scripts import ask, at_end, follower, grown, led, put, voters_are
 
 FAIL_OVER_US = 1_500_000
+WHOLE_US = 4 * SECOND_US
+"""How long after a restart without a word the cluster is whole again. Until then its ticks on that agent wait."""
 
 NEWS = {"protocol", "remark", "signed"}
 """What only an agent of the next build writes, in the catalog's scalars."""
@@ -44,7 +50,7 @@ def upgraded(world: Cluster, *hosts: Host) -> None:
     """One after the other, the cluster whole again in between."""
     for host in hosts:
         install(host, NextAgent)
-        world.run_for(4)
+        world.run_for(WHOLE_US // SECOND_US)
 
 
 def anything_new(world: Cluster) -> bool:
@@ -80,11 +86,16 @@ def test_a_rolling_upgrade_misses_no_tick() -> None:
     world = grown(2)
     put(world, "tick", concurrency="allow")
     world.run_for(5)
-    upgraded(world, *world.hosts)
+    for host in world.hosts:
+        before = world.late_us.keys() | set()
+        upgraded(world, host)
+        started = {one: late for one, late in world.late_us.items() if one not in before}
+        own = started.keys() & host.disk.tables["seen"].keys()
+        assert max(late for one, late in started.items() if one not in own) < FAIL_OVER_US
+        assert max(started.values()) < WHOLE_US
     world.run_for(3)
     assert [news_on(host) for host in world.hosts] == [NEWS] * 3
     at_end(world)
-    assert max(world.late_us.values()) < FAIL_OVER_US
 
 
 def test_before_the_last_is_upgraded_all_may_go_back() -> None:
@@ -110,7 +121,7 @@ def test_after_it_an_old_build_does_not_start() -> None:
     back.crash()
     back.build = Agent
     before = back.disk.load()
-    with pytest.raises(NewerProtocol, match=r"protocol 2, this agent only 1: upgrade meshcron on this machine"):
+    with pytest.raises(NewerProtocol, match=f"{TOO_OLD}: upgrade meshcron on this machine"):
         back.start()
     assert back.disk.load() == before
     world.run_for(5)
@@ -122,8 +133,10 @@ def test_after_it_an_old_build_does_not_start() -> None:
 class Boaster(Agent):
     """An old build that was announced as a new one: set back in the moment between its word and the leader's entry."""
 
-    def profile(self) -> messages.Profile:
-        return replace(super().profile(), protocol=NEXT.protocol)
+    def __init__(self, settings: Settings, loaded: Loaded) -> None:
+        super().__init__(settings, loaded)
+        honest = self.known.profile
+        self.known.profile = lambda: replace(honest(), protocol=NEXT.protocol)
 
 
 class Claimant(Agent):
@@ -136,7 +149,7 @@ class Claimant(Agent):
 @pytest.mark.parametrize(
     ("build", "says"),
     [
-        (Boaster, "the cluster speaks protocol 2, this agent only 1: upgrade meshcron"),
+        (Boaster, f"{TOO_OLD}: upgrade meshcron"),
         (Claimant, "the log holds an entry that this agent cannot read .*'remark'.*: upgrade meshcron"),
     ],
 )
@@ -168,7 +181,7 @@ def test_an_agent_that_holds_no_log_stops_too() -> None:
     """A worker away during the upgrade: the cluster does not wait for it, and it learns from gate or leader that it has
     to be upgraded."""
     world = grown(6)
-    worker = world.add({"role": "worker"}, eligible=False)
+    worker = world.add({"role": "worker"}, can_vote=False)
     worker.start()
     voters_are(world, 3)
     worker.crash()
@@ -181,7 +194,7 @@ def test_an_agent_that_holds_no_log_stops_too() -> None:
     world.halts = None
     install(worker, NextAgent)
     world.run_for(5)
-    assert led(world).agent.membership.is_heard(worker.node_id, led(world).now().boot_us)
+    assert led(world).agent.ring.is_heard(worker.node_id, led(world).now().boot_us)
 
 
 def test_a_newcomer_of_an_old_build_is_refused_at_the_gate() -> None:
@@ -214,4 +227,156 @@ def test_a_voter_that_is_away_is_waited_for() -> None:
     assert not anything_new(world)
     upgraded(world, away)
     assert [news_on(host) for host in world.hosts] == [NEWS] * 3
+    at_end(world)
+
+
+class Older(Agent):
+    """A build of the first protocol."""
+
+    def __init__(self, settings: Settings, loaded: Loaded) -> None:
+        super().__init__(replace(settings, vocabulary=Vocabulary(FIRST, entries.decode)), loaded)
+
+
+class Newer(Agent):
+    """A build of the second protocol, for which the owner of a job is news."""
+
+    def __init__(self, settings: Settings, loaded: Loaded) -> None:
+        newer = Vocabulary(FIRST + 1, entries.decode, fields={Job: {"owner": FIRST + 1}})
+        super().__init__(replace(settings, vocabulary=newer), loaded)
+
+
+def test_the_log_takes_nothing_that_the_cluster_does_not_speak() -> None:
+    """Also where the leader forgets to ask whether all members know the new kind."""
+    world = grown(13, hosts=1)
+    host = led(world)
+    install(host, Newer)
+    world.run_for(4)
+    turn = Turn(host.now())
+    job = JobPut(
+        job=Job(name="a", schedule="@daily", owner="web"),
+        seen_revision=0,
+        seen_cursor_wall_us=0,
+        wall_us=1,
+        cursor_wall_us=1,
+        next_wall_us=2,
+    )
+    try:
+        host.agent.ledger.propose(job, turn)
+    except Conflict as refused:
+        assert refused.field == "protocol"
+    else:
+        raise AssertionError("a later entry stands in the log")
+
+
+def test_an_old_agent_is_named_by_the_request_that_needs_a_new_one() -> None:
+    """Two new agents and an old one. A job with a new field is refused, all else works. Once the old agent is upgraded,
+    the same request is taken, and the protocol rises with it."""
+    world = grown(11)
+    old = follower(world)
+    for host in world.hosts:
+        install(host, Older if host is old else Newer)
+        world.run_for(4)
+    for _ in range(3):
+        if led(world) is not old:
+            break
+        old.crash()
+        world.run_for(3)
+        old.start()
+        world.run_for(3)
+    job = Job(name="backup", schedule="@daily", command="true", owner="web")
+    refused = ask(world, PutJob(job))
+    assert isinstance(refused, Conflict)
+    assert f"newer version of meshcron on {old.name}" in str(refused)
+    put(world, "tick")
+    install(old, Newer)
+    world.run_for(4)
+    assert {host.agent.protocol for host in world.hosts} == {FIRST}
+    assert isinstance(ask(world, PutJob(job)), JobAnswer)
+    world.run_for(2)
+    assert {host.agent.protocol for host in world.hosts} == {FIRST + 1}
+    at_end(world)
+
+
+def test_a_machine_that_is_off_is_not_called_old() -> None:
+    """All agents are new, and one of them is down. Nobody knows with which version it will start."""
+    world = grown(14)
+    for host in world.hosts:
+        install(host, Newer)
+        world.run_for(4)
+    off = follower(world)
+    off.crash()
+    world.run_for(5)
+    job = Job(name="backup", schedule="@daily", command="true", owner="web")
+    refused = ask(world, PutJob(job))
+    assert isinstance(refused, Conflict)
+    assert f"{off.name} cannot be asked (start {off.name}, or " in str(refused)
+    off.start()
+    world.run_for(4)
+    assert isinstance(ask(world, PutJob(job)), JobAnswer)
+    at_end(world)
+
+
+def test_an_old_agent_joins_a_cluster_of_new_ones() -> None:
+    """While no job uses what only new agents know."""
+    world = Cluster(12)
+    for build in (Newer, Newer, Older):
+        world.add({})
+        world.hosts[-1].build = build
+    for host in world.hosts:
+        host.start()
+        world.run_for(15)
+    voters_are(world, 3)
+    put(world, "tick")
+    at_end(world)
+
+
+def soon(seed: int, *builds: type[Agent]) -> Cluster:
+    """A cluster of these builds, which agree after five seconds, not after ten minutes."""
+    world = Cluster(seed, replace(SHORT, agreed_us=5 * SECOND_US))
+    for build in builds:
+        world.add({})
+        world.hosts[-1].build = build
+        world.hosts[-1].start()
+    voters_are(world, 3)
+    return world
+
+
+def test_the_leader_raises_the_protocol_by_itself() -> None:
+    """Once all members have spoken it for a while: nobody would ever ask for what changes only the older entries."""
+    world = soon(15, Agent, Agent, Agent)
+    assert {host.agent.protocol for host in world.hosts} == {FIRST}, "it rises before all are known to be steady"
+    world.run_for(10)
+    assert {host.agent.protocol for host in world.hosts} == {VOCABULARY.unasked}
+    at_end(world)
+
+
+@pytest.mark.parametrize("is_heard", [True, False])
+def test_a_cluster_with_an_older_agent_is_left_alone(is_heard: bool) -> None:
+    """One member is of the first release, and works or is switched off. It could not come back to a raised cluster.
+    Once it is upgraded, the protocol rises."""
+    world = soon(16, Agent, Agent, Older)
+    old = world.hosts[2]
+    if not is_heard:
+        old.crash()
+    world.run_for(60)
+    assert {host.agent.protocol for host in world.hosts if host.is_up} == {FIRST}
+    if is_heard:
+        old.crash()
+    old.build = Agent
+    old.start()
+    world.run_for(15)
+    assert {host.agent.protocol for host in world.hosts} == {VOCABULARY.unasked}
+    at_end(world)
+
+
+def test_a_machine_that_is_off_is_waited_for() -> None:
+    """It spoke the protocol when it was last heard. Nobody knows with which version it will start."""
+    world = soon(17, Agent, Agent, Agent)
+    off = follower(world)
+    off.crash()
+    world.run_for(60)
+    assert {host.agent.protocol for host in world.hosts if host.is_up} == {FIRST}
+    off.start()
+    world.run_for(15)
+    assert {host.agent.protocol for host in world.hosts} == {VOCABULARY.unasked}
     at_end(world)

@@ -1,4 +1,4 @@
-"""Takes down every change of state that the code makes, from the tables of docs/PROTOCOL.md."""
+"""Takes down every change of state that the code makes, from the tables behind the diagrams of the DESIGN.md pages."""
 
 from __future__ import annotations
 
@@ -12,7 +12,8 @@ from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.catalog.members import standing
 from meshcron.core.catalog.state import State
-from meshcron.core.ledger.raft_state import Committed, Voter
+from meshcron.core.ledger.interface import Committed
+from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.runner.execution import Seen
 from meshcron.core.runner.runner import Runner
 from meshcron.rows import ExecutionRow, Row
@@ -62,11 +63,11 @@ def watched() -> Iterator[Changes]:
     """While this lasts, whatever any agent of this process does."""
     found = Changes()
     patch = pytest.MonkeyPatch()
-    become, turn, remember, apply = Voter.become, Seen.become, Runner._remember, Catalog.apply
+    become, turn, remember, apply = RaftState.become, Seen.become, Runner._remember, Catalog.apply
 
-    def role(voter: Voter, new: Any) -> None:
-        found.add("role", voter.role, new)
-        become(voter, new)
+    def role(raft: RaftState, new: Any) -> None:
+        found.add("role", raft.role, new)
+        become(raft, new)
 
     def seen(one: Seen, new: Any) -> None:
         found.add("seen", one.state, new)
@@ -84,7 +85,7 @@ def watched() -> Iterator[Changes]:
         found.applied(state, before, rows)
         return changed, rows
 
-    patch.setattr(Voter, "become", role)
+    patch.setattr(RaftState, "become", role)
     patch.setattr(Seen, "become", seen)
     patch.setattr(Runner, "_remember", remembered)
     patch.setattr(Catalog, "apply", applied)

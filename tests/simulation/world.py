@@ -14,13 +14,13 @@ from itertools import pairwise
 import msgspec
 
 from meshcron import commands, rows
-from meshcron.chain import chain
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event, SnapshotArrived
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.settings import Settings
+from meshcron.entries import chain
 from meshcron.model import SECOND_US, Ending, Execution, Instant, Job
 from meshcron.rows import BallotRow, Loaded, LogRow, MarkRow
 
@@ -179,7 +179,7 @@ class World:
         self.ended: dict[str, Ending] = {}
         self.queue: list[tuple[int, int, int, Callable[[], None]]] = []
         self.order = 0
-        self.session = 0
+        self.incarnation = 0
         self._agent: Agent | None = None
         self.answers: dict[str, object] = {}
         self.records: dict[str, set[str]] = defaultdict(set)
@@ -204,10 +204,10 @@ class World:
     def now(self) -> Instant:
         return Instant(self.boot_us, self.boot_us + self.wall_shift_us)
 
-    def later(self, delay_us: int, act: Callable[[], None], session: int = -1) -> None:
+    def later(self, delay_us: int, act: Callable[[], None], incarnation: int = -1) -> None:
         """Have something happen; with a session only while that session of the agent lives."""
         self.order += 1
-        heapq.heappush(self.queue, (self.boot_us + delay_us, self.order, session, act))
+        heapq.heappush(self.queue, (self.boot_us + delay_us, self.order, incarnation, act))
 
     def run_for(self, seconds: float) -> None:
         until = self.boot_us + int(seconds * SECOND_US)
@@ -219,8 +219,8 @@ class World:
                 break
             self.boot_us = when
             if self.queue and head <= when:
-                _, _, session, act = heapq.heappop(self.queue)
-                if session in (-1, self.session):
+                _, _, incarnation, act = heapq.heappop(self.queue)
+                if incarnation in (-1, self.incarnation):
                     act()
             elif self.is_up:
                 # A turn takes time: without it a machine that asks to be woken at once would stop the clock.
@@ -233,11 +233,11 @@ class World:
     # the agent
 
     def start(self) -> None:
-        self.session += 1
+        self.incarnation += 1
         settings = Settings(
             node_id=NODE,
             name="one",
-            session=self.session,
+            incarnation=self.incarnation,
             tags={"role": "web"},
             facts={},
             slots=4,
@@ -254,7 +254,7 @@ class World:
     def crash(self) -> None:
         """All that was not persisted is gone; processes run on."""
         self._agent = None
-        self.session += 1
+        self.incarnation += 1
 
     def give(self, event: Event) -> None:
         if self._agent is None:
@@ -282,7 +282,7 @@ class World:
                 self.do(effect)
 
     def do(self, effect: Effect) -> None:
-        session = self.session
+        incarnation = self.incarnation
         match effect:
             case effects.Persist():
                 # One disk, in order: a group is durable some time after the one before it.
@@ -296,15 +296,15 @@ class World:
                         return
                     self.give(events.Persisted(n))
 
-                self.later(self.disk_free_us - self.boot_us, durable, session)
+                self.later(self.disk_free_us - self.boot_us, durable, incarnation)
             case effects.Send():
-                self.later(5, lambda: self.give(events.MessageReceived(NODE, effect.message)), session)
+                self.later(5, lambda: self.give(events.MessageReceived(NODE, effect.message)), incarnation)
             case effects.Answer():
                 self.answers[effect.call_id] = effect.outcome
             case effects.StartProcess():
                 self.spawn(effect.launch.execution_id)
             case effects.AdoptProcess():
-                self.later(50, lambda: self.adopt(effect.execution_id), session)
+                self.later(50, lambda: self.adopt(effect.execution_id), incarnation)
             case effects.SignalProcess():
                 self.later(1000, lambda: self.end(effect.execution_id, None, 15), -1)
             case effects.ForgetProcess() | effects.Alarm():
@@ -320,11 +320,11 @@ class World:
         assert self.disk.says_of(execution_id) == "starting", "8: a start that was not written down as one"
         self._pid += 1
         self.alive[execution_id] = self._pid
-        session, pid = self.session, self._pid
+        incarnation, pid = self.incarnation, self._pid
         self.later(
             300,
             lambda: self.give(events.ProcessStarted(execution_id, pid, self.boot_us // 10_000, self.now().wall_us)),
-            session,
+            incarnation,
         )
         code = 0 if self.random.random() < 0.8 else 1
         self.later(self.random.choice((500, 2_000, 800_000, 4 * SECOND_US)), lambda: self.end(execution_id, code, None))
@@ -342,7 +342,7 @@ class World:
             output_truncated=False,
         )
         self.ended[execution_id] = ending
-        self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending)), self.session)
+        self.later(400, lambda: self.give(events.ProcessEnded(execution_id, ending)), self.incarnation)
 
     def adopt(self, execution_id: str) -> None:
         if execution_id in self.alive:

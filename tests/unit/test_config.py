@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import dataclasses
+import os
 import re
 from pathlib import Path
 
 import pytest
 
-from meshcron.config import GATE_PORT, KEYS, OTHER_VARIABLES, Config, Machine, config_files, load
+from meshcron import model
+from meshcron.config import GATE_PORT, KEYS, OTHER_VARIABLES, ROLES, Config, Machine, config_files, load
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.values import Address
 
@@ -118,8 +120,14 @@ def test_table_and_fields_name_the_same() -> None:
     assert [key.attribute for key in KEYS.values()] == [field.name for field in dataclasses.fields(Config)]
     assert KEYS["horizon"].attribute == "horizon_us"
     assert (KEYS["gate_port"].flag, KEYS["gate_port"].variable) == ("--gate-port", "MESHCRON_GATE_PORT")
-    assert [name for name, key in KEYS.items() if key.switch] == ["adopt_data_dir", "no_mdns", "trust_lan"]
-    assert [name for name, key in KEYS.items() if key.repeatable] == ["tag", "join", "mdns_interface", "run_as"]
+    assert [name for name, key in KEYS.items() if key.switch] == [
+        "adopt_data_dir",
+        "no_mdns",
+        "trust_lan",
+        "no_new_privileges",
+    ]
+    repeatable = ["tag", "join", "mdns_interface", "api_names", "proxy", "proxy_role", "notify_local", "run_as"]
+    assert [name for name, key in KEYS.items() if key.repeatable] == repeatable
     assert all(key.help.endswith(".") and (key.switch or key.metavar) for key in KEYS.values())
 
 
@@ -184,6 +192,21 @@ def test_plain_http_beyond_loopback_is_said_loudly() -> None:
     assert load({}, {}, [], MACHINE).warnings() == []
 
 
+@pytest.mark.parametrize(
+    ("http", "page"),
+    [
+        ("127.0.0.1:8080", ""),
+        ("0.0.0.0:8080", "http://:8080"),
+        ("[::]:8080", "http://:8080"),
+        ("[fd00::1]:80", "http://[fd00::1]:80"),
+        ("10.0.0.5:0", ""),
+    ],
+)
+def test_where_others_open_the_page(http: str, page: str) -> None:
+    """A page that only its own machine reaches is not linked to."""
+    assert load({"http": http}, {}, [], MACHINE).page == page
+
+
 def test_certificate_and_key_go_together() -> None:
     """One without the other names the one that is missing."""
     assert refused({"tls_cert": "/c.pem"}).field == "tls_key"
@@ -235,13 +258,35 @@ def test_conf_d_follows_the_file_by_name(tmp_path: Path) -> None:
     assert config_files({"config": str(main)}, {}) == [main, parts / "10-a.toml", parts / "20-b.toml"]
 
 
-@pytest.mark.parametrize("content", [b"slots = ", b"\xff\xfe", b"slots = 1\nslots = 2\n"])
+@pytest.mark.parametrize("content", [b"slots = ", b"slots = 1\nslots = 2\n"])
 def test_broken_file_refuses_the_start(tmp_path: Path, content: bytes) -> None:
-    """Neither half a file nor bytes are a configuration; the error names the file."""
+    """Half a file is no configuration; the error names the file."""
     file = tmp_path / "meshcron.toml"
     file.write_bytes(content)
     with pytest.raises(StartRefused, match=r"meshcron\.toml is not TOML"):
         load({}, {}, [file], MACHINE)
+
+
+@pytest.mark.parametrize("text", ["slots = 7\r\n", "\r\n\r\n# Köln\r\nslots = 7", "slots = 7\n\n\n"])
+def test_a_file_saved_on_windows(tmp_path: Path, text: str) -> None:
+    """Notepad puts a byte order mark first and ends lines with CR LF. Its "Unicode" is UTF-16, which is refused."""
+    file = tmp_path / "meshcron.toml"
+    file.write_bytes(text.encode("utf-8-sig"))
+    assert load({}, {}, [file], MACHINE).slots == 7
+    file.write_bytes(text.encode("utf-16"))
+    with pytest.raises(StartRefused, match=r"meshcron\.toml is saved as UTF-16: save it as UTF-8"):
+        load({}, {}, [file], MACHINE)
+
+
+def test_a_user_without_a_home(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    """A container runs as a user id that has no line in /etc/passwd, and without HOME. It names a data directory, or
+    uses the system's."""
+    for variable in ("HOME", "XDG_STATE_HOME"):
+        monkeypatch.delenv(variable, raising=False)
+    for name in ("getuid", "geteuid"):
+        monkeypatch.setattr(os, name, lambda: 4_000_000_000)
+    assert load({"data_dir": str(tmp_path)}, {}, []).data_dir == tmp_path
+    assert load({}, {}, []).data_dir == Path("/var/lib/meshcron")
 
 
 def test_missing_file_refuses_the_start(tmp_path: Path) -> None:
@@ -255,3 +300,31 @@ def test_config_is_frozen() -> None:
     config = load({}, {}, [], MACHINE)
     with pytest.raises(dataclasses.FrozenInstanceError):
         config.slots = 1  # type: ignore[misc]
+
+
+def test_groups_of_a_proxy(tmp_path: Path) -> None:
+    """As flags, or as a table in the file; a group of LDAP holds `=`."""
+    groups = ["cn=admins,dc=lan=admin", "staff=viewer"]
+    config = load({"proxy": ["10.0.0.5", "172.18.0.1/16"], "proxy_role": groups}, {}, [], MACHINE)
+    assert config.proxy == ("10.0.0.5/32", "172.18.0.0/16")
+    assert config.proxy_role == {"cn=admins,dc=lan": "admin", "staff": "viewer"}
+    file = write(tmp_path, 'proxy = "10.0.0.5"\n[proxy_role]\nstaff = "editor"\n')
+    assert load({}, {}, [file], MACHINE).proxy_role == {"staff": "editor"}
+    assert ROLES == model.ROLES
+
+
+@pytest.mark.parametrize(
+    ("given", "field"),
+    [
+        ({"proxy": ["10.0.0.5"]}, "proxy_role"),
+        ({"proxy": ["proxy.example"]}, "--proxy"),
+        ({"proxy_role": ["staff"]}, "--proxy-role"),
+        ({"proxy_role": ["staff=boss"]}, "--proxy-role"),
+        ({"proxy_user": "Remote User"}, "--proxy-user"),
+    ],
+)
+def test_wrong_settings_of_a_proxy(given: dict[str, object], field: str) -> None:
+    """A slip is refused at the start, before somebody wonders why he cannot sign in."""
+    with pytest.raises(InvalidRequest) as caught:
+        load(given, {}, [], MACHINE)
+    assert caught.value.field == field

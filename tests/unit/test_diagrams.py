@@ -1,21 +1,24 @@
-"""docs/PROTOCOL.md shows the states as the code has them."""
+"""The DESIGN.md pages show the states as the code has them."""
 
 from __future__ import annotations
 
 import pytest
 
-from meshcron.core.ledger.raft_state import Voter
+from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.timing import LAN
 from meshcron.protocol import VOCABULARY
 from meshcron.rows import BallotRow
 from tests import diagrams
 
 
-def test_the_page_shows_the_tables() -> None:
-    """`python -m tests.diagrams` writes it anew."""
-    page = diagrams.PAGE.read_text(encoding="utf-8")
-    assert diagrams.drawn(page) == page
-    assert [found[2] for found in diagrams.BLOCK.finditer(page)] == list(diagrams.TABLES), "each once, and no other"
+def test_the_pages_show_the_tables() -> None:
+    """Each table is drawn on one page. `python -m tests.diagrams` updates the pages."""
+    shown = []
+    for path in diagrams.PAGES:
+        page = path.read_text(encoding="utf-8")
+        assert diagrams.drawn(page) == page, path
+        shown += [found[2] for found in diagrams.BLOCK.finditer(page)]
+    assert sorted(shown) == sorted(diagrams.TABLES)
 
 
 def test_a_change_of_a_table_changes_the_page() -> None:
@@ -41,7 +44,7 @@ def test_every_state_can_be_reached() -> None:
 
 def test_a_role_that_does_not_follow_ends_the_agent() -> None:
     """A follower never leads without having stood: better no agent than a second leader."""
-    voter = Voter("a", LAN, VOCABULARY, BallotRow(0, ""), [], (0, 0, 0))
-    voter.become("follower")
+    raft = RaftState("a", LAN, VOCABULARY, BallotRow(0, ""), [], (0, 0, 0))
+    raft.become("follower")
     with pytest.raises(AssertionError, match="follower becomes leader"):
-        voter.become("leader")
+        raft.become("leader")

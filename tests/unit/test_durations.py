@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.durations import UNITS_NS, Part, microseconds, parts
+from meshcron.durations import UNITS_NS, DurationPart, microseconds, parts
 
 
 @pytest.mark.parametrize(
@@ -25,15 +25,41 @@ from meshcron.durations import UNITS_NS, Part, microseconds, parts
         ("0.5us0.5us", 1),
         ("0s", 0),
         ("999999999.999999d", 86_399_999_999_999_913_600),
+        (".5h", 1_800_000_000),
+        ("1.s", 1_000_000),
+        ("+5s", 5_000_000),
+        ("100\u00b5s", 100),
+        ("1ms.5\u03bcs", 1_000),
     ],
 )
 def test_what_people_type(text: str, us: int) -> None:
-    """Numbers with units, added up exactly and rounded down once."""
+    """Numbers with units, added up exactly and rounded down once; also in the forms that Go's time.ParseDuration takes:
+    without a digit on one side of the point, with a plus sign, with the micro sign."""
     assert microseconds(text) == us
 
 
 @pytest.mark.parametrize(
-    "text", ["", "3", "s", "-3s", " 3s", "3 s", "3S", "1.s", ".5s", "1.2.3s", "3w", "1h30", "5ns", "1.1234567s", "٣s"]
+    "text",
+    [
+        "",
+        "3",
+        "s",
+        "-3s",
+        " 3s",
+        "3 s",
+        "3S",
+        ".s",
+        "+",
+        "++3s",
+        "3+s",
+        "\u00b5s",
+        "1.2.3s",
+        "3w",
+        "1h30",
+        "5ns",
+        "1.1234567s",
+        "٣s",
+    ],
 )
 def test_what_is_none(text: str) -> None:
     """No unit, no number, a foreign digit, more digits than make sense."""
@@ -50,8 +76,8 @@ def test_sums_are_exact(numbers: list[tuple[object, str]]) -> None:
 
 def test_parts_stop_at_the_first_without_a_number() -> None:
     """A schedule can point at the letter: what stands before it is read, what follows is not."""
-    assert list(parts("1.5h-2m")) == [Part(0, "1.5h", "15", 10, "h"), Part(4, "", "", 1, "")]
-    assert list(parts("5x")) == [Part(0, "5x", "5", 1, "x")]
+    assert list(parts("1.5h-2m")) == [DurationPart(0, "1.5h", "15", 10, "h"), DurationPart(4, "", "", 1, "")]
+    assert list(parts("5x")) == [DurationPart(0, "5x", "5", 1, "x")]
     assert list(parts("")) == []
 
 

@@ -1,4 +1,4 @@
-"""No entry outgrows the log (PROTOCOL 5, Sizes): the largest of each kind, by the limits of whoever proposes it.
+"""No entry outgrows the log: the largest of each kind, by the limits of whoever proposes it.
 
 A leader whose own entry is too large ends, and so does the next one. A new kind needs a row here.
 """
@@ -11,17 +11,18 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron import entries
-from meshcron.api.fields import NAME_BYTES_MAX
+from meshcron.api.fields import LINE_CHARS_MAX, NAME_BYTES_MAX
 from meshcron.api.forms import RUN_ENV_BYTES_MAX
 from meshcron.api.settings import HEADER_BYTES_MAX
+from meshcron.core.catalog.notice_queues import SAID_CHARS_MAX
 from meshcron.core.chunks import json_bytes, pieces
 from meshcron.core.joining.handshake import LETTERS_MAX
-from meshcron.core.leader import overlap, reboots, reports, scheduler
+from meshcron.core.leader import member_tags, notifier, overlap, reboots, reports, scheduler
 from meshcron.core.leader.intents import INTENTS_BYTES_MAX
 from meshcron.core.ledger.voters import SIZES
 from meshcron.entries import ENTRY_BYTES_MAX, Entry, Intent
 from meshcron.messages import ResultItem, StartedItem
-from meshcron.model import JOB_BYTES_MAX, OUTPUT_TAIL_BYTES, Ending, Job, Member, Token
+from meshcron.model import JOB_BYTES_MAX, OUTPUT_TAIL_BYTES, RESOURCE_BYTES_MAX, Ending, Job, Member, Resource, Token
 from meshcron.net.codec import CLUSTER_LETTERS_MAX, INTEGER_MAX, MESSAGE_BYTES_MAX
 
 WORST = "\x01"
@@ -48,13 +49,15 @@ ONCE = entries.Once("f" * 64, INSTANT)
 TEXT = WORST * LETTERS_MAX
 NAME = "\u00e4" * (NAME_BYTES_MAX // 2)
 MEMBER = Member(
-    node_id=TEXT, name=TEXT, number=NUMBER, public_key=TEXT, priority=INTEGER_MAX, eligible=False, started=INTEGER_MAX
+    node_id=TEXT, name=TEXT, number=NUMBER, public_key=TEXT, priority=INTEGER_MAX, can_vote=False, started=INTEGER_MAX
 )
 TOKEN = Token(
     id=TEXT, name=TEXT, role="operator", sha256=TEXT, created_wall_us=INTEGER_MAX, expires_wall_us=INTEGER_MAX
 )
 ENV = {f"A{n:03}": '"' * (RUN_ENV_BYTES_MAX // 256 - 4) for n in range(256)}
 """What a run by hand adds: of two bytes is whatever may stand in it."""
+
+MAIL = "\u00e4" * LINE_CHARS_MAX
 
 JOB = Job(name="job", schedule="@daily", command="")
 JOB = replace(JOB, command="x" * (JOB_BYTES_MAX - json_bytes(replace(JOB, command="x")) + 1))
@@ -114,6 +117,9 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.Formed: [entries.Formed(TEXT, MEMBER, (TOKEN, TOKEN))],
     entries.Recovered: [entries.Recovered(MEMBER, INSTANT, INTEGER_MAX)],
     entries.MemberPut: [entries.MemberPut(MEMBER, (TOKEN, TOKEN), NUMBER, ONCE, INSTANT)],
+    entries.MemberTags: [
+        entries.MemberTags((entries.Described(NUMBER, {"a": "x" * (member_tags.ENTRY_BYTES_MAX - 30)}, {}),))
+    ],
     entries.MemberStarted: [
         entries.MemberStarted(
             number=NUMBER, start=INTEGER_MAX, cluster_us=INSTANT, wall_us=INSTANT, uids=(INDEX,) * reboots.JOBS_MAX
@@ -123,7 +129,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.Roster: [entries.Roster((TEXT,) * (SIZES[0] + 1))],
     entries.HandOver: [entries.HandOver(TEXT, INSTANT)],
     entries.Dissolve: [entries.Dissolve(WORST * CLUSTER_LETTERS_MAX)],
-    entries.Config: [entries.Config(INTEGER_MAX)],
+    entries.ProtocolVersion: [entries.ProtocolVersion(INTEGER_MAX)],
     entries.JobPut: [
         entries.JobPut(
             job=JOB,
@@ -183,6 +189,16 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.Prune: [entries.Prune(INDEX, INTEGER_MAX, INSTANT, True, CALL, ONCE)],
     entries.TokenPut: [entries.TokenPut(replace(TOKEN, name=NAME), CALL, ONCE)],
     entries.TokenRevoke: [entries.TokenRevoke(WORST * HEADER_BYTES_MAX, CALL, ONCE)],
+    entries.ResourcePut: [entries.ResourcePut(Resource("calendar", NAME, '"' * RESOURCE_BYTES_MAX), CALL, ONCE)],
+    entries.ResourceDelete: [entries.ResourceDelete("calendar", NAME, CALL, ONCE)],
+    entries.Overdue: [
+        entries.Overdue(INSTANT, (entries.OverdueItem(ID, "late", "x" * 100),) * notifier.LOOKS_MAX),
+    ],
+    entries.SummaryDue: [entries.SummaryDue(NAME, INSTANT, INSTANT)],
+    entries.NoticeTry: [entries.NoticeTry(INSTANT, ((NAME, MAIL),) * notifier.ADDRESSES_MAX)],
+    entries.NoticeOutcome: [
+        entries.NoticeOutcome(INSTANT, ((ID, NAME, MAIL, WORST * SAID_CHARS_MAX),) * notifier.OUTCOMES_MAX)
+    ],
     entries.ClockStep: [entries.ClockStep(INSTANT, INSTANT, INSTANT, INSTANT)],
 }
 

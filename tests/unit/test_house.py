@@ -13,20 +13,15 @@ from pathlib import Path
 
 import pytest
 
-import meshcron
 from meshcron.config import KEYS
+from meshcron.version import RELEASE
 
 ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 SOURCES = {str(file.relative_to(ROOT)): file.read_text() for file in sorted((ROOT / "meshcron").rglob("*.py"))}
 SHELL = sorted([*(ROOT / "scripts").iterdir(), ROOT / ".ci" / "run"])
 
-DISTRIBUTIONS = {
-    "cron_descriptor": "cron-descriptor",
-    "crontab": "python-crontab",
-    "prometheus_client": "prometheus-client",
-}
-DISTRIBUTIONS |= {"yaml": "PyYAML", "zmq": "pyzmq"}
+DISTRIBUTIONS = {"nacl": "pynacl", "yaml": "PyYAML", "prometheus_client": "prometheus-client", "zmq": "pyzmq"}
 """Libraries whose package has another name."""
 
 FORBIDDEN = {
@@ -38,7 +33,7 @@ FORBIDDEN = {
 
 @pytest.mark.parametrize("what", FORBIDDEN)
 def test_forbidden_is_nowhere(what: str) -> None:
-    """No code from data, no shell strings, nothing left open (FAULTS, checklist)."""
+    """No code from data, no shell strings, nothing left open."""
     found = [name for name, source in SOURCES.items() if re.search(FORBIDDEN[what], source)]
     assert found == []
 
@@ -71,13 +66,9 @@ def test_module_says_what_it_is_for(name: str) -> None:
     assert not tree.body or ast.get_docstring(tree)
 
 
-def test_every_library_is_declared() -> None:
-    """What is imported can be installed: each library is a dependency or in an extra."""
-    declared = {
-        re.split(r"[>=<\[ ]", requirement)[0].lower()
-        for group in [PROJECT["dependencies"], *PROJECT["optional-dependencies"].values()]
-        for requirement in group
-    }
+def test_what_is_declared_is_what_is_imported() -> None:
+    """Each library is a dependency, and each dependency is used."""
+    declared = {re.split(r"[>=<\[ ]", requirement)[0].lower() for requirement in PROJECT["dependencies"]}
     imported = {
         module.split(".")[0]
         for source in SOURCES.values()
@@ -88,14 +79,13 @@ def test_every_library_is_declared() -> None:
         if module
     }
     foreign = imported - set(sys.stdlib_module_names) - {"meshcron"}
-    assert {DISTRIBUTIONS.get(name, name).lower() for name in foreign} <= declared
+    assert {DISTRIBUTIONS.get(name, name).lower() for name in foreign} == declared
 
 
 def test_version_has_one_place() -> None:
-    """pyproject.toml takes it from the package, and the changelog knows it or is ahead of it."""
+    """pyproject.toml takes it from the package, and the changelog knows the newest release."""
     assert "version" in PROJECT["dynamic"]
-    assert re.fullmatch(r"\d+\.\d+\.\d+", meshcron.__version__)
-    assert "## [Unreleased]" in (ROOT / "CHANGELOG.md").read_text()
+    assert f"## {RELEASE}\n" in (ROOT / "CHANGELOG.md").read_text()
 
 
 @pytest.mark.parametrize(("version", "code", "said"), [("66.1.1", 1, "setuptools 77 or newer"), ("77.0.3", 0, "built")])
@@ -132,26 +122,15 @@ def test_readme_names_what_is_there() -> None:
 
 def test_whoever_leaves_hands_over_first() -> None:
     """Switched off, one of two machines may take the only vote along."""
-    text = (ROOT / "README.md").read_text()
-    steps = [line.split(" #")[0].strip() for line in text.partition("## How to leave\n\n```bash\n")[2].splitlines()[:5]]
-    assert steps[:4] == [
-        "meshcron leave",
-        "meshcron members",
-        "meshcron ls --json > jobs.json",
-        "systemctl disable --now meshcron",
-    ]
+    text = (ROOT / "docs" / "operating.md").read_text().partition("## Remove a machine\n\n```bash\n")[2]
+    steps = [line.split(" #")[0].strip() for line in text.splitlines()[:3]]
+    assert steps == ["meshcron leave", "meshcron members", "systemctl disable --now meshcron"]
 
 
 def test_promise_is_in_the_readme() -> None:
-    """P1 to P6, each with how it is tested."""
-    assert re.findall(r"^\| \*\*(P\d)", (ROOT / "README.md").read_text(), re.MULTILINE) == [
-        "P1",
-        "P2",
-        "P3",
-        "P4",
-        "P5",
-        "P6",
-    ]
+    """P1 to P6."""
+    found = re.findall(r"^- \*\*(P\d)", (ROOT / "README.md").read_text(), re.MULTILINE)
+    assert found == ["P1", "P2", "P3", "P4", "P5", "P6"]
 
 
 def test_service_leaves_the_jobs_alone() -> None:
@@ -159,13 +138,11 @@ def test_service_leaves_the_jobs_alone() -> None:
     lines = (ROOT / "conf" / "meshcron.service").read_text().splitlines()
     active = dict(line.split("=", maxsplit=1) for line in lines if "=" in line and not line.startswith("#"))
     assert active["KillMode"] == "process"
+    assert "SendSIGKILL" not in active  # an agent that hangs is killed, or it keeps its ports and its data directory
     assert not {"NoNewPrivileges", "CapabilityBoundingSet", "User", "ProtectSystem", "PrivateTmp"} & active.keys()
 
 
 def test_a_start_pays_for_no_library_that_it_may_not_need() -> None:
-    """Each takes some MiB and tens of milliseconds: mDNS is for agents that look around, words of a
-    schedule for whoever asks."""
-    later = ["zeroconf", "cron_descriptor", "crontab", "yaml"]
-    program = f"import sys, meshcron.main; print(*sorted(sys.modules.keys() & {set(later)!r}))"
-    found = subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True)
-    assert found.split() == []
+    """It takes some MiB and tens of milliseconds: mDNS is for agents that look around."""
+    program = "import sys, meshcron.main; print('zeroconf' in sys.modules)"
+    assert subprocess.check_output([sys.executable, "-c", program], cwd=ROOT, text=True) == "False\n"

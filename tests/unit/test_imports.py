@@ -12,36 +12,60 @@ import pytest
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 
-INNER = set("chain commands durations entries errors files messages model rows protocol __version__".split())
+INNER = set("notices entries commands durations errors ledger_messages messages model pauses rows protocol".split())
 """What everybody may import: plain values, which import nothing of ours but each other."""
 
 ROOMS: dict[str, set[str]] = {
     **dict.fromkeys(INNER, INNER),
     "__init__": set(),
     "__main__": {"cli"},
-    "hangup": set(),
+    "files": set(),
+    "version": set(),
+    "vault": {"errors"},
     "values": {"durations", "errors"},
-    "config": {"values", "errors"},
+    "config": {"values", "errors", "files"},
+    "receivers": {"errors", "notices"},
     "reload": {"config", "errors"},
     "wiring": INNER
     | {
         "config",
+        "version",
         "core.settings",
         "core.timing",
         "api.settings",
+        "runtime.notify.sender",
         "runtime.peers.mesh",
         "runtime.status",
+        "runtime.tasks",
         "store.directory",
     },
     "core": INNER | {"core"},
-    "store": INNER | {"store"},
-    "net": INNER | {"net"},
-    "notify": INNER | {"notify"},
-    "runtime": INNER | {"values", "core", "store", "net", "runtime", "service"},
-    "service": {"model", "errors", "commands"},
-    "api": INNER | {"values", "service", "api"},
-    "web": INNER | {"service", "api", "web"},
-    "cli": INNER | {"values", "config", "hangup", "main", "cli", "core.schedule.schedule", "net.keys"},
+    "store": INNER | {"files", "store"},
+    "net": INNER | {"files", "net"},
+    "runtime": INNER
+    | {
+        "files",
+        "forwarding",
+        "version",
+        "values",
+        "core",
+        "store",
+        "net",
+        "runtime",
+        "service",
+        "service_sources",
+        "cluster_views",
+    }
+    | {"receivers", "vault"},
+    "service_sources": {"cluster_views", "model", "commands", "notices", "pauses"},
+    "cluster_views": {"model"},
+    "service": {"service_sources", "cluster_views", "model", "errors", "commands", "notices", "pauses"},
+    "forwarding": {"cluster_views", "model", "service", "service_sources"},
+    "api": INNER
+    | {"cluster_views", "files", "forwarding", "receivers", "values", "service", "service_sources", "vault", "api"},
+    "web": INNER | {"cluster_views", "forwarding", "receivers", "service", "service_sources", "api", "web"},
+    "cli": INNER
+    | {"files", "version", "values", "config", "main", "cli", "core.schedule.schedule", "net.keys", "vault"},
 }
 """What the modules of a room may import of ours. `main` is not here: it alone sees all."""
 
@@ -58,56 +82,46 @@ WALLS: dict[str, str] = {
     "core.runner": "core.chunks core.clocks core.effects core.events core.turn",
     "core.catalog": "core.ledger",
     "core.members": "core.catalog core.effects core.ledger core.settings core.timing core.turn",
+    "core.shared": "core.catalog core.clocks core.ledger core.members core.runner core.settings core.turn",
     "core.leader": (
         "core.catalog core.chunks core.clocks core.effects core.ledger core.members core.runner core.schedule "
-        "core.settings core.turn"
+        "core.settings core.shared core.turn"
     ),
-    "core.heartbeats": (
-        "core.catalog core.clocks core.effects core.leader core.ledger core.members core.runner core.settings core.turn"
-    ),
-    "core.joining": (
-        "core.catalog core.effects core.events core.leader core.ledger core.members core.runner core.settings "
-        "core.timing core.turn"
-    ),
+    "core.heartbeats": "core.catalog core.effects core.leader core.members core.shared core.turn",
+    "core.joining": "core.effects core.events core.leader core.ledger core.members core.shared core.timing core.turn",
     "core.agent": (
         "core.catalog core.clocks core.effects core.events core.heartbeats core.joining core.leader core.ledger "
-        "core.members core.runner core.settings core.turn"
+        "core.members core.runner core.settings core.shared core.turn"
     ),
-    "runtime.clock": "",
     "runtime.driver": "core.agent core.effects core.events",
     "runtime.logs": "",
-    "runtime.processes": "core.events",
-    "runtime.shutdown": "",
-    "runtime.status": "core.agent core.schedule",
     "runtime.tasks": "",
-    "runtime.credentials": "runtime.clock",
-    "runtime.failpoint": "core.effects core.events runtime.driver",
+    "runtime.notify": "runtime.tasks",
+    "runtime.processes": "core.events runtime.tasks",
+    "runtime.shutdown": "",
+    "runtime.status": "core.agent core.catalog core.leader core.schedule",
+    "runtime.credentials": "",
     "runtime.peers": (
-        "core.agent core.effects core.events core.heartbeats core.leader runtime.clock runtime.processes runtime.tasks"
+        "core.agent core.effects core.events core.heartbeats core.leader core.members runtime.processes runtime.tasks"
     ),
     "runtime.agent_file": "runtime.credentials",
-    "runtime.readiness": (
-        "core.agent core.events runtime.clock runtime.credentials runtime.driver runtime.shutdown runtime.status"
-    ),
+    "runtime.readiness": ("core.agent core.events runtime.credentials runtime.driver runtime.shutdown runtime.status"),
     "runtime.recovery": (
-        "core.agent core.catalog core.ledger core.settings core.timing runtime.clock runtime.credentials"
+        "core.agent core.catalog core.ledger core.members core.settings core.timing runtime.credentials runtime.tasks"
     ),
 }
 """What a package or file of the core or the runtime may import of the others: only some above it."""
 
 LIBRARIES: dict[str, str] = {
-    "apprise": r"notify/apprise\.py",
     "click": r"cli/.*",
-    "cron_descriptor": r"core/schedule/words\.py",
     "croniter": r"core/schedule/schedule\.py",
-    "crontab": r"cli/.*",
+    "nacl": r"vault\.py",
     "platformdirs": r"config\.py",
     "prometheus_client": r"api/.*|runtime/.*|main\.py",
-    "psutil": r"runtime/.*",
+    "psutil": r"net/interfaces\.py|runtime/.*",
     "sqlite3": r"store/.*",
-    "tornado": r"api/.*|web/.*|notify/.*|runtime/.*|main\.py|cli/root\.py",
-    "uvloop": r"runtime/.*|main\.py",
-    "yaml": r"cli/.*",
+    "tornado": r"api/.*|web/.*|runtime/.*|main\.py|cli/root\.py",
+    "yaml": r"cli/yaml_text\.py",
     "zeroconf": r"net/discovery\.py",
     "zmq": r"net/.*|cli/root\.py",
 }
@@ -176,3 +190,11 @@ def test_every_package_has_walls() -> None:
     """And no other: who adds or removes one says here what it may import."""
     inside = [dotted(file) for file in FILES if file.name != "__init__.py"]
     assert {part(module) for module in inside if module.startswith(("core.", "runtime."))} == set(WALLS)
+
+
+def test_the_ledger_is_known_by_its_interface() -> None:
+    """Only who makes a ledger knows which one it is."""
+    makers = {"core.agent", "runtime.recovery.survivors"}
+    outside = [file for file in FILES if part(dotted(file)) != "core.ledger" and dotted(file) not in makers]
+    used = {name.rpartition(".")[0] for file in outside for name in imports(file) if "core.ledger." in name}
+    assert used <= {"meshcron.core.ledger.interface", "meshcron.core.ledger.voters"}

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.config import Config, Machine, load
-from meshcron.main import Process
+from meshcron.main import AgentProcess
 from meshcron.net import keys
 
 
@@ -19,7 +19,7 @@ def test_only_a_key_made_now_invites(tmp_path: Path, monkeypatch: pytest.MonkeyP
     """A first start finds none and makes one; the second finds it."""
     monkeypatch.delenv("MESHCRON_KEY", raising=False)
     monkeypatch.setattr(keys, "SYSTEM_FILE", tmp_path / "none")
-    first, second = (Process(config(tmp_path), lambda: config(tmp_path)) for _ in range(2))
+    first, second = (AgentProcess(config(tmp_path), lambda: config(tmp_path)) for _ in range(2))
     assert first._found_key() is None
     made = first._new_key()
     assert "another machine" in first._invitation

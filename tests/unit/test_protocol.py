@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from meshcron import entries
-from meshcron.chain import CHAIN_START, chain
 from meshcron.config import KEYS
-from meshcron.entries import Config, Noop, Pause
+from meshcron.entries import CHAIN_START, JobPut, Noop, Pause, ProtocolVersion, chain
 from meshcron.errors import NewerProtocol
-from meshcron.protocol import FIRST, VOCABULARY, protocol_of
+from meshcron.model import Job
+from meshcron.protocol import FIRST, VOCABULARY, Vocabulary, protocol_of
 from meshcron.rows import BallotRow, Loaded, LogRow, MarkRow
 from tests.next_build import NEXT, Remark, SignedNoop
 
@@ -37,7 +38,7 @@ def disk(body: bytes = b"", **meta: str) -> Loaded:
 
 def test_both_builds_read_what_both_know() -> None:
     """The same bytes, the same entry; the new field is empty where nobody wrote it."""
-    for entry in (Noop(1, 2, 3), Pause(paused=True, wall_us=1), Config(VOCABULARY.protocol)):
+    for entry in (Noop(1, 2, 3), Pause(paused=True, wall_us=1), ProtocolVersion(VOCABULARY.protocol)):
         body = entries.encode(entry)
         assert VOCABULARY.decode(body) == entry
         assert NEXT.needs(NEXT.decode(body)) == FIRST
@@ -47,7 +48,10 @@ def test_both_builds_read_what_both_know() -> None:
     ("body", "says"),
     [
         (msgspec.json.encode(Remark("hello")), r"cannot read \(.*'remark'.*\): upgrade meshcron on this machine"),
-        (msgspec.json.encode(Config(2)), "speaks protocol 2, this agent only 1: upgrade meshcron on this machine"),
+        (
+            msgspec.json.encode(ProtocolVersion(NEXT.protocol)),
+            f"speaks protocol {NEXT.protocol}, this agent only {VOCABULARY.protocol}: upgrade meshcron on this machine",
+        ),
         (b"no entry at all", r"cannot read \(.*\): upgrade"),
         (b'{"type":"noop"}', r"cannot read \(.*cluster_us.*\): upgrade"),
     ],
@@ -63,9 +67,9 @@ def test_what_is_not_known_is_refused_by_name(body: bytes, says: str) -> None:
 
 def test_a_catalog_of_a_later_protocol_is_refused() -> None:
     """Also where the log behind it is cut. Applied entries are not read again."""
-    with pytest.raises(NewerProtocol, match="protocol 2"):
-        VOCABULARY.refuse_newer_disk(disk(protocol="2"))
-    NEXT.refuse_newer_disk(disk(protocol="2"))
+    with pytest.raises(NewerProtocol, match=f"protocol {NEXT.protocol}"):
+        VOCABULARY.refuse_newer_disk(disk(protocol=str(NEXT.protocol)))
+    NEXT.refuse_newer_disk(disk(protocol=str(NEXT.protocol)))
     VOCABULARY.refuse_newer_disk(disk(b"whatever", applied="1 1 0"))
     assert protocol_of({}) == FIRST
 
@@ -80,3 +84,18 @@ def test_kinds_and_fields_say_which_protocol_they_need() -> None:
 def test_nobody_chooses_a_protocol_by_configuration() -> None:
     """It is a property of the build."""
     assert not [name for name in KEYS if "protocol" in name]
+
+
+def test_a_field_of_a_job_needs_its_protocol_where_it_is_used() -> None:
+    """A job is a part of its entry. The default of a field says what a job without the field says."""
+    later = Vocabulary(2, entries.decode, fields={Job: {"retries": 2}})
+    put = JobPut(
+        job=Job(name="a", schedule="@daily"),
+        seen_revision=0,
+        seen_cursor_wall_us=0,
+        wall_us=1,
+        cursor_wall_us=1,
+        next_wall_us=2,
+    )
+    assert later.needs(put) == FIRST
+    assert later.needs(replace(put, job=replace(put.job, retries=3))) == 2

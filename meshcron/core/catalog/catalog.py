@@ -1,42 +1,47 @@
-"""apply(entry): the deterministic state of jobs and open runs, and the rows that mirror it on disk.
+"""Applies each committed entry to the state of the cluster, and gives the rows that mirror it on disk.
 
-No clock, no die, no schedule is asked here: the entry says everything. What the entry assumed is checked again; where
-it no longer holds, the entry applies as nothing and the leader decides again (PROTOCOL 5).
+This asks no clock, no dice and no schedule: the entry says everything. What the entry assumed is checked again. Where
+it no longer holds, nothing changes and the leader decides again.
 """
 
 from __future__ import annotations
 
+from collections import Counter, defaultdict
 from typing import assert_never
 
 from meshcron import entries
+from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.cluster import Cluster
 from meshcron.core.catalog.fold import Applied, DecideAgain, Fold
 from meshcron.core.catalog.idempotency import first_answer, keep_answer, outcome_of
 from meshcron.core.catalog.jobs import Jobs
-from meshcron.core.catalog.late import Late
 from meshcron.core.catalog.members import Members
-from meshcron.core.catalog.outcomes import Outcomes
+from meshcron.core.catalog.notifications import Notifications
+from meshcron.core.catalog.outcomes import Late, Outcomes
+from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.state import State
 from meshcron.core.catalog.stops import Stops
 from meshcron.core.catalog.ticks import Ticks
-from meshcron.core.ledger.raft_state import Committed
+from meshcron.core.ledger.interface import Committed
 from meshcron.errors import MeshcronError
 from meshcron.rows import MetaRow, Row
 
 
 class Catalog:
-    """The one writer of `State`: routes each entry to the part that knows it."""
+    """The only writer of `State`. It hands each entry to the part that knows it."""
 
     def __init__(self, state: State) -> None:
         fold = Fold(state)
-        children, self._stops = Children(fold), Stops(fold)
+        away, children, self._stops = Away(fold), Children(fold), Stops(fold)
         self._fold = fold
         self._jobs = Jobs(fold, self._stops)
-        self._outcomes = Outcomes(fold, self._jobs, Late(fold, children), children)
-        self._ticks = Ticks(fold)
+        self._outcomes = Outcomes(fold, self._jobs, Late(fold, children, away), children, away)
+        self._ticks = Ticks(fold, away)
         self._members = Members(fold, self._outcomes)
-        self._cluster = Cluster(fold, self._outcomes)
+        self._pauses = Pauses(fold)
+        self._cluster = Cluster(fold, self._outcomes, self._pauses)
+        self._notifications = Notifications(fold)
 
     def apply(self, committed: Committed) -> tuple[Applied, list[Row]]:
         """Fold one committed entry into the state. Returns what changed and the rows to write."""
@@ -46,12 +51,14 @@ class Catalog:
             fold.applied.outcome = self._answered(committed.entry)
         except MeshcronError as refused:
             fold.applied.outcome = refused
+        fold.release_locks()
+        self._notifications.applied(committed.entry)
         fold.state.applied = committed.index, committed.term, committed.crc
         fold.rows.append(MetaRow("applied", f"{committed.index} {committed.term} {committed.crc}"))
         return fold.applied, fold.rows
 
     def _answered(self, entry: entries.Entry) -> object:
-        """What the entry's call is answered with; a repeated one changes nothing."""
+        """Apply an entry and return the answer to its call. A repeated call changes nothing."""
         once = entry.once if isinstance(entry, entries.Repeatable) else None
         if once is None:
             return self._route(entry)
@@ -73,6 +80,8 @@ class Catalog:
                 return self._cluster.recovered(entry)
             case entries.MemberPut():
                 return self._members.put(entry)
+            case entries.MemberTags():
+                return self._members.describe(entry)
             case entries.MemberStarted():
                 return self._members.started(entry)
             case entries.MemberRemove():
@@ -83,8 +92,8 @@ class Catalog:
                 return self._members.hand_over(entry)
             case entries.Dissolve():
                 return self._cluster.dissolve(entry)
-            case entries.Config():
-                return self._cluster.config(entry)
+            case entries.ProtocolVersion():
+                return self._cluster.protocol_version(entry)
             case entries.JobPut():
                 return self._jobs.put(entry)
             case entries.JobDelete():
@@ -104,14 +113,48 @@ class Catalog:
             case entries.StopEntry():
                 return self._stops.stop(entry)
             case entries.Pause():
-                return self._cluster.pause(entry)
+                return self._pauses.pause(entry)
             case entries.Prune():
                 return self._jobs.prune(entry)
             case entries.TokenPut():
                 return self._cluster.token_put(entry)
             case entries.TokenRevoke():
                 return self._cluster.token_revoke(entry)
+            case entries.ResourcePut():
+                return self._cluster.resource_put(entry)
+            case entries.ResourceDelete():
+                return self._cluster.resource_delete(entry)
+            case entries.Overdue():
+                return self._notifications.overdue(entry)
+            case entries.SummaryDue():
+                return self._notifications.summary_due(entry)
+            case entries.NoticeTry():
+                return self._notifications.begin_tries(entry)
+            case entries.NoticeOutcome():
+                return self._notifications.end_tries(entry)
             case entries.ClockStep():
                 return self._cluster.clock_step(entry)
             case _:
                 assert_never(entry)
+
+    def check(self) -> None:
+        """Check what must hold after every entry. Raises AssertionError with what does not."""
+        state = self._fold.state
+        held: defaultdict[int, set[str]] = defaultdict(set)
+        for id_, execution in state.open.items():
+            held[execution.uid].add(id_)
+        on = Counter(execution.node_id for execution in state.open.values())
+        assert state.open_on == on, f"open executions of agents are counted wrong: {state.open_on}, not {on}"
+        of = Counter((execution.uid, execution.revision) for execution in state.open.values())
+        assert state.open_of == of, f"open executions of jobs are counted wrong: {state.open_of}, not {of}"
+        for lock, holder in state.locks.holders.items():
+            goes_on = state.run_open.get(holder.run_id) or state.retrying_runs.get(holder.run_id)
+            assert goes_on, f"lock {lock} is held by a run that is over: {holder.run_id}"
+        for uid, job in state.jobs.items():
+            assert held[uid] == set(job.open_ids), f"open executions of job {uid} are counted wrong"
+            if len(job.open_ids) < 2 or job.job.concurrency != "forbid":
+                continue
+            open_ = [state.open[id_] for id_ in job.open_ids]
+            if all(execution.revision == job.revision for execution in open_):  # else it was edited meanwhile
+                runs = {execution.run_id for execution in open_}
+                assert len(runs) == 1, f"runs of job {uid} overlap under forbid: {runs}"

@@ -1,4 +1,4 @@
-"""What runs after a run: children, and joins of several parents."""
+"""Starts jobs after other jobs: children, and jobs with several parents."""
 
 from __future__ import annotations
 
@@ -12,16 +12,19 @@ from meshcron.core.catalog.state import JobState
 from meshcron.model import Execution, Job, Status
 from meshcron.rows import ExecutionRow, OwedRow
 
+CHILDREN_ARE_TOLD = 3
+"""The first protocol in which a child learns of its parent."""
+
 
 class Children:
-    """Owes the children of runs that are over."""
+    """Owes runs to the children of runs that are over."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
         self._state = fold.state
 
     def run_ended(self, state: JobState, final: Execution, cluster_us: int) -> None:
-        """Children start once no execution of the parent's run is open or owed."""
+        """A run has an ended execution. Its children start once no execution of it is open or owed."""
         failed = final.run_failed or final.status is not Status.SUCCESS
         if self._state.run_open.get(final.run_id):
             if failed:
@@ -32,10 +35,10 @@ class Children:
         for uid in sorted(self._state.children.get(state.job.name, ())):
             child = self._state.jobs[uid]
             if not child.job.disabled and child.job.when in ("always", "failure" if failed else "success"):
-                self._owe_child(child, state.job, final, cluster_us)
+                self._owe_child(child, state.job, final, cluster_us, failed=failed)
 
     def _tell_siblings(self, run_id: str) -> None:
-        """Once an entry: one that ends executions opens none."""
+        """Tell the other open executions of a run, once an entry: an entry that ends executions opens none."""
         if run_id in self._fold.told:
             return
         self._fold.told.add(run_id)
@@ -46,8 +49,9 @@ class Children:
                 self._state.add_open(told)
                 self._fold.rows.append(ExecutionRow(told))
 
-    def _owe_child(self, child: JobState, parent: Job, final: Execution, cluster_us: int) -> None:
-        """A child of several parents waits until each of them has ended a run since it last started."""
+    def _owe_child(self, child: JobState, parent: Job, final: Execution, cluster_us: int, *, failed: bool) -> None:
+        """Owe a run to a child. One with several parents waits until each of them has ended a run since it last
+        started."""
         join_key = f"join|{child.uid}"
         done = set(json.loads(self._state.owed[join_key].env)) if join_key in self._state.owed else set()
         done = {*done, parent.name} & set(child.job.parent_jobs)
@@ -57,9 +61,19 @@ class Children:
         if join_key in self._state.owed:
             self._fold.drop_owed(join_key)
         digest = hashlib.sha256(f"{final.run_id}|{self._fold.index}".encode()).hexdigest()[:16]
-        run_id = f"{child.uid}-c{digest}"
-        self._fold.owe(
-            OwedRow(
-                f"child|{run_id}", child.uid, "child", run_id, 1, "parent", final.finished_wall_us, cluster_us, "", ""
-            )
-        )
+        run_id, at = f"{child.uid}-c{digest}", final.finished_wall_us
+        told = json.dumps(_told(parent, final, failed=failed)) if self._state.protocol >= CHILDREN_ARE_TOLD else ""
+        self._fold.owe(OwedRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, cluster_us, "", told))
+
+
+def _told(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:
+    """What a child learns of the run that it follows, as variables of its environment. Where another execution of the
+    run has failed than the last one, its exit code is not known any more."""
+    elsewhere = failed and final.status is Status.SUCCESS
+    code = "" if elsewhere or final.exit_code is None else str(final.exit_code)
+    return {
+        "MESHCRON_PARENT": parent.name,
+        "MESHCRON_PARENT_STATUS": (Status.FAILED if elsewhere else final.status).value,
+        "MESHCRON_PARENT_EXIT_CODE": code,
+        "MESHCRON_PARENT_RUN": final.run_id,
+    }

@@ -1,4 +1,5 @@
-"""The cluster itself: formed, recovered, dissolved; its tokens, its pauses, its clock epoch."""
+"""Applies the entries about the cluster itself: formed, recovered, dissolved; its tokens and resources, its clock
+epoch."""
 
 from __future__ import annotations
 
@@ -7,28 +8,28 @@ from msgspec.structs import replace
 from meshcron import entries
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.outcomes import Outcomes
+from meshcron.core.catalog.pauses import Pauses
+from meshcron.core.catalog.secrets import check_unused
+from meshcron.core.catalog.state import json_text, resource_key
 from meshcron.errors import Conflict, NotFound
 from meshcron.messages import ResultItem
-from meshcron.model import Member, Status
+from meshcron.model import Member, Resource, Status
 from meshcron.rows import Drop, MemberRow, MetaRow, OwedRow, TokenRow
 
-PAUSES_MAX = 100
-"""So many pauses may follow each other before the ticks of the first are decided, which takes a second or two."""
-
-FAR_WALL_US = 1 << 62
-"""Later than any tick."""
+USERS_NAMED_MAX = 20
+"""How many of the jobs that use a calendar an error names."""
 
 
 class Cluster:
-    """All that belongs to no job and no member."""
+    """The part of the catalog that belongs to no job and no member."""
 
-    def __init__(self, fold: Fold, outcomes: Outcomes) -> None:
+    def __init__(self, fold: Fold, outcomes: Outcomes, pauses: Pauses) -> None:
         self._fold = fold
         self._outcomes = outcomes
         self._state = fold.state
+        self._pauses = pauses
 
     def formed(self, entry: entries.Formed) -> object:
-        """The first entry."""
         if self._state.cluster:
             raise DecideAgain("the cluster is formed")
         self._state.cluster = entry.cluster
@@ -42,15 +43,15 @@ class Cluster:
         return None
 
     def dissolve(self, entry: entries.Dissolve) -> object:
-        """It ends, and its members join another one; not once it is lived in."""
-        if not self._state.is_virgin():
-            raise DecideAgain("the cluster is lived in")
+        """Dissolve the cluster: its members join another one. Raises DecideAgain once somebody uses it."""
+        if not self._state.unused:
+            raise DecideAgain("the cluster is in use")
         self._state.dissolved = entry.into
         self._fold.rows.append(MetaRow("dissolved", entry.into))
         return None
 
-    def config(self, entry: entries.Config) -> object:
-        """The protocol that all speak from here on; it never falls."""
+    def protocol_version(self, entry: entries.ProtocolVersion) -> object:
+        """Set the protocol that all members speak from here on. It never falls."""
         if entry.protocol <= self._state.protocol:
             raise DecideAgain("the cluster speaks that already")
         self._state.protocol = entry.protocol
@@ -58,7 +59,7 @@ class Cluster:
         return None
 
     def recovered(self, entry: entries.Recovered) -> object:
-        """An operator's word: one member is left, and what was open is lost."""
+        """Apply an operator's `recover`: one member is left to vote, and what was open is lost."""
         for row in [row for _, row in sorted(self._state.owed.items()) if row.kind not in ("join", "late")]:
             self._lose_owed(row)  # while those that go are members: its record names them
         self._alone(entry.member)
@@ -69,20 +70,22 @@ class Cluster:
         return self._outcomes.results(entries.Results(self._state.clock[0], items))
 
     def _alone(self, member: Member) -> None:
-        """One voter; of the others those stay that hold no log: they have nothing that could differ."""
+        """Leave one voter. Of the others, those without a log stay: they have nothing that could differ."""
         old = self._state.member_of(member.node_id)
         number, started = (old.number, old.started) if old else (self._state.last_number + 1, 0)
         member = replace(member, number=number, started=started)
         self._state.last_number = max(self._state.last_number, member.number)
         others = [one for one in self._state.members.values() if one.node_id != member.node_id]
-        gone = tuple(sorted(one.node_id for one in others if one.eligible or one.name == member.name))
+        gone = tuple(sorted(one.node_id for one in others if one.can_vote or one.name == member.name))
         self._state.members = {one.number: one for one in [member, *others] if one.node_id not in gone}
         self._fold.rows += [MemberRow(member), MetaRow("number", str(self._state.last_number)), Drop("members", gone)]
         self._fold.drop_tokens_of(frozenset(gone))
+        self._fold.drop_descriptions()
         self._fold.roster_changed()
 
     def _lose_owed(self, row: OwedRow) -> None:
-        """A run that waited may have been decided in the part of the log that is gone: whether it ran is unknown."""
+        """Record an owed run as lost. It may have been decided in the part of the log that is gone, so nobody knows
+        whether it ran."""
         self._fold.drop_owed(row.key)
         state = self._state.jobs.get(row.uid)
         if state is None:
@@ -93,62 +96,54 @@ class Cluster:
         self._fold.rows.append(state.state_row())
 
     def token_put(self, entry: entries.TokenPut) -> object:
-        """A token is added. Raises Conflict where its name is in use."""
+        """Add a token. Raises Conflict where its name is in use."""
         clash = next((old for old in self._state.token_map.values() if old.name == entry.token.name), None)
         if clash is not None and clash.id != entry.token.id:
             raise Conflict("name", f"a token named {entry.token.name!r} exists", "choose another name or revoke it")
         self._state.token_map[entry.token.id] = entry.token
         self._fold.rows.append(TokenRow(entry.token))
         if not entry.token.node_id:
-            self._fold.lived_in()  # a person's token; an agent's own local one says nothing
+            self._fold.use()  # a person's token; an agent's own local one says nothing
         return entry.token
 
     def token_revoke(self, entry: entries.TokenRevoke) -> object:
-        """A token goes. Raises NotFound."""
+        """Remove a token. Raises NotFound."""
         token = self._state.token_map.pop(entry.id, None)
         if token is None:
             raise NotFound("token", entry.id)
         self._fold.rows.append(Drop("tokens", (entry.id,)))
         return token
 
-    def pause(self, entry: entries.Pause) -> bool:
-        """Scheduling stops, or goes on: what is armed is stopped, what runs is left."""
-        if entry.paused and not self._state.paused:
-            self._state.paused = True
-            self._state.pauses = (*self._undecided_pauses(), (entry.wall_us, 0))
-            for execution in list(self._state.open.values()):
-                if execution.status is Status.ARMED and execution.trigger != "manual":
-                    self._fold.ask_stop(execution, kill=False)
-        elif not entry.paused and self._state.paused:
-            self._state.paused = False
-            *before, (since, _) = self._state.pauses
-            self._state.pauses = (*before, (since, entry.wall_us))
-        self._write_pauses()
-        self._fold.applied.touched |= set(self._state.jobs)
-        return self._state.paused
+    def resource_put(self, entry: entries.ResourcePut) -> Resource:
+        """Store a resource."""
+        resource = entry.resource
+        self._state.resources[resource.kind, resource.name] = resource
+        self._fold.rows.append(MetaRow(resource_key(resource.kind, resource.name), json_text(resource)))
+        self._fold.use()
+        return resource
 
-    def _undecided_pauses(self) -> tuple[tuple[int, int], ...]:
-        """Pauses that have swallowed ticks which nobody has decided yet."""
-        if not self._state.pauses:
-            return ()
-        first = min((job.next_wall_us for job in self._state.jobs.values() if job.next_wall_us), default=FAR_WALL_US)
-        return tuple(one for one in self._state.pauses if one[1] >= first)[-PAUSES_MAX:]
-
-    def _write_pauses(self) -> None:
-        instants = " ".join(f"{since} {until}" for since, until in self._state.pauses)
-        self._fold.rows.append(MetaRow("pause", f"{int(self._state.paused)} {instants}".rstrip()))
+    def resource_delete(self, entry: entries.ResourceDelete) -> Resource:
+        """Remove a resource. Raises NotFound, and Conflict where jobs use a secret or a calendar."""
+        if entry.kind == "secret":
+            check_unused(entry.name, (state.job for state in self._state.jobs.values()))
+        using = [job.job.name for job in self._state.jobs.values() if entry.name in job.job.skip]
+        if entry.kind == "calendar" and using:
+            names = ", ".join(sorted(using)[:USERS_NAMED_MAX]) + (" and others" if len(using) > USERS_NAMED_MAX else "")
+            raise Conflict("name", f"jobs skip the calendar {entry.name!r}: {names}", "change or delete them first")
+        resource = self._state.resources.pop((entry.kind, entry.name), None)
+        if resource is None:
+            raise NotFound(entry.kind, entry.name)
+        self._fold.rows.append(Drop("meta", (resource_key(entry.kind, entry.name),)))
+        return resource
 
     def clock_step(self, entry: entries.ClockStep) -> object:
-        """Wall time steps; backward it opens an epoch."""
+        """Step the wall time. A step backward opens a clock epoch."""
         backward = entry.to_offset_us < entry.from_offset_us
         self._state.clock = entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
         self._fold.write_clock()
         if backward:
             self._state.stepped_us = entry.from_offset_us - entry.to_offset_us
             self._fold.rows.append(MetaRow("stepped", str(self._state.stepped_us)))
-        if backward and self._state.pauses:
-            # The same wall time comes again: what was paused then is not now, but for a pause that goes on.
-            now_us = entry.cluster_us + entry.to_offset_us
-            self._state.pauses = ((min(self._state.pauses[-1][0], now_us), 0),) if self._state.paused else ()
-            self._write_pauses()
+        if backward:
+            self._pauses.clock_stepped(entry.cluster_us + entry.to_offset_us)
         return None

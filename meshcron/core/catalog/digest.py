@@ -1,7 +1,7 @@
-"""Whether all that hold the log hold the same rows: a running digest of what the entries came to (PROTOCOL 5).
+"""Finds agents whose rows differ, by a running digest of what the entries came to.
 
-Each 60 s the leader names an index, and everybody's heartbeats say the digest there. Who sees that a majority of the
-voters agrees on another one than its own has computed something else, whatever the cause, and begins anew.
+Every 60 s the leader names an index, and all heartbeats tell the digest there. An agent that differs from a majority of
+the voters has computed something else, whatever the cause, and begins anew.
 """
 
 from __future__ import annotations
@@ -17,22 +17,22 @@ from meshcron.model import SECOND_US
 from meshcron.rows import MetaRow, Row
 
 COMPARE_US = 60 * SECOND_US
-"""How often rows are compared (PROTOCOL 5)."""
+"""How often rows are compared."""
 
 BEGIN_EVERY = 100_000
 """The digest begins anew with each entry whose index is a multiple of this. Another build of meshcron may write other
 rows for the same entries: a digest that two builds had a part in is void until then."""
 
 KEPT = 2048
-"""Digests of so many last entries can be told: a follower hears of the index when it is already past it."""
+"""For how many of the last entries the digest is kept: a follower hears of the index when it is already past it."""
 
 KEY = "digest"
-"""Of its row in `meta`; with the catalog's rows it goes into snapshots."""
+"""The key of the digest in `meta`. With the catalog's rows it goes into snapshots."""
 
 _encode = msgpack.Encoder().encode
 
 
-class Verdict(Struct, frozen=True):
+class Comparison(Struct, frozen=True):
     """What a comparison shows."""
 
     differ: frozenset[str] = frozenset()
@@ -48,7 +48,7 @@ class Digest:
         """`build`: which version of meshcron computes. `meta`: as it was loaded."""
         self._build = build
         self.asked_index = 0
-        """Where the leader wants to compare; 0 = nowhere yet."""
+        """The index at which the leader wants to compare; 0 = none yet."""
         self._asked_boot_us = 0
         self.load(meta, applied_index)
 
@@ -61,7 +61,7 @@ class Digest:
         self._kept: deque[int] = deque([self._crc if self._is_valid else 0], maxlen=KEPT)
 
     def add(self, index: int, rows: Sequence[Row]) -> None:
-        """The next applied entry and all that it came to, in whatever order."""
+        """Add the next applied entry and all its rows, in whatever order."""
         if index % BEGIN_EVERY == 0:
             self._crc, self._is_valid = 0, True
         some = sum([zlib.crc32(_encode(row)) for row in rows])
@@ -70,7 +70,7 @@ class Digest:
         self._kept.append(self._crc if self._is_valid else 0)
 
     def row(self) -> MetaRow:
-        """As it is written down, with the rows of the last entry."""
+        """The row that stores the digest, together with the rows of the last entry."""
         return MetaRow(KEY, f"{self._index} {self._crc} {self._build if self._is_valid else ''}")
 
     def at(self, index: int) -> int:
@@ -81,7 +81,7 @@ class Digest:
     # comparing
 
     def name_index(self, now_boot_us: int) -> None:
-        """As the leader: where to compare."""
+        """Choose, as the leader, the index at which to compare."""
         if now_boot_us - self._asked_boot_us >= COMPARE_US:
             self._asked_boot_us, self.asked_index = now_boot_us, self._index
 
@@ -91,15 +91,15 @@ class Digest:
         return self.at(self.asked_index)
 
     def differs_from(self, beat: Heartbeat) -> bool:
-        """Whether somebody's digest is another one than ours: mostly it is not, and there is nothing to judge."""
+        """Whether an agent's digest differs from ours. Mostly it does not, and there is nothing to judge."""
         return beat.digest not in (0, self.told) and beat.digest_index == self.asked_index and bool(self.told)
 
-    def judge(self, beats: Collection[Heartbeat], voters: frozenset[str]) -> Verdict:
+    def judge(self, beats: Collection[Heartbeat], voters: frozenset[str]) -> Comparison:
         """Compare with what other voters say (`beats`: their last ones, of the same build only)."""
         ours = self.told
         if not ours:
-            return Verdict()
+            return Comparison()
         said = {one.profile.node_id: one.digest for one in beats if one.digest_index == self.asked_index and one.digest}
         others = Counter(digest for digest in said.values() if digest != ours)
         odd = any(2 * count > len(voters) for count in others.values())
-        return Verdict(frozenset(node_id for node_id, digest in said.items() if digest != ours), odd)
+        return Comparison(frozenset(node_id for node_id, digest in said.items() if digest != ours), odd)

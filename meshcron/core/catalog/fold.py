@@ -1,19 +1,23 @@
-"""What all parts of the catalog share while one entry is folded in: the state, the rows to write, what changed."""
+"""Holds what all parts of the catalog share while they apply one entry: the state, the rows to write, and what has
+changed."""
 
 from __future__ import annotations
+
+import json
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.catalog.idempotency import forget_answers
-from meshcron.core.catalog.state import JobState, State
+from meshcron.core.catalog.state import JobState, State, description_key, json_text
+from meshcron.entries import Described
 from meshcron.errors import MeshcronError
-from meshcron.model import Execution, Status, execution_id
+from meshcron.model import AWAITS_AGENT, Execution, Status, execution_id
 from meshcron.rows import Drop, ExecutionRow, MetaRow, OwedRow, Row
 
 
 class DecideAgain(MeshcronError):
-    """What the entry assumed no longer held. Nothing was stored; the leader takes the call up once more."""
+    """The entry assumed something that no longer holds. Nothing was stored, and the leader decides the call again."""
 
 
 class Applied(Struct):
@@ -26,10 +30,45 @@ class Applied(Struct):
     closed: list[Execution] = []
     touched: set[int] = set()
     """Jobs whose next tick, open runs or owed runs may have changed."""
+    notified: bool = False
+    """The notices that wait for receivers have changed."""
+
+
+class Ended(Struct, frozen=True):
+    """An execution that has ended for good: no other attempt follows. Or one that never started."""
+
+    job: JobState
+    final: Execution
+    last_success_wall_us: int
+    """The last success of the job before."""
+    is_late: bool = False
+    """The execution was recorded as lost, and this is its true outcome."""
+
+
+def waiting_execution(state: State, row: OwedRow) -> Execution:
+    """The record of a run that waits for its machine (away.py)."""
+    job, member = state.job_state(row.uid), state.member_of(row.node_id)
+    index, env, *_ = json.loads(row.env)
+    return Execution(
+        id=row.key.removeprefix("away|"),
+        uid=row.uid,
+        run_id=row.run_id,
+        index=index,
+        revision=job.revision if job else 0,
+        attempt=row.attempt,
+        trigger=row.trigger,  # type: ignore[arg-type] # our own rows
+        scheduled_wall_us=row.scheduled_wall_us,
+        due_cluster_us=row.due_cluster_us,
+        start_by_cluster_us=0,
+        node_id=row.node_id,
+        agent=member.name if member else "",
+        reason=AWAITS_AGENT,
+        env=env,
+    )
 
 
 class Fold:
-    """One entry at a time: `begin`, then the parts add to `rows` and `applied`."""
+    """Applies one entry at a time: after `begin`, the parts add to `rows` and `applied`."""
 
     def __init__(self, state: State) -> None:
         self.state = state
@@ -37,31 +76,44 @@ class Fold:
         self.applied = Applied()
         self.index = 0
         self.told: set[str] = set()
-        """Runs whose open executions know by this entry that one of them has failed."""
+        """The runs whose open executions this entry has told that one of them has failed."""
+        self.given_up: set[str] = set()
+        """The runs of the owed rows that this entry has dropped."""
+        self.ended: list[Ended] = []
+        """What has ended for good by this entry, in order."""
+        self.stored = 0
+        """How many notices this entry has stored."""
 
     def begin(self, index: int) -> None:
-        """The next entry."""
-        self.rows, self.applied, self.index, self.told = [], Applied(), index, set()
+        self.rows, self.applied, self.index, self.told, self.given_up = [], Applied(), index, set(), set()
+        self.ended, self.stored = [], 0
 
     def roster_changed(self) -> None:
-        """Who is a member or votes has changed."""
         self.state.roster_index = self.index
         self.rows.append(MetaRow("roster", str(self.index)))
 
     def drop_tokens_of(self, node_ids: frozenset[str]) -> None:
-        """Members are gone: their own local tokens, too."""
         for token in [token for token in self.state.token_map.values() if token.node_id in node_ids]:
             del self.state.token_map[token.id]
             self.rows.append(Drop("tokens", (token.id,)))
 
+    def describe(self, one: Described) -> None:
+        self.state.described[one.number] = one
+        self.rows.append(MetaRow(description_key(one.number), json_text(one)))
+
+    def drop_descriptions(self) -> None:
+        """Forget the tags and facts of agents that are no members any more."""
+        for number in sorted(self.state.described.keys() - self.state.members.keys()):
+            del self.state.described[number]
+            self.rows.append(Drop("meta", (description_key(number),)))
+
     def owe(self, row: OwedRow) -> None:
-        """A run is owed."""
         self.state.add_owed(row)
         self.rows.append(row)
         self.applied.touched.add(row.uid)
 
     def drop_owed(self, key: str) -> None:
-        """An owed run is decided."""
+        self.given_up.add(self.state.owed[key].run_id)
         self.state.remove_owed(key)
         self.rows.append(Drop("owed", (key,)))
 
@@ -78,19 +130,22 @@ class Fold:
         status: Status = Status.SKIPPED,
         node_id: str = "",
         owed_key: str = "",
+        index: int = 0,
     ) -> None:
         """A final record of ticks that ran nowhere (or not on that agent). `owed_key`: of the owed run that it ends; of
-        those of one run several may end in one entry, retries that have moved even on one agent."""
-        state.recorded += 1
+        those of one run several may end in one entry, retries that have moved even on one agent. `index`: of the entry
+        whose record these ticks are added to."""
+        state.recorded += not index
+        index = index or self.index
         member = self.state.member_of(node_id)
-        ended = f"{run_id}#{self.index}|{owed_key}" if owed_key else f"{run_id}#{self.index}"
+        ended = f"{run_id}#{index}|{owed_key}" if owed_key else f"{run_id}#{index}"
         record = Execution(
             id=execution_id(self.state.cluster, ended, node_id, attempt),
             node_id=node_id,
             agent=member.name if member else "",
             uid=state.uid,
             run_id=run_id,
-            index=self.index,
+            index=index,
             revision=state.revision,
             attempt=attempt,
             trigger=trigger,  # type: ignore[arg-type]
@@ -104,41 +159,67 @@ class Fold:
         )
         self.rows.append(ExecutionRow(record))
         self.applied.closed.append(record)
+        self.ends(state, record)
+
+    def ends(self, state: JobState, final: Execution, *, is_late: bool = False) -> None:
+        """An execution ends for good. To be called before its job counts it."""
+        self.ended.append(Ended(state, final, state.last_success_wall_us, is_late))
 
     def record_owed(self, state: JobState, row: OwedRow, reason: str, status: Status = Status.SKIPPED) -> None:
         """The final record of an owed run that nobody will run, where it would have run."""
         at = row.scheduled_wall_us
+        if row.kind == "away":  # it has its record, which says that it waits
+            final = replace(waiting_execution(self.state, row), status=status, reason=reason, until_wall_us=at)
+            state.recorded += 1
+            self.rows += [ExecutionRow(final), state.state_row()]
+            self.applied.closed.append(final)
+            self.ends(state, final)
+            return
         self.record_skip(
             state, at, at, 1, reason, row.run_id, row.trigger, row.attempt, status, row.node_id, owed_key=row.key
         )
 
-    def ask_stop(self, execution: Execution, *, kill: bool) -> None:
-        """An execution's agent is told to stop it."""
+    def release_locks(self) -> None:
+        """Free the locks of the runs that this entry has ended."""
+        if self.state.locks.runs:
+            ended = self.given_up | {execution.run_id for execution in self.applied.closed}
+            self.rows += self.state.locks.release(self.state, ended)
+
+    def next_id(self, run_id: str, node_id: str, attempt: int, before: str) -> str:
+        """The id of an attempt that follows another one, `before`. Attempts of two agents may meet on a third agent, or
+        on one of the two. So once an attempt has moved to another agent, its id, and those of later attempts, name the
+        attempt that it repeats. Otherwise two attempts on one agent could share an id."""
+        cluster = self.state.cluster
+        if before == execution_id(cluster, run_id, node_id, attempt - 1):
+            return execution_id(cluster, run_id, node_id, attempt)
+        return execution_id(cluster, f"{run_id}|retry|{before}", node_id, attempt)
+
+    def ask_stop(self, execution: Execution, *, kill: bool, reason: str = "") -> None:
+        """`reason`: why it is skipped, if it has not started."""
         wanted = "kill" if kill or execution.stop == "kill" else "leave"
-        asked = replace(execution, stop=wanted)
+        asked = replace(execution, stop=wanted, reason=reason or execution.reason)
         self.state.add_open(asked)
         self.rows.append(ExecutionRow(asked))
         self.applied.stopping.append(asked)
 
     def clock(self, cluster_us: int, wall_us: int, offset_us: int) -> object:
-        """The clocks as an entry carries them; cluster time never falls."""
+        """Take over the clocks that an entry carries. Cluster time never falls."""
         self.state.clock = max(cluster_us, self.state.clock[0]), wall_us, offset_us, self.state.epoch
         self.write_clock()
         self.rows += forget_answers(self.state, self.state.clock[0])
         return None
 
     def write_clock(self) -> None:
-        """They are kept."""
         self.rows.append(MetaRow("clock", " ".join(map(str, self.state.clock))))
 
-    def lived_in(self) -> None:
-        """Somebody uses this cluster."""
-        if not self.state.lived_in:
-            self.state.lived_in = True
+    def use(self) -> None:
+        """Note that somebody uses this cluster."""
+        if self.state.unused:
+            self.state.unused = False
             self.rows.append(MetaRow("lived_in", "1"))
 
     def count(self, state: JobState, final: Execution) -> None:
-        """The last attempt decides the run: fail, then ok = success."""
+        """Count a run by its last attempt: a failure and then a success make a success."""
         if final.status is Status.SUCCESS:
             state.success_count += 1
             state.last_success_wall_us = final.finished_wall_us

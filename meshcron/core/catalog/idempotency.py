@@ -1,6 +1,8 @@
-"""First answers to calls that may be repeated (PROTOCOL 6): a part of the committed state, so they outlive a leader.
+"""Keeps the first answers to calls that may be repeated. They are a part of the committed state, so they outlive a
+leader.
 
-Instants are those of the entries, in cluster time: every holder of the log forgets the same answers with the same one.
+Their times are those of the entries, in cluster time. So every agent with the log forgets the same answers with the
+same entry.
 """
 
 from __future__ import annotations
@@ -10,19 +12,26 @@ import msgspec
 from meshcron.commands import JobAnswer, StopAnswer
 from meshcron.core.catalog.state import State
 from meshcron.entries import Once
-from meshcron.model import SECOND_US, Member, Token
+from meshcron.model import SECOND_US, Member, Resource, Token
 from meshcron.rows import CallRow, Drop, Row
 
 REPEAT_US = 600 * SECOND_US
-"""How long a repeated call gets the first answer (PROTOCOL 6: 10 min)."""
+"""How long a repeated call gets the first answer (10 min)."""
 
 CALLS_MAX = 4096
-"""So many answers are kept; under a storm of writes the oldest go before their time."""
+"""How many answers are kept. In a storm of writes the oldest go before their time."""
 
 CALLS_BYTES_MAX = 8 * 1024 * 1024
-"""And so many bytes of them: most are 1-2 KB, one about a job of 64 KiB is as large as the job."""
+"""How many bytes of answers are kept. Most have 1-2 KB; one about a job of 64 KiB is as large as the job."""
 
-_KINDS: dict[str, type] = {"job": JobAnswer, "stop": StopAnswer, "paused": bool, "member": Member, "token": Token}
+_KINDS: dict[str, type] = {
+    "job": JobAnswer,
+    "stop": StopAnswer,
+    "paused": bool,
+    "member": Member,
+    "token": Token,
+    "resource": Resource,
+}
 
 _encoder = msgspec.json.Encoder()
 
@@ -55,7 +64,7 @@ def keep_answer(state: State, once: Once, index: int, outcome: object) -> list[R
 
 
 def forget_answers(state: State, cluster_us: int) -> list[Row]:
-    """Answers that nobody gets any more at this instant."""
+    """Forget the answers that nobody gets any more at this instant."""
     dropped: list[Row] = []
     while state.calls and cluster_us - next(iter(state.calls.values())).cluster_us > REPEAT_US:
         dropped += _drop_oldest(state)

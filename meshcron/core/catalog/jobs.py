@@ -1,4 +1,4 @@
-"""Definitions of jobs: put, deleted, forgotten, and the end of their history."""
+"""Applies the entries that store, delete and forget jobs, and that prune their history."""
 
 from __future__ import annotations
 
@@ -7,14 +7,15 @@ from msgspec.structs import replace
 from meshcron import entries
 from meshcron.commands import JobAnswer
 from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.secrets import check_stored
 from meshcron.core.catalog.state import JobState, job_row
 from meshcron.core.catalog.stops import Stops
-from meshcron.errors import Conflict, UnknownJob
+from meshcron.errors import Conflict, InvalidRequest, UnknownJob
 from meshcron.rows import Drop, DropHistory
 
 OPEN_NAMED_MAX = 1000
-"""Open executions that an answer names, 150 bytes each at most: it is kept for who asks again, as a row that has to fit
-into a message (PROTOCOL 5, Sizes)."""
+"""How many open executions an answer names, of 150 bytes each at most. The answer is kept for repeated calls, as a row
+that has to fit into a message."""
 
 
 class Jobs:
@@ -26,13 +27,17 @@ class Jobs:
         self._state = fold.state
 
     def put(self, entry: entries.JobPut) -> JobAnswer:
-        """Created or replaced. Raises DecideAgain."""
+        """Create or replace a job. Raises DecideAgain."""
         old = self._state.named(entry.job.name)
         if (old.revision if old else 0) != entry.seen_revision:
             raise DecideAgain("the job changed meanwhile")
         if old and old.cursor_wall_us != entry.seen_cursor_wall_us:
             raise DecideAgain("a tick was decided meanwhile")
-        self._fold.lived_in()
+        check_stored(entry.job, self._state.resources)
+        for name in entry.job.skip:
+            if ("calendar", name) not in self._state.resources:
+                raise InvalidRequest("skip", f"no calendar is called {name!r}", f"meshcron calendar set {name} FILE")
+        self._fold.use()
         state = self._replaced(old, entry) if old else self._created(entry)
         self._state.add_job(state)
         self._fold.rows += [job_row(state), state.state_row()]
@@ -75,7 +80,8 @@ class Jobs:
         )
 
     def delete(self, entry: entries.JobDelete) -> JobAnswer:
-        """Hidden at once, forgotten with its last open execution. Raises Conflict where it has children."""
+        """Delete a job: hide it at once, and forget it with its last open execution. Raises Conflict where the job has
+        children."""
         state = self._state.jobs.get(entry.uid)
         if state is None or state.revision != entry.seen_revision:
             raise DecideAgain("the job changed meanwhile")
@@ -100,7 +106,6 @@ class Jobs:
         return tuple(sorted(self._state.open[id_].public_id for id_ in state.open_ids)[:OPEN_NAMED_MAX])
 
     def forget(self, state: JobState) -> None:
-        """Nothing of a deleted job is open any more."""
         self._state.hidden.pop(state.uid, None)
         revisions = sorted(key for key in self._state.revisions if key[0] == state.uid)
         for key in revisions:
@@ -109,7 +114,7 @@ class Jobs:
         self._fold.rows += [Drop("jobs", keys), Drop("job_states", (state.uid,))]
 
     def prune(self, entry: entries.Prune) -> object:
-        """Its old records go. Raises UnknownJob."""
+        """Remove the old records of a job. Raises UnknownJob."""
         state = self._state.jobs.get(entry.uid)
         if state is None:
             raise UnknownJob(str(entry.uid))

@@ -1,4 +1,4 @@
-"""Members and voters: who they are, and when the last hand-over was."""
+"""Applies the entries about members and voters."""
 
 from __future__ import annotations
 
@@ -33,12 +33,12 @@ STANDING_CHANGES: dict[tuple[Standing | None, Standing | None], str] = {
     ("leaving", "voter"): "Recovered by it",
     ("leaving voter", "voter"): "Recovered by it",
 }
-"""Every change of a member's standing, by the entry that makes it; None = no member. docs/PROTOCOL.md shows it. A
+"""Every change of a member's standing, by the entry that makes it; None = no member. core/members/DESIGN.md draws it. A
 MemberPut that asks for another one applies as nothing: nobody who was asked to go is called back by an older word."""
 
 
 def standing(member: Member | None) -> Standing | None:
-    """Where a member stands."""
+    """The standing of a member; None = no member."""
     if member is None:
         return None
     if member.leaving:
@@ -47,10 +47,10 @@ def standing(member: Member | None) -> Standing | None:
 
 
 NAME_TAKEN = "~"
-"""Stands in the name of a member that has lost its own, and in no other one (values.agent_name)."""
+"""Part of the name of a member that has lost its own, and of no other name (values.agent_name)."""
 
 HOLD_DOWN_US = 300 * SECOND_US
-"""After a hand-over there is none for so long; on a relapse twice as long each time (PROTOCOL 4)."""
+"""How long after a hand-over there is no other one. On a relapse the time doubles."""
 
 HOLD_DOWN_MAX_US = 3600 * SECOND_US
 
@@ -64,7 +64,7 @@ class Members:
         self._state = fold.state
 
     def put(self, entry: entries.MemberPut) -> Member:
-        """Added, or changed. Raises Conflict, DecideAgain."""
+        """Add or change a member. Raises Conflict, DecideAgain."""
         member = entry.member
         old = self._state.members.get(member.number)
         by_node = next((one for one in self._state.members.values() if one.node_id == member.node_id), None)
@@ -80,7 +80,7 @@ class Members:
         called_back = old is not None and old.leaving and not member.leaving  # a voter that goes: by Recovered alone
         if called_back or (was != becomes and (was, becomes) not in STANDING_CHANGES):
             raise DecideAgain("it is on its way out")
-        if old and old.voter and old.eligible and not member.eligible:
+        if old and old.voter and old.can_vote and not member.can_vote:
             raise DecideAgain("a voter gives up its seat first")
         if named and named.node_id != member.node_id:
             self._replace_silent(named, entry)
@@ -97,8 +97,8 @@ class Members:
         return self._state.members[member.number]
 
     def _replace_silent(self, old: Member, entry: entries.MemberPut) -> None:
-        """A silent member loses its name to a newcomer and is gone; an old voter keeps its seat until a learner takes
-        it, and goes then (`roster`)."""
+        """Take the name of a silent member for a newcomer, and remove the member. One that votes stays until a learner
+        takes its vote (`roster`)."""
         if entry.replaces != old.number:
             raise Conflict("name", f"a member named {old.name!r} is there", "choose another name with --name")
         if not old.voter:
@@ -108,8 +108,15 @@ class Members:
         self._state.members[old.number] = renamed
         self._fold.rows.append(MemberRow(renamed))
 
+    def describe(self, entry: entries.MemberTags) -> object:
+        """Keep the tags and facts of members. Those of agents that are no members any more are passed over."""
+        for one in entry.items:
+            if one.number in self._state.members:
+                self._fold.describe(one)
+        return None
+
     def started(self, entry: entries.MemberStarted) -> object:
-        """It runs anew: what that owes to `@reboot` jobs. Raises DecideAgain."""
+        """Record a start of a member, and the runs that it owes to `@reboot` jobs. Raises DecideAgain."""
         member = self._state.members.get(entry.number)
         if member is None or entry.start <= member.started:
             raise DecideAgain("that start is known")
@@ -133,7 +140,7 @@ class Members:
         )
 
     def remove(self, entry: entries.MemberRemove) -> Member:
-        """It leaves, its tokens too; what was open on it is lost."""
+        """Remove a member and its tokens. What was open on it is lost."""
         member = self._state.members.get(entry.number)
         if member is None:
             raise NotFound("member", str(entry.number))
@@ -143,16 +150,21 @@ class Members:
         return member
 
     def _drop(self, member: Member, cluster_us: int) -> None:
+        waiting = self._state.away.get(member.node_id, {}).values()
+        for row in [self._state.owed[key] for key in sorted(key for keys in waiting for key in keys)]:
+            self._fold.drop_owed(row.key)
+            self._fold.record_owed(self._state.jobs[row.uid], row, "its agent was removed")
         del self._state.members[member.number]
         self._fold.rows.append(Drop("members", (member.node_id,)))
         self._fold.drop_tokens_of(frozenset({member.node_id}))
+        self._fold.drop_descriptions()
         self._fold.roster_changed()
         open_there = sorted(id_ for id_, one in self._state.open.items() if one.node_id == member.node_id)
         items = tuple(ResultItem(execution_id=id_, kind="lost", reason="its agent was removed") for id_ in open_there)
         self._outcomes.results(entries.Results(cluster_us, items))
 
     def roster(self, entry: entries.Roster) -> object:
-        """Who votes from here on. Who has lost its name, and now its seat, is on its way out."""
+        """Set the voters. A member that has lost its name, and now its vote, leaves."""
         for number, member in self._state.members.items():
             votes = member.node_id in entry.voters
             if votes != member.voter:
@@ -163,7 +175,7 @@ class Members:
         return None
 
     def hand_over(self, entry: entries.HandOver) -> object:
-        """The leader makes way. Raises DecideAgain within the hold-down."""
+        """Record that the leader makes way for another one. Raises DecideAgain within the hold-down."""
         last_us, hold_us = self._state.hand_over
         if entry.cluster_us < last_us + hold_us:
             raise DecideAgain("the last hand-over was too short ago")

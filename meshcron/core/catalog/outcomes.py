@@ -1,50 +1,51 @@
-"""Outcomes of executions: final words, the counters of their jobs, and what is owed after them."""
+"""Applies the outcomes of executions: their records, the counters of their jobs, and the runs that follow."""
 
 from __future__ import annotations
 
 import json
 
+import msgspec
 from msgspec.structs import replace
 
 from meshcron import entries
+from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
-from meshcron.core.catalog.ending import finished
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.jobs import Jobs
-from meshcron.core.catalog.late import Late
 from meshcron.core.catalog.state import JobState
+from meshcron.messages import ResultItem
 from meshcron.model import SECOND_US, STATUS_CHANGES, Execution, Job, Status
 from meshcron.rows import Drop, ExecutionRow, OwedRow
 
 RERUNS_MAX = 10
-"""How often `on_lost: rerun` may run one tick again: a job that kills its agent must not do so for ever."""
+"""How often `on_lost: rerun` may run one tick again. A job that kills its agent must not do so for ever."""
 
 RETRY_DELAY_MAX_US = 30 * 86_400 * SECOND_US
-"""A retry that waits for longer than a month is one that nobody waits for."""
+"""The longest time that a retry waits: nobody waits for more than a month."""
 
 
 class Outcomes:
-    """Started, ended, lost."""
+    """Applies starts, ends and losses of executions."""
 
-    def __init__(self, fold: Fold, jobs: Jobs, late: Late, children: Children) -> None:
+    def __init__(self, fold: Fold, jobs: Jobs, late: Late, children: Children, away: Away) -> None:
         self._fold = fold
+        self._away = away
         self._jobs = jobs
         self._late = late
         self._children = children
         self._state = fold.state
 
     def started(self, entry: entries.Started) -> object:
-        """Processes run."""
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
             if execution is not None and (execution.status, Status.RUNNING) in STATUS_CHANGES:
-                running = replace(execution, status=Status.RUNNING, started_wall_us=item.started_wall_us)
+                running = replace(execution, status=Status.RUNNING, reason="", started_wall_us=item.started_wall_us)
                 self._state.add_open(running)
                 self._fold.rows.append(ExecutionRow(running))
         return None
 
     def results(self, entry: entries.Results) -> object:
-        """Final words: of what is open, of what was lost, or of nothing that is known."""
+        """Record outcomes, of open executions or of lost ones. Unknown ones change nothing."""
         states: dict[int, JobState] = {}
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
@@ -60,14 +61,16 @@ class Outcomes:
                 if not hidden.open_ids:
                     self._jobs.forget(hidden)
                 continue
-            self._fold.rows.append(ExecutionRow(final))
             state = self._state.jobs[final.uid]
             states[state.uid] = state
+            ended = self._away.record(state, final, item, entry.cluster_us)
             self._drop_unnamed_revision(state, final.revision)
             again = self._owe_again(state, final, entry.cluster_us)
             if final.status is Status.LOST:
                 self._late.expect(final, counted=not again)
             if not again:
+                if ended is not None:
+                    self._fold.ends(state, ended)
                 self._fold.count(state, final)
                 self._children.run_ended(state, final, entry.cluster_us)
             state.recorded += 1
@@ -77,7 +80,7 @@ class Outcomes:
         return None
 
     def _end_ephemeral(self, state: JobState) -> None:
-        """A job that was made for one success goes with it, once nothing of it is open and no other job follows it."""
+        """Remove a job that was made for one success, once nothing of it is open and no other job follows it."""
         job = state.job
         done = job.ephemeral and state.last_status == Status.SUCCESS.value and not self._state.is_busy(state)
         if done and not self._state.children.get(job.name):
@@ -117,8 +120,106 @@ class Outcomes:
 
 
 def _retry_delay_us(job: Job, attempt: int) -> int:
-    """How long the attempt after this one waits, never over RETRY_DELAY_MAX_US, whatever the backoff comes to."""
+    """How long the next attempt waits, never longer than RETRY_DELAY_MAX_US, whatever the backoff comes to."""
     try:
         return int(min(RETRY_DELAY_MAX_US, job.retry_delay_us * job.retry_backoff ** (attempt - 1)))
     except OverflowError:
         return RETRY_DELAY_MAX_US if job.retry_delay_us else 0
+
+
+LATE_MAX = 1000
+"""How many lost executions may still get their true outcome. The records of older ones stay as they are."""
+
+_execution_encoder = msgspec.json.Encoder()
+_execution_decoder = msgspec.json.Decoder(Execution)
+
+
+class Late:
+    """Remembers lost executions, up to LATE_MAX."""
+
+    def __init__(self, fold: Fold, children: Children, away: Away) -> None:
+        self._fold = fold
+        self._away = away
+        self._children = children
+        self._state = fold.state
+
+    def expect(self, lost: Execution, *, counted: bool) -> None:
+        """Remember a lost execution. `lost` means unknown: if its agent comes back with an outcome, that is the truth.
+        `counted`: the loss stands among the job's errors (kept as the row's attempt)."""
+        if len(self._state.late) >= LATE_MAX:
+            self._fold.drop_owed(self._state.late[0][1])
+        text = _execution_encoder.encode(lost).decode()
+        at = lost.scheduled_wall_us
+        self._fold.owe(
+            OwedRow(f"late|{lost.id}", lost.uid, "late", lost.run_id, int(counted), "", at, 0, lost.node_id, text)
+        )
+
+    def came(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
+        """Correct the record of a lost execution by its outcome. No run follows from it, as that was decided when the
+        execution was lost. But a rerun that still waits is not needed after a success."""
+        row = self._state.owed.get(f"late|{item.execution_id}")
+        lost = _execution_decoder.decode(row.env) if row is not None else None
+        told = finished(lost, item) if lost is not None else None
+        if row is None or lost is None or told is None:
+            return
+        self._fold.drop_owed(row.key)
+        state = self._state.jobs.get(row.uid)
+        if state is None:
+            return
+        final = replace(told, reason="; ".join(part for part in (told.reason, f"was lost: {lost.reason}") if part))
+        if row.attempt:
+            self._away.record(state, final, item, cluster_us)
+        else:  # another attempt has followed already
+            self._fold.rows.append(ExecutionRow(final))
+        rerun = self._state.owed.get(f"retry|{lost.id}")
+        if rerun is not None and final.status is Status.SUCCESS:
+            self._fold.drop_owed(rerun.key)
+            self._fold.applied.touched.add(state.uid)
+            self._fold.ends(state, final, is_late=True)
+            self._count_late(state, final)
+            self._children.run_ended(state, final, cluster_us)
+        elif row.attempt:
+            state.error_count = max(0, state.error_count - 1)
+            self._fold.ends(state, final, is_late=True)
+            self._count_late(state, final)
+        states[state.uid] = state
+
+    def _count_late(self, state: JobState, final: Execution) -> None:
+        """What ended last is shown as the last, not what was heard of last."""
+        shown, success_us, error_us = state.last_status, state.last_success_wall_us, state.last_error_wall_us
+        self._fold.count(state, final)
+        if max(success_us, error_us) > (final.finished_wall_us or final.scheduled_wall_us):
+            state.last_status = shown
+        state.last_success_wall_us = max(state.last_success_wall_us, success_us)
+        state.last_error_wall_us = max(state.last_error_wall_us, error_us)
+
+
+def finished(execution: Execution, item: ResultItem) -> Execution | None:
+    """An execution as its agent's final word makes it; None where that may not follow (STATUS_CHANGES)."""
+    status = {
+        "ended": Status.SUCCESS if item.success else Status.FAILED,
+        "timeout": Status.TIMEOUT,
+        "killed": Status.KILLED,
+        "failed": Status.FAILED,
+        "lost": Status.LOST,
+        "skipped": Status.SKIPPED,
+    }[item.kind]
+    if (execution.status, status) not in STATUS_CHANGES:
+        return None
+    final = replace(
+        execution,
+        status=status,
+        reason=execution.reason if status is Status.SKIPPED and execution.stop and execution.reason else item.reason,
+        started_wall_us=item.started_wall_us or execution.started_wall_us,
+    )
+    if item.ending is None:
+        return final
+    return replace(
+        final,
+        finished_wall_us=item.ending.finished_wall_us,
+        exit_code=item.ending.exit_code,
+        signal=item.ending.signal,
+        output_tail=item.ending.output_tail,
+        output_bytes=item.ending.output_bytes,
+        output_truncated=item.ending.output_truncated,
+    )

@@ -1,27 +1,32 @@
-"""Decisions about ticks and owed runs: launched, skipped, queued, seated anew."""
+"""Applies the decisions about ticks and owed runs: launched, skipped, queued, or with a new cursor."""
 
 from __future__ import annotations
 
 import json
 
+from msgspec.structs import replace
+
 from meshcron import entries
 from meshcron.commands import JobAnswer
+from meshcron.core.catalog.away import MADE_UP, Away
 from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.locks import may_queue
 from meshcron.core.catalog.state import JobState
 from meshcron.entries import UNCHANGED, Intent
-from meshcron.model import SECOND_US, Execution, Status, execution_id
+from meshcron.model import SECOND_US, Execution, Status, execution_id, manual_run_id
 from meshcron.rows import ExecutionRow, OwedRow
 
 
 class Ticks:
     """Checks again what the leader assumed, then opens executions."""
 
-    def __init__(self, fold: Fold) -> None:
+    def __init__(self, fold: Fold, away: Away) -> None:
         self._fold = fold
+        self._away = away
         self._state = fold.state
 
     def intents(self, entry: entries.Intents) -> object:
-        """Launches, each as far as what it assumed still holds."""
+        """Launch runs, each only if what the leader assumed still holds."""
         self._fold.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
         outcome: object = DecideAgain("the job changed meanwhile")
         for item in entry.items:
@@ -29,7 +34,7 @@ class Ticks:
             if state is None or not self._holds(state, item):
                 continue
             run_id = item.run_id or (
-                f"{item.uid}-m{self._fold.index}"
+                manual_run_id(item.uid, self._fold.index, named=entry.named)
                 if item.trigger == "manual"
                 else f"{item.uid}-{item.epoch}-{item.tick_wall_us // SECOND_US}"
             )
@@ -51,8 +56,12 @@ class Ticks:
             return False
         if item.revision != state.revision or (self._state.paused and item.trigger != "manual"):
             return False
+        if not self._state.locks.lets_in(state.job, item):
+            return False
         if state.job.concurrency == "allow" or not (item.targets or item.down):
             return True
+        if item.owed_key.startswith("away|"):
+            return not self._state.is_busy_beside(state, item.run_id)
         return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))
 
     def _tick_holds(self, state: JobState, revision: int, epoch: int, tick_wall_us: int) -> bool:
@@ -65,6 +74,9 @@ class Ticks:
         self._fold.applied.touched.add(state.uid)
 
     def _launch(self, state: JobState, item: Intent, run_id: str, owed: OwedRow | None) -> None:
+        if owed is not None and owed.kind == "away":
+            self._away.decided(state, item, owed)
+            return
         for number in item.targets:
             member = self._state.members.get(number)
             if member is None:
@@ -87,78 +99,89 @@ class Ticks:
             self._state.add_open(execution)
             self._fold.rows.append(ExecutionRow(execution))
             self._fold.applied.opened.append(execution)
-        self._record_down(state, item, run_id, owed)
+            if item.trigger in MADE_UP:
+                self._away.replace_older(state, member.node_id, item.tick_wall_us)
+        if item.targets:
+            self._fold.rows += self._state.locks.take(state, run_id)
+        waiting = [number for number in item.down if number in self._state.members and number not in item.targets]
+        if waiting and self._away.waits(state, item.trigger):
+            for number in waiting:
+                self._away.wait(state, item, run_id, number)
+            item = replace(item, down=())
+            if item.held:
+                self._record_down(state, item, run_id, owed)
+        else:
+            self._record_down(state, item, run_id, owed)
         if owed is not None and owed.kind == "retry" and not item.targets:
             self._fold.count_failed(state, owed)
 
     def _record_down(self, state: JobState, item: Intent, run_id: str, owed: OwedRow | None) -> None:
-        """Where it does not run: on each member that has failed; nowhere at all is one record."""
-        down = [self._state.members[number].node_id for number in item.down if number in self._state.members]
-        reason = "agent down" if item.down else item.reason
+        """Record where a run does not happen: one record for each failed or paused member, or a single one where no
+        member matches."""
+        members = self._state.members
+        named = [("agent down", number) for number in item.down] + [(item.reason, number) for number in item.held]
+        down = [(reason, members[number].node_id) for reason, number in named if number in members]
         if not item.targets and not down:
-            down = [owed.node_id if owed else ""]
+            down = [("agent down" if item.down else item.reason, owed.node_id if owed else "")]
         at, key = item.tick_wall_us, owed.key if owed else ""
-        for node_id in down:
+        for reason, node_id in down:
             self._fold.record_skip(
                 state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, owed_key=key
             )
 
     def _id(self, item: Intent, run_id: str, node_id: str, owed: OwedRow | None) -> str:
-        """Retries of two agents may meet on a third one, or on one of the two: once an attempt has moved, it and all
-        that repeat it go by what they repeat (decisions/0001)."""
-        plain = execution_id(self._state.cluster, run_id, node_id, item.attempt)
+        """The id of an execution."""
         if owed is None or owed.kind != "retry":
-            return plain
-        if owed.key == f"retry|{execution_id(self._state.cluster, run_id, node_id, item.attempt - 1)}":
-            return plain
-        return execution_id(self._state.cluster, f"{run_id}|{owed.key}", node_id, item.attempt)
+            return execution_id(self._state.cluster, run_id, node_id, item.attempt)
+        return self._fold.next_id(run_id, node_id, item.attempt, owed.key.removeprefix("retry|"))
 
     def skip(self, entry: entries.Skip) -> object:
-        """Ticks that do not run."""
         state = self._state.jobs.get(entry.uid)
         if state is None or not self._tick_holds(state, entry.revision, entry.epoch, entry.from_wall_us):
             raise DecideAgain("the job changed meanwhile")
-        run_id = f"{entry.uid}-{entry.epoch}-{entry.from_wall_us // SECOND_US}"
+        record = entry.joins or entries.Joined(0, entry.from_wall_us, 0)
+        run_id = f"{entry.uid}-{entry.epoch}-{record.from_wall_us // SECOND_US}"
         self._fold.record_skip(
             state,
-            entry.from_wall_us,
+            record.from_wall_us,
             entry.to_wall_us,
-            entry.count,
+            record.count + entry.count,
             entry.reason,
             run_id,
             "schedule",
             status=Status.LOST if entry.lost else Status.SKIPPED,
+            index=record.index,
         )
         self._move(state, entry.to_wall_us, entry.next_wall_us)
         return None
 
     def queued(self, entry: entries.Queued) -> object:
-        """A tick or a run that waits."""
         state = self._state.jobs.get(entry.uid)
-        if state is None or state.revision != entry.revision or self._state.has_owed(entry.kind, entry.uid):
+        if state is None or state.revision != entry.revision or not may_queue(self._state, state, entry.kind):
             raise DecideAgain("the job changed meanwhile")
         scheduled = entry.next_wall_us != UNCHANGED
         if scheduled and not self._tick_holds(state, entry.revision, entry.epoch, entry.tick_wall_us):
             raise DecideAgain("the tick is decided")
         if entry.owed_key and entry.owed_key not in self._state.owed:
             raise DecideAgain("what was owed is decided")
+        due_cluster_us = self._wanted_since(entry)
         if entry.owed_key:
             self._fold.drop_owed(entry.owed_key)
         run_id = entry.run_id or (
             f"{entry.uid}-{entry.epoch}-{entry.tick_wall_us // SECOND_US}"
             if scheduled
-            else f"{entry.uid}-m{self._fold.index}"
+            else manual_run_id(entry.uid, self._fold.index, named=entry.named)
         )
         self._fold.owe(
             OwedRow(
-                f"{entry.kind}|{entry.uid}",
+                f"{entry.kind}|{run_id if entry.kind == 'lock' else entry.uid}",
                 entry.uid,
                 entry.kind,
                 run_id,
                 1,
                 entry.trigger,
                 entry.tick_wall_us,
-                0,
+                due_cluster_us,
                 entry.node_id,
                 json.dumps(entry.env) if entry.env else "",
             )
@@ -166,8 +189,16 @@ class Ticks:
         self._move(state, entry.tick_wall_us, entry.next_wall_us)
         return JobAnswer(self._state.view(state), run_id=run_id)
 
+    def _wanted_since(self, entry: entries.Queued) -> int:
+        """Since when a run wants its lock, in cluster time: the first one gets it. Other queued runs need no time."""
+        if entry.kind != "lock":
+            return 0
+        if entry.owed_key:
+            return self._state.owed[entry.owed_key].due_cluster_us
+        return entry.tick_wall_us - self._state.clock[2]
+
     def reseat(self, entry: entries.Reseat) -> object:
-        """New cursors in a new clock epoch."""
+        """Set the cursors of jobs for a new clock epoch."""
         for uid, revision, epoch, cursor_wall_us, next_wall_us in entry.items:
             state = self._state.jobs.get(uid)
             if state is None or state.revision != revision or epoch != self._state.epoch or state.epoch >= epoch:

@@ -1,105 +1,88 @@
-"""What an agent says at its gate, where it knocks, and how it takes the answers of others' gates (PROTOCOL 1, 2).
+"""What an agent says at its gate, where it knocks, and how it takes the answers of other gates.
 
-Whoever holds the key may knock. A Hello asks; Welcome, Wait or Refused answers; nothing that was not asked for is
-believed.
+Everybody with the key may knock. A Hello asks, and Welcome, Wait or Refused answers. Nobody believes an answer to a
+question that was not asked.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from msgspec.structs import replace
 
 from meshcron import messages
-from meshcron.core.catalog.state import State
 from meshcron.core.effects import Alarm, Halt, Knock, Send
 from meshcron.core.events import Found, KnockAnswered
-from meshcron.core.joining.admission import Admission, refusal_text
-from meshcron.core.joining.clones import Copies, refusal
-from meshcron.core.joining.merging import Encounters
+from meshcron.core.joining.admission import GATES_MAX, Admission, refusal_text
+from meshcron.core.joining.clones import Clones, refusal
+from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.ledger.ledger import Ledger
-from meshcron.core.members.members import KnownMembers
-from meshcron.core.members.ring import Membership
-from meshcron.core.runner.runner import Runner
-from meshcron.core.settings import Settings
+from meshcron.core.members.places import hosts_of
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.messages import Endpoint, Fence, GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Endpoint, GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
 from meshcron.model import SECOND_US, Instant
 
 REFUSED_EVERY_US = 600 * SECOND_US
 """How often an operator is told that a member refuses this agent."""
 
 UNLED_US = 6 * SECOND_US
-"""An agent that has heard no leader for so long asks those it hears at their gates who the members are: it may not know
-the one that leads. Longer than an election takes, also with the times of `slow`."""
+"""An agent that has heard no leader for this long asks some members at their gates who the members are. It may not know
+the leader, or be no member any more. This is longer than an election takes, also with the times of `slow`."""
+
+ASKED_AT_ONCE = 3
+"""How many agents it asks at once. Each of them knows the members, and a busy machine should not become busier."""
 
 LETTERS_MAX = 128
-"""Of each text that a member is committed with: a name has 128 bytes at most, an id, a key or a hash 64. No Hello of
-ours has a longer one; one as long as a message would not fit into an entry (PROTOCOL 5, Sizes)."""
-
-GATES_MAX = 5
-"""Gates that a worker names to a newcomer: as many as there are voters."""
+"""The longest text that the entry of a member may hold. A name has 128 bytes at most, an id, a key or a hash 64. A text
+as long as a message would not fit into an entry."""
 
 
-class Gate:
-    """The gate of one agent."""
+class Handshake:
+    """Answers those who knock at this agent's gate, and decides where this agent knocks."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        state: State,
-        ledger: Ledger,
-        membership: Membership,
-        runner: Runner,
-        known: KnownMembers,
-        leadership: Leadership,
-        encounters: Encounters,
-        *,
-        profile: Callable[[], Profile],
-    ) -> None:
-        """`profile`: what this agent says of itself."""
-        self._settings = settings
-        self._state = state
-        self._ledger = ledger
-        self._membership = membership
-        self._runner = runner
-        self._known = known
+    def __init__(self, shared: Shared, leadership: Leadership, merging: Merging) -> None:
+        self._settings = settings = shared.settings
+        self._state = shared.state
+        self._ledger = shared.ledger
+        self._ring = shared.ring
+        self._obeyed = shared.runner.obeyed
+        self._known = shared.known
         self._leadership = leadership
-        self._encounters = encounters
-        self._profile = profile
+        self._merging = merging
         self._admission = Admission(
             settings.node_id,
             form_at_once=settings.form_at_once,
             expect=settings.expect,
-            eligible=settings.eligible,
+            can_vote=settings.can_vote,
             remembers=self.remembered,
         )
-        self._copies = Copies(settings.node_id, settings.session, settings.start_id, membership, settings.timing)
+        self._clones = Clones(settings.node_id, settings.incarnation, settings.start_id, shared.ring, settings.timing)
         self.is_copy = False
-        """Another start of this data directory lives, and was there first: this agent ends."""
+        """Another start of this data directory lives, and was there first. This agent ends."""
         self.refused = ""
-        """Why a member refuses this agent, "" while none does, or while a leader is heard: one that lags behind refuses
-        a member of whom it has not heard yet."""
+        """Why a member refuses this agent. "" while none does, and while a leader is heard: a member that lags behind
+        refuses an agent of which it has not heard yet."""
         self._refused_boot_us = 0
         self._led_boot_us = 0
-        """When a leader was last heard that says it is one."""
+        """When a leader was last heard that says that it leads."""
         self._echo = ""
-        """What a gate wants to hear again."""
+        """The text that a gate wants to hear again (`Wait.nonce`)."""
 
     def remembered(self) -> str:
-        """The cluster that this agent looks for: it obeyed that before, and holds nothing of its log; "" = none. Not
-        its own, whose first entry is on its way to the disk: those that look around wait for that."""
-        return "" if self._known.cluster or self._known.is_forming() else self._runner.cluster
+        """The cluster that this agent obeyed before and now looks for, without holding its log; "" = none. A cluster
+        that it is forming does not count, though its first entry may still be on its way to the disk: other newcomers
+        wait for that one."""
+        return "" if self._known.cluster or self._known.is_forming() else self._obeyed.cluster
 
     # each turn
 
     def start(self, turn: Turn) -> None:
-        """The first call; form a cluster at once where nobody else can be meant."""
+        """Begin, and form a cluster at once where there can be no other."""
         self._admission.start(turn.now.boot_us)
         self._led_boot_us = turn.now.boot_us
         self._consider_forming(turn)
 
     def woke(self, turn: Turn) -> None:
-        """Time has passed."""
         if self._hears_leader(turn.now):
             self._led_boot_us = turn.now.boot_us
             self.refused = ""
@@ -108,12 +91,12 @@ class Gate:
 
     def _hears_leader(self, now: Instant) -> bool:
         leader = self._leadership.leader
-        beat = self._membership.beat_of(leader)
+        beat = self._ring.beat_of(leader)
         says_so = beat is not None and beat.leader == leader and self._known.is_heard(leader, now)
         return says_so or self._leadership.ours is not None
 
     def next_wakeup(self, now: Instant) -> int | None:
-        """On the suspend-counting clock: the next knock, or the moment to form."""
+        """The time of the next knock, or the moment to form a cluster."""
         return self._admission.next_wakeup(now, member=bool(self._known.cluster))
 
     def _consider_forming(self, turn: Turn) -> None:
@@ -121,17 +104,17 @@ class Gate:
             self._ledger.form(turn)
 
     def formed(self, turn: Turn) -> None:
-        """We are a cluster: those that look for one hear of it."""
+        """This agent has formed a cluster. Tell the agents that look for one."""
         self._admission.formed(turn.now.boot_us)
 
     # knocking
 
     def _hello_of_ours(self) -> Hello:
         return Hello(
-            self._profile(),
+            self._known.profile(),
             self._known.cluster,
-            self._runner.fence.generation,
-            virgin=self._state.is_virgin(),
+            self._obeyed.fence.generation,
+            unused=self._state.unused,
             token=self._settings.local_token,
             echo=self._echo,
             remembers=self.remembered(),
@@ -139,45 +122,50 @@ class Gate:
 
     def _knock(self, turn: Turn) -> None:
         unled = turn.now.boot_us - self._led_boot_us >= UNLED_US
+        asked: set[str] = set()
 
-        def has_told(node_id: str) -> bool:
-            """Whether there is nothing to ask at its gate."""
-            asked = unled and self._known.is_heard(node_id, turn.now)
-            return self._known.is_in_touch(node_id, turn.now) and not asked
+        def has_told(node_id: str, untried_since_boot_us: int) -> bool:
+            """Whether there is nothing to ask at the gate of this agent."""
+            if untried_since_boot_us and self._known.may_have_moved(node_id, untried_since_boot_us, turn.now):
+                return False
+            if unled and len(asked) < ASKED_AT_ONCE:
+                asked.add(node_id)
+                return False
+            return self._known.is_in_touch(node_id, turn.now)
 
         self._admission.knock(self._hello_of_ours(), has_told, turn)
 
     def found(self, event: Found, turn: Turn) -> None:
-        """Somebody's gate may be there."""
         self._admission.found(event.host, event.port, event.node_id, turn.now.boot_us, joined=event.joined)
         self._knock(turn)
 
     def moved(self, turn: Turn) -> None:
-        """Others dial us where we no longer are. Those that we still reach learn it at their gates at once; the rest
-        hear of it by mDNS, or when they knock at ours."""
+        """This agent's address has changed, and others still dial the old one. Tell those that we reach at their gates
+        at once. The others hear of it by mDNS, or when they knock at our gate."""
         hello = self._hello_of_ours()
         for one in self._known.roster():
             if one.endpoint is not None and one.node_id != self._settings.node_id:
-                turn.at_once(Knock(one.endpoint.host, one.endpoint.gate_port, hello))
+                for host in reversed(hosts_of(one)):  # the last knock is the first that is made (runtime/peers/mesh.py)
+                    turn.at_once(Knock(host, one.endpoint.gate_port, hello))
 
     # at our gate
 
     def answer(self, hello: Hello, now: Instant) -> GateMessage:
-        """Our gate's answer to a Hello; `heard` carries what follows from it."""
-        profile, ours = self._profile(), self._known.cluster
+        """The answer of our gate to a Hello. `heard` then does what follows from it."""
+        profile, ours = self._known.profile(), self._known.cluster
         if not ours:
-            return self._admission.answer_as_newcomer(profile)
+            return self._admission.answer_as_newcomer(profile, hello.profile.node_id, now.boot_us)
         theirs = self._claimed(hello)
-        if theirs == ours and hello.generation > self._runner.fence.generation:
-            return Wait(profile, ours, "it lives in a higher generation", virgin=False)
+        if theirs == ours and hello.generation > self._obeyed.fence.generation:
+            return Wait(profile, ours, "it lives in a higher generation", unused=False)
         member = self._known.member(hello.profile.node_id)
         if why := self._why_not(hello, member):
             return Refused(why)
-        judged = self._copies.judge(hello.profile, hello.echo, now.boot_us)
+        judged = self._clones.judge(hello.profile, hello.echo, now.boot_us)
         if judged == "copy":
             return refusal(hello.profile.name)
         if judged:
-            nonce = self._copies.nonce(now.boot_us) if judged == "unproven" else ""
+            nonce = self._clones.nonce(now.boot_us) if judged == "unproven" else ""
             return Wait(profile, ours, "another start of this agent was heard", nonce=nonce)
         if member is not None and theirs in ("", ours):
             return self._welcome(profile)
@@ -185,21 +173,21 @@ class Gate:
             return self._no_member_any_more(hello)
         if theirs:
             why = "this is another cluster of the same key"
-            return Wait(profile, ours, why, self._state.is_virgin(), led=bool(self._leadership.leader))
+            return Wait(profile, ours, why, self._state.unused, led=bool(self._leadership.leader))
         holder = next((one for one in self._known.roster() if one.name == hello.profile.name), None)
         if holder is not None and self._known.is_heard(holder.node_id, now):
             return Refused(f"a member named {holder.name!r} is alive; choose another name with --name")
-        if not self._settings.eligible:
-            return Wait(profile, ours, "others admit it", self._state.is_virgin(), self._admitting_gates())
-        return Wait(profile, ours, "it is being admitted", self._state.is_virgin())
+        if not self._settings.can_vote:
+            return Wait(profile, ours, "others admit it", self._state.unused, self._admitting_gates())
+        return Wait(profile, ours, "it is being admitted", self._state.unused)
 
     def _claimed(self, hello: Hello) -> str:
-        """To which cluster it belongs by its own word. Who holds no log knows that after a start only by what it has
-        obeyed; of any other cluster than ours that says nothing, for that may be gone."""
+        """The cluster to which the sender says it belongs. After a start, an agent without a log knows only which
+        cluster it has obeyed. If that is not ours, the name says nothing: that cluster may be gone."""
         return hello.remembers if hello.remembers == self._known.cluster else hello.cluster
 
     def _why_not(self, hello: Hello, member: MemberInfo | None) -> str:
-        """Why this agent can be no member as it is; "" = it can."""
+        """Why the sender cannot be a member as it is; "" = it can."""
         said = hello.profile
         texts = (said.node_id, said.name, said.public_key, hello.token.sha256 if hello.token else "")
         if max(map(len, texts)) > LETTERS_MAX:
@@ -220,7 +208,7 @@ class Gate:
         return Welcome(
             profile=profile,
             cluster=self._known.cluster,
-            generation=self._runner.fence.generation,
+            generation=self._obeyed.fence.generation,
             roster_index=self._known.roster_index,
             members=self._known.roster(),
             leader=self._leadership.leader,
@@ -229,20 +217,27 @@ class Gate:
         )
 
     def _admitting_gates(self) -> tuple[Endpoint, ...]:
-        """Of those whose word about newcomers counts, voters first."""
-        able = [one for one in self._known.roster() if one.eligible]
+        """The gates of the members that may propose a newcomer, voters first."""
+        able = [one for one in self._known.roster() if one.can_vote]
         able.sort(key=lambda one: (not one.voter, one.number))
-        return tuple(one.endpoint for one in able if one.endpoint is not None)[:GATES_MAX]
+        gates = [
+            (at, replace(one.endpoint, host=host))
+            for one in able
+            if one.endpoint is not None
+            for at, host in enumerate(hosts_of(one))
+        ]
+        gates.sort(key=lambda gate: gate[0])  # the best address of each comes before the second of any
+        return tuple(gate for _, gate in gates)[:GATES_MAX]
 
     def _no_member_any_more(self, hello: Hello) -> Refused:
-        generation = self._runner.fence.generation
+        generation = self._obeyed.fence.generation
         if hello.generation < generation:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation)
         return Refused("it was removed from this cluster; start with an empty data directory")
 
     def heard(self, hello: Hello, turn: Turn) -> None:
-        """Somebody knocked, and was answered."""
+        """An agent has knocked and was answered. Do what follows from it."""
         profile, cluster = hello.profile, self._known.cluster
         if not cluster:
             if hello.cluster:
@@ -250,70 +245,72 @@ class Gate:
             else:
                 self._admission.heard_newcomer(profile, hello.remembers, turn.now.boot_us)
             return
-        if self._copies.judge(profile, hello.echo, turn.now.boot_us):
-            self._copies.met(profile, hello.echo, turn)
+        if self._clones.judge(profile, hello.echo, turn.now.boot_us):
+            self._clones.met(profile, hello.echo, turn)
             return
         member = self._known.member(profile.node_id)
         theirs = self._claimed(hello)
-        recovered = theirs == cluster and hello.generation > self._runner.fence.generation
+        recovered = theirs == cluster and hello.generation > self._obeyed.fence.generation
         if not recovered and self._why_not(hello, member):
             return  # it was refused
         if recovered or (member is not None and theirs not in ("", cluster)):
             # Only an answer to a question of ours is believed, and a gate has the cluster key: ask there.
-            self.found(Found(profile.endpoint.host, profile.endpoint.gate_port, profile.node_id), turn)
+            for host in hosts_of(profile):
+                self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
         elif member is not None:
-            self._known.learn_endpoint(profile.node_id, profile.endpoint)
+            self._known.learn(profile)
         elif not theirs:
             self._pass_on(messages.Admit(profile, hello.token, self._known.roster_index), turn)
         elif theirs != cluster:
-            self._encounters.met(theirs, turn, virgin=hello.virgin)
+            self._merging.met(theirs, turn, unused=hello.unused)
 
     def _pass_on(self, request: messages.Admit, turn: Turn) -> None:
-        """A newcomer, to whom admits it."""
+        """Pass a newcomer on to the leader, which admits it."""
         leader = self._leadership.leader
         if self._leadership.ours is not None:
+            self._known.learn(request.profile)
             self._leadership.ours.admit(request, turn)
-        elif leader and self._settings.eligible:
+        elif leader and self._settings.can_vote:
             turn.at_once(Send(leader, request))
 
     # at others' gates
 
     def answered(self, event: KnockAnswered, turn: Turn) -> None:
-        """A gate at which we knocked has answered."""
         message = event.message
-        if isinstance(message, Welcome | Wait) and self._copies.is_ours(message.profile):
+        if isinstance(message, Welcome | Wait) and self._clones.is_ours(message.profile):
             message = refusal(self._settings.name)
         match message:
             case Welcome() as welcome:
-                if self._copies.judge(welcome.profile, "", turn.now.boot_us):
+                if self._clones.judge(welcome.profile, "", turn.now.boot_us):
                     return  # where it listens is no place to dial; it hears so when it knocks
-                self._admission.answered(event.host, event.port, welcome.profile, turn)
-                self._welcomed(welcome, turn)
+                self._admission.answered(event.host, event.port, welcome.profile, turn, cluster=welcome.cluster)
+                self._welcomed(welcome, event.host, turn)
             case Wait() as wait:
                 if wait.nonce and wait.nonce != self._echo:
                     self._echo = wait.nonce
                     turn.at_once(Knock(event.host, event.port, self._hello_of_ours()))
                     return
-                self._admission.answered(event.host, event.port, wait.profile, turn)
+                self._admission.answered(event.host, event.port, wait.profile, turn, cluster=wait.cluster)
                 self._told_to_wait(wait, turn)
             case Refused() as no:
                 self._refused(no, turn)
             case _:
                 return
 
-    def _welcomed(self, welcome: Welcome, turn: Turn) -> None:
+    def _welcomed(self, welcome: Welcome, host: str, turn: Turn) -> None:
+        """The gate of a member, at `host`, takes this agent for a member, too."""
         cluster = self._known.cluster
         if self._known.is_forming() or (cluster and welcome.cluster != cluster):
             return
         if cluster:
-            if self._encounters.outlived(welcome.generation, turn):
+            if self._merging.outlived(welcome.generation, turn):
                 return
         else:
-            self._runner.enter(welcome.cluster, welcome.generation, turn)
-        if welcome.generation < self._runner.fence.generation:
+            self._obeyed.enter(welcome.cluster, welcome.generation, turn)
+        if welcome.generation < self._obeyed.fence.generation:
             return
         self.refused = ""
-        self._known.learn_endpoint(welcome.profile.node_id, welcome.profile.endpoint)
+        self._known.learn(welcome.profile, host)
         news = messages.RosterNews(
             fence=Fence(), cluster=welcome.cluster, roster_index=welcome.roster_index, members=welcome.members
         )
@@ -323,19 +320,19 @@ class Gate:
         for gate in wait.gates[:GATES_MAX]:
             self._admission.learn(gate.host, gate.gate_port, "", turn.now.boot_us)
         if self._known.cluster:
-            self._encounters.told_to_wait(wait, turn)
+            self._merging.told_to_wait(wait, turn)
         elif wait.cluster:
             self._admission.heard_of_cluster(turn.now.boot_us)
         else:
             self._admission.heard_newcomer(wait.profile, wait.remembers, turn.now.boot_us)
 
     def _refused(self, no: Refused, turn: Turn) -> None:
-        cluster = self._known.cluster or self._runner.cluster
+        cluster = self._known.cluster or self._obeyed.cluster
         if no.is_copy:
             self.is_copy = True
             turn.at_once(Halt(no.why))
-        elif cluster and no.cluster == cluster and no.generation > self._runner.fence.generation:
-            self._encounters.outlived(no.generation, turn, expelled=True)
+        elif cluster and no.cluster == cluster and no.generation > self._obeyed.fence.generation:
+            self._merging.outlived(no.generation, turn, expelled=True)
         else:
             self._admission.heard_of_cluster(turn.now.boot_us)
             self.refused = "" if self._hears_leader(turn.now) else refusal_text(no)

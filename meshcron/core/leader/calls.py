@@ -1,4 +1,4 @@
-"""Leader: what somebody asks, on its way through the log and back as an answer, once (PROTOCOL 6, Identity)."""
+"""Takes each call that asks for a change through the log, once, and answers it."""
 
 from __future__ import annotations
 
@@ -7,17 +7,18 @@ from msgspec import Struct
 from meshcron import commands, entries
 from meshcron.core.catalog.fold import DecideAgain
 from meshcron.core.catalog.idempotency import first_answer, outcome_of
-from meshcron.core.catalog.state import State
-from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Answer
 from meshcron.core.leader.proposals import Proposals
-from meshcron.core.ledger.ledger import Ledger
+from meshcron.core.leader.upgrades import Upgrades
+from meshcron.core.ledger.interface import Log
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown
 from meshcron.model import SECOND_US
 
 PATIENCE_US = 4 * SECOND_US
-"""So long a call waits for the ticks that come before it, or is decided anew because the state moved on meanwhile."""
+"""How long a call waits for the ticks that come before it, or is decided anew because the state has changed
+meanwhile."""
 
 
 class Asked(Struct):
@@ -30,28 +31,30 @@ class Asked(Struct):
 
 
 class Calls:
-    """One term's calls."""
+    """The calls of one term."""
 
-    def __init__(self, state: State, clock: ClusterClock, ledger: Ledger, proposals: Proposals) -> None:
-        self._state = state
-        self._clock = clock
-        self._ledger = ledger
+    def __init__(self, shared: Shared, proposals: Proposals, upgrades: Upgrades) -> None:
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger: Log = shared.ledger
         self._proposals = proposals
+        self._upgrades = upgrades
         self._in_log: dict[int, Asked] = {}
-        """By the index of the entry that answers it."""
+        """The calls in the log, by the index of the entry that answers each."""
         self._again: list[Asked] = []
         self.stepping = False
-        """A step of the clocks is on its way: the cursor of a job put now would be of the old time."""
+        """A step of the clocks is on its way through the log. The cursor of a job that is stored now would be of the
+        old time."""
 
     def end(self, turn: Turn) -> None:
-        """The term is over: calls that stand in the log may take effect or not."""
+        """The term is over. Calls that stand in the log may take effect or not."""
         for call in self._in_log.values():
             turn.at_once(Answer(call.call_id, OutcomeUnknown("the leader changed; the write may still take effect")))
         for call in self._again:
             turn.at_once(Answer(call.call_id, NoLeader("this agent does not lead any more")))
 
     def propose(self, call: Asked, turn: Turn) -> None:
-        """A command: into the log, or refused. Only once the term's first entry is applied."""
+        """Put a command into the log, or refuse it. Only once the term's first entry is applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
             turn.at_once(Answer(call.call_id, NoLeader("the leader is only beginning; try again")))
             return
@@ -69,7 +72,7 @@ class Calls:
             return
         try:
             wanted = self._proposals.entries_for(call.command, turn.now, call.call_id, once)
-            index = self._ledger.propose_all(wanted, turn)
+            index = self._ledger.propose_all(self._upgrades.prepare(wanted, turn.now), turn)
         except MeshcronError as refused:
             turn.after_writes(Answer(call.call_id, refused))
             return
@@ -78,20 +81,19 @@ class Calls:
         self._in_log[index] = call
 
     def _take_up_again(self, call: Asked, turn: Turn) -> None:
-        """Its turn comes again with the next applied entry, within PATIENCE_US."""
+        """Decide a call again after the next applied entry, within PATIENCE_US."""
         if turn.now.boot_us - call.asked_boot_us > PATIENCE_US:
             turn.after_writes(Answer(call.call_id, NoLeader("the job's ticks are being decided; try again")))
         else:
             self._again.append(call)
 
     def retry(self, turn: Turn) -> None:
-        """Take up again what had to wait."""
         again, self._again = self._again, []
         for call in again:
             self.propose(call, turn)
 
     def applied(self, index: int, outcome: object, turn: Turn) -> None:
-        """The entry at this index is applied: whoever waits for it is answered."""
+        """The entry at this index is applied. Answer the call that waits for it."""
         call = self._in_log.pop(index, None)
         if call is None:
             return
@@ -101,7 +103,8 @@ class Calls:
         self._say(call, outcome, turn)
 
     def _say(self, call: Asked, outcome: object, turn: Turn) -> None:
-        """The answer, and the run that a put may have asked for: repeated, too, for a leader may have died between."""
+        """Answer a call, and start the run that a stored job may have asked for. A repeated call does so, too: the
+        leader may have died in between."""
         turn.after_writes(Answer(call.call_id, outcome))
         put = call.command
         if isinstance(put, commands.PutJob) and put.run_on_create and isinstance(outcome, commands.JobAnswer):

@@ -1,4 +1,4 @@
-"""Leader: the orders of open executions, repeated until acknowledged, and the stops (PROTOCOL 6)."""
+"""Sends the orders of open executions, and the stops, and repeats each until it is acknowledged."""
 
 from __future__ import annotations
 
@@ -6,19 +6,24 @@ import heapq
 from collections import defaultdict, deque
 from collections.abc import Callable
 
+import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron import entries
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog import away
+from meshcron.core.catalog.secrets import sealed_for
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
-from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Publish, Send
-from meshcron.core.leader.selector import FACT_PREFIX, tag_value
+from meshcron.core.leader.selector import tag_value
 from meshcron.core.runner.runner import GRACE_US
 from meshcron.core.runner.specs import spec_digest, spec_of
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
+from meshcron.ledger_messages import Fence
 from meshcron.messages import (
-    Fence,
+    AGENT_WAS_AWAY,
+    ORDER_TOO_LATE,
     Order,
     ResultAck,
     ResultItem,
@@ -28,35 +33,39 @@ from meshcron.messages import (
     StopAck,
     StopItem,
 )
-from meshcron.model import Execution, Job, Spec, Status
+from meshcron.model import FACT_PREFIX, Execution, Job, Spec, Status
 
 RESEND_MIN_US = 50_000
-"""First repetition of an order, and the least between two (PROTOCOL 6)."""
+"""How long an order waits before it is repeated for the first time, and the least between two repetitions."""
 
 RESEND_MAX_US = 5_000_000
 
 ORDERS_PER_MESSAGE = 200
-"""Orders grouped into one Run, fewer where they bring Specs or parameters along; and stops, of 100 bytes each, into one
-Stop. The answers are no longer than what they answer."""
+"""How many orders go into one Run, and how many stops, of 100 bytes each, into one Stop. Orders with Specs or
+parameters are fewer. The answers are no longer than what they answer."""
 
 ORDER_BYTES_MAX = 700
-"""Of an order as JSON, with the longest ids and numbers, besides what others write in it."""
+"""The size of an order as JSON, with the longest ids and numbers, without the texts that users write."""
 
 ESCAPE_BYTES = 6
-"""What JSON makes of one character at the most."""
+"""The most bytes that JSON makes of one character."""
 
 SLICE = 200
-"""Orders and stops together that one turn sends where they may be of all that is open: 1 to 2 ms of its 20 (PROTOCOL 8;
-measured with 10,000 open, of which a slice has 50 agents)."""
+"""How many orders and stops one turn sends at most, where everything open may have to be sent: 1 to 2 ms of its 20
+(measured with 10,000 open executions and 50 agents in a slice)."""
 
 PUBLISH_MIN = 2
-"""Orders of one run for so many agents are published instead of sent to each."""
+"""From this many agents on, the orders of one run are published, and not sent to each agent."""
 
 LAST_US = 1 << 62
-"""Added to an instant in microseconds: later than any other."""
+"""Added to an instant in microseconds, it makes one that is later than any other."""
 
 ALL = "all"
-"""The topic every agent listens to."""
+"""The topic that every agent listens to."""
+
+
+_lost_execution = msgspec.json.Decoder(Execution)
+"""Reads the row of a lost execution."""
 
 
 class Pending(Struct):
@@ -67,18 +76,18 @@ class Pending(Struct):
     delay_us: int
     stop: bool
     due_boot_us: int
-    """When it is repeated; what else the heap says of it is void."""
+    """When it is repeated. Other times for it in the heap are void."""
 
 
 def order_bytes(order: Order) -> int:
-    """An upper bound of what an order takes in a message. Ten thousand are due in one second: most cost an addition.
-    `start_id` is as long as its agent says."""
+    """The most bytes that an order takes in a message. Ten thousand orders are due in one second, so most cost an
+    addition. `start_id` is as long as its agent says."""
     env_bytes = json_bytes(order.env) if order.env else 0
     return ORDER_BYTES_MAX + env_bytes + ESCAPE_BYTES * len(order.start_id)
 
 
 def topic_of(job: Job) -> str:
-    """Where a job's orders are published: its first tag in sorted order, else `all` (PROTOCOL 6)."""
+    """The topic on which a job's orders are published: its first tag in sorted order, else `all`."""
     for key, value in sorted((job.tags or {}).items()):
         if not key.startswith(FACT_PREFIX):
             return tag_topic(key, tag_value(value))
@@ -86,39 +95,38 @@ def topic_of(job: Job) -> str:
 
 
 def tag_topic(key: str, value: str) -> str:
-    """The topic of those that have a tag."""
+    """The topic of the agents that have a tag."""
     return f"{key}={value}"
 
 
 def _urgency(execution: Execution) -> int:
-    """What is armed or to be stopped by its due time, oldest first; then what runs."""
+    """The order of urgency: first what is armed or to be stopped, by its due time, then what runs."""
     runs = execution.status is Status.RUNNING and not execution.stop
     return execution.due_cluster_us + (LAST_US if runs else 0)
 
 
 class Dispatch:
-    """What the leader still waits for an answer to. Lost with the leadership: a new leader sends all again."""
+    """The orders and stops that wait for an answer. They end with the term, and the next leader sends all of them
+    again."""
 
-    def __init__(
-        self, node_id: str, state: State, clock: ClusterClock, lost_us: int, start_of: Callable[[str], str]
-    ) -> None:
-        """`start_of`: node id -> the newest start of that agent that was heard, "" = none."""
+    def __init__(self, shared: Shared, start_of: Callable[[str], str]) -> None:
+        """`start_of`: gives the newest start of an agent that was heard, by its node id; "" = none."""
         self._start_of = start_of
-        self._node_id = node_id
-        self._lost_us = lost_us
-        self._state = state
-        self._clock = clock
+        self._node_id = shared.settings.node_id
+        self._lost_us = shared.settings.timing.lost_us
+        self._state = shared.state
+        self._clock = shared.clock
         self._fence = Fence()
         self._pending: dict[tuple[str, bool], Pending] = {}
         self._resend: list[tuple[int, str, bool]] = []
         self._unsent: deque[str] = deque()
-        """What is to be ordered or stopped in the next turns, the most urgent first: whatever it is by then."""
+        """The ids of executions to order or stop in the next turns, the most urgent first."""
         self._specs: dict[tuple[int, int], tuple[str, Spec]] = {}
-        """With their digests, by uid and revision: of what is open, and of nothing else."""
+        """The Specs of the open executions with their digests, by uid and revision."""
 
     def lead(self, fence: Fence, turn: Turn) -> None:
-        """Take over: every open execution is ordered again, by its id at most one process starts. A slice a turn: what
-        is armed by its due time, the oldest first, then what runs, of which agents only say that they know it."""
+        """Begin a term: order every open execution again. At most one process starts for its id. This takes a slice a
+        turn: first what is armed, by its due time, then what runs, of which agents only say that they know it."""
         self._fence = fence
         self._pending.clear()
         self._resend.clear()
@@ -128,8 +136,8 @@ class Dispatch:
     # what was committed
 
     def opened(self, executions: list[Execution], turn: Turn) -> None:
-        """Order new executions at once: the intent is committed. What several agents run goes out on PUB, by the tag
-        that it selects; whatever is not acknowledged follows by ROUTER."""
+        """Order new executions at once, as their intent is committed. Orders for several agents are published by the
+        tag that they select, and repeated to each agent that does not acknowledge them."""
         wanted = [execution for execution in executions if not execution.stop]
         for execution in wanted:
             self._expect(execution, stop=False, turn=turn)
@@ -148,7 +156,7 @@ class Dispatch:
             self._publish_orders(topic, some, turn)
 
     def stopping(self, executions: list[Execution], turn: Turn) -> None:
-        """Ask the agents to stop or kill, a slice at once; the order of the same execution is not repeated any more."""
+        """Ask the agents to stop or kill executions, a slice at once. Their orders are not repeated any more."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
         at_once = executions[:SLICE]
@@ -158,7 +166,7 @@ class Dispatch:
         self._unsent.extend(execution.id for execution in executions[SLICE:])
 
     def closed(self, executions: list[Execution]) -> None:
-        """Final: nothing more to wait for."""
+        """These executions are over. Wait for nothing more."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
             self._pending.pop((execution.id, True), None)
@@ -197,7 +205,8 @@ class Dispatch:
                 turn.at_once(Send(node_id, Run(self._fence, cluster_us, tuple(some), tuple(specs.values()))))
 
     def _bytes_with_spec(self, order: Order) -> int:
-        """Orders of one job share its Spec; counted each time it makes a message too many, and none too large."""
+        """The most bytes that an order takes together with its Spec. Orders of one job share the Spec, so counting it
+        each time may make a message too many, and never one too large."""
         return order_bytes(order) + json_bytes(self._specs[order.uid, order.revision][1])
 
     def _order(self, execution: Execution) -> Order:
@@ -213,11 +222,18 @@ class Dispatch:
             scheduled_wall_us=execution.scheduled_wall_us,
             due_cluster_us=execution.due_cluster_us,
             start_by_cluster_us=execution.start_by_cluster_us,
-            wait_until_cluster_us=execution.due_cluster_us + job.start_deadline_us,
+            wait_until_cluster_us=self._counts_from(execution) + job.start_deadline_us,
             timeout_us=job.timeout_us,
             env=execution.env,
             start_id=self._start_of(execution.node_id),
         )
+
+    def _counts_from(self, execution: Execution) -> int:
+        """From when the start deadline of an execution counts, in cluster time. A run that makes up for a missed tick
+        may be due later than its tick, and gets no more time for that."""
+        if execution.trigger == "catch_up" and execution.attempt == 1:
+            return min(execution.due_cluster_us, execution.scheduled_wall_us - self._clock.offset_us)
+        return execution.due_cluster_us
 
     def _job(self, execution: Execution) -> Job:
         job = self._state.definition(execution.uid, execution.revision)
@@ -225,9 +241,10 @@ class Dispatch:
         return job
 
     def _spec(self, execution: Execution) -> tuple[str, Spec]:
-        key = execution.uid, execution.revision
-        if key not in self._specs:
-            spec = spec_of(self._job(execution), *key)
+        key, job = (execution.uid, execution.revision), self._job(execution)
+        secrets = sealed_for(job, self._state.resources) if job.secrets else ()
+        if key not in self._specs or self._specs[key][1].secrets != secrets:
+            spec = spec_of(job, *key, secrets)
             self._specs[key] = spec_digest(spec), spec
         return self._specs[key]
 
@@ -261,15 +278,15 @@ class Dispatch:
                 continue
             self._pending.pop((ack.execution_id, False), None)
             if ack.state == "late" or (ack.state == "known" and ack.known == "late"):
-                decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason="late"))
+                decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason=ORDER_TOO_LATE))
             elif ack.state == "known" and ack.known == "stopped":
                 decided.append(ResultItem(execution_id=ack.execution_id, kind="skipped", reason="stopped"))
         self._send_orders(need_spec, turn, with_specs=True)
         return decided
 
     def stop_ack(self, sender: str, message: StopAck) -> list[ResultItem]:
-        """What stops met at the agent whose executions they are: what had not started is `skipped: stopped`; of the
-        rest the outbox will tell."""
+        """Take in an agent's answers to stops of its own executions. What had not started is `skipped: stopped`; the
+        agent reports the rest by its outbox."""
         decided: list[ResultItem] = []
         for item in message.items:
             execution = self._state.open.get(item.execution_id)
@@ -280,10 +297,12 @@ class Dispatch:
                 self._pending.pop((item.execution_id, True), None)
             if item.state == "not_started" and item.execution_id in self._state.open:
                 decided.append(ResultItem(execution_id=item.execution_id, kind="skipped", reason="stopped"))
+            elif item.state == "not_started" and self._was_lost(sender, item.execution_id):
+                decided.append(ResultItem(execution_id=item.execution_id, kind="skipped", reason=AGENT_WAS_AWAY))
         return decided
 
     def results_applied(self, entry: entries.Results, turn: Turn) -> None:
-        """Outcomes are committed: the outbox they came from may forget them."""
+        """These outcomes are committed. Tell the agents, so that their outboxes forget them."""
         if entry.sender:
             ids = tuple(item.execution_id for item in entry.items)
             turn.after_writes(Send(entry.sender, ResultAck(ids, self._clock.cluster_us(turn.now))))
@@ -291,7 +310,8 @@ class Dispatch:
     # the fate of what is open on agents that vanished
 
     def lost(self, silent_us: Callable[[str], int], turn: Turn) -> list[ResultItem]:
-        """Executions whose agent has been silent so long that nobody can say what became of them."""
+        """The outcomes of executions whose agent has been silent for so long that nobody can say what became of
+        them."""
         cluster_us = self._clock.cluster_us(turn.now)
         away = {execution.node_id for execution in self._state.open.values()}
         away = {node_id for node_id in away if silent_us(node_id) > self._lost_us}
@@ -308,7 +328,7 @@ class Dispatch:
     # repetition
 
     def next_wakeup(self) -> int | None:
-        """On the suspend-counting clock: the next repetition; 0 = at once."""
+        """The time of the next repetition; 0 = at once."""
         if self._unsent:
             return 0
         while self._resend and not self._is_awaited(self._resend[0]):
@@ -321,8 +341,8 @@ class Dispatch:
         return pending is not None and pending.due_boot_us == due_boot_us
 
     def heard_again(self, node_id: str, turn: Turn, *, anew: bool) -> None:
-        """An agent is back: what it has not answered is repeated now, and as often as at first. `anew`: it has started
-        anew, and fires what its last start has accepted only when it is asked once more."""
+        """An agent is back. Repeat now what it has not answered, and as often as at first. `anew`: the agent has
+        started anew, and runs what its last start accepted only when it is asked once more."""
         if anew:
             for execution in self._state.open.values():
                 armed = execution.status is Status.ARMED and not execution.stop
@@ -333,8 +353,23 @@ class Dispatch:
                 pending.delay_us, pending.due_boot_us = RESEND_MIN_US, turn.now.boot_us
                 self._await(pending)
 
+    def ask_about_lost(self, node_id: str, turn: Turn) -> None:
+        """An agent is back. Ask it about the executions that were taken for lost: the orders of some may never have
+        reached it. Its answer also means that it will not start them any more. What runs is left alone."""
+        if self._state.protocol < away.SINCE:
+            return
+        keys = [key for _, key in self._state.late if self._state.owed[key].node_id == node_id]
+        lost = [_lost_execution.decode(self._state.owed[key].env) for key in keys]
+        self._send_stops([replace(one, stop="leave") for one in lost], turn)
+
+    def _was_lost(self, node_id: str, execution_id: str) -> bool:
+        """Whether an execution of this agent is recorded as lost, and its outcome may still come."""
+        row = self._state.owed.get(f"late|{execution_id}")
+        return row is not None and row.node_id == node_id
+
     def woke(self, turn: Turn) -> None:
-        """Send what is unsent, and repeat what nobody answered, each time after twice as long: a slice in all."""
+        """Send what is unsent, and repeat what nobody has answered, each time after twice as long. This sends a slice
+        in all."""
         some = self._first_time(turn)
         some += self._once_more(turn, SLICE - len(some))
         self._send_orders([execution for execution in some if not execution.stop], turn, with_specs=False)
@@ -366,7 +401,8 @@ class Dispatch:
         return found
 
     def check(self) -> None:
-        """Whatever is waited for is open, and nothing open has ended well; raises AssertionError."""
+        """Check that each order waits for an open execution, and that no open execution has succeeded. Raises
+        AssertionError."""
         for execution_id, _ in self._pending:
             assert execution_id in self._state.open, f"{execution_id} is waited for and not open"
         assert all(execution.status is not Status.SUCCESS for execution in self._state.open.values())

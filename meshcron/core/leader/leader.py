@@ -1,6 +1,7 @@
 """What an agent does while it leads: answer calls, decide ticks, give orders, gather outcomes, watch over members.
 
-One object a term: whatever it waited for is void when the term ends, and the next leader finds all it needs in the log.
+Each term has an object of its own. What it waits for is void when the term ends, and the next leader finds all it needs
+in the log.
 """
 
 from __future__ import annotations
@@ -9,89 +10,86 @@ from collections.abc import Iterable
 
 from meshcron import entries
 from meshcron.core.catalog.fold import Applied
-from meshcron.core.catalog.state import State
-from meshcron.core.clocks import ClusterClock, WrongClocks, agreed_wall_us
+from meshcron.core.clocks import WrongClocks, agreed_wall_us
 from meshcron.core.effects import Alarm, Answer
 from meshcron.core.leader.calls import Asked, Calls
 from meshcron.core.leader.dispatch import Dispatch
 from meshcron.core.leader.intents import Intents
-from meshcron.core.leader.member_changes import Stewardship
+from meshcron.core.leader.member_changes import MemberChanges
+from meshcron.core.leader.member_tags import MemberTags
+from meshcron.core.leader.notifier import Notifier
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.pruning import Pruning
 from meshcron.core.leader.reboots import Reboots
 from meshcron.core.leader.reports import Reports, bounded
 from meshcron.core.leader.scheduler import Scheduler
 from meshcron.core.leader.selector import Candidate
-from meshcron.core.ledger.ledger import Ledger
-from meshcron.core.ledger.raft_state import Committed
-from meshcron.core.members.ring import Membership
-from meshcron.core.settings import Settings
+from meshcron.core.leader.upgrades import Upgrades
+from meshcron.core.ledger.interface import Committed
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.entries import Entry
 from meshcron.errors import NoLeader
-from meshcron.messages import Admit, Fence, Result, RunAck, StartedReport, StopAck
-from meshcron.model import SECOND_US, Instant
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Admit, Result, RunAck, StartedReport, StopAck
+from meshcron.model import SECOND_US, Instant, Member
 from meshcron.rows import Row
 
 WATCH_US = SECOND_US
-"""How often clocks, roster and the fate of silent agents are looked at."""
+"""How often the leader looks at the clocks, the voters and the silent agents."""
 
 HEARING_US = 10 * SECOND_US
-"""After a cold start members are given so long to be heard before ticks are decided without them (PROTOCOL 6)."""
+"""How long after a cold start the leader waits to hear the members, before it decides ticks without them."""
 
 HEARING_NEW_US = 3 * SECOND_US // 2
-"""The same for a new leader; what falls due meanwhile was armed by the old one."""
+"""How long a new leader waits for the same. What is due meanwhile was armed by the old one."""
 
 
 class Leading:
-    """One term of leadership."""
+    """One term of this agent as the leader."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        state: State,
-        clock: ClusterClock,
-        ledger: Ledger,
-        membership: Membership,
-        generation: int,
-    ) -> None:
-        self._settings = settings
-        self._state = state
-        self._clock = clock
-        self._ledger = ledger
-        self._membership = membership
-        self._generation = generation
-        self._intents = Intents(state, clock)
-        self._scheduler = Scheduler(state, clock, self._intents, settings.horizon_us)
-        self._reboots = Reboots(settings, state, clock, ledger, membership)
-        self._dispatch = Dispatch(settings.node_id, state, clock, settings.timing.lost_us, self._start_of)
-        self._calls = Calls(state, clock, ledger, Proposals(state, clock, self._scheduler, self._intents))
-        self._pruning = Pruning(state, clock, ledger)
-        self._reports = Reports(settings.node_id, state, clock, ledger)
-        self._stewardship = Stewardship(settings, state, clock, ledger, membership, WATCH_US)
+    def __init__(self, shared: Shared) -> None:
+        self._settings = shared.settings
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger = shared.ledger
+        self._ring = shared.ring
+        self._known = shared.known
+        self._descriptions = shared.descriptions
+        self._generation = shared.runner.obeyed.fence.generation
+        self._intents = Intents(shared.state, shared.clock)
+        self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.horizon_us)
+        self._member_tags = MemberTags(shared.state, shared.ledger)
+        self._reboots = Reboots(shared)
+        self._dispatch = Dispatch(shared, self._start_of)
+        self.upgrades = Upgrades(shared)
+        proposals = Proposals(shared.state, shared.clock, self._scheduler, self._intents)
+        self._calls = Calls(shared, proposals, self.upgrades)
+        self._pruning = Pruning(shared)
+        self._notifier = Notifier(shared)
+        self._wrong_clocks = WrongClocks()
+        self._reports = Reports(shared, self._wrong_clocks.ahead_us)
+        self._member_changes = MemberChanges(shared, WATCH_US)
         self.ready = False
-        """The term's first entry is applied: the state is current, decisions may be taken."""
-        self.tags = settings.tags
-        """This agent's own, which keeps them current."""
+        """The term's first entry is applied. The state is current, and decisions may be taken."""
         self._led_boot_us = 0
         self._watched_boot_us = 0
         self._cold = False
-        """Some members were never heard since we began to lead, and it is early yet."""
+        """Some members were not heard yet, and the term is young."""
         self._about: dict[int, set[int]] = {}
-        """Which jobs an entry of ours on its way through the log is about."""
+        """The jobs of each entry of ours that is on its way through the log, by its index."""
         self._disagree = False
-        self._wrong_clocks = WrongClocks()
 
     def _start_of(self, node_id: str) -> str:
         if node_id == self._settings.node_id:
             return self._settings.start_id
-        beat = self._membership.beat_of(node_id)
+        beat = self._ring.beat_of(node_id)
         return beat.profile.start_id if beat else ""
 
     # the term's beginning and end
 
     def open(self, turn: Turn, first: Iterable[Entry]) -> None:
-        """Elected: the term's first entries. They are one Persist, so that none is there without the others."""
+        """Begin the term with its first entries. They are one Persist, so none is on the disk without the others."""
         self._led_boot_us = self._watched_boot_us = turn.now.boot_us
         self._pruning.lead(turn.now.boot_us)
         now_us = self._clock.cluster_us(turn.now)
@@ -100,7 +98,7 @@ class Leading:
             self._ledger.propose(entry, turn)
 
     def begin(self, turn: Turn) -> None:
-        """The first entry is applied: act on the state from here on."""
+        """The first entry is applied. From here on, act on the state."""
         self.ready = True
         self._name_candidates(turn)
         self._dispatch.lead(Fence(self._generation, self._ledger.term), turn)
@@ -108,72 +106,82 @@ class Leading:
         self._reboots.watch(self._intents.candidates, turn)
 
     def end(self, turn: Turn) -> None:
-        """No longer leader."""
         self._calls.end(turn)
 
     # time
 
     def next_wakeup(self, now: Instant) -> int:
-        """On the suspend-counting clock."""
+        """The time of the next thing to do, on the clock that counts suspension."""
         wishes = [self._watched_boot_us + WATCH_US]
         if not self.ready:
             return wishes[0]
-        if self._stewardship.roster_due_boot_us:
-            wishes.append(self._stewardship.roster_due_boot_us)
+        if self._member_changes.roster_due_boot_us:
+            wishes.append(self._member_changes.roster_due_boot_us)
         if (reports := self._reports.next_wakeup()) is not None:
             wishes.append(reports)
         if (repeat := self._dispatch.next_wakeup()) is not None:
             wishes.append(repeat)
         if not self._cold and not self._calls.stepping and (tick := self._scheduler.next_wakeup(now)) is not None:
             wishes.append(tick)
+        if (notice := self._notifier.next_wakeup()) is not None and self._ledger.can_propose(now.boot_us):
+            wishes.append(notice)
         return min(wishes)
 
     def woke(self, turn: Turn) -> None:
-        """Timers."""
         if not self.ready:
             self._watched_boot_us = max(self._watched_boot_us, turn.now.boot_us - WATCH_US // 2)
             return
         self._dispatch.woke(turn)
-        self._stewardship.woke(turn)
+        self._member_changes.woke(turn)
         if turn.now.boot_us >= self._watched_boot_us + WATCH_US:
             self._watched_boot_us = turn.now.boot_us
             self._watch_clocks(turn)
-            self._stewardship.watch(turn)
+            self._member_changes.watch(turn)
+            self._member_tags.watch(self._intents.candidates, turn)
             self._reboots.watch(self._intents.candidates, turn)
+            self.upgrades.watch(turn)
             self._watch_silent(turn)
             self._pruning.watch(turn)
+            self._notifier.watch(turn)
 
     def judge(self, turn: Turn) -> bool:
         """Decide who has failed; True when that changed."""
         nodes = frozenset(member.node_id for member in self._state.members.values())
-        changed = self._membership.judge(nodes, self._led_boot_us, turn.now.boot_us)
+        changed = self._ring.judge(nodes, self._led_boot_us, turn.now.boot_us)
         if self.ready:
             self._name_candidates(turn)
         return changed
 
     def _name_candidates(self, turn: Turn) -> None:
-        """Who may be chosen for a run, as they last described themselves."""
-        found: list[Candidate] = []
-        failed = self._membership.failed
+        """Name the members that may be chosen for a run, as they last described themselves."""
+        heard: list[Candidate] = []
+        unheard: list[Candidate] = []
+        failed = self._ring.failed
         staying = {number: member for number, member in self._state.members.items() if not member.leaving}
         for number, member in staying.items():
             if member.node_id == self._settings.node_id:
-                found.append(Candidate(number, self.tags, self._settings.facts, node_id=member.node_id))
-            elif beat := self._membership.beat_of(member.node_id):
+                heard.append(Candidate(number, self._known.tags, self._settings.facts, node_id=member.node_id))
+            elif beat := self._ring.beat_of(member.node_id):
                 tags, facts, down = beat.profile.tags, beat.profile.facts, member.node_id in failed
-                found.append(Candidate(number, tags, facts, down, member.node_id))
-            elif newcomer := self._stewardship.newcomer(member.node_id):
+                heard.append(Candidate(number, tags, facts, down, member.node_id))
+            elif newcomer := self._member_changes.newcomer(member.node_id):
                 tags, facts, down = newcomer.tags, newcomer.facts, member.node_id in failed
-                found.append(Candidate(number, tags, facts, down, member.node_id))
-        self._intents.candidates, self._intents.failed = found, failed
-        early = turn.now.boot_us < max(
-            self._membership.started_boot_us + HEARING_US, self._led_boot_us + HEARING_NEW_US
-        )
-        self._cold = early and len(found) < len(staying)
+                heard.append(Candidate(number, tags, facts, down, member.node_id))
+            else:
+                unheard.append(self._unheard(member))
+        early = turn.now.boot_us < max(self._ring.started_boot_us + HEARING_US, self._led_boot_us + HEARING_NEW_US)
+        self._cold = early and bool(unheard)
+        self._intents.candidates = heard if early else heard + unheard
+        self._intents.failed = failed
 
-    def tags_changed(self, tags: dict[str, str], turn: Turn) -> None:
-        """This agent's own tags."""
-        self.tags = tags
+    def _unheard(self, member: Member) -> Candidate:
+        """A member that this agent has not heard since its start: its tags are those of the log, or of this agent's own
+        copy. Where neither has them, it matches only jobs that ask for none."""
+        known = self._state.described.get(member.number) or self._descriptions.of(member.node_id)
+        tags, facts = (known.tags, known.facts) if known else ({}, {})
+        return Candidate(member.number, tags, facts, failed=True, node_id=member.node_id, is_heard=False)
+
+    def tags_changed(self, turn: Turn) -> None:
         if self.ready:
             self._name_candidates(turn)
 
@@ -209,17 +217,17 @@ class Leading:
             turn.at_once(Alarm("clock_wrong", f"{text} the voters' median: set it, and see that NTP runs there"))
 
     def _has_news_of(self, node_id: str, now: Instant) -> bool:
-        """Heard since the last look; a heartbeat counts once, as it may be old."""
-        return node_id == self._settings.node_id or self._membership.silent_us(node_id, now.boot_us) < WATCH_US
+        """Whether this agent was heard since the last look. A heartbeat counts once, as it may be old."""
+        return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < WATCH_US
 
     def _walls_us(self, node_ids: Iterable[str], now: Instant) -> dict[str, int]:
-        """What the wall clocks of those that are heard show now."""
+        """What the wall clocks of these agents show now, as far as they are heard."""
         walls: dict[str, int] = {}
         for node_id in node_ids:
             if node_id == self._settings.node_id:
                 walls[node_id] = now.wall_us
-            elif self._membership.is_heard(node_id, now.boot_us) and (beat := self._membership.beat_of(node_id)):
-                walls[node_id] = beat.wall_us + self._membership.silent_us(node_id, now.boot_us)
+            elif self._ring.is_heard(node_id, now.boot_us) and (beat := self._ring.beat_of(node_id)):
+                walls[node_id] = beat.wall_us + self._ring.silent_us(node_id, now.boot_us)
         return walls
 
     def _watch_silent(self, turn: Turn) -> None:
@@ -228,54 +236,56 @@ class Leading:
         def silent_us(node_id: str) -> int:
             if node_id == self._settings.node_id:
                 return 0
-            since_us = self._membership.silent_us(node_id, turn.now.boot_us)
+            since_us = self._ring.silent_us(node_id, turn.now.boot_us)
             # A leader counts from its own beginning: before, it may have heard nothing for reasons of its own.
             return min(since_us, turn.now.boot_us - self._led_boot_us) if node_id in members else 1 << 62
 
         self._reports.lost(self._dispatch.lost(silent_us, turn))
 
     def admit(self, message: Admit, turn: Turn) -> None:
-        """Somebody with the key knocked."""
         if self.ready:
-            self._stewardship.admit(message, turn)
+            self._member_changes.admit(message, turn)
 
     # outcomes
 
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> None:
-        """Answers to orders."""
         self._reports.conclude(bounded(item) for item in self._dispatch.run_ack(sender, message, turn))
 
     def heard_again(self, node_id: str, turn: Turn, *, anew: bool) -> None:
-        """A member that was silent, or has started `anew`, speaks."""
+        """A member is heard again that was silent or has started `anew`."""
         self._dispatch.heard_again(node_id, turn, anew=anew)
+        self._dispatch.ask_about_lost(node_id, turn)
         if anew:
             self._name_candidates(turn)
             self._reboots.watch(self._intents.candidates, turn)
 
     def stop_ack(self, sender: str, message: StopAck) -> None:
-        """Answers to stops."""
         self._reports.conclude(self._dispatch.stop_ack(sender, message))
 
     def started(self, sender: str, message: StartedReport, turn: Turn) -> None:
-        """Processes run."""
         self._reports.started(sender, message, turn)
 
     def result(self, sender: str, message: Result) -> None:
-        """Final words from an outbox; it repeats them until they are acknowledged."""
+        """Take in outcomes. The agent repeats them until they are acknowledged."""
         self._reports.result(sender, message)
 
+    def delivered(self, message: str, said: str) -> None:
+        """A try to send a notification has ended."""
+        self._notifier.delivered(message, said)
+
     def decide(self, turn: Turn) -> None:
-        """At the end of each turn: whatever can be proposed now."""
+        """Propose whatever can be proposed now. To be called at the end of each turn."""
         if not self.ready or not self._ledger.can_propose(turn.now.boot_us):
             return
         self._calls.retry(turn)
         self._reports.flush(turn)
+        self._notifier.decide(turn)
         if not self._calls.stepping and not self._cold:
             for uids, entry in self._scheduler.decide(turn.now):
                 self._propose(entry, turn, uids)
 
     def propose_call(self, call: Asked, turn: Turn) -> None:
-        """A command: into the log, or refused."""
+        """Put a command into the log, or refuse it."""
         if self.ready:
             self._calls.propose(call, turn)
         else:
@@ -290,14 +300,15 @@ class Leading:
     # what an applied entry asks of the leader
 
     def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
-        """An entry is applied."""
         entry = committed.entry
         self._dispatch.closed(applied.closed)
         self._dispatch.opened(applied.opened, turn)
         if applied.stopping:
             self._dispatch.stopping(applied.stopping, turn)
         self._scheduler.touched(applied.touched | self._about.pop(committed.index, set()))
-        self._scheduler.owed(rows)
+        self._scheduler.owed.applied(rows)
+        self._scheduler.away.applied(rows)
+        self._intents.quiet.applied(entry, applied)
         match entry:
             case entries.Intents():
                 self._intents.applied(entry.items)
@@ -307,14 +318,17 @@ class Leading:
                 self._calls.stepping = False
                 self._clock.step(turn.now, entry.to_offset_us)
                 self._scheduler.clock_stepped()
+            case entries.MemberTags():
+                self._member_tags.applied()
             case entries.MemberPut() | entries.MemberRemove():
                 self._name_candidates(turn)
             case _:
                 pass
-        self._stewardship.applied(entry, applied, turn)
+        self._member_changes.applied(entry, applied, turn)
         self._calls.applied(committed.index, applied.outcome, turn)
         self._pruning.applied(entry, applied, turn)
+        self._notifier.applied(entry, turn, notified=applied.notified)
 
     def check(self) -> None:
-        """Invariants of the orders; raises AssertionError with what does not hold."""
+        """Check the invariants of the orders. Raises AssertionError with what does not hold."""
         self._dispatch.check()

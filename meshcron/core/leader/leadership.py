@@ -1,21 +1,14 @@
-"""Who leads, as far as this agent knows; and its own term while that is this agent (`leading` is what it then does)."""
+"""Knows which agent leads, and holds this agent's own term while it leads itself."""
 
 from __future__ import annotations
 
 from meshcron import entries
 from meshcron.core.catalog.fold import Applied
-from meshcron.core.catalog.state import State
-from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Answer
 from meshcron.core.leader.calls import Asked
 from meshcron.core.leader.leader import Leading
-from meshcron.core.ledger.election import Clocks
-from meshcron.core.ledger.ledger import Ledger
-from meshcron.core.ledger.raft_state import Committed
-from meshcron.core.members.members import KnownMembers
-from meshcron.core.members.ring import Membership
-from meshcron.core.runner.runner import Runner
-from meshcron.core.settings import Settings
+from meshcron.core.ledger.interface import Clocks, Committed
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.errors import NoLeader, NotLeader
 from meshcron.model import Member
@@ -26,32 +19,23 @@ from meshcron.rows import Row
 class Leadership:
     """The leader of this agent's cluster."""
 
-    def __init__(
-        self,
-        settings: Settings,
-        state: State,
-        clock: ClusterClock,
-        ledger: Ledger,
-        membership: Membership,
-        runner: Runner,
-        known: KnownMembers,
-    ) -> None:
-        self._settings = settings
-        self._state = state
-        self._clock = clock
-        self._ledger = ledger
-        self._membership = membership
-        self._runner = runner
-        self._known = known
+    def __init__(self, shared: Shared) -> None:
+        self._shared = shared
+        self._settings = shared.settings
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger = shared.ledger
+        self._runner = shared.runner
+        self._obeyed = shared.runner.obeyed
+        self._known = shared.known
         self.ours: Leading | None = None
         """What this agent does while it leads; None while it does not."""
         self.led_boot_us = 0
-        """When a leader was last known."""
+        """When this agent last heard a leader."""
         self._leader_hint = ""
         self._protocol_hint = FIRST
 
     def start(self, now_boot_us: int) -> None:
-        """The first call."""
         self.led_boot_us = now_boot_us
 
     # who
@@ -63,7 +47,7 @@ class Leadership:
 
     @property
     def leader(self) -> str:
-        """Node id of whom this agent takes for the leader, "" when it knows none."""
+        """Node id of the leader, as far as this agent knows; "" = it knows none."""
         if self.ours is not None:
             return self._settings.node_id if self.ours.ready else ""
         if self._ledger.voters and self._known.holds_log:
@@ -72,16 +56,16 @@ class Leadership:
 
     @property
     def protocol(self) -> int:
-        """What the cluster speaks, as far as this agent knows."""
+        """The protocol that the cluster speaks, as far as this agent knows."""
         return max(self._state.protocol, self._protocol_hint)
 
     def says_so(self, node_id: str, protocol: int) -> None:
-        """A member whose word counts says that it leads, and what its cluster speaks."""
+        """A member whose word counts says that it leads, and which protocol its cluster speaks."""
         self._leader_hint = node_id
         self._protocol_hint = max(self._protocol_hint, protocol)
 
     def tell(self, turn: Turn) -> None:
-        """What every turn ends with: the runner hears whom to report to."""
+        """Tell the runner who leads. To be called at the end of each turn."""
         leader = self._runner.leader = self.leader
         if leader and self._known.is_heard(leader, turn.now):
             self.led_boot_us = turn.now.boot_us
@@ -94,8 +78,8 @@ class Leadership:
         recorded += [one.generation for one in self._ledger.waiting_entries() if isinstance(one, entries.Recovered)]
         return bool(self._state.cluster) and max(recorded) < self._settings.generation
 
-    def elected(self, clocks: Clocks, tags: dict[str, str], turn: Turn) -> None:
-        """This agent has won; `tags` are its own as they now are."""
+    def elected(self, clocks: Clocks, turn: Turn) -> None:
+        """This agent has won the election."""
         self._ledger.lead(turn)
         waiting = self._ledger.waiting_entries()
         reading = self._state.clock[:3]
@@ -109,10 +93,9 @@ class Leadership:
         self._clock.lead(turn.now, reading, clocks.marks_cluster_us.values(), median_us)
         formed = next((one for one in waiting if isinstance(one, entries.Formed)), None)
         if not self._state.cluster:
-            self._runner.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
-        generation = self._runner.fence.generation
-        self.ours = Leading(self._settings, self._state, self._clock, self._ledger, self._membership, generation)
-        self.ours.tags = tags
+            self._obeyed.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
+        generation = self._obeyed.fence.generation
+        self.ours = Leading(self._shared)
         first: list[entries.Entry] = []
         member = self._ourselves()
         if self.is_recovering():
@@ -131,18 +114,18 @@ class Leadership:
             number=1,
             public_key=settings.public_key,
             priority=settings.priority,
-            eligible=settings.eligible,
+            can_vote=settings.can_vote,
         )
 
     def end(self, turn: Turn) -> None:
-        """Nothing is decided here any more."""
+        """End this agent's term, if it has one."""
         if self.ours is not None:
             self.ours.end(turn)
             self.ours = None
             self._clock.follow(turn.now)
 
     def propose(self, call: Asked, turn: Turn) -> None:
-        """Somebody asks for a write."""
+        """Take a call that asks for a change, or refuse it."""
         if self.ours is not None:
             self.ours.propose_call(call, turn)
         elif self.leader:
@@ -155,7 +138,7 @@ class Leadership:
         return self.ours is not None and self.ours.judge(turn)
 
     def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
-        """An entry was applied: go on from there, or begin with it."""
+        """An entry was applied. Do what follows from it, or begin the term with it."""
         if self.ours is None:
             return
         if self.ours.ready:
@@ -164,6 +147,7 @@ class Leadership:
             self.ours.begin(turn)
 
     def _is_current(self) -> bool:
-        """Whether the state names this agent, and says of a recovery what it has lost: nothing is done before."""
+        """Whether the state names this agent as a member and knows of the recovery, if there was one. The leader does
+        nothing before."""
         ours = self._state.member_of(self._settings.node_id)
         return ours is not None and self._state.generation >= self._settings.generation

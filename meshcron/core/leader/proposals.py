@@ -1,4 +1,4 @@
-"""Leader: turns what somebody asks (commands.py) into entries that carry the decision, or refuses.
+"""Turns a command (commands.py) into entries that carry the decision, or refuses it.
 
 Nothing changes here: the entries are checked again when they are applied.
 """
@@ -10,19 +10,24 @@ from typing import assert_never
 from msgspec.structs import replace
 
 from meshcron import commands, entries
+from meshcron.core.catalog.locks import WAITING_MAX
 from meshcron.core.catalog.state import JobState, State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.intents import Intents
-from meshcron.core.leader.overlap import judge, make_way
+from meshcron.core.leader.overlap import OVERLAP, OVERLAP_WAITING, judge, make_way
 from meshcron.core.leader.scheduler import Scheduler, next_tick
 from meshcron.core.schedule import schedule as grammar
+from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.entries import UNCHANGED, Entry
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
 from meshcron.model import Instant, Job
 
+NAMES_MAX = 50
+"""How many agents or jobs an error names."""
+
 
 class Proposals:
-    """What a command becomes, given the committed state."""
+    """Turns commands into entries, given the committed state."""
 
     def __init__(self, state: State, clock: ClusterClock, scheduler: Scheduler, intents: Intents) -> None:
         self._state = state
@@ -33,10 +38,8 @@ class Proposals:
     def entries_for(
         self, command: commands.Command, now: Instant, call: str, once: entries.Once | None = None
     ) -> list[Entry]:
-        """The entries to append; the last one answers the call, once.
-
-        Raises InvalidRequest, UnknownJob, UnknownExecution, PreconditionFailed, Conflict.
-        """
+        """The entries to append. The last one answers the call, once. Raises InvalidRequest, UnknownJob,
+        UnknownExecution, PreconditionFailed, Conflict."""
         *before, last = self._entries_for(command, now, call)
         return [*before, replace(last, once=once) if once else last]
 
@@ -57,11 +60,16 @@ class Proposals:
             case commands.StopRun():
                 return [self._stop_run(command, call)]
             case commands.SetPaused():
-                return [entries.Pause(command.paused, self._clock.wall_us(now), call)]
+                return [self._pause(command, self._clock.wall_us(now), call)]
             case commands.ClearHistory():
                 return [entries.Prune(self._job(command.name).uid, 0, 0, True, call)]
             case commands.PutToken():
                 return [entries.TokenPut(command.token, call)]
+            case commands.PutResource():
+                return [entries.ResourcePut(command.resource, call)]
+            case commands.DeleteResource():
+                self._check_unused(command)
+                return [entries.ResourceDelete(command.kind, command.name, call)]
             case commands.RemoveMember():
                 return [self._remove_member(command.name)]
             case commands.RevokeToken():
@@ -77,8 +85,16 @@ class Proposals:
             raise PreconditionFailed(f"{name!r} is at revision {state.revision}, not {if_revision}")
         return state
 
+    def _pause(self, command: commands.SetPaused, wall_us: int, call: str) -> entries.Pause:
+        """Raises InvalidRequest for an end that has passed."""
+        until_us = command.until_wall_us
+        if 0 < until_us <= wall_us:
+            raise InvalidRequest("until", "has passed", "a time in the future")
+        return entries.Pause(command.paused, wall_us, call, until_wall_us=until_us, tag=command.tag, by=command.by)
+
     def _remove_member(self, name: str) -> entries.MemberPut:
-        """It is marked; the leader then gives its seat away and removes it (member_changes.py)."""
+        """Mark a member as leaving. The leader then gives its vote to another one and removes it
+        (member_changes.py)."""
         member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)
         if member is None:
             raise NotFound("member", name)
@@ -95,16 +111,23 @@ class Proposals:
             what = f"is at revision {revision}" if old else "does not exist"
             raise PreconditionFailed(f"{job.name!r} {what}")
         self._check_parents(job)
+        if old is None or old.job.notify != job.notify:
+            self._check_receivers(job)
         schedule = grammar.parse(
             job.schedule,
             timezone=job.timezone,
             name=job.name,
             anchor_us=old.created_wall_us if old else wall_us,
+            crontab_days=job.crontab_days,
         )
+        if job.crontab_days and not grammar.crontab_days_matter(schedule):
+            job = replace(job, crontab_days=False)  # so that only schedules that need it ask for a newer protocol
+        if job.weeks > 1 or job.jitter:
+            schedule = job_schedule(job, old.created_wall_us if old else wall_us)
         cursor = max(wall_us, old.cursor_wall_us) if old else wall_us
         if schedule.kind == "at" and (old is None or old.job.schedule != job.schedule):
-            # "Late by less than start_deadline: runs" (API.md): the instant may lie a little behind us. But not behind
-            # what is decided: a run of that instant may have been, and it would be that run once more (P1).
+            # Late by less than start_deadline, it runs (API.md, Fields): the instant may lie a little behind us. But
+            # not behind what is decided: a run of that instant may have been, and it would be that run once more (P1).
             decided = old.cursor_wall_us if old else 0
             cursor = max(decided, wall_us - job.start_deadline_us)
             if old and schedule.next_after(decided) is None:
@@ -112,7 +135,7 @@ class Proposals:
                 raise InvalidRequest("schedule", why, "a later time, or a run by hand")
         found: list[Entry] = []
         seen_cursor = old.cursor_wall_us if old else 0
-        if old and self._state.paused and 0 < old.next_wall_us <= wall_us:
+        if old and self._intents.quiet.rests and 0 < old.next_wall_us <= wall_us:
             # The pause has swallowed ticks of the definition that goes: they are recorded before it does.
             paused = self._scheduler.skip_paused(old, wall_us)
             seen_cursor = paused.to_wall_us
@@ -129,14 +152,14 @@ class Proposals:
         return [*found, put]
 
     def undecided_tick(self, command: commands.Command, now: Instant) -> bool:
-        """Whether a tick of the job that is about to change is due and not decided yet, or its cursor is of an earlier
-        clock epoch: that comes first."""
+        """Whether an earlier tick must be decided before the job may change: the tick is due, or the job's cursor is of
+        an earlier clock epoch."""
         if not isinstance(command, commands.PutJob):
             return False
         old = self._state.named(command.job.name)
         if old is None:
             return False
-        due = 0 < old.next_wall_us <= self._clock.wall_us(now) and not self._state.paused
+        due = 0 < old.next_wall_us <= self._clock.wall_us(now) and not self._intents.quiet.rests
         return due or old.epoch != self._state.epoch
 
     def _check_parents(self, job: Job) -> None:
@@ -153,18 +176,34 @@ class Proposals:
                 seen.add(name)
                 above.extend(parent_state.job.parent_jobs)
 
+    def _check_receivers(self, job: Job) -> None:
+        for name in (job.notify.to or ()) if job.notify else ():
+            if name not in self._state.receivers:
+                raise InvalidRequest("notify.to", f"no receiver is named {name!r}", "add the receiver first")
+
+    def _check_unused(self, command: commands.DeleteResource) -> None:
+        """Raise Conflict for a receiver that jobs name: nobody would be told of them any more."""
+        jobs = self._state.jobs.values() if command.kind == "receiver" else ()
+        names = sorted(one.job.name for one in jobs if one.job.notify and command.name in (one.job.notify.to or ()))
+        if names:
+            some = ", ".join(names[:NAMES_MAX]) + (", ..." if len(names) > NAMES_MAX else "")
+            raise Conflict("name", f"jobs name the receiver {command.name!r}: {some}", "change their notify first")
+
     # runs
 
     def _run_job(self, command: commands.RunJob, now: Instant, call: str) -> list[Entry]:
         state = self._job(command.name)
+        node_ids = " ".join(self._living(name) for name in dict.fromkeys(command.on))
         verdict = judge(self._state, state)
         if verdict.what == "run":
-            return [self._manual(state, command, now, call)]
+            return [self._manual(state, command, now, call, node_ids)]
         if verdict.what == "skip":
-            if state.job.concurrency == "forbid":
+            if verdict.reason == OVERLAP:
                 why = f"{command.name!r} is still running and forbids a second run"
                 raise Conflict("concurrency", why, "wait, kill it, or choose another concurrency")
-            raise Conflict("concurrency", f"one run of {command.name!r} waits already", "wait for it to start")
+            of = f"of {command.name!r}"
+            why = f"one run {of} waits" if verdict.reason == OVERLAP_WAITING else f"{WAITING_MAX} runs {of} wait"
+            raise Conflict("concurrency", f"{why} already", "wait for it to start")
         queued = entries.Queued(
             uid=state.uid,
             revision=state.revision,
@@ -174,11 +213,26 @@ class Proposals:
             kind=verdict.what,
             trigger="manual",
             env=command.env,
+            node_id=node_ids,
             call=call,
+            named=bool(node_ids),
         )
         return list(make_way(self._state, state, queued))
 
-    def _manual(self, state: JobState, command: commands.RunJob, now: Instant, call: str) -> entries.Intents:
+    def _living(self, name: str) -> str:
+        """The node id of an agent that somebody chose by name. Raises InvalidRequest where there is none, and Conflict
+        where the agent is down."""
+        member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)
+        if member is None:
+            there = ", ".join(sorted(one.name for one in self._state.members.values())[:NAMES_MAX])
+            raise InvalidRequest("agents", f"no agent is named {name!r}", f"the agents are {there}")
+        if member.node_id in self._intents.failed:
+            raise Conflict("agents", f"the agent {name!r} is down; nothing was started", "start it, or choose another")
+        return member.node_id
+
+    def _manual(
+        self, state: JobState, command: commands.RunJob, now: Instant, call: str, node_ids: str
+    ) -> entries.Intents:
         intent = self._intents.build(
             state,
             now,
@@ -186,13 +240,17 @@ class Proposals:
             due_cluster_us=self._clock.cluster_us(now),
             trigger="manual",
             env=command.env,
+            node_id=node_ids,
+            named=bool(node_ids),
         )
-        return self._intents.entry(now, [intent], call)
+        return self._intents.entry(now, [intent], call, named=bool(node_ids))
 
     def _stop_run(self, command: commands.StopRun, call: str) -> entries.StopEntry:
-        """One entry: a run has at most one execution open for each member, some 2,600 at 35 bytes."""
+        """Stop a run with one entry: at most one execution is open for each member, some 2,600 of 35 bytes."""
         if id_ := command.execution_id:
-            one = self._state.open.get(id_) or self._state.owed.get(f"retry|{id_}")
+            one = (
+                self._state.open.get(id_) or self._state.owed.get(f"retry|{id_}") or self._state.owed.get(f"away|{id_}")
+            )
             if one is None or one.run_id != command.run_id:
                 raise UnknownExecution(id_)
             return entries.StopEntry((id_,), (), kill=True, call=call)

@@ -1,47 +1,51 @@
-"""Leader: old records go, by entries that all apply alike (`history` of a job: runs, days)."""
+"""Removes old records by entries that everybody applies alike (`history` of a job: runs, days)."""
 
 from __future__ import annotations
 
 from meshcron import entries
 from meshcron.core.catalog.fold import Applied
-from meshcron.core.catalog.state import JobState, State
-from meshcron.core.clocks import ClusterClock
-from meshcron.core.ledger.ledger import Ledger
+from meshcron.core.catalog.state import JobState
+from meshcron.core.ledger.interface import Log
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.model import SECOND_US
 
 PRUNE_EVERY_US = 6 * 3600 * SECOND_US
-"""How often every job is looked at for records older than its `history.days`."""
+"""How often the leader looks for records that are older than the `history.days` of their job."""
 
 PRUNES_PER_LOOK = 20
 
 SPREAD_HISTORY = 10
-"""A job's history is pruned when it exceeds its limit by a tenth, and at least this many: pruning has its price too."""
+"""A job's history is pruned when it exceeds its limit by a tenth, and by at least this many records: pruning has its
+price, too."""
 
 DAY_US = 86_400 * SECOND_US
 
+COMMANDS_KEPT = 500
+"""How many commands that somebody ran by hand keep their history. Each is a job that no list shows."""
+
 
 class Pruning:
-    """One term's care for histories. Only once the term's first entry is applied."""
+    """One term's pruning. Call it only once the term's first entry is applied."""
 
-    def __init__(self, state: State, clock: ClusterClock, ledger: Ledger) -> None:
-        self._state = state
-        self._clock = clock
-        self._ledger = ledger
+    def __init__(self, shared: Shared) -> None:
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger: Log = shared.ledger
         self._under_way: set[int] = set()
-        """Jobs of which a Prune of ours is in the log."""
+        """The jobs for which an entry of ours is on its way through the log."""
         self._looked_boot_us = 0
         self._to_look_at: list[int] = []
 
     def lead(self, now_boot_us: int) -> None:
-        """The term begins."""
         self._looked_boot_us = now_boot_us
 
     def watch(self, turn: Turn) -> None:
-        """Records grow old also where no new ones come."""
+        """Look for records that have grown old without new ones."""
         if turn.now.boot_us >= self._looked_boot_us + PRUNE_EVERY_US:
             self._looked_boot_us = turn.now.boot_us
             self._to_look_at = [uid for uid, state in self._state.jobs.items() if state.recorded]
+            self._forget_commands(turn)
         if not self._ledger.can_propose(turn.now.boot_us):
             return
         some, self._to_look_at = self._to_look_at[:PRUNES_PER_LOOK], self._to_look_at[PRUNES_PER_LOOK:]
@@ -50,11 +54,12 @@ class Pruning:
                 self._propose(state, turn)
 
     def applied(self, entry: entries.Entry, applied: Applied, turn: Turn) -> None:
-        """An entry is applied, and may have closed executions."""
-        if isinstance(entry, entries.Prune):
+        if isinstance(entry, entries.Prune | entries.JobDelete):
             self._under_way.discard(entry.uid)
         if not self._ledger.can_propose(turn.now.boot_us):
             return
+        if isinstance(entry, entries.JobPut) and len(self._state.unlisted) > COMMANDS_KEPT:
+            self._forget_commands(turn)
         for uid in {execution.uid for execution in applied.closed} - self._under_way:
             state = self._state.jobs.get(uid)
             if state is None:
@@ -62,6 +67,21 @@ class Pruning:
             keep = state.job.history.runs
             if state.recorded > keep + max(SPREAD_HISTORY, keep // SPREAD_HISTORY):
                 self._propose(state, turn)
+
+    def _forget_commands(self, turn: Turn) -> None:
+        """Delete commands that somebody ran by hand, once they are old or too many. What runs stays."""
+        if not self._ledger.can_propose(turn.now.boot_us):
+            return
+        surplus = len(self._state.unlisted) - COMMANDS_KEPT
+        for uid in list(self._state.unlisted.values())[:PRUNES_PER_LOOK]:
+            state = self._state.jobs[uid]
+            before_us = self._clock.wall_us(turn.now) - state.job.history.days * DAY_US
+            if surplus <= 0 and state.created_wall_us > before_us:
+                return
+            if uid not in self._under_way and not self._state.is_busy(state):
+                surplus -= 1
+                self._under_way.add(uid)
+                self._ledger.propose(entries.JobDelete(uid, state.revision), turn)
 
     def _propose(self, state: JobState, turn: Turn) -> None:
         self._under_way.add(state.uid)

@@ -1,40 +1,39 @@
-"""Leader: what a start of an agent owes to `@reboot` jobs (PROTOCOL 6): one run each, on that agent."""
+"""Starts the `@reboot` jobs after each boot of a machine: one run each, on the agent of that machine."""
 
 from __future__ import annotations
 
 from collections.abc import Iterable
 
 from meshcron import entries
-from meshcron.core.catalog.state import State
-from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.selector import Candidate, matches
-from meshcron.core.ledger.ledger import Ledger
-from meshcron.core.members.ring import Membership
-from meshcron.core.settings import Settings
+from meshcron.core.ledger.interface import Log
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.model import Member
 
 JOBS_MAX = 20_000
-"""Of one start: with uids of twelve digits they fill an entry (256 KiB), with those of a log of 100,000 half of it."""
+"""The most jobs that one start triggers. With uids of twelve digits they fill an entry (256 KiB), with those of a log
+of 100,000 entries half of it."""
 
 
 class Reboots:
-    """One term's watch over starts. Which start of a member is known stands in the log, so none is taken twice, and a
-    new leader is no start."""
+    """Watches the boots of all members during one term.
 
-    def __init__(
-        self, settings: Settings, state: State, clock: ClusterClock, ledger: Ledger, membership: Membership
-    ) -> None:
-        self._settings = settings
-        self._state = state
-        self._clock = clock
-        self._ledger = ledger
-        self._membership = membership
+    Each agent says which of its starts was the first since its machine booted. The log records that start for each
+    member. So each boot triggers the jobs once, and neither a restart of an agent nor a new leader triggers them.
+    """
+
+    def __init__(self, shared: Shared) -> None:
+        self._settings = shared.settings
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger: Log = shared.ledger
+        self._ring = shared.ring
         self._proposed: dict[str, int] = {}
-        """By node id, the start of which an entry of ours is in the log."""
+        """The start that an entry of this term records, by node id."""
 
     def watch(self, candidates: Iterable[Candidate], turn: Turn) -> None:
-        """Propose what nobody has recorded yet. Only once the term's first entry is applied."""
+        """Record the boots that the log does not know yet. Call it only once the term's first entry is applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
             return
         for one in candidates:
@@ -47,11 +46,14 @@ class Reboots:
                 self._ledger.propose(self._entry(one, start, turn), turn)
 
     def _start_of(self, member: Member) -> int:
-        """The number of its present start, 0 = not heard of."""
+        """The number of a member's first start since its machine booted; 0 = the member was not heard yet.
+
+        An older agent does not tell that number. It triggers the jobs at each start.
+        """
         if member.node_id == self._settings.node_id:
-            return self._settings.session
-        beat = self._membership.beat_of(member.node_id)
-        return beat.profile.session if beat else 0
+            return self._settings.boot_start or self._settings.incarnation
+        beat = self._ring.beat_of(member.node_id)
+        return beat.profile.boot_start or beat.profile.incarnation if beat else 0
 
     def _entry(self, one: Candidate, start: int, turn: Turn) -> entries.MemberStarted:
         jobs = (self._state.jobs[uid] for uid in sorted(self._state.reboots))

@@ -1,82 +1,91 @@
-"""Leader: what agents say of their executions, until it is an entry: whose word counts, and how long it may be.
+"""Gathers what agents report of their executions, until it is an entry.
 
-A worker's key lets it into the mesh, so whatever it says is well-formed and no more: it speaks for its own executions
+A worker's key lets it into the mesh, so a report is well-formed and no more: an agent speaks for its own executions
 only, and what it says must fit into an entry.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
 from meshcron import entries
 from meshcron.core.catalog.state import State
-from meshcron.core.chunks import json_bytes
-from meshcron.core.clocks import ClusterClock
-from meshcron.core.ledger.ledger import Ledger
+from meshcron.core.chunks import json_bytes, pieces
+from meshcron.core.ledger.interface import Log
+from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.messages import Result, ResultItem, StartedItem, StartedReport
 from meshcron.model import OUTPUT_TAIL_BYTES
 
 REASON_CHARS_MAX = 1000
-"""Of a reason: ours are a sentence. One as long as a message would not fit into an entry (PROTOCOL 5)."""
+"""The longest reason. Ours are a sentence; one as long as a message would not fit into an entry."""
 
 ID_CHARS_MAX = 64
-"""Of an execution's id: ours have 32."""
+"""The longest id of an execution. Ours have 32."""
 
 STARTED_DELAY_US = 100_000
-"""How long a Started is held back: most commands end before it, and then their Result says it all."""
+"""How long the news of a start is held back. Most commands end before, and then their Result says it all."""
 
 RESULTS_BYTES_MAX = 200_000
-"""Of one Results entry, below the 256 KiB of an entry."""
+"""The most bytes of outcomes in one entry, below its 256 KiB."""
 
 STARTED_ITEMS_MAX = 1000
-"""In one Started entry: 90 bytes each at most, for all that is an execution's own id and an instant."""
+"""The most starts in one entry. Each takes 90 bytes at most, as it holds only an id and an instant."""
 
 
 class Reports:
-    """One term's outcomes and starts on their way into the log."""
+    """The outcomes and starts of one term on their way into the log."""
 
-    def __init__(self, node_id: str, state: State, clock: ClusterClock, ledger: Ledger) -> None:
-        self._node_id = node_id
-        self._state = state
-        self._clock = clock
-        self._ledger = ledger
-        self._results: list[tuple[str, ResultItem]] = []
-        """Whose outbox waits for the acknowledgement, "" = nobody's."""
+    def __init__(self, shared: Shared, ahead_us: Callable[[str], int]) -> None:
+        """`ahead_us`: by how much the wall clock of an agent is ahead of the cluster's time."""
+        self._ahead_us = ahead_us
+        self._node_id = shared.settings.node_id
+        self._state = shared.state
+        self._clock = shared.clock
+        self._ledger: Log = shared.ledger
+        self._results: dict[str, dict[str, ResultItem]] = {}
+        """The outcomes by execution, and by the agent whose outbox waits for the acknowledgement ("" = no agent's)."""
         self._started: dict[str, StartedItem] = {}
         self._started_boot_us = 0
 
     def next_wakeup(self) -> int | None:
-        """When held-back starts are due, on the suspend-counting clock."""
+        """When the starts that are held back are due, on the clock that counts suspension."""
         if self._started and not self._ledger.syncing:  # else Persisted will find them
             return self._started_boot_us + STARTED_DELAY_US
         return None
 
     def conclude(self, items: Iterable[ResultItem]) -> None:
-        """Outcomes that no outbox repeats."""
-        self._results += [("", item) for item in items]
+        """Take in outcomes that no outbox repeats."""
+        self._take("", items)
+
+    def _take(self, sender: str, items: Iterable[ResultItem]) -> None:
+        """Keep outcomes, once each, also where an agent repeats them before they are committed."""
+        if some := {item.execution_id: item for item in items}:
+            self._results.setdefault(sender, {}).update(some)
 
     def lost(self, items: Iterable[ResultItem]) -> None:
-        """Outcomes of agents that are silent: whatever waits already knows more."""
-        waiting = {item.execution_id for _, item in self._results}
+        """Take in outcomes of silent agents, except where the agent's own word waits already."""
+        waiting = {execution_id for theirs in self._results.values() for execution_id in theirs}
         self.conclude(item for item in items if item.execution_id not in waiting)
 
     def started(self, sender: str, message: StartedReport, turn: Turn) -> None:
-        """Processes run."""
         if not self._started:
             self._started_boot_us = turn.now.boot_us
         theirs = [one for one in message.items if sender in {self._node_id, owner(self._state, one.execution_id)}]
-        self._started.update({item.execution_id: item for item in theirs})
+        ahead_us = self._ahead_us(sender)
+        self._started.update(
+            {one.execution_id: replace(one, started_wall_us=one.started_wall_us - ahead_us) for one in theirs}
+        )
 
     def result(self, sender: str, message: Result) -> None:
-        """Final words from an outbox."""
-        theirs = [item for item in message.items if may_report(self._state, sender, self._node_id, item)]
-        self._results += [(sender, bounded(item)) for item in theirs]
+        theirs = (item for item in message.items if may_report(self._state, sender, self._node_id, item))
+        ahead_us = self._ahead_us(sender)
+        self._take(sender, (set_back(bounded(item), ahead_us) for item in theirs))
 
     def flush(self, turn: Turn) -> None:
-        """What is due becomes entries, but not while the log is written: under load one entry carries many."""
+        """Write what is due as entries, but not while the log is written: under load one entry carries many reports."""
         if self._results and not self._ledger.syncing:
             self._flush_results(turn)
         due = turn.now.boot_us >= self._started_boot_us + STARTED_DELAY_US
@@ -87,22 +96,22 @@ class Reports:
                 del self._started[execution_id]
 
     def _flush_results(self, turn: Turn) -> None:
-        sender, size = self._results[0][0], 0
-        items: list[ResultItem] = []
-        for at, (whose, item) in enumerate(self._results):
-            size += json_bytes(item)
-            if items and (whose != sender or size > RESULTS_BYTES_MAX):
-                del self._results[:at]
-                break
-            items.append(item)
-            self._started.pop(item.execution_id, None)
-        else:
-            self._results.clear()
-        self._ledger.propose(entries.Results(self._clock.cluster_us(turn.now), tuple(items), sender), turn)
+        """Write one entry for each agent, until they hold as much as one entry may."""
+        size = 0
+        while self._results and size < RESULTS_BYTES_MAX:
+            sender, theirs = next(iter(self._results.items()))
+            some = next(pieces(theirs.values(), json_bytes, RESULTS_BYTES_MAX))
+            size += sum(map(json_bytes, some))
+            for item in some:
+                del theirs[item.execution_id]
+                self._started.pop(item.execution_id, None)
+            if not theirs:
+                del self._results[sender]
+            self._ledger.propose(entries.Results(self._clock.cluster_us(turn.now), tuple(some), sender), turn)
 
 
 def owner(state: State, execution_id: str) -> str:
-    """Node id of the agent that an execution was given to, also of one recorded as lost; "" where it is not known."""
+    """Node id of the agent that got an execution, also of one recorded as lost; "" = not known."""
     if execution := state.open.get(execution_id):
         return execution.node_id
     late = state.owed.get(f"late|{execution_id}")
@@ -110,15 +119,27 @@ def owner(state: State, execution_id: str) -> str:
 
 
 def may_report(state: State, sender: str, own: str, item: ResultItem) -> bool:
-    """Whether an outcome is the sender's to tell. The leader, `own`, also tells what an earlier identity of its machine
-    ran. What is not known any more anybody may tell: it changes nothing, and must be acknowledged."""
+    """Whether an agent may report this outcome: it is one of its own. The leader, `own`, may also report what an
+    earlier identity of its machine ran. Everybody may report an execution that is not known any more: that changes
+    nothing, and must be acknowledged."""
     if len(item.execution_id) > ID_CHARS_MAX:
         return False
     return sender == own or owner(state, item.execution_id) in {"", sender}
 
 
+def set_back(item: ResultItem, ahead_us: int) -> ResultItem:
+    """An outcome of an agent whose clock is ahead, with its times as the cluster knows them."""
+    if not ahead_us:
+        return item
+    ending = item.ending
+    if ending is not None:
+        ending = replace(ending, finished_wall_us=ending.finished_wall_us - ahead_us)
+    started_wall_us = item.started_wall_us - ahead_us if item.started_wall_us else 0
+    return replace(item, started_wall_us=started_wall_us, ending=ending)
+
+
 def bounded(item: ResultItem) -> ResultItem:
-    """The same, no longer than an honest agent makes it."""
+    """An outcome, cut to the length that an honest agent gives it."""
     ending = item.ending
     if ending is not None and len(ending.output_tail) > OUTPUT_TAIL_BYTES:
         item = replace(item, ending=replace(ending, output_tail=ending.output_tail[-OUTPUT_TAIL_BYTES:]))

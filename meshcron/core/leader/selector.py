@@ -1,4 +1,4 @@
-"""Tags -> targets: which members run a tick (API.md, Jobs, `tags`)."""
+"""Selects the members that run a tick, by their tags (API.md, Jobs, `tags`)."""
 
 from __future__ import annotations
 
@@ -7,8 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-FACT_PREFIX = "meshcron."
-"""Selects by what a machine says of itself (`meshcron.host`, `.os`, `.arch`) instead of by a tag of the user's."""
+from meshcron.model import has_tags, tag_and_count, without_counts
 
 
 class Candidate(Struct, frozen=True):
@@ -19,14 +18,16 @@ class Candidate(Struct, frozen=True):
     facts: dict[str, str]
     failed: bool = False
     node_id: str = ""
+    is_heard: bool = True
+    """False: the member was not heard, and its tags are the last ones that this agent knows."""
 
 
 class Selected(NamedTuple):
-    """Roster numbers, lowest first."""
+    """The numbers of the selected members, lowest first."""
 
     targets: tuple[int, ...]
     down: tuple[int, ...]
-    """Those that should run it and have failed: each gets its own record."""
+    """The members that should run it and have failed. Each gets a record of its own."""
 
 
 def select(
@@ -35,15 +36,13 @@ def select(
     load: Callable[[Candidate], int],
     at_most: int | None = None,
 ) -> Selected:
-    """The members whose tags match all of `tags`; no tags = every member.
-
-    `"web:2"` means at most 2 of them, and so does `at_most`: the lowest count of all wins. Taken are the living ones of
-    the smallest `load` (executions), of equal ones those with the lowest numbers; members that have failed are named
-    only as far as living ones are lacking.
-    """
-    wanted = _wanted(tags)
-    matching = [one for one in candidates if _has_all(one, wanted)]
-    counts = [count for count in (at_most, *(count for _, count in wanted.values())) if count]
+    """The members whose tags match all of `tags`; without tags, every member. `"web:2"` means at most 2 of them, and so
+    does `at_most`; the lowest count of all wins. Of the living members those with the smallest `load` (executions) are
+    taken, and of equal ones those with the lowest numbers. Failed members are named only where living ones are
+    lacking."""
+    wanted = without_counts(tags)
+    matching = [one for one in candidates if has_tags(wanted, one.tags, one.facts)]
+    counts = [count for count in (at_most, *(tag_and_count(value)[1] for value in (tags or {}).values())) if count]
     most = min(counts, default=len(matching))
     if most < len(matching):
         matching = sorted(matching, key=lambda one: (one.failed, load(one), one.number))[:most]
@@ -53,30 +52,9 @@ def select(
 
 def matches(tags: Mapping[str, str] | None, one: Candidate) -> bool:
     """Whether a member has all of `tags`, whatever their counts."""
-    return _has_all(one, _wanted(tags))
-
-
-def _wanted(tags: Mapping[str, str] | None) -> dict[str, tuple[str, int]]:
-    return {key: _value_and_count(value) for key, value in (tags or {}).items()}
-
-
-def _has_all(one: Candidate, wanted: Mapping[str, tuple[str, int]]) -> bool:
-    return all(_has(one, key, value) for key, (value, _) in wanted.items())
-
-
-def _has(one: Candidate, key: str, value: str) -> bool:
-    found = one.facts.get(key) if key.startswith(FACT_PREFIX) else one.tags.get(key)
-    return found == value
+    return has_tags(without_counts(tags), one.tags, one.facts)
 
 
 def tag_value(text: str) -> str:
     """What a tag of a job asks for, without its count."""
-    return _value_and_count(text)[0]
-
-
-def _value_and_count(text: str) -> tuple[str, int]:
-    """`web:2` -> ("web", 2); `web` -> ("web", 0) = no count."""
-    value, colon, count = text.rpartition(":")
-    if colon and count.isascii() and count.isdigit() and int(count) > 0:
-        return value, int(count)
-    return text, 0
+    return tag_and_count(text)[0]

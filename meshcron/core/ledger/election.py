@@ -1,7 +1,7 @@
-"""Who leads: bully order says who tries first, a majority of durable votes decides (PROTOCOL 4).
+"""Elects the leader: the bully order says who tries first, and a majority of durable votes decides.
 
-Safety is Raft's (Ongaro & Ousterhout, figure 2 and sections 5.2, 5.4.1, 9.6): one durable vote a term, for a log at
-least as complete as one's own. Everything else here (rank, answers, evidence, stickiness) only says when to try.
+Safety is Raft's (Ongaro & Ousterhout, figure 2 and sections 5.2, 5.4.1 and 9.6): one durable vote a term, for a log at
+least as complete as the voter's own. Everything else here (rank, answers, evidence, stickiness) only says when to try.
 """
 
 from __future__ import annotations
@@ -9,233 +9,234 @@ from __future__ import annotations
 from collections.abc import Callable
 from zlib import crc32
 
-from msgspec import Struct
-
 from meshcron.core.effects import Send
-from meshcron.core.ledger.raft_state import Voter
+from meshcron.core.ledger.interface import Clocks
+from meshcron.core.ledger.patience import bounded
+from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.messages import PreVote, PreVoteReply, TakeOver, Vote, VoteReply
+from meshcron.ledger_messages import PreVote, PreVoteReply, TakeOver, Vote, VoteReply
 
 Rank = tuple[int, str]
 """(priority, node id): the higher one tries first."""
 
 
-class Clocks(Struct, frozen=True):
-    """What voters tell a new leader: high-water marks of cluster time and wall clocks, by node id."""
-
-    marks_cluster_us: dict[str, int]
-    walls_us: dict[str, int]
-
-
 class Election:
-    """Timers and votes of one voter."""
+    """The timers and votes of one voter."""
 
-    def __init__(self, voter: Voter, priority_of: Callable[[str], int], mark_cluster_us: Callable[[], int]) -> None:
-        self._voter = voter
+    def __init__(self, raft: RaftState, priority_of: Callable[[str], int], mark_cluster_us: Callable[[], int]) -> None:
+        self._raft = raft
         self._priority_of = priority_of
         self._mark_cluster_us = mark_cluster_us
         self._due_boot_us = 0
         self._tries = 0
         self._granted: set[str] = set()
         self._deaf = False
-        """A bully answered and did nothing for a whole timeout: its next answer is not waited for."""
-        self._bully: Rank | None = None
+        """A voter of higher rank answered, and then did nothing for a whole timeout. This agent does not wait for its
+        next answer."""
         self._gone = ""
-        """The leader of which we have evidence that its process is gone."""
+        """The leader whose process is gone, as far as this agent has evidence. "" = none."""
         self._hand_over = False
         self._marks: dict[str, int] = {}
         self._walls: dict[str, int] = {}
         self.won = False
-        """Set when a majority has voted for us; whoever begins to lead clears it."""
+        """A majority has voted for this agent. It is set back when this agent begins to lead."""
 
     # when
 
     def start(self, turn: Turn) -> None:
-        """The first call. A voter alone stands at once; the others listen first."""
-        self._voter.heard_boot_us = turn.now.boot_us
+        """Begin. The only voter stands at once; several listen first."""
+        self._raft.heard_boot_us = turn.now.boot_us
         self._set_timer(turn)
         self._stand_alone(turn)
 
     def _stand_alone(self, turn: Turn) -> None:
-        if self._voter.voters == {self._voter.node_id}:
+        if self._raft.voters == {self._raft.node_id}:
             self._stand(turn)
 
     def next_wakeup(self) -> int | None:
-        """On the suspend-counting clock: when to try, or to try again."""
-        return self._due_boot_us if self._voter.votes and self._voter.role != "leader" else None
+        """When to try, or to try again, on the clock that counts suspension."""
+        return self._due_boot_us if self._raft.votes and self._raft.role != "leader" else None
 
     def woke(self, turn: Turn) -> None:
         """Try once the timer says so."""
-        if not self._voter.votes or self._voter.role == "leader" or turn.now.boot_us < self._due_boot_us:
+        if not self._raft.votes or self._raft.role == "leader" or turn.now.boot_us < self._due_boot_us:
             return
+        if self._raft.role == "candidate":
+            # A majority would have voted for us, and its votes came too late: give them more time.
+            self._raft.patience_us = bounded(2 * self._raft.patience_us, self._raft.timing)
         self._set_timer(turn)
-        if self._voter.role == "candidate" and self._voter.node_id not in self._granted:
+        if self._raft.role == "candidate" and self._raft.node_id not in self._granted:
             return  # our own vote is still on its way to a slow disk
-        if self._voter.voters == {self._voter.node_id}:
+        if self._raft.voters == {self._raft.node_id}:
             self._stand(turn)
         else:
             self._ask(turn)
 
     def heard_leader(self, turn: Turn) -> None:
-        """The leader of our term has spoken."""
-        self._voter.heard_boot_us = turn.now.boot_us
+        self._raft.heard_boot_us = turn.now.boot_us
         self._gone = ""
-        self._bully = None
         self._deaf = False
         self._tries = 0
         self._set_timer(turn)
 
     def gone(self, node_id: str, turn: Turn) -> None:
-        """Our own evidence: its host closed our connection and refuses new ones."""
-        if node_id != self._voter.leader or self._voter.role != "follower":
+        """Take in our own evidence that a process is gone: its host closed our connection and refuses new ones."""
+        if node_id != self._raft.leader or self._raft.role != "follower":
             return
         self._gone = node_id
-        delay_us = self._place() * self._voter.timing.stand_us + self._dice(self._voter.timing.stand_us // 2)
+        self._stand_soon(turn)
+
+    def _stand_soon(self, turn: Turn) -> None:
+        """Try before the timer says so, but after the voters of higher rank."""
+        delay_us = self._place() * self._raft.timing.stand_us + self._dice(self._raft.timing.stand_us // 2)
         self._due_boot_us = min(self._due_boot_us, turn.now.boot_us + delay_us)
 
     def _set_timer(self, turn: Turn) -> None:
-        timing = self._voter.timing
+        timing = self._raft.timing
         wait_us = timing.sticky_us + self._place() * timing.rank_us + self._dice(timing.jitter_us)
-        self._due_boot_us = turn.now.boot_us + wait_us
+        self._due_boot_us = turn.now.boot_us + wait_us * self._raft.patience_us // timing.sticky_us
 
     def _place(self) -> int:
-        """0 for the highest rank among the voters."""
-        mine = self.rank(self._voter.node_id)
-        return sum(self.rank(other) > mine for other in self._voter.voters)
+        """This agent's place among the voters by rank; 0 = the highest."""
+        mine = self.rank(self._raft.node_id)
+        return sum(self.rank(other) > mine for other in self._raft.voters)
 
     def _dice(self, below_us: int) -> int:
-        """Different on each voter and each try, and the same when a seed is replayed."""
+        """A number that differs from voter to voter and from try to try, and is the same when a seed is replayed."""
         self._tries += 1
-        return crc32(f"{self._voter.node_id}|{self._voter.term}|{self._tries}".encode()) % below_us
+        return crc32(f"{self._raft.node_id}|{self._raft.term}|{self._tries}".encode()) % below_us
 
     def rank(self, node_id: str) -> Rank:
-        """Bully's order."""
         return self._priority_of(node_id), node_id
 
     def _lost_leader(self, turn: Turn) -> bool:
-        """Whether this voter has itself lost the leader."""
-        voter = self._voter
-        if voter.role == "leader":
+        raft = self._raft
+        if raft.role == "leader":
             return False
-        if not voter.leader or self._gone == voter.leader:
+        if not raft.leader or self._gone == raft.leader:
             return True
-        return turn.now.boot_us - voter.heard_boot_us >= voter.timing.sticky_us
+        return turn.now.boot_us - raft.heard_boot_us >= raft.patience_us
 
     # asking: would you vote for me?
 
     def _ask(self, turn: Turn) -> None:
-        voter = self._voter
-        voter.become("asking")
-        self._granted = {voter.node_id}
-        self._bully = None
-        message = PreVote(term=voter.term + 1, last_index=voter.log.last_index, last_term=voter.log.last_term)
-        for other in sorted(voter.voters - {voter.node_id}):
+        raft = self._raft
+        raft.become("asking")
+        self._granted = {raft.node_id}
+        message = PreVote(term=raft.term + 1, last_index=raft.log.last_index, last_term=raft.log.last_term)
+        for other in sorted(raft.voters - {raft.node_id}):
             turn.at_once(Send(other, message))
 
     def pre_vote(self, sender: str, message: PreVote, turn: Turn) -> None:
-        """Somebody wants to stand."""
-        voter = self._voter
+        """Answer a voter that asks who would vote for it."""
+        raft = self._raft
+        silent_us = turn.now.boot_us - raft.heard_boot_us
+        if sender == raft.leader and message.term > raft.term and silent_us >= raft.timing.sticky_us:
+            self._gone = sender  # our leader asks for votes: it was restarted, and does not lead any more
         theirs = message.last_term, message.last_index
-        ours = voter.log.last_term, voter.log.last_index
+        ours = raft.log.last_term, raft.log.last_index
         lost = self._lost_leader(turn)
-        granted = message.term > voter.term and theirs >= ours and lost
+        granted = message.term > raft.term and theirs >= ours and lost
         standing = False
-        if voter.votes and granted and ours >= theirs and self.rank(voter.node_id) > self.rank(sender):
+        if raft.votes and raft.role == "follower" and lost and message.term > raft.term and ours > theirs:
+            # The asker lacks entries, so it cannot win. This voter may, and its own timer may be long.
+            self._stand_soon(turn)
+        if raft.votes and granted and ours >= theirs and self.rank(raft.node_id) > self.rank(sender):
             standing = True
-            self._due_boot_us = min(self._due_boot_us, turn.now.boot_us + voter.timing.stand_us)
-        term = message.term if granted else voter.term
+            self._due_boot_us = min(self._due_boot_us, turn.now.boot_us + raft.timing.stand_us)
+        term = message.term if granted else raft.term
         turn.at_once(Send(sender, PreVoteReply(term=term, granted=granted, standing=standing)))
 
     def pre_vote_reply(self, sender: str, message: PreVoteReply, turn: Turn) -> None:
-        """Count who would vote for us; let a bully stand first. Nobody but voters was asked."""
-        voter = self._voter
-        if sender not in voter.voters:
+        """Count who would vote for this agent, or let a voter of higher rank stand first. Only voters were asked."""
+        raft = self._raft
+        if sender not in raft.voters:
             return
         if not message.granted:
-            if message.term > voter.term:
-                voter.enter_term(message.term, turn)
+            if message.term > raft.term:
+                raft.enter_term(message.term, turn)
             return
-        if voter.role != "asking" or message.term != voter.term + 1:
+        if raft.role != "asking" or message.term != raft.term + 1:
             return
         if message.standing and not self._deaf:
-            self._bully = self.rank(sender)
             self._deaf = True
-            voter.become("follower")
+            raft.become("follower")
             self._set_timer(turn)
             return
         self._granted.add(sender)
-        if voter.is_majority(self._granted):
+        if raft.is_majority(self._granted):
             self._stand(turn)
 
     # standing: vote for me
 
     def _stand(self, turn: Turn) -> None:
-        voter = self._voter
-        voter.enter_term(voter.term + 1, turn, voter.node_id)
-        voter.vote_persist = -1
+        raft = self._raft
+        raft.enter_term(raft.term + 1, turn, raft.node_id)
+        raft.vote_persist = -1
         self._granted = set()
-        self._marks = {voter.node_id: self._mark_cluster_us()}
-        self._walls = {voter.node_id: turn.now.wall_us}
+        self._marks = {raft.node_id: self._mark_cluster_us()}
+        self._walls = {raft.node_id: turn.now.wall_us}
         self._set_timer(turn)
         message = Vote(
-            term=voter.term,
-            last_index=voter.log.last_index,
-            last_term=voter.log.last_term,
+            term=raft.term,
+            last_index=raft.log.last_index,
+            last_term=raft.log.last_term,
             hand_over=self._hand_over,
         )
         self._hand_over = False
-        for other in sorted(voter.voters - {voter.node_id}):
+        for other in sorted(raft.voters - {raft.node_id}):
             turn.after_writes(Send(other, message))
 
     def persisted(self, n: int) -> None:
         """Our own vote counts once it is durable."""
-        voter = self._voter
-        if voter.role == "candidate" and 0 < voter.vote_persist <= n:
-            self._count(voter.node_id)
+        raft = self._raft
+        if raft.role == "candidate" and 0 < raft.vote_persist <= n:
+            self._count(raft.node_id)
 
     def vote(self, sender: str, message: Vote, turn: Turn) -> None:
-        """Somebody stands. A vote is durable before it is said."""
-        voter = self._voter
-        if message.term > voter.term and not message.hand_over and not self._lost_leader(turn):
+        """Vote for a candidate, or refuse. A vote is durable before it is sent."""
+        raft = self._raft
+        if message.term > raft.term and not message.hand_over and not self._lost_leader(turn):
             return  # sticky: our leader lives, whatever the term
-        if message.term < voter.term:
-            turn.at_once(Send(sender, VoteReply(term=voter.term, granted=False)))
+        if message.term < raft.term:
+            turn.at_once(Send(sender, VoteReply(term=raft.term, granted=False)))
             return
-        if message.term > voter.term:
-            voter.enter_term(message.term, turn)
-        complete = (message.last_term, message.last_index) >= (voter.log.last_term, voter.log.last_index)
-        granted = complete and voter.voted_for in ("", sender) and voter.role != "leader"
-        if granted and not voter.voted_for:
-            voter.enter_term(voter.term, turn, sender)
+        if message.term > raft.term:
+            raft.enter_term(message.term, turn)
+        complete = (message.last_term, message.last_index) >= (raft.log.last_term, raft.log.last_index)
+        granted = complete and raft.voted_for in ("", sender) and raft.role != "leader"
+        if granted and not raft.voted_for:
+            raft.enter_term(raft.term, turn, sender)
             self._set_timer(turn)
         reply = VoteReply(
-            term=voter.term, granted=granted, mark_cluster_us=self._mark_cluster_us(), wall_us=turn.now.wall_us
+            term=raft.term, granted=granted, mark_cluster_us=self._mark_cluster_us(), wall_us=turn.now.wall_us
         )
         turn.after_writes(Send(sender, reply))
 
     def vote_reply(self, sender: str, message: VoteReply, turn: Turn) -> None:
-        """Count a vote of our term. Nobody but voters was asked."""
-        voter = self._voter
-        if sender not in voter.voters:
+        """Count a vote of our term. Only voters were asked."""
+        raft = self._raft
+        if sender not in raft.voters:
             return
-        if message.term > voter.term:
-            voter.enter_term(message.term, turn)
-        elif voter.role == "candidate" and message.term == voter.term and message.granted:
+        if message.term > raft.term:
+            raft.enter_term(message.term, turn)
+        elif raft.role == "candidate" and message.term == raft.term and message.granted:
             self._marks[sender], self._walls[sender] = message.mark_cluster_us, message.wall_us
             self._count(sender)
 
     def _count(self, node_id: str) -> None:
         self._granted.add(node_id)
-        if self._voter.node_id in self._granted and self._voter.is_majority(self._granted):
+        if self._raft.node_id in self._granted and self._raft.is_majority(self._granted):
             self.won = True
 
     def clocks(self) -> Clocks:
-        """What the votes of the election just won said about time."""
+        """What the voters of the last election said about time."""
         return Clocks(dict(self._marks), dict(self._walls))
 
     def take_over(self, sender: str, message: TakeOver, turn: Turn) -> None:
-        """The leader asks us to stand in its place: at once, and nobody is sticky."""
-        voter = self._voter
-        if sender == voter.leader and message.term == voter.term and voter.votes and voter.role == "follower":
+        """Stand at once, because the leader asks this agent to take its place. The other voters do not wait for the old
+        leader."""
+        raft = self._raft
+        if sender == raft.leader and message.term == raft.term and raft.votes and raft.role == "follower":
             self._hand_over = True
             self._stand(turn)

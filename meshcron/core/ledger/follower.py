@@ -1,44 +1,46 @@
-"""The log's way from a leader to this follower: what it takes over, and what it says is durable here (Raft, 5.3)."""
+"""How a follower takes over the log of its leader, and says what is durable here (Raft, 5.3)."""
 
 from __future__ import annotations
 
 from meshcron.core.effects import Alarm, Send
-from meshcron.core.ledger.raft_state import Voter
+from meshcron.core.ledger.patience import bounded
+from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.messages import Append, Appended, Forgotten
+from meshcron.ledger_messages import Append, Appended, Forgotten
 from meshcron.rows import LogRow
 
 
-class Following:
-    """What a voter or learner does with the words of whoever leads."""
+class Follower:
+    """The part of a voter or learner that obeys the leader of the term."""
 
-    def __init__(self, voter: Voter) -> None:
-        self._voter = voter
+    def __init__(self, raft: RaftState) -> None:
+        self._raft = raft
 
     def has_forgotten(self, sender: str, message: Forgotten) -> bool:
-        """Whether the leader of our term is right: we have acknowledged what our log does not hold."""
-        voter = self._voter
-        leads = message.term == voter.term and voter.leader in ("", sender) and voter.role != "leader"
-        return leads and message.match_index > voter.log.last_index
+        """Whether the leader of our term is right that this agent has lost entries which it had acknowledged."""
+        raft = self._raft
+        leads = message.term == raft.term and raft.leader in ("", sender) and raft.role != "leader"
+        return leads and message.match_index > raft.log.last_index
 
     def append(self, sender: str, message: Append, turn: Turn) -> bool:
-        """The leader of our term speaks. Returns False where it is none, or an old one."""
-        voter = self._voter
+        """Take in an append of the leader. Returns False where the sender does not lead our term."""
+        raft = self._raft
         if len(message.heads) != len(message.payload):
             return False
-        if message.term < voter.term:
+        if message.term < raft.term:
             self._answer(sender, message, ok=False, match=0, turn=turn)
             return False
-        if message.term > voter.term:
-            voter.enter_term(message.term, turn)
-        if voter.role == "leader":
-            turn.at_once(Alarm("two_leaders", f"{sender} says that it leads in our own term {voter.term}: a defect"))
+        if message.term > raft.term:
+            raft.enter_term(message.term, turn)
+        if raft.role == "leader":
+            turn.at_once(Alarm("two_leaders", f"{sender} says that it leads in our own term {raft.term}: a defect"))
             return False
-        voter.become("follower")
-        voter.leader = sender
-        if message.prev_index == 0 and not message.heads and voter.log.last_index:
+        raft.become("follower")
+        raft.leader = sender
+        raft.patience_us = bounded(message.patience_us, raft.timing)
+        if message.prev_index == 0 and not message.heads and raft.log.last_index:
             # It keeps us calm while a snapshot comes, and must hear once that is there: all have what is committed.
-            self._answer(sender, message, ok=True, match=voter.commit_index, turn=turn)
+            self._answer(sender, message, ok=True, match=raft.commit_index, turn=turn)
             return True
         conflict = self._conflict(message)
         if conflict is not None:
@@ -47,53 +49,55 @@ class Following:
         if not self._take(message, turn):
             return True
         match = message.prev_index + len(message.heads)
-        voter.commit_index = max(voter.commit_index, min(message.commit_index, match))
+        raft.commit_index = max(raft.commit_index, min(message.commit_index, match))
         self._answer(sender, message, ok=True, match=match, turn=turn)
         return True
 
     def _conflict(self, message: Append) -> int | None:
-        """Where the leader should try next, when our log does not hold what its entries follow."""
-        voter, previous = self._voter, message.prev_index
-        if previous <= voter.commit_index:
+        """The index after which the leader should try next, where our log does not hold the entry before the new
+        ones."""
+        raft, previous = self._raft, message.prev_index
+        if previous <= raft.commit_index:
             return None  # committed entries are the same everywhere
-        if previous > voter.log.last_index:
-            return voter.log.last_index
-        term = voter.log.term_at(previous)
+        if previous > raft.log.last_index:
+            return raft.log.last_index
+        term = raft.log.term_at(previous)
         if term == message.prev_term:
             return None
         first = previous
-        while first - 1 > voter.commit_index and voter.log.term_at(first - 1) == term:
+        while first - 1 > raft.commit_index and raft.log.term_at(first - 1) == term:
             first -= 1
         return first - 1
 
     def _take(self, message: Append, turn: Turn) -> bool:
-        voter = self._voter
+        raft = self._raft
         for head, body in zip(message.heads, message.payload, strict=True):
-            if head.index <= voter.commit_index:
+            if head.index <= raft.commit_index:
                 continue
-            if voter.log.term_at(head.index) == head.term:
+            if raft.log.term_at(head.index) == head.term:
                 continue
-            if head.index <= voter.log.last_index:
-                voter.truncate(head.index)
-            if not voter.take(LogRow(head.index, head.term, head.crc, body), turn):
+            if head.index <= raft.log.last_index:
+                raft.truncate(head.index)
+            if not raft.take(LogRow(head.index, head.term, head.crc, body), turn):
                 turn.at_once(Alarm("log_chain", f"entry {head.index} of the leader does not continue our log"))
                 return False
         return True
 
     def _answer(self, to: str, message: Append, *, ok: bool, match: int, turn: Turn) -> None:
-        voter = self._voter
+        raft = self._raft
         if turn.rows:
             turn.after_writes(Send(to, self._answer_of(message, ok=ok, match=match)))
             return
-        durable = min(match, voter.durable_index) if ok else match
+        durable = min(match, raft.durable_index) if ok else match
         turn.at_once(Send(to, self._answer_of(message, ok=ok, match=durable)))
 
     def _answer_of(self, message: Append, *, ok: bool, match: int) -> Appended:
-        voter = self._voter
+        raft = self._raft
         return Appended(
-            term=voter.term,
+            term=raft.term,
             ok=ok,
             match_index=match,
             sent_boot_us=message.sent_boot_us,
-            last_index=voter.log.last_index,
+            last_index=raft.log.last_index,
+            patience_us=raft.patience_us,
         )

@@ -1,25 +1,23 @@
-"""The embedded ledger: proposes entries, hears what is committed and at which fence (docs/ARCHITECTURE.md, the seam).
-
-Nothing outside ledger, log, voter, election, replication, following and roster knows how an entry becomes committed; an
-external ledger can take this one's place.
-"""
+"""The embedded ledger (`interface.Ledger`): proposes entries, and hears what is committed and at which fence."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 
+from msgspec import Struct
+
 from meshcron import entries
 from meshcron.core.effects import Alarm
-from meshcron.core.ledger.election import Clocks, Election
-from meshcron.core.ledger.follower import Following
-from meshcron.core.ledger.raft_state import Committed, Voter
+from meshcron.core.ledger.election import Election
+from meshcron.core.ledger.follower import Follower
+from meshcron.core.ledger.interface import Clocks, Committed, VoterHealth
+from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import Replication
-from meshcron.core.ledger.voters import Health
 from meshcron.core.timing import Timing
 from meshcron.core.turn import Turn
-from meshcron.entries import ENTRY_BYTES_MAX, Entry
+from meshcron.entries import ENTRY_BYTES_MAX, Entry, ProtocolVersion
 from meshcron.errors import Conflict, NotLeader, TooLarge
-from meshcron.messages import Append, Appended, Forgotten, PreVote, PreVoteReply, TakeOver, Vote, VoteReply
+from meshcron.ledger_messages import Append, Appended, Forgotten, PreVote, PreVoteReply, TakeOver, Vote, VoteReply
 from meshcron.protocol import FIRST, VOCABULARY, Vocabulary
 from meshcron.rows import Loaded
 
@@ -28,7 +26,7 @@ LedgerMessage = PreVote | PreVoteReply | Vote | VoteReply | Append | Appended | 
 UPGRADE_ALL = "upgrade every agent; the cluster follows by itself"
 
 
-class Ledger:
+class RaftLedger:
     """Term, vote and log of one agent, and its part in replicating the log."""
 
     def __init__(
@@ -43,151 +41,149 @@ class Ledger:
         vocabulary: Vocabulary = VOCABULARY,
         protocol: Callable[[], int] = lambda: FIRST,
     ) -> None:
-        """`protocol`: what the cluster speaks now. Raises NewerProtocol."""
+        """`protocol`: the protocol that the cluster speaks now. Raises NewerProtocol."""
         self._vocabulary = vocabulary
         self._protocol = protocol
-        self._voter = Voter(node_id, timing, vocabulary, loaded.ballot, loaded.log, applied)
-        self._election = Election(self._voter, priority_of, mark_cluster_us)
-        self._replication = Replication(self._voter)
-        self._following = Following(self._voter)
+        self._raft = RaftState(node_id, timing, vocabulary, loaded.ballot, loaded.log, applied)
+        self._election = Election(self._raft, priority_of, mark_cluster_us)
+        self._replication = Replication(self._raft)
+        self._follower = Follower(self._raft)
         self.has_forgotten = False
-        """Its log ends before what it has acknowledged: it must neither vote nor be counted any more."""
+        """True once this agent's log ends before entries that it has acknowledged. Then it must not vote, and its
+        copies do not count."""
         self._lost_leader = True
-        """Whether its leader was silent for so long, when last looked, that others may have a new one."""
+        """Whether the leader was silent for so long, when we last looked, that the others may have a new one."""
         known = frozenset(member.node_id for member in loaded.members if member.voter)
         if known:
-            self._voter.rosters.append((applied[0], known))
+            self._raft.rosters.append((applied[0], known))
         for row in loaded.log:
             if row.index > applied[0]:
-                self._voter.note(row.index, vocabulary.decode(row.body))
+                self._raft.note(row.index, vocabulary.decode(row.body))
 
     # what others may know
 
     @property
     def term(self) -> int:
         """The highest term this agent knows of."""
-        return self._voter.term
+        return self._raft.term
 
     @property
     def leads(self) -> bool:
         """Whether this agent leads in `term`."""
-        return self._voter.role == "leader"
+        return self._raft.role == "leader"
 
     @property
     def role(self) -> str:
         """follower, asking, candidate or leader."""
-        return self._voter.role
+        return self._raft.role
 
     @property
     def leader(self) -> str:
-        """Node id of this term's leader, "" while none is heard: one that we lost may be none any more, and nothing
-        that is sent to it arrives."""
-        return "" if self._lost_leader else self._voter.leader
+        """Node id of this term's leader. "" while none is heard: a leader that we lost may lead no longer, and does not
+        get what we send."""
+        return "" if self._lost_leader else self._raft.leader
 
     @property
     def first_index(self) -> int:
-        """As leader: index of the term's first entry; the state is current once that is applied."""
-        return self._voter.first_index
+        """The index of the first entry of the leader's own term. The state is current once that entry is applied."""
+        return self._raft.first_index
 
     @property
     def voters(self) -> frozenset[str]:
-        """Whose votes and copies count."""
-        return self._voter.voters
+        """The node ids of the agents whose votes and copies count."""
+        return self._raft.voters
 
     @property
     def votes(self) -> bool:
         """Whether this agent is a voter, as far as its own log tells."""
-        return self._voter.votes
+        return self._raft.votes
 
     def stand_back(self, voters: frozenset[str]) -> None:
-        """Our log has missed that others vote now, and goes on elsewhere: ask nobody for votes."""
-        self._voter.rosters = [(self._voter.commit_index, voters)]
+        """Ask nobody for votes: others vote now, and the log went on without this agent."""
+        self._raft.rosters = [(self._raft.commit_index, voters)]
 
     @property
     def commit_index(self) -> int:
         """The last entry known to be committed."""
-        return self._voter.commit_index
+        return self._raft.commit_index
 
     @property
     def last_index(self) -> int:
-        """The last entry of the log."""
-        return self._voter.log.last_index
+        return self._raft.log.last_index
 
     @property
     def last_term(self) -> int:
-        """The term of that entry."""
-        return self._voter.log.last_term
+        return self._raft.log.last_term
 
     @property
     def syncing(self) -> bool:
-        """True while entries are on their way to the disk: a good moment to gather more."""
-        return self._voter.syncing
+        """True while entries are being written to the disk. More entries gathered meanwhile share the next write."""
+        return self._raft.syncing
 
     def has_lost_leader(self, now_boot_us: int) -> bool:
         """Whether no leader was heard within the time that keeps a voter sticky."""
-        voter = self._voter
-        if voter.role == "leader":
+        raft = self._raft
+        if raft.role == "leader":
             return False
-        return not voter.leader or now_boot_us - voter.heard_boot_us >= voter.timing.sticky_us
+        return not raft.leader or now_boot_us - raft.heard_boot_us >= raft.patience_us
 
     # time
 
     def start(self, turn: Turn) -> None:
-        """The first call."""
         self._election.start(turn)
 
     def recover(self) -> None:
-        """An operator's word: this agent alone votes from here on. Before `start`; its first entry says so to all."""
-        self._voter.rosters.append((self._voter.log.last_index, frozenset({self._voter.node_id})))
+        """Let this agent alone vote from here on, as an operator asked (`recover`). Call it before `start`; the first
+        entry tells all members."""
+        self._raft.rosters.append((self._raft.log.last_index, frozenset({self._raft.node_id})))
 
     def form(self, turn: Turn) -> None:
         """Become the first and only voter of a new cluster; its first entry must be Formed."""
-        self._voter.rosters = [(0, frozenset({self._voter.node_id}))]
+        self._raft.rosters = [(0, frozenset({self._raft.node_id}))]
         self._election.start(turn)
 
     def next_wakeup(self, now_boot_us: int) -> int | None:
-        """On the suspend-counting clock."""
+        """The time of the next timer, on the clock that counts suspension."""
         wishes = [self._election.next_wakeup(), self._replication.next_wakeup(now_boot_us)]
         if self.has_committed():
             wishes.append(now_boot_us)
         return min((wish for wish in wishes if wish is not None), default=None)
 
     def check_lease(self, turn: Turn) -> str:
-        """Step down if we must, before anything else happens in this turn; the reason, or ""."""
+        """Stop leading if this leader must, before anything else happens in this turn. Returns the reason, or ""."""
         why = self._replication.why_step_down(turn)
         if why:
-            self._voter.become("follower")
-            self._voter.leader = ""
+            self._raft.become("follower")
+            self._raft.leader = ""
             turn.at_once(Alarm("stepped_down", f"no longer leader of term {self.term}: {why}"))
             self._election.heard_leader(turn)
         return why
 
     def woke(self, turn: Turn) -> None:
-        """Timers."""
         self._lost_leader = self.has_lost_leader(turn.now.boot_us)
         self._election.woke(turn)
         self._replication.count_copies(turn.now.boot_us)
 
     def gone(self, node_id: str, turn: Turn) -> None:
-        """Our own evidence that a process is gone."""
+        """Take in this agent's own evidence that another agent's process is gone."""
         self._election.gone(node_id, turn)
 
     def won(self) -> Clocks | None:
-        """Once, when a majority has voted for us: call `lead`, then propose the term's first entry."""
+        """The clocks of the voters, once after a majority has voted for this agent; then call `lead`, and propose the
+        term's first entry."""
         if not self._election.won:
             return None
         self._election.won = False
-        return self._election.clocks() if self._voter.role == "candidate" else None
+        return self._election.clocks() if self._raft.role == "candidate" else None
 
     def lead(self, turn: Turn) -> None:
-        """Begin the term just won."""
         self._lost_leader = False
         self._replication.lead(turn)
 
     # messages
 
     def message(self, sender: str, message: LedgerMessage, turn: Turn) -> bool:
-        """What other voters say. True where a living leader was heard."""
+        """Take in a message of another voter. Returns True where it shows that the leader lives."""
         match message:
             case PreVote():
                 self._election.pre_vote(sender, message, turn)
@@ -198,7 +194,7 @@ class Ledger:
             case VoteReply():
                 self._election.vote_reply(sender, message, turn)
             case Append():
-                if self._following.append(sender, message, turn):
+                if self._follower.append(sender, message, turn):
                     self._election.heard_leader(turn)
                     self._lost_leader = False
                     return True
@@ -207,22 +203,22 @@ class Ledger:
             case TakeOver():
                 self._election.take_over(sender, message, turn)
             case Forgotten():
-                self.has_forgotten = self.has_forgotten or self._following.has_forgotten(sender, message)
+                self.has_forgotten = self.has_forgotten or self._follower.has_forgotten(sender, message)
         return False
 
     def send(self, turn: Turn, others: frozenset[str], cluster_us: int) -> None:
-        """As leader: give each holder of the log what it lacks. Once a turn, at its end."""
-        if self._voter.role == "leader":
-            self._replication.follow(set(others) - {self._voter.node_id}, turn)
+        """Send each holder of the log the entries that it lacks. A leader does so once a turn, at its end."""
+        if self._raft.role == "leader":
+            self._replication.follow(set(others) - {self._raft.node_id}, turn)
             self._replication.send(turn, cluster_us)
 
     def turn_closed(self, n: int, boot_us: int) -> None:
         """Learn the number of the Persist that carries what this turn wrote."""
-        self._voter.turn_closed(n, boot_us)
+        self._raft.turn_closed(n, boot_us)
 
     def persisted(self, n: int, now_boot_us: int) -> None:
         """Everything up to Persist n is durable here: count our own vote and copy."""
-        self._voter.persisted(n)
+        self._raft.persisted(n)
         self._election.persisted(n)
         self._replication.count_copies(now_boot_us)
 
@@ -236,15 +232,16 @@ class Ledger:
         return self.propose_all((entry,), turn)
 
     def propose_all(self, some: Sequence[Entry], turn: Turn) -> int:
-        """The same for entries that belong together: all of them, or none. Returns the last one's index."""
-        bodies = [self._body(entry, turn) for entry in some]
-        return [self._voter.append(entry, body, turn) for entry, body in zip(some, bodies, strict=True)][-1]
+        """Append entries that belong together: all of them or none. Returns the index of the last one."""
+        spoken = max([self._protocol(), *(entry.protocol for entry in some if isinstance(entry, ProtocolVersion))])
+        bodies = [self._body(entry, spoken, turn) for entry in some]
+        return [self._raft.append(entry, body, turn) for entry, body in zip(some, bodies, strict=True)][-1]
 
-    def _body(self, entry: Entry, turn: Turn) -> bytes:
-        """What an entry takes in the log, which may take it."""
-        if self._voter.role != "leader" or self._replication.is_handing_over(turn.now.boot_us):
+    def _body(self, entry: Entry, spoken: int, turn: Turn) -> bytes:
+        """The text of an entry as the log holds it. Raises what `propose` raises."""
+        if self._raft.role != "leader" or self._replication.is_handing_over(turn.now.boot_us):
             raise NotLeader("this agent does not lead")
-        needed, spoken = self._vocabulary.needs(entry), self._protocol()
+        needed = self._vocabulary.needs(entry)
         if needed > spoken:
             raise Conflict("protocol", f"this needs protocol {needed}, the cluster speaks {spoken}", UPGRADE_ALL)
         body = entries.encode(entry)
@@ -252,55 +249,59 @@ class Ledger:
             raise TooLarge("body", f"the change takes {len(body)} bytes", f"at most {ENTRY_BYTES_MAX}")
         return body
 
+    def speaks(self, kind: type[Struct]) -> bool:
+        """Whether all agents of the cluster can read entries of this kind."""
+        return self._vocabulary.kinds.get(kind, FIRST) <= self._protocol()
+
     def can_propose(self, now_boot_us: int) -> bool:
-        """Whether `propose` would take an entry."""
-        return self._voter.role == "leader" and not self._replication.is_handing_over(now_boot_us)
+        return self._raft.role == "leader" and not self._replication.is_handing_over(now_boot_us)
 
     def waiting_entries(self) -> list[Entry]:
         """Entries in the log that are not applied yet."""
-        return self._voter.waiting_entries()
+        return self._raft.waiting_entries()
 
     def has_committed(self) -> bool:
         """True while `take_committed` has something to give."""
-        return self._voter.has_committed()
+        return self._raft.has_committed()
 
     def take_committed(self) -> Committed:
         """The next committed entry, in order, once each."""
-        return self._voter.take_committed()
+        return self._raft.take_committed()
 
     def cut(self, turn: Turn) -> None:
-        """Forget what nobody needs any more."""
-        self._voter.cut(turn)
+        self._raft.cut(turn)
 
     # snapshots
 
     def holds(self, index: int, term: int) -> bool:
         """Whether our log has this entry: then it has all before it as well."""
-        return self._voter.log.term_at(index) == term
+        return self._raft.log.term_at(index) == term
 
     def installed(self, index: int, term: int, crc: int, voters: frozenset[str]) -> None:
         """A snapshot took the place of catalog and log."""
-        self._voter.reset(index, term, crc, voters)
+        self._raft.reset(index, term, crc, voters)
 
     def snapshot_sent(self, node_id: str, *, arrived: bool) -> None:
-        """One of ours was taken over, or not."""
+        """A follower has taken over the snapshot that we sent, or has not."""
         self._replication.snapshot_sent(node_id, arrived=arrived)
 
     # who votes
 
     def roster_may_change(self) -> bool:
-        """Whether the last change is committed, and an entry of our own term."""
-        voter = self._voter
-        return self.leads and voter.roster_is_committed() and voter.commit_index >= voter.first_index
+        """Whether the next change of voters may begin: the last one is committed, and so is an entry of this leader's
+        own term."""
+        raft = self._raft
+        return self.leads and raft.roster_is_committed() and raft.commit_index >= raft.first_index
 
     def lag(self, node_id: str) -> int | None:
         """How many entries a follower lacks; None = it holds no log yet."""
         one = self._replication.progress(node_id)
         return None if one is None or not one.match_index else self.last_index - one.match_index
 
-    def hand_over_to(self, priorities: Mapping[str, int], health: Mapping[str, Health], stable_us: int) -> str:
-        """The caught-up voter of strictly higher priority than ours that should lead; "" = none."""
-        mine = priorities[self._voter.node_id]
+    def hand_over_to(self, priorities: Mapping[str, int], health: Mapping[str, VoterHealth], stable_us: int) -> str:
+        """The voter that should lead instead: it has the whole log and a higher priority than this agent. "" = there is
+        none."""
+        mine = priorities[self._raft.node_id]
         better = [
             (priorities[one], one)
             for one in self.voters
@@ -309,11 +310,11 @@ class Ledger:
         ]
         return max(better)[1] if better else ""
 
-    def heir(self, health: Mapping[str, Health]) -> str:
-        """The caught-up voter that could lead in our place; "" = none."""
+    def heir(self, health: Mapping[str, VoterHealth]) -> str:
+        """A voter that has the whole log and could lead in our place. "" = there is none."""
         able = [one for one in self.voters if one in health and self.lag(one) == 0 and health[one].stable_us]
         return max(able, key=lambda one: (health[one].stable_us, one), default="")
 
     def hand_over(self, to: str, turn: Turn) -> None:
-        """Ask it to stand; nothing is proposed until it has won or had its time."""
+        """Ask a voter to stand for leader. Nothing is proposed until it has won, or has had its time."""
         self._replication.hand_over(to, turn)

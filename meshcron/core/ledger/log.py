@@ -1,35 +1,35 @@
-"""The replicated log in memory: its entries behind a base, as far as followers may still need them."""
+"""The replicated log in memory: the entries that followers may still need, behind a base."""
 
 from __future__ import annotations
 
-from meshcron.chain import CHAIN_START, chain
+from meshcron.entries import CHAIN_START, chain
 from meshcron.rows import LogRow
 
 KEPT_ENTRIES = 10_000
-"""How many applied entries the log keeps for followers that lag (PROTOCOL 5); who needs more gets a snapshot."""
+"""How many applied entries the log keeps for slow followers. A follower that needs more gets a snapshot."""
 
 KEPT_BYTES = 8 * 1024 * 1024
-"""The same in bytes of bodies: entries of ten thousand ticks a second are large."""
+"""How many bytes of applied entries the log keeps: ten thousand ticks a second make large entries."""
 
 HEAD_BYTES = 64
 """What an entry takes in an Append besides its body: its head as JSON, and a frame of its own. A message may have 4,096
-of those, fewer than 300 KiB of the smallest entries."""
+frames; 300 KiB hold fewer entries, even of the smallest ones."""
 
 
 class Log:
-    """Entries `first_index` to `last_index`, without a gap; the base is the entry before the first."""
+    """The entries from `first_index` to `last_index`, without a gap. The base is the entry before the first one."""
 
     def __init__(self, base_index: int, base_term: int | None, base_crc: int | None) -> None:
         self.base_index = base_index
         self.base_term = base_term
-        """None: cut off by an earlier session, nobody remembers."""
+        """The term of the base. None = not known, because the entry was cut off before this start."""
         self._base_crc = base_crc
         self._rows: list[LogRow] = []
         self._bytes = 0
 
     @staticmethod
     def load(rows: list[LogRow], applied: tuple[int, int, int]) -> Log:
-        """What the disk holds, behind or around the entry that the catalog stands for."""
+        """The log as the disk holds it, behind or around the entry up to which the catalog is complete."""
         if not rows:
             return Log(*applied) if applied[0] else Log(0, 0, CHAIN_START)
         first = rows[0].index
@@ -45,7 +45,6 @@ class Log:
 
     @property
     def last_index(self) -> int:
-        """Index of the last entry."""
         return self.base_index + len(self._rows)
 
     @property
@@ -55,7 +54,6 @@ class Log:
 
     @property
     def last_crc(self) -> int:
-        """Chain CRC of the last entry."""
         crc = self._rows[-1].crc if self._rows else self._base_crc
         assert crc is not None, "the base of an empty log is the applied entry"
         return crc
@@ -65,7 +63,7 @@ class Log:
         return self._rows[index - self.base_index - 1]
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry; None where it is not there, or no longer."""
+        """The term of an entry; None where the log does not hold the entry."""
         if index == self.base_index:
             return self.base_term
         if self.base_index < index <= self.last_index:
@@ -73,14 +71,13 @@ class Log:
         return None
 
     def append(self, term: int, body: bytes) -> LogRow:
-        """A new last entry."""
         index = self.last_index + 1
         row = LogRow(index, term, chain(self.last_crc, index, term, body), body)
         self._push(row)
         return row
 
     def take(self, row: LogRow) -> bool:
-        """Take over the leader's next entry; False where its chain CRC does not continue ours."""
+        """Take over the leader's next entry. Returns False where its chain CRC does not continue ours."""
         if row.crc != chain(self.last_crc, row.index, row.term, row.body):
             return False
         self._push(row)
@@ -93,7 +90,7 @@ class Log:
         del self._rows[first - self.base_index - 1 :]
 
     def after(self, index: int, bytes_max: int) -> tuple[LogRow, ...]:
-        """Some entries behind `index`: one if there is any, more within `bytes_max`, heads included."""
+        """Some entries after `index`: at least one if there is any, and more up to `bytes_max`, heads included."""
         some: list[LogRow] = []
         size = 0
         for at in range(index - self.base_index, len(self._rows)):
@@ -105,7 +102,8 @@ class Log:
         return tuple(some)
 
     def cut(self, applied_index: int) -> int | None:
-        """Forget applied entries in bulk once there are far too many; the new base index where something was cut."""
+        """Forget applied entries in bulk once there are far too many. Returns the new base index, or None where nothing
+        was cut."""
         applied = applied_index - self.base_index
         if applied <= 2 * KEPT_ENTRIES and self._bytes <= 2 * KEPT_BYTES:
             return None
@@ -129,7 +127,7 @@ class Log:
         return kept
 
     def reset(self, index: int, term: int, crc: int) -> None:
-        """Begin anew behind the entry a snapshot stands for."""
+        """Begin anew after the entry up to which a snapshot goes."""
         self.base_index, self.base_term, self._base_crc = index, term, crc
         self._rows.clear()
         self._bytes = 0

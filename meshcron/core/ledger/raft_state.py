@@ -1,13 +1,13 @@
-"""What election and replication share: term, vote, log, commit, and who votes. Raft's state (figure 2) of one agent."""
+"""The state of Raft (figure 2) of one agent: term, vote, log, commit index and voters. Election and replication share
+it."""
 
 from __future__ import annotations
 
 from collections import deque
 from typing import Literal
 
-from msgspec import Struct
-
 from meshcron import entries
+from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.log import Log
 from meshcron.core.timing import Timing
 from meshcron.core.turn import Turn
@@ -28,20 +28,11 @@ ROLE_CHANGES: dict[tuple[Role, Role], str] = {
     ("candidate", "follower"): "a leader, a higher term",
     ("leader", "follower"): "lease lost, disk mute for 1 s, no voter any more, a higher term",
 }
-"""Every change of role that there is, and what brings it about. docs/PROTOCOL.md shows it."""
+"""Every change of role that there is, and what brings it about. core/ledger/DESIGN.md draws it."""
 
 
-class Committed(Struct, frozen=True):
-    """An entry that will never change, with what the catalog records about it."""
-
-    index: int
-    term: int
-    crc: int
-    entry: Entry
-
-
-class Voter:
-    """Changed by election.py and replication.py only."""
+class RaftState:
+    """The state that the files of this package share; nothing outside changes it."""
 
     def __init__(
         self,
@@ -59,19 +50,22 @@ class Voter:
         self.voted_for = ballot.voted_for if ballot.term == self.term else ""
         self._role: Role = "follower"
         self.leader = ""
-        """Node id of this term's leader, as far as it was heard."""
+        """Node id of this term's leader; "" while none was heard."""
         self.heard_boot_us = 0
         """When the leader was last heard, or the timer was set anew."""
+        self.patience_us = timing.sticky_us
+        """How long a silent leader is waited for (patience.py): as promised to the last one, or as we ask for."""
         self.log = Log.load(rows, applied)
         self.commit_index = applied[0]
         self.applied_index = applied[0]
         self.durable_index = self.log.last_index
         self.first_index = 0
-        """As leader: the index of this term's first entry."""
+        """The index of the first entry of the leader's own term."""
         self.vote_persist = 0
         """Number of the Persist with our own vote; -1 = in this turn's."""
         self.rosters: list[tuple[int, frozenset[str]]] = []
-        """Who votes, by the index of the entry that said so; the last one counts, committed or not (Raft, 6)."""
+        """The voters by the index of the entry that named them. The last item counts, committed or not (Raft, section
+        6)."""
         self._decoded: dict[int, Entry] = {}
         self._unsynced: deque[tuple[int, int, int]] = deque()
         self._touched = False
@@ -80,14 +74,14 @@ class Voter:
 
     @property
     def voters(self) -> frozenset[str]:
-        """Those whose votes and copies count; empty before the cluster is formed or joined."""
+        """The node ids of the agents whose votes and copies count. Empty before the cluster is formed or joined."""
         return self.rosters[-1][1] if self.rosters else frozenset()
 
     @property
     def votes(self) -> bool:
-        """Whether this agent is a voter: in its last roster, or in one that is still in force because no later one is
-        committed. Whoever is being removed may be the only one that can be elected, to commit just that (Ongaro's
-        dissertation, 4.2.2); it counts as none of the majority."""
+        """Whether this agent is a voter: in its last roster, or in an earlier one that is in force until a later one is
+        committed. An agent that is being removed may be the only one that can be elected, and so the only one that can
+        commit its own removal (Ongaro's dissertation, 4.2.2). It does not count for the majority."""
         for index, roster in reversed(self.rosters):
             if self.node_id in roster:
                 return True
@@ -96,24 +90,22 @@ class Voter:
         return False
 
     def is_majority(self, some: set[str] | frozenset[str]) -> bool:
-        """Whether these are more than half of the voters."""
         return 2 * len(self.voters & some) > len(self.voters)
 
     # term and log
 
     @property
     def role(self) -> Role:
-        """What this agent is in its term."""
         return self._role
 
     def become(self, role: Role) -> None:
-        """Take another role; one that ROLE_CHANGES does not list is a defect, and the agent ends rather than go on."""
+        """Take another role. A change that ROLE_CHANGES does not list is a defect, and ends the agent."""
         if role != self._role:
             assert (self._role, role) in ROLE_CHANGES, f"{self._role} becomes {role}"
             self._role = role
 
     def enter_term(self, term: int, turn: Turn, vote: str = "") -> None:
-        """Go to a higher term, or vote in this one; durable before anybody learns of it."""
+        """Go to a higher term, or vote in this one. Both are durable before anybody learns of them."""
         assert term > self.term or (term == self.term and not self.voted_for), "a term or a vote is taken back"
         if term > self.term:
             self.leader = ""
@@ -122,7 +114,6 @@ class Voter:
         turn.write(BallotRow(term, vote))
 
     def append(self, entry: Entry, body: bytes, turn: Turn) -> int:
-        """Our own next entry, as leader."""
         row = self.log.append(self.term, body)
         # As all others read it: two equal values may be written differently (msgspec leaves out what is the very
         # object of a default), and our rows of the entry must be theirs.
@@ -133,7 +124,8 @@ class Voter:
         return row.index
 
     def take(self, row: LogRow, turn: Turn) -> bool:
-        """The leader's next entry; False where it does not continue our chain. Raises NewerProtocol."""
+        """Take over the leader's next entry. Returns False where it does not continue our chain. Raises
+        NewerProtocol."""
         if not self.log.take(row):
             return False
         entry = self._vocabulary.decode(row.body)
@@ -144,7 +136,7 @@ class Voter:
         return True
 
     def truncate(self, first: int) -> None:
-        """Another leader's log differs from here on; what follows is not committed."""
+        """Remove the entries from here on: the leader's log has others there, so none of ours is committed."""
         assert first > self.commit_index, "a committed entry would be taken back"
         self.log.truncate(first)
         self.rosters = [one for one in self.rosters if one[0] < first]
@@ -153,7 +145,7 @@ class Voter:
         self._unsynced = deque((n, min(index, first - 1), boot_us) for n, index, boot_us in self._unsynced)
 
     def note(self, index: int, entry: Entry) -> None:
-        """An entry stands in the log: if it says who votes, that holds from now on."""
+        """Look at an entry that is in the log now. If it names the voters, it holds from now on."""
         if isinstance(entry, entries.Formed | entries.Recovered):
             self.rosters.append((index, frozenset({entry.member.node_id})))
         elif isinstance(entry, entries.Roster):
@@ -166,7 +158,6 @@ class Voter:
     # what is durable
 
     def turn_closed(self, n: int, boot_us: int) -> None:
-        """Learn the number of the Persist that carries what this turn wrote."""
         if self.vote_persist == -1:
             self.vote_persist = n
         if self._touched:
@@ -174,7 +165,6 @@ class Voter:
             self._touched = False
 
     def persisted(self, n: int) -> None:
-        """Everything up to Persist n is durable here."""
         while self._unsynced and self._unsynced[0][0] <= n:
             self.durable_index = max(self.durable_index, self._unsynced.popleft()[1])
 
@@ -184,24 +174,21 @@ class Voter:
         return bool(self._unsynced)
 
     def syncing_since_us(self) -> int | None:
-        """Since when the oldest of them is."""
+        """Since when the oldest of these entries is on its way."""
         return self._unsynced[0][2] if self._unsynced else None
 
     # what is committed
 
     def has_committed(self) -> bool:
-        """True while `take_committed` has something to give."""
         return self.applied_index < self.commit_index
 
     def take_committed(self) -> Committed:
-        """The next committed entry, in order, once each."""
         self.applied_index += 1
         row = self.log.row(self.applied_index)
         entry = self._decoded.pop(row.index, None) or self._vocabulary.decode(row.body)
         return Committed(row.index, row.term, row.crc, entry)
 
     def waiting_entries(self) -> list[Entry]:
-        """Entries in the log that are not applied yet."""
         rows = self.log.after(self.applied_index, 1 << 40)
         return [self._decoded.get(row.index) or self._vocabulary.decode(row.body) for row in rows]
 
@@ -212,7 +199,6 @@ class Voter:
             turn.write(LogCut(base))
 
     def reset(self, index: int, term: int, crc: int, voters: frozenset[str]) -> None:
-        """A snapshot stands for everything up to an entry."""
         self.log.reset(index, term, crc)
         self.rosters = [(index, voters)]
         self._decoded.clear()

@@ -1,7 +1,7 @@
-"""The ring: who watches whom, who was heard, who is suspected and who counts as failed (PROTOCOL 3).
+"""The ring: which member watches which, who was heard, who is suspected, and who counts as failed.
 
-Its word is advice: for choosing targets, for the page, for asking whether to stand. It never makes a leader, frees a
-lock or reruns anything.
+This is only advice: for choosing targets, for the page, for asking whether to stand for leader. It never makes a
+leader, frees a lock or runs anything again.
 """
 
 from __future__ import annotations
@@ -16,24 +16,28 @@ from meshcron.core.timing import Timing
 from meshcron.messages import Heartbeat, MemberInfo
 
 SUSPECT_BEATS = 4
-"""So many missed beats make a suspect."""
+"""How many missed heartbeats make a member suspect. One that sends few may be late by as much as the others."""
+
+PAUSE_BEATS = 4
+"""In a large cluster, the leader sends this many heartbeats while any other member sends one."""
 
 REFUTE_BEATS = 2
-"""So long (500 ms) a suspicion that others share stands before it is the verdict."""
+"""How long a suspicion must be shared by others before it becomes the verdict (500 ms)."""
 
 SMALL = 8
-"""Up to so many members everyone hears everyone."""
+"""Up to this many members, everyone hears everyone."""
 
 PREDECESSORS = 3
-"""Above that, each hears so many before it in the ring, and all voters; voters hear everyone."""
+"""In a larger cluster each member hears this many before it in the ring, and all voters. Voters hear everyone."""
 
 ALONE_BEATS = 40
-"""Silent for so long a member is taken for gone by one agent alone, which has nobody's word besides its own ears: 10 s
-in a LAN. Where a fifth of all packets is lost, six beats in a row are missed now and then (tests/netns)."""
+"""How long a member is silent before a single agent takes it for gone, without the word of others: 10 s in a LAN. Where
+a fifth of all packets is lost, six heartbeats in a row are missed now and then (tests/netns)."""
 
 UNHEARD_US = 10_000_000
-"""A member never heard counts as alive for so long after a start: it may be starting too. Then those who listened for
-it in vain suspect it as well: where all others were restarted since it died, nobody would ever agree."""
+"""How long after our start a member counts as alive that was never heard: it may be starting, too. After that, agents
+that listened in vain suspect it as well. Otherwise nobody would ever agree where all others were restarted since it
+died."""
 
 
 class Heard(Struct):
@@ -42,11 +46,11 @@ class Heard(Struct):
     beat: Heartbeat
     last_boot_us: int
     since_boot_us: int
-    """Heard without a gap since then."""
+    """Since when the member was heard without a gap."""
 
 
-class Membership:
-    """What this agent has heard of the others."""
+class Ring:
+    """What this agent has heard of the other members."""
 
     def __init__(self, node_id: str, timing: Timing) -> None:
         self._node_id = node_id
@@ -54,25 +58,24 @@ class Membership:
         self._heard: dict[str, Heard] = {}
         self._suspected_boot_us: dict[str, int] = {}
         self._awaited_boot_us: dict[str, int] = {}
-        """Members that should be heard and never were: since when they are waited for."""
+        """Since when this agent waits for members that it should hear and never heard."""
         self._gone: set[str] = set()
         self._failed: frozenset[str] = frozenset()
         self.started_boot_us = 0
         self._woke_boot_us = 0
 
     def start(self, now_boot_us: int) -> None:
-        """The first call."""
         self.started_boot_us = self._woke_boot_us = now_boot_us
 
     # hearing
 
     def heartbeat(self, beat: Heartbeat, now_boot_us: int) -> bool:
-        """Take in a beat. False: it is an earlier session's and says nothing."""
+        """Take in a heartbeat. Returns False where it is of an earlier start and says nothing."""
         node_id = beat.profile.node_id
         known = self._heard.get(node_id)
-        if known is not None and beat.profile.session < known.beat.profile.session:
+        if known is not None and beat.profile.incarnation < known.beat.profile.incarnation:
             return False
-        fresh = known is None or beat.profile.session > known.beat.profile.session
+        fresh = known is None or beat.profile.incarnation > known.beat.profile.incarnation
         if known is None or fresh or self._is_silent(known, now_boot_us):
             self._heard[node_id] = Heard(beat, now_boot_us, now_boot_us)
         else:
@@ -83,7 +86,7 @@ class Membership:
         return True
 
     def gone(self, node_id: str) -> None:
-        """Its process is gone: no need to miss beats."""
+        """The process of a member is gone. Do not wait for missed heartbeats."""
         self._gone.add(node_id)
 
     def forgive_own_pause(self, now_boot_us: int) -> None:
@@ -99,32 +102,44 @@ class Membership:
     # asking
 
     def beat_of(self, node_id: str) -> Heartbeat | None:
-        """Its last beat in our session."""
+        """The last heartbeat of a member since our start."""
         found = self._heard.get(node_id)
         return found.beat if found else None
 
     def silent_us(self, node_id: str, now_boot_us: int) -> int:
-        """Since when it has not been heard; one never heard counts from our start."""
+        """For how long a member has been silent. One that was never heard counts from our start."""
         found = self._heard.get(node_id)
         return now_boot_us - (found.last_boot_us if found else self.started_boot_us)
 
+    def late_us(self, node_id: str, now_boot_us: int) -> int:
+        """As `silent_us`, but a pause that the member announced counts no more than the time between two heartbeats."""
+        found = self._heard.get(node_id)
+        allowed_us = self._pause_us(found.beat) - self._timing.beat_us if found else 0
+        return max(0, self.silent_us(node_id, now_boot_us) - allowed_us)
+
     def stable_us(self, node_id: str, now_boot_us: int) -> int:
-        """For how long it has been heard without a gap; 0 where it is silent."""
+        """For how long a member has been heard without a gap; 0 = it is silent."""
         found = self._heard.get(node_id)
         if found is None or node_id in self._gone or self._is_silent(found, now_boot_us):
             return 0
         return now_boot_us - found.since_boot_us
 
     def is_heard(self, node_id: str, now_boot_us: int) -> bool:
-        """Whether it spoke within the last beats."""
+        """Whether a member was heard within the last heartbeats."""
         found = self._heard.get(node_id)
         return found is not None and node_id not in self._gone and not self._is_silent(found, now_boot_us)
 
     def _is_silent(self, one: Heard, now_boot_us: int) -> bool:
-        return now_boot_us - one.last_boot_us > SUSPECT_BEATS * self._timing.beat_us
+        patience_us = self._pause_us(one.beat) + (SUSPECT_BEATS - 1) * self._timing.beat_us
+        return now_boot_us - one.last_boot_us > patience_us
+
+    def _pause_us(self, beat: Heartbeat) -> int:
+        """The longest time until the next heartbeat of a member, as it announced, within reason."""
+        beat_us = self._timing.beat_us
+        return min(max(beat.pause_us, beat_us), PAUSE_BEATS * beat_us)
 
     def suspects(self, node_ids: Iterable[str], now_boot_us: int) -> tuple[str, ...]:
-        """Those of them we should hear and do not."""
+        """The members among these that we should hear and do not."""
         return tuple(sorted(one for one in node_ids if self._is_suspect(one, now_boot_us)))
 
     def _is_suspect(self, node_id: str, now_boot_us: int) -> bool:
@@ -133,7 +148,7 @@ class Membership:
         return now_boot_us - self._awaited_boot_us.setdefault(node_id, now_boot_us) > UNHEARD_US
 
     def is_missing(self, node_id: str, now_boot_us: int) -> bool:
-        """Whether one that this agent should hear is gone, as far as it can tell alone."""
+        """Whether a member that this agent should hear is gone, as far as it can tell alone."""
         if node_id in self._gone:
             return True
         patience_us = ALONE_BEATS * self._timing.beat_us if node_id in self._heard else UNHEARD_US
@@ -145,11 +160,9 @@ class Membership:
         return self._failed
 
     def take_verdict(self, failed: Iterable[str]) -> None:
-        """The leader says who has failed."""
         self._failed = frozenset(failed)
 
     def forget_others(self, node_ids: frozenset[str]) -> None:
-        """Only these are members."""
         for node_id in self._heard.keys() - node_ids:
             del self._heard[node_id]
         for node_id in self._awaited_boot_us.keys() - node_ids:
@@ -187,12 +200,12 @@ class Membership:
 
 @cache
 def ring_place(node_id: str) -> str:
-    """Where a member stands in the ring: by a hash, so that neighbours are strangers."""
+    """The place of a member in the ring: by a hash, so that neighbours are strangers."""
     return sha256(node_id.encode()).hexdigest()
 
 
 def to_hear(node_id: str, members: Iterable[MemberInfo], leader: str) -> frozenset[str]:
-    """Whom an agent listens to, and whom it dials."""
+    """The members that an agent listens to, and dials."""
     everyone = sorted((one.node_id for one in members), key=ring_place)
     voters = {one.node_id for one in members if one.voter}
     if len(everyone) <= SMALL or node_id in voters or node_id not in everyone:

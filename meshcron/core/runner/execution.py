@@ -1,4 +1,4 @@
-"""What an agent knows of one execution, from the order on: its states, and what brings each about (PROTOCOL 6)."""
+"""What an agent knows of one execution: its states since the order, and what brings each about."""
 
 from __future__ import annotations
 
@@ -13,18 +13,18 @@ from meshcron.rows import SeenRow
 SeenState = Literal["accepted", "starting", "running", "ended", "late", "stopped"]
 
 SEEN_CHANGES: dict[tuple[SeenState | None, SeenState], str] = {
-    (None, "accepted"): "Run",
-    (None, "late"): "Run, too late or below the mark",
-    (None, "stopped"): "Stop, before its Run",
-    ("accepted", "starting"): "due, and a slot is free",
-    ("accepted", "stopped"): "Stop",
-    ("accepted", "ended"): "no slot in time, or the agent was away",
+    (None, "accepted"): "an order (Run)",
+    (None, "late"): "an order that comes too late",
+    (None, "stopped"): "a Stop that comes before the order",
+    ("accepted", "starting"): "it is due and a slot is free",
+    ("accepted", "stopped"): "a Stop",
+    ("accepted", "ended"): "no slot was free in time, or the agent was away",
     ("starting", "running"): "the process runs",
-    ("starting", "ended"): "it could not start, was too short to be seen, or its fate is unknown",
-    ("running", "ended"): "the process ended, or its fate is unknown",
+    ("starting", "ended"): "it could not start, ended at once, or its end is unknown",
+    ("running", "ended"): "the process ended, or its end is unknown",
 }
-"""Every change of what an agent knows of an execution, and what brings it about; None = nothing. docs/PROTOCOL.md shows
-it. A row whose state has no way on (DEAD) is forgotten once nothing can ask for it any more."""
+"""Each change of what an agent knows of an execution, and its cause. None = the agent knows nothing. DESIGN.md beside
+this file draws them. A row in a last state (DEAD) is forgotten once nothing can ask for it."""
 
 DEAD: frozenset[SeenState] = frozenset({new for _, new in SEEN_CHANGES} - {old for old, _ in SEEN_CHANGES})
 
@@ -34,7 +34,7 @@ class Seen(Struct):
 
     execution_id: str
     state: SeenState
-    session: int
+    incarnation: int
     start_by_cluster_us: int
     pid: int = 0
     process_start: int = 0
@@ -46,18 +46,18 @@ class Seen(Struct):
     sent_boot_us: int = 0
 
     def become(self, state: SeenState) -> None:
-        """Go on to another state; one that SEEN_CHANGES does not list is a defect, and the agent ends, its processes
-        do not."""
+        """Go on to another state. A change that SEEN_CHANGES does not list is a defect: it ends the agent, but no
+        process."""
         if state != self.state:
             assert (self.state, state) in SEEN_CHANGES, f"{self.execution_id}: {self.state} becomes {state}"
             self.state = state
 
     def row(self) -> SeenRow:
-        """As it is written down."""
+        """The row that stores this on the disk."""
         return SeenRow(
             self.execution_id,
             self.state,
-            self.session,
+            self.incarnation,
             self.start_by_cluster_us,
             self.pid,
             self.process_start,
@@ -69,7 +69,7 @@ class Seen(Struct):
 
     @staticmethod
     def from_row(row: SeenRow) -> Seen:
-        """As an earlier session wrote it down."""
+        """What an earlier start of this agent wrote down."""
         return Seen(
             row.execution_id,
             row.state,  # type: ignore[arg-type] # our own rows

@@ -1,4 +1,4 @@
-"""Specs: the part of a job's definition that reaches a process, told to an agent once, kept by digest (PROTOCOL 6)."""
+"""Specs: the part of a job's definition that a process needs. An agent is told it once, and keeps it by its digest."""
 
 from __future__ import annotations
 
@@ -7,20 +7,30 @@ from collections.abc import Iterable
 from datetime import UTC, datetime
 
 import msgspec
+from msgspec.structs import replace
 
 from meshcron.core.turn import Turn
 from meshcron.messages import Order
-from meshcron.model import SECOND_US, Job, Launch, Spec
+from meshcron.model import SECOND_US, Job, Launch, Limits, SealedSecret, Spec, size_bytes
 from meshcron.rows import Drop, SpecRow
 
 SPEC_KEPT_US = 3600 * SECOND_US
-"""A Spec that no order needed for so long is dropped; the next order brings it again."""
+"""How long a Spec is kept that no order needs. The next order brings it again."""
 
 SPEC_LOOK_US = 60 * SECOND_US
 
 
-def spec_of(job: Job, uid: int, revision: int) -> Spec:
-    """The part of a definition that reaches a process."""
+def limits_of(job: Job) -> Limits:
+    """The limits of a job's processes. `mem_limit` in `executor_config` is Dkron's way to write `limits.memory`, which
+    counts where both are given."""
+    written = (job.executor_config or {}).get("mem_limit", "")
+    if job.limits.memory_bytes or not written:
+        return job.limits
+    return replace(job.limits, memory_bytes=size_bytes(written))
+
+
+def spec_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...] = ()) -> Spec:
+    """The part of a definition that reaches a process, with the job's secrets."""
     return Spec(
         uid=uid,
         revision=revision,
@@ -33,7 +43,8 @@ def spec_of(job: Job, uid: int, revision: int) -> Spec:
         payload=job.payload,
         success_exit_codes=job.success_exit_codes,
         nice=job.nice,
-        limits=job.limits,
+        limits=limits_of(job),
+        secrets=secrets,
     )
 
 
@@ -43,7 +54,7 @@ def spec_digest(spec: Spec) -> str:
 
 
 def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
-    """What is to be started, on the agent of that name."""
+    """What the agent of that name is to start for an order."""
     scheduled = datetime.fromtimestamp(order.scheduled_wall_us // SECOND_US, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     env = {
         **(spec.env or {}),
@@ -65,16 +76,17 @@ def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
         payload=spec.payload,
         nice=spec.nice,
         limits=spec.limits,
+        secrets=spec.secrets,
     )
 
 
 class Specs:
-    """Those that this agent has been told."""
+    """The Specs that this agent has been told."""
 
     def __init__(self, rows: Iterable[SpecRow]) -> None:
         self._specs = {row.digest: msgspec.json.decode(row.spec, type=Spec) for row in rows}
         self._used: dict[str, int] = {}
-        """When each was last needed in this session, on our own clock."""
+        """When each Spec was last needed since this start, on our own clock."""
         self._looked_boot_us = 0
 
     def __contains__(self, digest: str) -> bool:
@@ -84,13 +96,12 @@ class Specs:
         return self._specs[digest]
 
     def keep(self, digest: str, spec: Spec, turn: Turn) -> None:
-        """One that an order brought along."""
         self._specs[digest] = spec
         turn.write(SpecRow(digest, msgspec.json.encode(spec).decode()))
 
     def woke(self, needed: Iterable[str], turn: Turn) -> None:
-        """Once a minute, drop those that no order has named for long: they hold commands and environments of jobs long
-        gone. `needed`: digests of orders that are not over."""
+        """Once a minute, drop the Specs that no order has named for long. They hold commands and environments of jobs
+        long gone. `needed`: the digests of orders that are not over."""
         now_us = turn.now.boot_us
         if now_us < self._looked_boot_us + SPEC_LOOK_US:
             return

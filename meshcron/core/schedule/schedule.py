@@ -1,56 +1,70 @@
-"""A job's schedule: its text, and the ticks that follow from it. No clock and no randomness: instants go in and out.
+"""A job's schedule: its text, and the ticks that follow from it. Nothing here reads a clock or draws a random number.
 
-croniter computes the calendar, on the readings of a wall clock taken as if they were UTC, where no day has a gap;
-what the clocks of a zone do to it is ours. The rules are in docs/SCHEDULES.md.
+croniter computes the calendar. It gets what a wall clock shows as if that were UTC, where no day has a gap. What
+happens when the clocks of a zone are put forward or back is decided in wall_clock.py. The rules are in
+docs/SCHEDULES.md.
 """
 
 from __future__ import annotations
 
 import re
 from abc import ABC, abstractmethod
+from collections.abc import Callable
 from copy import copy
 from dataclasses import dataclass
+from datetime import date
 from functools import lru_cache
 from typing import Final, Literal
 
 from croniter import croniter
 
-from meshcron.core.schedule.cron_text import Token, read_fields
+from meshcron.core.schedule.cron import CronToken, read_fields
 from meshcron.core.schedule.schedule_forms import NICKNAMES, SECOND_US, period_words, read_instant, read_period
-from meshcron.core.schedule.wall_clock import wall_clock
-from meshcron.core.schedule.wall_ticks import END_S, FIRST_S, latest_match, latest_slot, next_match, next_slot
+from meshcron.core.schedule.wall_clock import (
+    DAY_S,
+    END_S,
+    FIRST_S,
+    latest_match,
+    latest_slot,
+    next_match,
+    next_slot,
+    wall_clock,
+)
 from meshcron.core.schedule.words import cron_words
 from meshcron.errors import InvalidSchedule
 
 TEXT_CHARACTERS_MAX: Final = 256
-"""Longer texts are refused unread: croniter needs 108 ms for 60 kB."""
+"""A longer text is refused before it is read: croniter needs 108 ms for 60 kB."""
 
 DEFAULT_TIMEZONE: Final = "UTC"
-"""Never the machine's own zone: every agent that may lead must see the same ticks."""
+"""This is never the machine's own zone, as all agents must compute the same ticks."""
 
 Kind = Literal["cron", "every", "at", "manual", "reboot"]
 
-# The rarest date, a fifth Monday in February, comes every 28 years, and once after 40 (2072, 2112).
+# A fifth Monday in February is the rarest date. It comes every 28 years, and once after 40 (2072, 2112).
 _YEARS_BETWEEN_MATCHES_MAX: Final = 50
 
-_TEXTS_MAX: Final = 4096
-"""Texts of cron fields remembered as read, a few hundred bytes each."""
+_YEAR_S: Final = 366 * DAY_S
+_FIRST_DAY: Final = date(1970, 1, 1).toordinal()
 
-# About 2 kB each. More distinct expressions than that still work; each search then builds its own, in 0.1-0.3 ms.
+_TEXTS_MAX: Final = 4096
+"""How many texts of cron fields are remembered with what they mean. Each takes a few hundred bytes."""
+
+# A calendar takes about 2 kB. With more expressions than this, a search builds its calendar anew, in 0.1-0.3 ms.
 _CALENDARS_MAX: Final = 4096
 
 _PREFIX: Final = re.compile(r"[ \t]*(?:CRON_TZ|TZ)=([^ \t]*)[ \t]*(.*?)[ \t]*")
 _OTHER_NICKNAMES: Final = "@every 1h, @at TIME, @manually, @reboot"
 _ODD: Final = re.compile(r"[^\t\x20-\x7e]")
-_SPREADS: Final = re.compile("[Hh~]")  # also in THU; without one of them the job's name says nothing
+_SPREADS: Final = re.compile("[Hh~]")  # THU has one, too. Without any, the job's name does not matter
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule(ABC):
-    """What a schedule's text says. Every instant is Unix time in microseconds; every tick is a whole second of it.
+    """A schedule that was read. Every instant is Unix time in microseconds, and every tick is a whole second.
 
-    `follows_wall_clock`: the job is to run once for each reading of the wall clock (a fixed-time job, and `@at`), so
-    its cursor outlives a small step of the clock; otherwise it follows real time. Any thread may ask.
+    `follows_wall_clock`: the job runs once for each time that the wall clock shows (a fixed-time job, and `@at`). So
+    its cursor stays where it is when the clock steps a little. Other jobs follow real time. Any thread may ask.
     """
 
     text: str
@@ -60,19 +74,19 @@ class Schedule(ABC):
 
     @abstractmethod
     def next_after(self, wall_us: int) -> int | None:
-        """The first tick after this instant, never at it; None: there is none, ever."""
+        """The first tick later than this instant; None = there is none."""
 
     @abstractmethod
     def latest_before(self, wall_us: int, after_us: int) -> int | None:
-        """The last tick t with after_us < t <= wall_us, at the same cost however long that time is."""
+        """The last tick t with after_us < t <= wall_us. A long time costs no more than a short one."""
 
     @abstractmethod
     def describe(self) -> str:
-        """In English words, without the time zone."""
+        """The schedule in English words, without the time zone."""
 
     def count_between(self, after_us: int, upto_us: int, most: int) -> int | None:
-        """How many ticks t have after_us < t <= upto_us; None if they are more than `most` and have to be walked one
-        by one (as for cron; `@every` is arithmetic and always counted)."""
+        """How many ticks t have after_us < t <= upto_us. None = there are more than `most`, and they would have to be
+        counted one by one. The ticks of `@every` are always counted, by a division."""
         count, tick = 0, self.next_after(after_us)
         while tick is not None and tick <= upto_us:
             count += 1
@@ -84,15 +98,19 @@ class Schedule(ABC):
 
 @dataclass(frozen=True, slots=True)
 class CronSchedule(Schedule):
-    """Cron fields, or a nickname of some. `expression` is their plain spelling (CronFields.text), `H` resolved."""
+    """Cron fields, or a nickname for them. `expression` is their plain spelling (CronFields.text), with `H` resolved.
+
+    `both_days`: a day must match both day of month and day of week, by the rule of crontab(5). Otherwise one is enough.
+    """
 
     expression: str
+    both_days: bool = False
 
     def next_after(self, wall_us: int) -> int | None:
         instant = max(wall_us // SECOND_US, FIRST_S - 1)
         if instant >= END_S:
             return None
-        tick = _next(self.timezone, self.expression, instant, fixed=self.follows_wall_clock)
+        tick = _next(self.timezone, self.expression, instant, fixed=self.follows_wall_clock, both_days=self.both_days)
         return tick * SECOND_US if tick is not None and tick < END_S else None
 
     def latest_before(self, wall_us: int, after_us: int) -> int | None:
@@ -100,16 +118,26 @@ class CronSchedule(Schedule):
         if instant < FIRST_S:
             return None
         search = latest_slot if self.follows_wall_clock else latest_match
-        tick = search(wall_clock(self.timezone), _calendar(self.expression), instant)
+        tick = search(wall_clock(self.timezone), _calendar(self.expression, self.both_days), instant)
         return tick * SECOND_US if tick is not None and tick * SECOND_US > max(after_us, -1) else None
 
     def describe(self) -> str:
-        return cron_words(self.expression)
+        return cron_words(self.expression, both_days=self.both_days)
+
+    @property
+    def every_hour(self) -> bool:
+        """Whether the schedule restricts neither hours nor days."""
+        return set(self.expression.split()[2:]) == {"*"}
+
+    @property
+    def minutes(self) -> set[int]:
+        """The minutes of an hour at which the job runs."""
+        return {value for part in read_fields(self.expression).minute for value in part.values}
 
 
 @dataclass(frozen=True, slots=True)
 class EverySchedule(Schedule):
-    """Ticks at anchor + k * period; before the anchor too, for a clock that stepped back behind it goes on."""
+    """Ticks at anchor + k * period. k may be negative: the clock may step back to before the anchor."""
 
     period_us: int
     anchor_us: int
@@ -128,13 +156,13 @@ class EverySchedule(Schedule):
         return period_words(self.period_us)
 
     def _passed(self, wall_us: int) -> int:
-        """The ticks up to this instant, itself included, counted from the anchor; negative before it."""
+        """How many periods lie between the anchor and this instant; negative before the anchor."""
         return (wall_us - self.anchor_us) // self.period_us
 
 
 @dataclass(frozen=True, slots=True)
 class OnceSchedule(Schedule):
-    """One tick, or none where something else than time starts the job (`@manually`, `@reboot`)."""
+    """One tick, or none where something other than time starts the job (`@manually`, `@reboot`)."""
 
     at_us: int | None
 
@@ -146,7 +174,7 @@ class OnceSchedule(Schedule):
 
     def describe(self) -> str:
         if self.kind == "reboot":
-            return "When an agent starts, on that agent"
+            return "When a machine boots, on that machine"
         if self.kind == "manual":
             return "Only when asked to"
         return "Once, at " + self.text[self.text.index("@") + len("@at") :].strip()
@@ -154,7 +182,7 @@ class OnceSchedule(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A schedule for people. `expression` is the plain spelling of cron fields, with `H` resolved; else empty."""
+    """A schedule, explained to people. `expression` is the plain spelling of cron fields (`H` resolved), else ""."""
 
     words: str
     next_us: tuple[int, ...]
@@ -164,11 +192,13 @@ class Explanation:
     expression: str
 
 
-def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0) -> Schedule:
-    """What `text` says, for the job `name` (which `H` and `~` need), created at `anchor_us` (the phase of `@every`).
+def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, crontab_days: bool = False) -> Schedule:
+    """Read the schedule of the job `name`, created at `anchor_us`. `H` and `~` need the name, `@every` the instant.
 
-    `timezone` is a name of the tz database; empty means UTC. Raises InvalidSchedule: field "schedule" with the column
-    of the fault in `text`, or field "timezone". Whether it ever fires is `check_fires`'s to say.
+    `crontab_days`: the two day fields follow crontab(5), where a field that begins with `*` restricts nothing.
+
+    `timezone`: a name of the tz database; "" = UTC. Raises InvalidSchedule for the field "schedule", with the column of
+    the fault in `text`, or for the field "timezone". `check_fires` tells whether the schedule ever fires.
     """
     if len(text) > TEXT_CHARACTERS_MAX:
         raise InvalidSchedule(f"a schedule has at most {TEXT_CHARACTERS_MAX} characters", "", TEXT_CHARACTERS_MAX + 1)
@@ -180,22 +210,33 @@ def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0) 
         body.refuse("the schedule is empty", "such as 0 3 * * *, @daily or @every 1h")
     if body.text.startswith("@"):
         return _parse_nickname(text, body, zone, anchor_us)
-    return _cron(text, zone, body, name)
+    return _cron(text, zone, body, name, crontab_days=crontab_days)
+
+
+def zone_of(text: str, timezone: str) -> str:
+    """The time zone of a schedule that was read before: that of its prefix, or else `timezone`."""
+    match = _PREFIX.fullmatch(text)
+    return match.group(1) if match else timezone or DEFAULT_TIMEZONE
+
+
+def crontab_days_matter(schedule: Schedule) -> bool:
+    """Whether a schedule that was read with `crontab_days` runs on other days without it."""
+    return isinstance(schedule, CronSchedule) and schedule.both_days
 
 
 def check_fires(schedule: Schedule, after_us: int) -> None:
-    """Raises InvalidSchedule, column 0, if no tick comes after this instant. `@manually` and `@reboot` pass."""
+    """Raise InvalidSchedule, with column 0, if no tick comes after this instant. `@manually` and `@reboot` pass."""
     if schedule.kind in ("manual", "reboot") or schedule.next_after(after_us) is not None:
         return
     if not isinstance(schedule, CronSchedule):
         raise InvalidSchedule("the time has passed", "a time in the future, or @manually")
-    if _calendar(schedule.expression).matches:
+    if _calendar(schedule.expression, schedule.both_days).matches:
         raise InvalidSchedule(f"never fires: the clocks of {schedule.timezone} always skip the time", "another hour")
     raise InvalidSchedule("never fires: no month of it has such a day", "another day or month")
 
 
 def next_n(schedule: Schedule, after_us: int, n: int) -> list[int]:
-    """The first n ticks after this instant, rising; fewer if there are no more."""
+    """The first n ticks after this instant, in order; fewer where there are no more."""
     ticks: list[int] = []
     while len(ticks) < n:
         tick = schedule.next_after(ticks[-1] if ticks else after_us)
@@ -218,51 +259,72 @@ def explain(schedule: Schedule, after_us: int, count: int = 5) -> Explanation:
 
 
 class Calendar:
-    """When the readings of a wall clock match an expression, on a clock that is never put forward or back.
+    """Finds the times that match an expression, on a wall clock that is never put forward or back.
 
-    The croniter objects are copied for each search (4 us): a search moves them, and they are shared.
+    A search changes a croniter object, and these are shared. So each search copies them, which takes 4 us. `fits` tells
+    which of the days that they find count.
     """
 
-    __slots__ = ("_searches",)
+    __slots__ = ("_fits", "_searches")
 
-    def __init__(self, searches: tuple[croniter, ...]) -> None:
+    def __init__(self, searches: tuple[croniter, ...], fits: Callable[[date], bool] | None = None) -> None:
         self._searches = searches
+        self._fits = fits
 
     @property
     def matches(self) -> bool:
-        """False for the 30th of February and its like."""
-        return bool(self._searches)
+        """Whether any date matches. The 30th of February, for example, never comes."""
+        return self.next(FIRST_S) is not None
 
     def next(self, reading: int) -> int | None:
-        return min((int(copy(search).get_next(float, reading)) for search in self._searches), default=None)
+        found = self._next(reading)
+        while found is not None and not self._counts(found):
+            if found - reading > _YEARS_BETWEEN_MATCHES_MAX * _YEAR_S:
+                return None
+            found = self._next(found - found % DAY_S + DAY_S - 1)
+        return found
 
     def previous(self, reading: int) -> int | None:
+        found = self._previous(reading)
+        while found is not None and not self._counts(found):
+            if reading - found > _YEARS_BETWEEN_MATCHES_MAX * _YEAR_S:
+                return None
+            found = self._previous(found - found % DAY_S)
+        return found
+
+    def _next(self, reading: int) -> int | None:
+        return min((int(copy(search).get_next(float, reading)) for search in self._searches), default=None)
+
+    def _previous(self, reading: int) -> int | None:
         return max((int(copy(search).get_prev(float, reading)) for search in self._searches), default=None)
+
+    def _counts(self, reading: int) -> bool:
+        return self._fits is None or self._fits(date.fromordinal(_FIRST_DAY + reading // DAY_S))
 
 
 @lru_cache(maxsize=4096)
-def _next(timezone: str, expression: str, instant: int, *, fixed: bool) -> int | None:
-    """A job's next tick is asked for several times, by whoever checks, proposes and decides."""
+def _next(timezone: str, expression: str, instant: int, *, fixed: bool, both_days: bool) -> int | None:
+    """A job's next tick, in Unix seconds. It is kept, as the check, the proposal and the scheduler all ask for it."""
     search = next_slot if fixed else next_match
-    return search(wall_clock(timezone), _calendar(expression), instant)
+    return search(wall_clock(timezone), _calendar(expression, both_days), instant)
 
 
 @lru_cache(maxsize=_CALENDARS_MAX)
-def _calendar(expression: str) -> Calendar:
-    patterns = read_fields(expression).patterns()
-    return Calendar(
-        tuple(croniter(pattern, 0.0, max_years_between_matches=_YEARS_BETWEEN_MATCHES_MAX) for pattern in patterns)
-    )
+def _calendar(expression: str, both_days: bool) -> Calendar:
+    fields = read_fields(expression)
+    patterns = fields.wider_patterns() if both_days else fields.patterns()
+    searches = (croniter(pattern, 0.0, max_years_between_matches=_YEARS_BETWEEN_MATCHES_MAX) for pattern in patterns)
+    return Calendar(tuple(searches), fields.has_day if both_days else None)
 
 
-def _cut_prefix(text: str, timezone: str) -> tuple[Token, str]:
-    """What follows `TZ=` or `CRON_TZ=`, and the zone that it, or else `timezone`, names."""
+def _cut_prefix(text: str, timezone: str) -> tuple[CronToken, str]:
+    """The schedule without its prefix `TZ=...` or `CRON_TZ=...`, and the zone of that prefix, or else `timezone`."""
     match = _PREFIX.fullmatch(text)
     if match is None:
         wall_clock(timezone or DEFAULT_TIMEZONE)
         body = text.lstrip(" \t")
-        return Token(body.rstrip(" \t"), len(text) - len(body) + 1), timezone or DEFAULT_TIMEZONE
-    zone = Token(match.group(1), match.start(1) + 1)
+        return CronToken(body.rstrip(" \t"), len(text) - len(body) + 1), timezone or DEFAULT_TIMEZONE
+    zone = CronToken(match.group(1), match.start(1) + 1)
     if not zone.text:
         zone.refuse("the name of the time zone is missing", "TZ=Europe/Berlin 0 3 * * *")
     if timezone not in ("", zone.text):
@@ -271,12 +333,12 @@ def _cut_prefix(text: str, timezone: str) -> tuple[Token, str]:
         wall_clock(zone.text)
     except InvalidSchedule as error:
         zone.refuse(error.why, error.hint)
-    return Token(match.group(2), match.start(2) + 1), zone.text
+    return CronToken(match.group(2), match.start(2) + 1), zone.text
 
 
-def _parse_nickname(text: str, body: Token, zone: str, anchor_us: int) -> Schedule:
+def _parse_nickname(text: str, body: CronToken, zone: str, anchor_us: int) -> Schedule:
     word, argument = _cut_word(body)
-    nickname, shown = word.lower(), Token(word, 0).shown
+    nickname, shown = word.lower(), CronToken(word, 0).shown
     if nickname == "@every":
         anchor_us -= anchor_us % SECOND_US
         return EverySchedule(text, zone, "every", False, period_us=read_period(argument), anchor_us=anchor_us)
@@ -287,23 +349,24 @@ def _parse_nickname(text: str, body: Token, zone: str, anchor_us: int) -> Schedu
     if argument.text:
         argument.refuse(f"nothing may follow {shown}")
     if nickname in NICKNAMES:
-        return _cron(text, zone, Token(NICKNAMES[nickname], body.column), "")
+        return _cron(text, zone, CronToken(NICKNAMES[nickname], body.column), "")
     return OnceSchedule(text, zone, "manual" if nickname == "@manually" else "reboot", False, at_us=None)
 
 
-def _cut_word(body: Token) -> tuple[str, Token]:
+def _cut_word(body: CronToken) -> tuple[str, CronToken]:
     word = body.text.split()[0]
     rest = body.text[len(word) :].lstrip(" \t")
-    return word, Token(rest, body.column + len(body.text) - len(rest))
+    return word, CronToken(rest, body.column + len(body.text) - len(rest))
 
 
-def _cron(text: str, zone: str, body: Token, name: str) -> CronSchedule:
-    return _read_cron(text, zone, body, name if _SPREADS.search(body.text) else "")
+def _cron(text: str, zone: str, body: CronToken, name: str, *, crontab_days: bool = False) -> CronSchedule:
+    return _read_cron(text, zone, body, name if _SPREADS.search(body.text) else "", crontab_days)
 
 
 @lru_cache(maxsize=_TEXTS_MAX)
-def _read_cron(text: str, zone: str, body: Token, name: str) -> CronSchedule:
-    """Whoever checks a job reads its schedule, and again whoever proposes it; of many jobs it is the same. A refusal
-    is not kept."""
+def _read_cron(text: str, zone: str, body: CronToken, name: str, crontab_days: bool) -> CronSchedule:
+    """Read cron fields and keep the result: each schedule is read several times, and many jobs have the same one. A
+    refusal is not kept."""
     fields = read_fields(body.text, body.column, name=name)
-    return CronSchedule(text, zone, "cron", fields.fixed_time, expression=fields.text)
+    both_days = crontab_days and fields.crontab_days_differ
+    return CronSchedule(text, zone, "cron", fields.fixed_time, expression=fields.text, both_days=both_days)

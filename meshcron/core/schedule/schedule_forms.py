@@ -1,4 +1,4 @@
-"""The forms of a schedule that are no cron fields: `@daily` and its kin, the period of `@every`, the time of `@at`."""
+"""The forms of a schedule without cron fields: `@daily` and the like, the period of `@every`, the time of `@at`."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from calendar import monthrange, timegm
 from typing import Final
 
-from meshcron.core.schedule.cron_text import Token
+from meshcron.core.schedule.cron import CronToken
 from meshcron.durations import UNITS_NS, parts
 
 SECOND_US: Final = 1_000_000
@@ -21,12 +21,12 @@ NICKNAMES: Final = {
     "@hourly": "0 * * * *",
     "@minutely": "* * * * *",
 }
-"""What stands for what: crontab(5), and Dkron's @minutely."""
+"""The cron fields that each nickname stands for. The nicknames are those of crontab(5), and Dkron's @minutely."""
 
 _DURATION_HINT: Final = "such as 90s, 5m, 1h30m or 1d"
 _SECOND_NS: Final = 1_000_000_000
 
-# A century, as a bound that no sum of instants and periods can run away from; robfig's own is 292 years.
+# A century. The sum of an instant and a period stays a possible time. robfig's own bound is 292 years.
 PERIOD_SECONDS_MAX: Final = 36_525 * 86_400
 
 _RFC3339: Final = re.compile(
@@ -36,14 +36,14 @@ _RFC3339: Final = re.compile(
 _RFC3339_HINT: Final = "RFC 3339 with an offset, such as 2030-01-31T18:00:00Z or 2030-01-31T18:00:00+01:00"
 
 
-def read_period(token: Token) -> int:
-    """The microseconds of a Go duration (`1h30m`, `1.5h`, `90s`), of days, too (`1d`).
+def read_period(token: CronToken) -> int:
+    """A Go duration (`1h30m`, `1.5h`, `90s`) in microseconds. It may have days, too (`1d`).
 
-    Raises InvalidSchedule at what is wrong: also for less than 1 s, more than a century, and parts of a second.
+    Raises InvalidSchedule, also for less than 1 s, more than a century, and parts of a second.
     """
     total_ns = 0
     for part in parts(token.text):
-        piece = Token(part.text, token.column + part.at)
+        piece = CronToken(part.text, token.column + part.at)
         if not part.digits:
             piece.refuse("a number is missing in the duration", _DURATION_HINT)
         if part.unit not in UNITS_NS:
@@ -55,7 +55,7 @@ def read_period(token: Token) -> int:
     return _whole_period_us(token, total_ns)
 
 
-def _whole_period_us(token: Token, total_ns: int) -> int:
+def _whole_period_us(token: CronToken, total_ns: int) -> int:
     if not token.text:
         token.refuse("the duration is missing", _DURATION_HINT)
     if total_ns < _SECOND_NS:
@@ -67,9 +67,9 @@ def _whole_period_us(token: Token, total_ns: int) -> int:
     return total_ns // _SECOND_NS * SECOND_US
 
 
-def read_instant(token: Token) -> int:
-    """The instant of an RFC 3339 time, in microseconds; a part of a second is rounded up to the next whole one (never
-    early). Raises InvalidSchedule for anything else, also for a time without an offset and for second 60."""
+def read_instant(token: CronToken) -> int:
+    """An RFC 3339 time as an instant, in microseconds. A part of a second is rounded up, so that nothing runs early.
+    Raises InvalidSchedule for anything else, also for a time without an offset and for second 60."""
     match = _RFC3339.fullmatch(token.text)
     if match is None:
         token.refuse(f"{token.shown!r} is no time" if token.text else "the time is missing", _RFC3339_HINT)
@@ -84,7 +84,7 @@ def read_instant(token: Token) -> int:
     return (instant + bool((match.group(7) or "").strip("0"))) * SECOND_US
 
 
-def _offset_s(token: Token, match: re.Match[str]) -> int:
+def _offset_s(token: CronToken, match: re.Match[str]) -> int:
     if match.group(8) is None:
         return 0
     hours, minutes = int(match.group(9)), int(match.group(10))
@@ -93,14 +93,14 @@ def _offset_s(token: Token, match: re.Match[str]) -> int:
     return (hours * 3600 + minutes * 60) * (-1 if match.group(8) == "-" else 1)
 
 
-def _check(token: Token, start: int, noun: str, value: int, allowed: range) -> None:
+def _check(token: CronToken, start: int, noun: str, value: int, allowed: range) -> None:
     if value not in allowed:
-        at = Token("", token.column + start)
+        at = CronToken("", token.column + start)
         at.refuse(f"{noun} {value} is not {allowed.start}-{allowed.stop - 1}", _RFC3339_HINT)
 
 
 def period_words(period_us: int) -> str:
-    """`Every 1 hour 30 minutes`."""
+    """A period in words, such as `Every 1 hour 30 minutes`."""
     seconds, pieces = period_us // SECOND_US, []
     for noun, size in (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1)):
         count, seconds = divmod(seconds, size)

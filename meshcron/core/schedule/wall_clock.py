@@ -1,8 +1,8 @@
-"""What the clocks on the wall of a time zone show at an instant, and at which instants they show something.
+"""Tells what the wall clocks of a time zone show at an instant, and when they show a given time.
 
-An *instant* is a whole number of Unix seconds. A *reading* is what a wall clock shows, as the number of seconds from
-1970-01-01 00:00:00 on that clock to what it shows; readings can be compared and counted like instants, but where a
-zone changes its offset some readings never appear (a gap, in spring) and some appear twice (an overlap, in autumn).
+An *instant* is a whole number of Unix seconds. A *reading* is what a wall clock shows, as the number of seconds since
+1970-01-01 00:00:00 on that clock. Readings can be compared and counted like instants. But where a zone changes its
+offset, some readings never appear (a gap, in spring), and some appear twice (an overlap, in autumn).
 """
 
 from __future__ import annotations
@@ -10,39 +10,39 @@ from __future__ import annotations
 import re
 from datetime import datetime, tzinfo
 from functools import lru_cache
-from typing import NamedTuple
+from typing import Final, NamedTuple, Protocol
 from zoneinfo import ZoneInfo
 
 from meshcron.errors import InvalidSchedule
 
 DAY_S = 86_400
 
-# Names of the tz database are paths of such words. What else lies in its folder is no zone for a cluster: `right/`
-# counts leap seconds, `posix/` repeats the rest, `localtime` and `posixrules` are whatever the machine was set to.
+# The names of the tz database are paths of such words. Its folder holds more that is of no use to a cluster: `right/`
+# counts leap seconds, `posix/` repeats the rest, and `localtime` and `posixrules` differ from machine to machine.
 _ZONE_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_+-]{0,31}(?:/[A-Za-z0-9_+-]{1,31}){0,2}")
 _ZONE_REFUSED = re.compile(r"(?:right/|posix/|localtime$|posixrules$|Factory$)")
 
 _HINT = "a name of the tz database, such as Europe/Berlin or UTC"
 _SHOWN_CHARACTERS_MAX = 40
 
-# All zones of the tz database together are 599 names; a cluster uses a handful. One clock is a few kilobytes.
+# The tz database has 599 names, and a cluster uses a few of them. One clock takes a few kilobytes.
 _CLOCKS_MAX = 128
 
 
 class Surroundings(NamedTuple):
-    """The offsets, seconds east of UTC, a day before and a day after a reading; they differ if the zone changes its
-    offset in between, which it then does at the instant `at` (the first instant of the new offset)."""
+    """The offsets of a zone a day before and a day after a reading, in seconds east of UTC. If they differ, `at` is the
+    first instant of the new offset."""
 
     before: int
     after: int
     at: int
 
     def repeats(self, reading: int) -> bool:
-        """Does the clock show this reading twice, because it is put back?"""
+        """Whether the clock shows this reading twice, because it is put back."""
         return self.at + self.after <= reading < self.at + self.before
 
     def instants(self, reading: int) -> tuple[int, ...]:
-        """When the clock shows the reading, rising: once, twice, or never if the clock is put forward over it."""
+        """The instants at which the clock shows the reading, in order: one, two, or none if the clock skips it."""
         if self.before == self.after:
             return (reading - self.before,)
         early, late = reading - self.before, reading - self.after
@@ -57,8 +57,8 @@ class Surroundings(NamedTuple):
 
 
 class WallClock:
-    """The clock of one zone. Relies on a zone not changing its offset twice within two days: in the tz database of
-    2025 the closest two changes since 1970 are 6.96 days apart (Recife, October 2000; a test keeps watch)."""
+    """The clock of one zone. It relies on this: no zone changes its offset twice within two days. In the tz database of
+    2025, the closest two changes since 1970 are 6.96 days apart (Recife, October 2000). A test checks that."""
 
     __slots__ = ("_zone", "name")
 
@@ -67,7 +67,7 @@ class WallClock:
         self._zone = zone
 
     def offset(self, instant: int) -> int:
-        """Seconds east of UTC at this instant, years 1 to 9998."""
+        """The offset at this instant, in seconds east of UTC. The instant lies in the years 1 to 9998."""
         offset = datetime.fromtimestamp(instant, self._zone).utcoffset()
         return 0 if offset is None else offset.days * DAY_S + offset.seconds
 
@@ -76,8 +76,8 @@ class WallClock:
         return instant + self.offset(instant)
 
     def near(self, reading: int) -> Surroundings:
-        """The offsets around a reading, and where they change. No offset reaches a day, so every instant that shows
-        the reading, and the gap or overlap it may lie in, is within a day of the same number taken as an instant."""
+        """The offsets around a reading, and where they change. Every offset is less than a day. So whatever shows the
+        reading, or skips or repeats it, happens within a day of the instant that has the same number."""
         old, new = reading - DAY_S, reading + DAY_S
         before, after = self.offset(old), self.offset(new)
         if before == after:
@@ -93,9 +93,9 @@ class WallClock:
 
 @lru_cache(maxsize=_CLOCKS_MAX)
 def wall_clock(name: str) -> WallClock:
-    """The clock of a zone of the tz database (`Europe/Berlin`, `UTC`). Reads the machine's tz data, once a zone.
+    """The clock of a zone of the tz database (`Europe/Berlin`). The machine's tz data is read once for each zone.
 
-    Raises InvalidSchedule(field="timezone"), column 0, for a name that is not there or that means another zone on
+    Raises InvalidSchedule(field="timezone"), with column 0, for an unknown name, and for one that means another zone on
     each machine.
     """
     shown = ascii(name if len(name) <= _SHOWN_CHARACTERS_MAX else name[:_SHOWN_CHARACTERS_MAX] + "...")
@@ -110,10 +110,87 @@ def wall_clock(name: str) -> WallClock:
 
 
 def _load(name: str) -> ZoneInfo | None:
-    """KeyError: no such zone; ValueError: a file that is no zone; OSError: a folder such as `America`."""
+    """The time zone of that name. None = it is unknown (KeyError), no zone (ValueError) or a folder (OSError)."""
     if not _ZONE_NAME.fullmatch(name):
         return None
     try:
         return ZoneInfo(name)
     except (KeyError, ValueError, OSError):
         return None
+
+
+FIRST_S: Final = 0
+"""No tick comes before 1970."""
+
+END_S: Final = 250_246_627_200
+"""No tick comes from the year 9900 on. Dates end with the year 9999, and a calendar may search 50 years ahead."""
+
+# A job that follows real time never fires if so many matches in a row fall into gaps. Gaps are half a year apart, so
+# any other job has a match outside them sooner.
+_GAPS_IN_A_ROW_MAX: Final = 16
+
+
+class Calendar(Protocol):
+    def next(self, reading: int) -> int | None:
+        """The first matching reading after this one; None = nothing ever matches."""
+
+    def previous(self, reading: int) -> int | None:
+        """The last matching reading before this one; None = nothing ever matches."""
+
+
+def next_slot(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+    """The first tick of a fixed-time job after the instant. One search from what the clock shows is enough, as later
+    slots never come at earlier instants. When the clock shows an hour again, all slots of that hour are over."""
+    slot = calendar.next(_shown_so_far(clock, instant))
+    return None if slot is None else clock.near(slot).first(slot)
+
+
+def latest_slot(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+    """The last tick of a fixed-time job at or before the instant."""
+    slot = calendar.previous(_shown_so_far(clock, instant) + 1)
+    return None if slot is None else clock.near(slot).first(slot)
+
+
+def _shown_so_far(clock: WallClock, instant: int) -> int:
+    """The highest reading that the clock has shown up to this instant, also where it was just put back."""
+    reading = clock.reading(instant)
+    around = clock.near(reading)
+    again = around.repeats(reading) and instant >= around.at
+    return around.at + around.before - 1 if again else reading
+
+
+def next_match(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+    """The first tick after the instant, for a job that follows real time. This is the next match, unless the clock
+    skips it, or is put back before it and shows an earlier match again."""
+    reading = clock.reading(instant)
+    around = clock.near(reading)
+    match = calendar.next(reading)
+    if around.repeats(reading) and instant < around.at and (match is None or match >= around.at + around.before):
+        match = calendar.next(around.at + around.after - 1)
+    for _ in range(_GAPS_IN_A_ROW_MAX):
+        if match is None or match >= END_S + DAY_S:
+            return None
+        there = clock.near(match)
+        for candidate in there.instants(match):
+            if candidate > instant:
+                return candidate
+        match = calendar.next(there.at + there.after - 1)
+    return None
+
+
+def latest_match(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+    """The last tick at or before the instant, for a job that follows real time: the mirror image of `next_match`."""
+    reading = clock.reading(instant)
+    around = clock.near(reading)
+    match = calendar.previous(reading + 1)
+    if around.repeats(reading) and instant >= around.at and (match is None or match < around.at + around.after):
+        match = calendar.previous(around.at + around.before)
+    for _ in range(_GAPS_IN_A_ROW_MAX):
+        if match is None or match < FIRST_S - DAY_S:
+            return None
+        there = clock.near(match)
+        for candidate in reversed(there.instants(match)):
+            if candidate <= instant:
+                return candidate
+        match = calendar.previous(there.at + there.before)
+    return None

@@ -1,38 +1,203 @@
-"""A cron expression in English words, by cron-descriptor, as far as it has them right."""
+"""Describes a cron expression in English, by the values of its fields. So the words are true for every tick."""
 
 from __future__ import annotations
 
-_SENTENCES_MAX = 8
-"""Each costs 0.3 ms, and nobody reads the 42 that `1#1,1#2,...` can ask for."""
+from collections.abc import Iterable, Sequence
+from itertools import pairwise, product
+
+from meshcron.core.schedule.cron import CronFields, CronPart, read_fields
+
+Values = Sequence[int]
+"""The numbers of one field, rising."""
+
+TIMES_MAX = 4
+"""Up to this many times of day are listed one by one. More are described by their pattern, if they have one."""
+
+RUN_MIN = 3
+"""From this many neighbours on, a list says "1 through 3"."""
+
+DAYS_MAX = 8
+"""How many kinds of day are named. `1#1,1#2,...` can ask for 42, which nobody reads."""
+
+MONTHS = "January February March April May June July August September October November December".split()
+WEEKDAYS = "Sunday Monday Tuesday Wednesday Thursday Friday Saturday".split()
+ORDINALS = {"1": "first", "2": "second", "3": "third", "4": "fourth", "5": "fifth", "L": "last"}
 
 
-def cron_words(expression: str) -> str:
-    """Words for the plain spelling of six fields (`CronFields.text`), the same on every machine whatever its locale."""
-    second, minute, hour, day, month, weekday = expression.split(" ")
-    clock = f"{minute} {hour}" if second == "0" else f"{second} {minute} {hour}"
-    days = _alternatives(day, month, weekday)
-    first, *others = [_sentence(f"{clock} {day}") for day in days[:_SENTENCES_MAX]]
-    unsaid = [f"on {len(days) - _SENTENCES_MAX} other kinds of day"] if len(days) > _SENTENCES_MAX else []
+def cron_words(expression: str, *, both_days: bool = False) -> str:
+    """Describe six fields in their plain spelling (`CronFields.text`).
+
+    `both_days`: a day must match both day of month and day of week. Otherwise one of them is enough.
+    """
+    fields = read_fields(expression)
+    clock = _clock(_values(fields.second), _values(fields.minute), _values(fields.hour))
+    month = _month(_values(fields.month))
+    days = _both_days(fields) if both_days else _days(fields)
+    first, *others = [", ".join(filter(None, (clock, day, month))) for day in days[:DAYS_MAX]]
+    unsaid = [f"on {len(days) - DAYS_MAX} other kinds of day"] if len(days) > DAYS_MAX else []
     return ", or ".join([first, *(other[0].lower() + other[1:] for other in others), *unsaid])
 
 
-def _sentence(expression: str) -> str:
-    from cron_descriptor import ExpressionDescriptor, Options  # noqa: PLC0415 - 1 MiB for whoever asks for words
-
-    options = Options(locale_code="en_US", use_24hour_time_format=True)
-    return str(ExpressionDescriptor(expression, options).get_description())
+def _values(parts: Iterable[CronPart]) -> Values:
+    return sorted({value for part in parts if not part.ordinal for value in part.values})
 
 
-def _alternatives(day: str, month: str, weekday: str) -> list[str]:
-    """A sentence for each day that will do. cron-descriptor leaves out the "or" between day of month and some days of
-    week, and garbles `L` and `#` in a list (`1#1,5#2`: "on the  Monday and Friday of the month")."""
-    days = [] if day == "*" else [f"{item} {month} *" for item in _apart(day)]
-    weekdays = [] if weekday == "*" else [f"* {month} {item}" for item in _apart(weekday)]
-    return days + weekdays or [f"* {month} *"]
+def _clock(seconds: Values, minutes: Values, hours: Values) -> str:
+    """The times of a day: a list where they are few, else the pattern of the smallest unit, and what limits it."""
+    if len(seconds) == len(minutes) == 1:
+        return _hourly(seconds[0], minutes[0], hours)
+    if len(seconds) * len(minutes) * len(hours) <= TIMES_MAX:
+        return "At " + _times(seconds, minutes, hours)
+    if len(seconds) == 1:
+        said = [_past(minutes, "minute", "hour")]
+        if seconds[0]:
+            said = [_past(seconds, "second", "minute")] + ([] if len(minutes) == 60 else said)
+    else:
+        said = [_past(seconds, "second", "minute")]
+        if len(minutes) < 60:
+            said.append(f"during minute{_s(len(minutes))} {_listed(minutes)} of the hour")
+    if len(hours) < 24:
+        said.append(_during(hours))
+    return _capital(", ".join(said))
 
 
-def _apart(field: str) -> list[str]:
-    """The plain items of a list together, each other one alone; `L5` as cron-descriptor wants it, `5L`."""
-    items = [f"{item[1:]}L" if item.startswith("L") else item for item in field.split(",")]
-    plain = [item for item in items if "L" not in item and "#" not in item]
-    return ([",".join(plain)] if plain else []) + [item for item in items if item not in plain]
+def _hourly(second: int, minute: int, hours: Values) -> str:
+    """The times of a schedule with at most one tick an hour."""
+    if len(hours) == 24:
+        if not second:
+            return f"At {minute} minute{_s(minute)} past the hour" if minute else "Every hour"
+        past = f"{minute} minute{_s(minute)} and " if minute else ""
+        return f"At {past}{second} second{_s(second)} past the hour"
+    step = _step(hours)
+    if len(hours) <= TIMES_MAX or not step:
+        return "At " + _times([second], [minute], hours)
+    every = _every(step, "hour")
+    if step * len(hours) == 24 and not (hours[0] or minute or second):
+        return _capital(every)
+    return _capital(f"{every} from {_times([second], [minute], hours[:1])} to {_times([second], [minute], hours[-1:])}")
+
+
+def _times(seconds: Values, minutes: Values, hours: Values) -> str:
+    shows_seconds = any(seconds)
+    return _joined(
+        f"{hour:02}:{minute:02}" + (f":{second:02}" if shows_seconds else "")
+        for hour in hours
+        for minute in minutes
+        for second in seconds
+    )
+
+
+def _past(values: Values, unit: str, whole: str) -> str:
+    """Minutes of each hour, or seconds of each minute: `every 15 minutes`, `at 0 and 45 minutes past the hour`."""
+    step = _step(values)
+    if step * len(values) == 60 and not values[0]:
+        return _every(step, unit)
+    if step and len(values) > TIMES_MAX:
+        return f"{_every(step, unit)} from {values[0]} to {values[-1]} past the {whole}"
+    return f"at {_listed(values)} {unit}{_s(values[-1])} past the {whole}"
+
+
+def _during(hours: Values) -> str:
+    """The hours that limit a pattern of minutes or seconds."""
+    runs = _runs(hours)
+    if len(runs) > 2:
+        return f"during the hours {_listed(hours)}"
+    return " and ".join(f"between {first:02}:00 and {last:02}:59" for first, last in runs)
+
+
+def _days(fields: CronFields) -> list[str]:
+    """A phrase for each kind of day on which the job runs; "" = every day."""
+    found = [] if fields.day[0].wildcard else _by_month(fields)
+    found += [] if fields.weekday[0].wildcard else _by_week(fields)
+    return found if found and "" not in found else [""]
+
+
+def _both_days(fields: CronFields) -> list[str]:
+    """The days in words, where a day has to match both fields."""
+    return [", ".join(filter(None, phrases)) for phrases in product(_by_month(fields), _by_week(fields))]
+
+
+def _by_month(fields: CronFields) -> list[str]:
+    last = ["on the last day of the month"] if any(part.ordinal for part in fields.day) else []
+    return _days_of_month(_values(fields.day)) + last
+
+
+def _by_week(fields: CronFields) -> list[str]:
+    nth = [part for part in fields.weekday if part.ordinal]
+    return _days_of_week(_values(fields.weekday)) + [
+        f"on the {ORDINALS[part.ordinal]} {WEEKDAYS[part.values[0]]} of the month" for part in nth
+    ]
+
+
+def _days_of_month(days: Values) -> list[str]:
+    step = _step(days)
+    if not days:
+        return []
+    if len(days) == 31:
+        return [""]
+    if step > 1 and len(days) > TIMES_MAX:
+        return [f"{_every(step, 'day')} from day {days[0]} to {days[-1]} of the month"]
+    if step == 1 and len(days) >= RUN_MIN:
+        return [f"between day {days[0]} and {days[-1]} of the month"]
+    return [f"on day {_listed(days)} of the month"]
+
+
+def _days_of_week(days: Values) -> list[str]:
+    """The days of the week in words. The week begins with Monday, and neighbours may go on over its end."""
+    if not days:
+        return []
+    if len(days) == 7:
+        return [""]
+    begins = [day for day in days if (day - 1) % 7 not in days]
+    if len(begins) == 1 and len(days) >= RUN_MIN:
+        return [f"{WEEKDAYS[begins[0]]} through {WEEKDAYS[(begins[0] + len(days) - 1) % 7]}"]
+    return ["only on " + _joined(WEEKDAYS[day] for day in sorted(days, key=lambda day: day or 7))]
+
+
+def _month(months: Values) -> str:
+    if len(months) == 12:
+        return ""
+    if _step(months) == 1 and len(months) >= RUN_MIN:
+        return f"{MONTHS[months[0] - 1]} through {MONTHS[months[-1] - 1]}"
+    return "only in " + _joined(MONTHS[month - 1] for month in months)
+
+
+def _step(values: Values) -> int:
+    """The distance between neighbours; 0 = it varies, or there are none."""
+    steps = {after - before for before, after in pairwise(values)}
+    return steps.pop() if len(steps) == 1 else 0
+
+
+def _runs(values: Values) -> list[tuple[int, int]]:
+    """The first and the last number of each group of neighbours."""
+    firsts = [value for value in values if value - 1 not in values]
+    lasts = [value for value in values if value + 1 not in values]
+    return list(zip(firsts, lasts, strict=True))
+
+
+def _listed(values: Values) -> str:
+    """Numbers in words, such as `1 through 5, 10 and 12`."""
+    pieces: list[str] = []
+    for first, last in _runs(values):
+        if last - first + 1 >= RUN_MIN:
+            pieces.append(f"{first} through {last}")
+        else:
+            pieces += map(str, range(first, last + 1))
+    return _joined(pieces)
+
+
+def _joined(words: Iterable[str]) -> str:
+    *others, last = words
+    return f"{', '.join(others)} and {last}" if others else last
+
+
+def _every(step: int, unit: str) -> str:
+    return f"every {step} {unit}s" if step > 1 else f"every {unit}"
+
+
+def _s(count: int) -> str:
+    return "" if count == 1 else "s"
+
+
+def _capital(text: str) -> str:
+    return text[0].upper() + text[1:]

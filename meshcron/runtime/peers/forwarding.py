@@ -11,23 +11,26 @@ from collections.abc import Awaitable, Callable, Mapping
 from http import HTTPStatus
 
 import structlog
+import ujson
 
 from meshcron.core.agent import Agent
-from meshcron.errors import NoLeader, OutcomeUnknown, RefusedByMembers
+from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
+from meshcron.forwarding import USER_HEADER, VIA_HEADER, Told
 from meshcron.messages import Call
 from meshcron.model import Execution
-from meshcron.runtime.peers.calls import OUTPUT, READS, Answered, Calls, unavailable
+from meshcron.protocol import JOB_FIELDS, PROTOCOL
+from meshcron.runtime.peers.rpc import OUTPUT, READS, Answered, RemoteCalls, unavailable
 from meshcron.runtime.processes.processes import Processes
-from meshcron.service import VIA_HEADER, OutputChunk, Told
+from meshcron.service_sources import OutputChunk
 
 SHOWN_SECONDS = 5.0
-"""How long a write of the leader's may take to be seen here (PROTOCOL 10, 14): as long as a commit of our own."""
+"""How long a write of the leader's may take to be seen here: as long as a commit of our own."""
 
 LOOK_SECONDS = 0.002
 """Between two looks whether it is."""
 
 OUTPUT_BYTES_MAX = 256 * 1024
-"""Of output in one call."""
+"""Bytes of output in one call."""
 
 ASKS_MAX = 5
 """A request whose leader was replaced is asked so often in all: a new leader may only be beginning."""
@@ -38,8 +41,17 @@ BEGIN_SECONDS = 0.2
 REQUEST_SECONDS = 6.0
 """A little longer than the API itself waits for a commit."""
 
+_PAUSE_KEYS = dict.fromkeys(("tag", "jobs", "until", "for"), 3)
+
+LATER_FIELDS: Mapping[str, Mapping[str, int]] = {
+    "/v1/jobs": JOB_FIELDS,
+    "/v1/pause": _PAUSE_KEYS,
+    "/v1/unpause": _PAUSE_KEYS,
+}
+"""Keys that bodies got later, each with its protocol, by how the path begins."""
+
 HOP_HEADERS = frozenset({"date", "server", "content-length", "connection", "transfer-encoding", "vary"})
-"""Of an answer: each agent says these for itself."""
+"""Headers of an answer that each agent says for itself."""
 
 ReadOutput = Callable[[str, int, int], OutputChunk]
 """(execution id, offset, most bytes) -> a piece of output that lies on this machine."""
@@ -52,14 +64,14 @@ than fits into a call."""
 log = structlog.get_logger("meshcron")
 
 
-class OtherAgents:
-    """The asking side; what api/ knows as Elsewhere."""
+class MeshForwarder:
+    """The asking side; what api/ knows as Forwarder."""
 
     def __init__(
         self,
         agent: Agent,
         node_id: str,
-        calls: Calls,
+        calls: RemoteCalls,
         own_token: str,
         *,
         auth_on: bool,
@@ -94,10 +106,15 @@ class OtherAgents:
         write when it returns. None: this agent leads by now, and may answer itself. Raises NoLeader, OutcomeUnknown,
         TooLarge."""
         # A worker's own token opens next to nothing (role `local`): one that the caller has may open more.
-        if not self._auth_on and (self._agent.may_command(self._node_id) or "Authorization" not in headers):
+        if not self._auth_on and (self._agent.can_vote(self._node_id) or "Authorization" not in headers):
             headers = {**headers, "Authorization": f"Bearer {self._own_token}"}
+        if USER_HEADER in headers:
+            headers = {**headers, USER_HEADER: f"{self._own_token} {headers[USER_HEADER]}"}
         replaced = False
         for _ in range(ASKS_MAX):
+            later = next((keys for path, keys in LATER_FIELDS.items() if uri.startswith(path)), None)
+            if method not in READS and later:
+                self._refuse_lost_fields(to, body, later)
             answer = await self._calls.ask(to, method, uri, headers, body)
             if answer is None:
                 replaced = True
@@ -109,6 +126,22 @@ class OtherAgents:
             if not to:
                 return None
         raise self._unanswered(method, "the leader was replaced, and the new one takes nothing yet")
+
+    def _refuse_lost_fields(self, leader: str, body: bytes, later: Mapping[str, int]) -> None:
+        """Raise Conflict for a body with fields that an older leader would drop without a word."""
+        beat = self._agent.ring.beat_of(leader)
+        if beat is None or beat.profile.protocol >= PROTOCOL:
+            return
+        try:
+            given = ujson.loads(body)
+        except ValueError:  # the leader says what is wrong with it
+            return
+        known = beat.profile.protocol
+        lost = [name for name, since in later.items() if since > known and isinstance(given, dict) and given.get(name)]
+        if lost:
+            name = beat.profile.name
+            why = f"{name} leads, and its version of meshcron does not know this field"
+            raise Conflict(lost[0], why, f"upgrade {name} and start it again; nothing was changed")
 
     async def _told(self, method: str, answer: Answered) -> Told:
         shown = not self._agent.holds_log or await self._is_shown(answer.applied_index)
@@ -128,7 +161,7 @@ class OtherAgents:
         return NoLeader(why) if method in READS else OutcomeUnknown(f"{why}; the write may have been done")
 
     async def _is_shown(self, index: int) -> bool:
-        """Whoever writes here reads his write here: jobs in memory, executions on the disk."""
+        """Wait until a client can read its write here: jobs in memory, executions on the disk."""
         waited = 0.0
         while self._index_on_disk() < index:
             if waited >= SHOWN_SECONDS:
@@ -138,8 +171,9 @@ class OtherAgents:
         return True
 
     def ran_here(self, execution: Execution) -> bool:
-        """Whether the output lies on this machine; what ran nowhere has none anywhere."""
-        return execution.node_id in {"", self._node_id}
+        """Whether this agent answers for the output: it ran the execution, or nobody else can be asked, because it ran
+        nowhere or its agent is not a member. An adopted data directory holds outputs of its former node id."""
+        return execution.node_id in {"", self._node_id} or self._agent.state.member_of(execution.node_id) is None
 
     async def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
         """A piece of output from the agent that ran it; the recorded tail where that agent is gone."""
@@ -199,7 +233,7 @@ class Answering:
 
     def _output(self, sender: str, call: Call) -> Answered:
         """Only one that may hold the log has checked who wants to read."""
-        if not self._agent.may_command(sender):
+        if not self._agent.can_vote(sender):
             return unavailable(NoLeader("only an agent that holds the log may ask for output"))
         offset, most = _whole(call.headers, "offset"), min(_whole(call.headers, "most"), OUTPUT_BYTES_MAX)
         chunk = self._read_output(call.path, offset, most)

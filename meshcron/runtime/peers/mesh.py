@@ -6,12 +6,14 @@ What the core does not care about stays here: snapshots on their way, and calls 
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
 
 import structlog
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.core.effects import Connect, InstallSnapshot, Knock, SendSnapshot
 from meshcron.core.events import (
@@ -25,34 +27,25 @@ from meshcron.core.events import (
 )
 from meshcron.core.heartbeats import HEARTBEATS
 from meshcron.core.leader.dispatch import ALL, tag_topic
-from meshcron.messages import (
-    Call,
-    Endpoint,
-    GateMessage,
-    Heartbeat,
-    Hello,
-    MemberInfo,
-    Message,
-    Reply,
-    SnapshotChunk,
-    SnapshotWanted,
-)
+from meshcron.core.members.places import hosts_of, in_present_words, seen_at
+from meshcron.ledger_messages import SnapshotChunk, SnapshotWanted
+from meshcron.messages import Call, Endpoint, GateMessage, Heartbeat, Hello, MemberInfo, Message, Reply, Wait, Welcome
+from meshcron.model import Condition
+from meshcron.net.address import is_address
 from meshcron.net.codec import Malformed
 from meshcron.net.curve import LAN, SLOW
 from meshcron.net.gate import Gate
-from meshcron.net.interfaces import interface_addresses
 from meshcron.net.keys import ClusterKey, CurvePair
 from meshcron.net.link import Peer
 from meshcron.net.transport import Transport
-from meshcron.runtime import clock
-from meshcron.runtime.peers.calls import Calls, Serve
+from meshcron.runtime.peers.names import Names
+from meshcron.runtime.peers.own_addresses import OwnAddresses
+from meshcron.runtime.peers.rpc import RemoteCalls, Serve
 from meshcron.runtime.peers.snapshots import Snapshots
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.log import LogBase
 from meshcron.store.snapshot import Chunk
 from meshcron.values import Address
-
-ANYWHERE = frozenset({"0.0.0.0", "::"})
 
 KNOCKS_MAX = 8
 """Knocks under way at once: each has three descriptors, and a dead address takes two seconds."""
@@ -60,16 +53,13 @@ KNOCKS_MAX = 8
 REMIND_SECONDS = 900.0
 """How often the core hears again of what is announced: it forgets an address that has been silent for an hour."""
 
-LOOK_SECONDS = 2.0
-"""How often this machine's addresses are looked at: a few microseconds of work."""
-
 if TYPE_CHECKING:
     from meshcron.net.discovery import Discovery
 
 log = structlog.get_logger("meshcron")
 
 
-class Place(Struct, frozen=True, kw_only=True):
+class MeshSettings(Struct, frozen=True, kw_only=True):
     """Where an agent listens and looks, as configured."""
 
     bind: str
@@ -88,7 +78,7 @@ class Core(Protocol):
 
     def handle(self, event: Event) -> None: ...
     def knocked(self, hello: Hello) -> GateMessage: ...
-    def may_command(self, node_id: str) -> bool: ...
+    def can_vote(self, node_id: str) -> bool: ...
 
 
 Install = Callable[[int, LogBase, Sequence[Chunk]], None]
@@ -100,28 +90,33 @@ class Mesh:
 
     def __init__(
         self,
-        place: Place,
+        place: MeshSettings,
         key: ClusterKey,
         pair: CurvePair,
         *,
         node_id: str,
-        session: int,
+        incarnation: int,
         database: Path,
         install: Install,
         serve: Serve,
+        condition: Callable[[], Condition],
     ) -> None:
         self._place = place
+        self._condition = condition
         self._install = install
         self._node_id = node_id
-        self._session = session
+        self._incarnation = incarnation
         self._fingerprint = key.fingerprint
         self._tasks = Tasks()
         self._core: Core
         self._knocking: set[tuple[str, int]] = set()
         self._to_knock: dict[tuple[str, int], Knock] = {}
         """What waits until fewer are under way; the last comes first: what the core still wants it asks for again."""
-        self._addresses = interface_addresses(place.mdns_interfaces)
-        self._host = self._own_address()
+        self._own_gates: set[tuple[str, int]] = set()
+        """Places where this agent itself has answered: `join` may be the same list on every machine."""
+        self._addresses = OwnAddresses(
+            bind=place.bind, advertise=place.advertise, mdns_interfaces=place.mdns_interfaces
+        )
         patience = SLOW if place.slow_links else LAN
         self._transport = Transport(
             pair=pair,
@@ -130,7 +125,7 @@ class Mesh:
             pub_port=place.pub_port,
             heard=self._heard,
             gone=self._gone,
-            clock=clock.monotonic_seconds,
+            clock=time.monotonic,
             patience=patience,
         )
         self._gate = Gate(
@@ -140,11 +135,14 @@ class Mesh:
             port=place.gate_port,
             knocked=self._knocked,
             patience=patience,
+            seen=seen_at,
         )
         self._discovery: Discovery | None = None
         self._generation = 0
-        self._snapshots = Snapshots(database, self.send, clock.monotonic_seconds)
-        self.calls = Calls(self.send, serve, self._tasks, session=session)
+        self._connected: Connect | None = None
+        self._names = Names()
+        self._snapshots = Snapshots(database, self.send, time.monotonic)
+        self.calls = RemoteCalls(self.send, serve, self._tasks, incarnation=incarnation)
 
     # life
 
@@ -155,21 +153,17 @@ class Mesh:
         return self._endpoint()
 
     def _endpoint(self) -> Endpoint:
-        return Endpoint(self._host, self._gate.port, self._transport.mesh_port, self._transport.pub_port)
-
-    def _own_address(self) -> str:
-        """Where others reach this machine, as far as it can tell by itself."""
-        if self._place.advertise:
-            return self._place.advertise
-        if self._place.bind not in ANYWHERE:
-            return self._place.bind
-        return next(iter(self._addresses), "127.0.0.1")
+        """What agents of the first release read: they dial no names."""
+        addresses = (one for one in (*self._addresses.hosts, *self._addresses.announced) if is_address(one))
+        host = next(addresses, self._addresses.hosts[0])
+        return Endpoint(host, self._gate.port, self._transport.mesh_port, self._transport.pub_port)
 
     def start(self, core: Core, tags: dict[str, str]) -> None:
         """From now on events go to the core; look for others."""
         self._core = core
         self._snapshots.start(core.handle)
         self.listen_to(tags)
+        self._moved()
         for address in self._place.join:
             core.handle(Found(address.host, address.port, joined=True))
         self._tasks.start("snapshots", self._snapshots.watch())
@@ -179,14 +173,15 @@ class Mesh:
             self._discovery = Discovery(
                 fingerprint=self._fingerprint,
                 node_id=self._node_id,
-                session=self._session,
+                incarnation=self._incarnation,
                 gate_port=self._gate.port,
-                addresses=self._addresses,
+                addresses=self._addresses.announced,
                 found=lambda node_id, host, port: core.handle(Found(host, port, node_id)),
             )
             self._tasks.start("discovery", self._discovery.start())
             self._tasks.start("announced", self._remind(self._discovery))
-        self._tasks.start("addresses", self._watch_addresses())
+        self._tasks.start("names", self._names.watch(self._hosts_sought, self._dial))
+        self._tasks.start("addresses", self._addresses.watch(self._moved, self._discovery))
 
     async def _remind(self, discovery: Discovery) -> None:
         """For as long as the agent runs."""
@@ -194,34 +189,16 @@ class Mesh:
             await asyncio.sleep(REMIND_SECONDS)
             discovery.tell_again()
 
-    async def _watch_addresses(self) -> None:
-        """For as long as the agent runs: a machine may get its address after the agent's start, or another one. One
-        without any has pulled its cable, and may have the same when it is back."""
-        while True:
-            await asyncio.sleep(LOOK_SECONDS)
-            try:
-                addresses = interface_addresses(self._place.mdns_interfaces)
-            except OSError:  # no descriptor left to ask with
-                continue
-            if not addresses:
-                continue
-            if addresses != self._addresses:
-                self._move(addresses)
-            if self._discovery is not None:
-                await self._discovery.move(addresses)
-
-    def _move(self, addresses: list[str]) -> None:
-        log.info("this machine has other addresses", before=self._addresses, now=addresses)
-        self._addresses = addresses
-        if self._own_address() != self._host:
-            self._host = self._own_address()
-            self._core.handle(EndpointChanged(self._endpoint()))
+    def _moved(self) -> None:
+        """Tell the core where others reach this agent."""
+        self._core.handle(EndpointChanged(self._endpoint(), self._addresses.hosts))
 
     async def close(self) -> None:
         """Say goodbye, hang up."""
         await self._tasks.close()
         if self._discovery is not None:
             await self._discovery.close()
+        self._addresses.close()
         self._snapshots.close()
         await self._gate.close()
         await self._transport.close()
@@ -246,17 +223,47 @@ class Mesh:
             ("own_knock", "another_key"): gate.another_key,
         }
 
+    def strangers(self) -> list[str]:
+        """Where agents of other clusters are on this network, as mDNS tells."""
+        return self._discovery.strangers if self._discovery is not None else []
+
+    def key_is_refused(self) -> bool:
+        """Whether no other agent that `join` names accepts this agent's key."""
+        others = {(one.host, one.port) for one in self._place.join} - self._own_gates
+        return bool(others) and all(self._gate.refused_at(*place) for place in others)
+
     # effects out
 
     def connect(self, effect: Connect) -> None:
         """Who the members are, and whom to dial."""
         self._generation = effect.generation
         self._transport.enter(effect.cluster, effect.generation)
-        self._transport.set_peers(_peer(one, dialled=one.node_id in effect.dial) for one in effect.members)
+        self._connected = effect
+        self._dial()
         self._gate.set_members(one.public_key for one in effect.members)
 
+    def _dial(self) -> None:
+        if (effect := self._connected) is not None:
+            self._transport.set_peers(self._peer(one, dialled=one.node_id in effect.dial) for one in effect.members)
+
+    def _hosts_sought(self) -> list[str]:
+        """The hosts of members that are to be dialled and are not connected."""
+        if (effect := self._connected) is None:
+            return []
+        sought = [one for one in effect.members if one.node_id in effect.dial]
+        return [host for one in sought if not self._transport.connected(one.node_id) for host in hosts_of(one)]
+
+    def _peer(self, member: MemberInfo, *, dialled: bool) -> Peer:
+        endpoint = member.endpoint
+        if endpoint is None or not dialled:
+            return Peer(member.node_id, member.public_key)
+        # An address of this machine leads to this agent, as that of a container network does, unless the ports differ.
+        own = self._addresses.announced if endpoint.mesh_port == self._transport.mesh_port else []
+        hosts = tuple(host for host in self._names.addresses(hosts_of(member)) if host not in own)
+        return Peer(member.node_id, member.public_key, hosts, endpoint.mesh_port, endpoint.pub_port)
+
     def led_by(self, node_id: str) -> None:
-        """Whom this agent now takes for the leader."""
+        """This agent now takes another one for the leader."""
         self.calls.led_by(node_id)
 
     def send(self, to: str, message: Message) -> None:
@@ -267,7 +274,9 @@ class Mesh:
             log.exception("a message cannot be sent", kind=type(message).__name__)
 
     def publish(self, topic: str, message: Message) -> None:
-        """To all that listen."""
+        """To all that listen. A heartbeat also tells how this agent and its machine are doing."""
+        if isinstance(message, Heartbeat):
+            message = replace(message, condition=self._condition())
         try:
             self._transport.publish(topic, message)
         except Malformed:
@@ -301,6 +310,8 @@ class Mesh:
         finally:
             self._knocking.discard((effect.host, effect.port))
         self._knock_some()
+        if isinstance(answer, Welcome | Wait) and answer.profile.node_id == self._node_id:
+            self._own_gates.add((effect.host, effect.port))
         if answer is not None:
             self._core.handle(KnockAnswered(effect.host, effect.port, answer))
 
@@ -324,18 +335,12 @@ class Mesh:
             case Reply():
                 self.calls.answered(sender, message)
             case SnapshotChunk():
-                if self._core.may_command(sender):
+                if self._core.can_vote(sender):
                     self._snapshots.chunk(sender, message)
             case SnapshotWanted():
                 self._snapshots.wanted(sender, message)
             case _:
                 if isinstance(message, Heartbeat):
-                    self.calls.met(sender, message.profile.session)
+                    self.calls.met(sender, message.profile.incarnation)
+                    message = in_present_words(message)
                 self._core.handle(MessageReceived(sender, message))
-
-
-def _peer(member: MemberInfo, *, dialled: bool) -> Peer:
-    endpoint = member.endpoint
-    if endpoint is None or not dialled:
-        return Peer(member.node_id, member.public_key)
-    return Peer(member.node_id, member.public_key, endpoint.host, endpoint.mesh_port, endpoint.pub_port)

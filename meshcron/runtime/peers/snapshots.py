@@ -1,8 +1,7 @@
-"""The catalog on its way to an agent that lacks too much of the log: chunk by chunk, each asked for (PROTOCOL 5)."""
+"""The catalog on its way to an agent that lacks too much of the log: chunk by chunk, each asked for."""
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -10,13 +9,15 @@ import structlog
 from msgspec import Struct
 
 from meshcron.core.events import Event, SnapshotArrived, SnapshotSent
-from meshcron.messages import Message, SnapshotChunk, SnapshotWanted
+from meshcron.ledger_messages import SnapshotChunk, SnapshotWanted
+from meshcron.messages import Message
 from meshcron.rows import (
     BallotRow,
     CallRow,
     ExecutionRow,
     JobRow,
     JobStateRow,
+    KeyedRow,
     Loaded,
     MarkRow,
     MemberRow,
@@ -24,7 +25,7 @@ from meshcron.rows import (
     OwedRow,
     TokenRow,
 )
-from meshcron.store.shapes import KeyedRow
+from meshcron.runtime.tasks import next_look
 from meshcron.store.snapshot import READ_ERRORS, Chunk, Snapshot, is_sound, is_whole, open_chunk
 
 STALLED_SECONDS = 10.0
@@ -134,7 +135,7 @@ class Snapshots:
         """For as long as the agent runs: repeat what was not answered, give up what stalls, let go of what is not
         wanted."""
         while True:
-            await asyncio.sleep(REPEAT_SECONDS)
+            await next_look(REPEAT_SECONDS)
             self._look()
 
     def _look(self) -> None:

@@ -1,7 +1,7 @@
 """Housekeeping on the disk: the outputs of executions whose records are gone, and of more than the disk should hold.
 
 The records go by `Prune` entries; what they leave on this agent's disk goes here. Once an hour what lies there is
-compared with the records, a few at a time with pauses in between, so that no turn of the loop notices (PROTOCOL 8).
+compared with the records, a few at a time with pauses in between, so that no turn of the loop notices.
 """
 
 from __future__ import annotations
@@ -54,7 +54,7 @@ class Outputs(Protocol):
     def drop_output(self, execution_ids: Iterable[str]) -> None: ...
 
 
-class Housekeeping:
+class Cleanup:
     """Removes outputs, from `start` to `close`. Touches nothing that runs, is still written or waits to be committed.
 
     - `record`: what the cluster knows of an execution. An output without a record goes; if it was written before

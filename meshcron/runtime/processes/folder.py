@@ -1,6 +1,7 @@
 """The folders of executions: one each while it runs and until its outcome is committed; of the rest only the output.
 
     open/<execution id>/status, output      from the spawn until `retire`
+    open/<execution id>/stopped             while it is told to end and lives
     kept/<execution id>                     the output of an execution that is over, if it wrote anything
     spare/<execution id>                    emptied outputs of pruned executions
 
@@ -159,6 +160,11 @@ class Folders:
             self._folders[key].append(_Spare(execution_id, uses))
         else:
             shutil.rmtree(path, ignore_errors=True)
+
+    def stop_mark(self, execution_id: str) -> Path:
+        """A file in an execution's folder from the moment it is told to end until it is over: an agent that restarts in
+        between must know."""
+        return Path(self.path(execution_id), "stopped")
 
     def output(self, execution_id: str) -> Path | None:
         """The output file of an execution, open or kept; None where nothing is."""

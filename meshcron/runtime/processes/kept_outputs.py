@@ -36,7 +36,7 @@ class Outputs:
         self._written: dict[str, Process] = {}
         self._drops: list[str] = []
         self.kept_bytes = 0
-        """Of the outputs kept by `forget` in this session, about; it only grows."""
+        """About how many bytes of output `forget` has kept since the start; it only grows."""
 
     def close(self) -> None:
         """Let go of the descriptors."""

@@ -13,16 +13,19 @@ import re
 import resource
 import shlex
 import shutil
+import subprocess
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from meshcron.errors import InvalidRequest
-from meshcron.model import Launch, Limits
-from meshcron.runtime.processes.fd_limits import lowering
+from meshcron.model import Launch
+from meshcron.runtime.processes.agent_limits import lowering
 from meshcron.runtime.processes.network_mounts import NetworkMounts
-from meshcron.runtime.processes.table import ENV_MARK
+from meshcron.runtime.processes.secrets import NONE, Opened, open_secrets
+from meshcron.runtime.processes.table import ENV_MARK, threads_of
 from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script
+from meshcron.vault import Vault
 
 ROOT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 USER_PATH = "/usr/local/bin:/usr/bin:/bin"
@@ -39,10 +42,12 @@ class RunAsPolicy:
     """Which users the jobs of an agent may run as.
 
     `allowed` are user names. Root is never among them unless it is listed, even where the agent itself runs as root;
-    any other agent's own user always is.
+    any other agent's own user always is. With `no_new_privileges` a job that runs as another user than the agent
+    cannot gain rights by set-user-id programs such as sudo.
     """
 
     allowed: tuple[str, ...] = ()
+    no_new_privileges: bool = False
 
     def allows(self, user: str, own: str) -> bool:
         """Whether a job may name `user` on an agent that runs as `own`."""
@@ -83,9 +88,23 @@ class Tools:
     nice: str
 
     @staticmethod
-    def found() -> Tools:
-        """What this machine has (util-linux: setpriv, prlimit; coreutils: nice)."""
-        return Tools(*(shutil.which(name, path=ROOT_PATH) or "" for name in ("setpriv", "prlimit", "nice")))
+    def found(path: str = ROOT_PATH) -> Tools:
+        """What this machine has. The setpriv of busybox counts as missing: it cannot change the user."""
+        setpriv, prlimit, nice = (shutil.which(name, path=path) or "" for name in ("setpriv", "prlimit", "nice"))
+        return Tools(setpriv if _is_of_util_linux(setpriv) else "", prlimit, nice)
+
+
+def _is_of_util_linux(program: str) -> bool:
+    """Runs the program once, for a millisecond."""
+    if not program:
+        return False
+    try:
+        done = subprocess.run(
+            [program, "--version"], stdin=subprocess.DEVNULL, capture_output=True, env={}, check=False
+        )
+    except OSError:
+        return False
+    return b"util-linux" in done.stdout
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,13 +122,20 @@ class Plan:
     gid: int | None
     mark: bytes
     """`ENV_MARK`'s entry in the job's environment as /proc shows it; empty = none."""
+    memory_bytes: int = 0
+    """The limit on what all processes of the job have in memory together; 0 = none."""
+    secrets: Opened = NONE
 
 
 class Planner:
     """Knows this agent's user, its policy and its tools."""
 
-    def __init__(self, policy: RunAsPolicy, own: User, tools: Tools, open_files: int | None = None) -> None:
-        """`open_files`: the soft limit on open files that jobs get; None = the agent's own."""
+    def __init__(
+        self, policy: RunAsPolicy, own: User, tools: Tools, open_files: int | None = None, secrets_key: bytes = b""
+    ) -> None:
+        """`open_files`: the soft limit on open files that jobs get; None = the agent's own. `secrets_key`: opens the
+        secrets of jobs."""
+        self._vault = Vault(secrets_key)
         self._policy = policy
         self._own = own
         self._tools = tools
@@ -123,7 +149,8 @@ class Planner:
         Raises InvalidRequest naming the remedy where it is certain that the command cannot run.
         """
         user = self._user(launch.run_as_user)
-        env = user.environment() | launch.env
+        secrets = open_secrets(launch, self._vault)
+        env = {**user.environment(), **launch.env, **secrets.env}
         _check_texts(launch, env)
         folders = self._folders(launch.cwd, user.home)
         words = [*self._wrapping(launch, user), *self._words(launch, env, folders[0])]
@@ -132,10 +159,11 @@ class Planner:
         payload = _bytes("payload", launch.payload)
         if user is self._own:
             argv = [SHELL, "-c", self._first + PLAIN, folder, folders[0], *words]
-            return Plan(argv, env, b"", payload, user.uid, None, mark.encode())
+            return Plan(argv, env, b"", payload, user.uid, None, mark.encode(), launch.limits.memory_bytes, secrets)
         argv = [*self._switch(user), SHELL, "-c", self._first + SWITCHED, folder]
         script = job_script(env, folders, words)
-        return Plan(argv, user.environment(), script, payload, user.uid, user.gid, mark.encode())
+        env = user.environment()
+        return Plan(argv, env, script, payload, user.uid, user.gid, mark.encode(), launch.limits.memory_bytes, secrets)
 
     def _user(self, name: str) -> User:
         if not name:
@@ -157,18 +185,21 @@ class Planner:
                 "run_as_user", f"the agent runs as {self._own.name!r} and cannot become {name!r}", "run it as root"
             )
         if not self._tools.setpriv:
-            raise InvalidRequest("run_as_user", "setpriv is missing on this machine", "install util-linux")
+            raise InvalidRequest(
+                "run_as_user", "setpriv of util-linux is missing on this machine", "install util-linux"
+            )
         return User(entry.pw_name, entry.pw_uid, entry.pw_gid, entry.pw_dir)
 
     def _switch(self, user: User) -> list[str]:
-        """Become `user` for good, with all its groups and nothing else (FAULTS 4, Execution: no_new_privs)."""
+        """Become `user`, with all its groups and none of root's rights. As under cron, programs with the set-user-id
+        bit (sudo, crontab, mailers) work, unless the agent's operator wants it stricter."""
         return [
             self._tools.setpriv,
             f"--reuid={user.uid}",
             f"--regid={user.gid}",
             "--init-groups",
             "--inh-caps=-all",
-            "--no-new-privs",
+            *(["--no-new-privs"] if self._policy.no_new_privileges else []),
             "--",
         ]
 
@@ -178,20 +209,18 @@ class Planner:
         words: list[str] = []
         if launch.nice > 0:
             words += [self._tool("nice", "nice", self._tools.nice), "-n", str(launch.nice)]
-        if launch.limits != Limits():
-            words += self._limits(launch.limits, user)
+        if launch.limits.processes:
+            words += self._process_limit(launch.limits.processes, user)
         return words
 
-    def _limits(self, limits: Limits, user: User) -> list[str]:
-        words = [self._tool("limits", "prlimit", self._tools.prlimit)]
-        if limits.memory_bytes:
-            words.append(f"--as={_lowered(resource.RLIMIT_AS, limits.memory_bytes)}")
-        if limits.processes:
-            if user.uid == 0:
-                # The kernel does not hold root to RLIMIT_NPROC (fork.c, copy_process): better refused than ignored.
-                raise InvalidRequest("limits.processes", "does not bind root", "give the job a run_as_user")
-            words.append(f"--nproc={_lowered(resource.RLIMIT_NPROC, limits.processes)}")
-        return [*words, "--"]
+    def _process_limit(self, processes: int, user: User) -> list[str]:
+        """The kernel counts all that runs as `user`, so the limit is what runs already, the trampoline, and the job."""
+        if user.uid == 0:
+            # The kernel does not hold root to RLIMIT_NPROC (fork.c, copy_process): better refused than ignored.
+            raise InvalidRequest("limits.processes", "does not bind root", "give the job a run_as_user")
+        prlimit = self._tool("limits.processes", "prlimit", self._tools.prlimit)
+        wanted = threads_of(user.uid) + 1 + processes
+        return [prlimit, f"--nproc={_lowered(resource.RLIMIT_NPROC, wanted)}", "--"]
 
     def _folders(self, cwd: str, home: str) -> tuple[str, ...]:
         """Where the job runs: what it asks for, or else its user's home, or / where that is not there (`nobody`)."""

@@ -192,6 +192,17 @@ class OutputFile:
         fcntl.fcntl(self._fd, fcntl.F_SETLEASE, fcntl.F_UNLCK)
         return False
 
+    def is_being_masked(self) -> bool:
+        """Whether the program that masks secrets may still write to it (spawn.py): then it holds a lock."""
+        try:
+            fcntl.flock(self._fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        except BlockingIOError:
+            return True
+        except OSError:  # a file system without locks
+            return False
+        fcntl.flock(self._fd, fcntl.LOCK_UN)
+        return False
+
     def tail(self) -> str:
         """The last of it, for the record (`tail_text`)."""
         start = max(0, self._size - OUTPUT_TAIL_BYTES)

@@ -11,30 +11,38 @@ import errno
 import os
 import signal
 from collections.abc import Callable, Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.model import Launch
-from meshcron.runtime.processes.ending import ending_of
+from meshcron.runtime.processes.agent_limits import go_before_jobs
+from meshcron.runtime.processes.disk import DataDisk
 from meshcron.runtime.processes.folder import Folders, Remains
 from meshcron.runtime.processes.kept_outputs import Outputs
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
+from meshcron.runtime.processes.memory import Excess, Limited, MemoryWatch
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
 from meshcron.runtime.processes.reaper import Reaper
-from meshcron.runtime.processes.record import Process
+from meshcron.runtime.processes.record import Process, ending_of
+from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
 from meshcron.runtime.processes.starts import Starts
 from meshcron.runtime.processes.table import Table, is_trampoline, process_stat
 from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
+from meshcron.runtime.tasks import seconds_to_look
 
 WATCH_SECONDS = 0.1
-"""How often the outputs of what runs are looked at (PROTOCOL 6, Runner)."""
+"""How often the outputs of what runs are looked at."""
 
 WATCH_FAST_SECONDS = 0.01
-"""The same once one has passed its cap: at 1 GB/s it gains 10 MB in this time."""
+"""How often, once an output has passed its cap: at 1 GB/s it gains 10 MB in this time."""
 
 WATCH_FAST_FOR_SECONDS = 1.0
 """For so long after it last did: who writes so much seldom stops for good."""
+
+ENDS_SECONDS = 0.003
+"""In one turn of the loop no further end of a process is seen to after this time. The kernel tells of it again."""
 
 WATCH_IDLE_SECONDS = 1.0
 """How often orphans are reaped when nothing runs but the agent still has children (a daemon that a job left, or what
@@ -43,6 +51,13 @@ was there before the agent)."""
 START_LATE_TICKS = 100
 """The true start of a process may be later than the one written down, which the spawner could not ask for, by as long
 as a fork takes: a second, generously."""
+
+STOP_GRACE_SECONDS = 10.0
+"""How long a job that was told to end may live on after a restart of the agent."""
+
+MASKED_WITHIN_SECONDS = 2.0
+"""How long the end of a job with secrets waits until its output is masked. A daemon that the job has left may go on
+writing."""
 
 _SHORT = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
 """What passes: it is asked again later. Any other error of a disk stays, and nothing may wait for its end."""
@@ -65,9 +80,13 @@ class Processes:
         output_bytes_max: int = 10 * 1024 * 1024,
         wall_clock_us: Callable[[], int],
         open_files: int | None = None,
+        secrets_key: bytes = b"",
     ) -> None:
-        """`open_files`: the soft limit on open files that jobs get; None = the agent's own."""
+        """`open_files`: the soft limit on open files that jobs get; None = the agent's own. `secrets_key`: opens the
+        secrets of jobs."""
+        self._secrets_key = secrets_key
         self._folders = Folders(folder.absolute())
+        self._disk = DataDisk(folder.absolute().parent)
         self._emit = emit
         self._policy = policy
         self._open_files = open_files
@@ -76,11 +95,14 @@ class Processes:
         self._wall_clock_us = wall_clock_us
         self._starts = Starts(self._folders, self._open_output, self._started, emit, wall_clock_us)
         self._running: dict[str, Process] = {}
+        self._memory = MemoryWatch(self._limited, self._exceeded)
         self._children: dict[int, Process] = {}
         self._table: Table | None = None
         self._reaper: Reaper
         self._watch: asyncio.TimerHandle | None = None
         self._fast_until = 0.0
+        self._ends_until = 0.0
+        """Until when this turn of the loop sees to ends; 0 = it has seen to none."""
         self._loop: asyncio.AbstractEventLoop
         self._shell_reports: bool
         self._adoptions: dict[str, asyncio.TimerHandle] = {}
@@ -94,8 +116,9 @@ class Processes:
         self._loop = asyncio.get_running_loop()
         guard_descriptors()
         become_subreaper()
+        go_before_jobs()
         self._folders.start()
-        planner = Planner(self._policy, User.own(), Tools.found(), self._open_files)
+        planner = Planner(self._policy, User.own(), Tools.found(), self._open_files, self._secrets_key)
         self._starts.start(self._loop, planner)
         self._shell_reports = shell_reports_deaths()
         self._reaper = Reaper(self._ended, self._starts.may_have_made, self._loop.time)
@@ -106,11 +129,13 @@ class Processes:
         for adoption in self._adoptions.values():
             adoption.cancel()
         self._starts.close()
+        self._memory.close()
         if self._watch:
             self._watch.cancel()
-        for process in list(self._running.values()):
-            self._leave(process)
+        for process in self._running.values():
+            self._let_go(process)
             process.output.close()
+        self._running.clear()
         self._outputs.close()
 
     # Starting
@@ -132,25 +157,27 @@ class Processes:
     def _enter(self, process: Process) -> None:
         self._running[process.execution_id] = process
         if process.pidfd >= 0:
-            self._loop.add_reader(process.pidfd, self._exited, process)
+            self._loop.add_reader(process.pidfd, self._readable, process)
+        if process.memory_bytes:
+            self._memory.begin(self._loop)
 
     # Finding again
 
-    def adopt(self, execution_id: str, pid: int, process_start: int) -> None:
+    def adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int = 0) -> None:
         """Find out what became of a process of an earlier session (`effects.AdoptProcess`)."""
         self._adoptions.pop(execution_id, None)
         try:
-            self._adopt(execution_id, pid, process_start)
+            self._adopt(execution_id, pid, process_start, memory_bytes)
         except OSError as error:
             if error.errno not in _SHORT:
                 self._emit(ProcessLost(execution_id, f"what is left of it cannot be read: {error.strerror}"))
                 return
             # Later, for nobody asks again.
             self._adoptions[execution_id] = self._loop.call_later(
-                WATCH_SECONDS, self.adopt, execution_id, pid, process_start
+                WATCH_SECONDS, self.adopt, execution_id, pid, process_start, memory_bytes
             )
 
-    def _adopt(self, execution_id: str, pid: int, process_start: int) -> None:
+    def _adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int) -> None:
         if self._is_open(execution_id):
             return
         try:
@@ -160,13 +187,21 @@ class Processes:
             self._emit(ProcessLost(execution_id, "there is no trace of it: the agent ended before it started it"))
             return
         status = read_status(Path(folder, "status"), execution_id)
+        stopped = self._folders.stop_mark(execution_id).exists()
         process = self._find(execution_id, folder, pid, process_start) if status.code is None else None
-        if process:
-            self._enter(process)
-            self._watch_within(WATCH_SECONDS)
-            self._emit(ProcessStarted(execution_id, process.pid, process.start, started_wall_us))
+        if process is None:
+            process = Process(
+                execution_id, pid if stopped else 0, process_start, -1, self._open_output(folder), over=True
+            )
+        process.stopped, process.memory_bytes = stopped, memory_bytes
+        if process.over and not self._survives(process):
+            self._conclude(process, started_wall_us)
             return
-        self._conclude(Process(execution_id, 0, 0, -1, self._open_output(folder)), started_wall_us)
+        self._enter(process)
+        self._watch_within(WATCH_SECONDS)
+        self._emit(ProcessStarted(execution_id, process.pid, process.start, started_wall_us))
+        if stopped:  # the agent that would have sent KILL is gone
+            self._loop.call_later(STOP_GRACE_SECONDS, self.signal, execution_id, True)
 
     def _find(self, execution_id: str, folder: str, pid: int, process_start: int) -> Process | None:
         """The living trampoline of an execution, held by a pidfd: from then on its number cannot become another's."""
@@ -220,6 +255,9 @@ class Processes:
             table = self._processes()
         except OSError:  # no descriptor left to look with, and nobody asks again: hunt and insist look later
             table = None
+        if not process.stopped:
+            with suppress(OSError):  # a full disk must not keep a job alive
+                self._folders.stop_mark(execution_id).touch()
         if force:
             process.signal(signal.SIGKILL, table)
             process.hunt(self._loop, self._processes)
@@ -228,6 +266,18 @@ class Processes:
             process.insist(self._loop, self._processes)
 
     # Ending
+
+    def _readable(self, process: Process) -> None:
+        """The kernel says that a trampoline has ended, and says so in each turn until it is seen to."""
+        now = self._loop.time()
+        if not self._ends_until:
+            self._ends_until = now + ENDS_SECONDS
+            self._loop.call_soon(self._allow_ends)
+        if now < self._ends_until:
+            self._exited(process)
+
+    def _allow_ends(self) -> None:
+        self._ends_until = 0.0
 
     def _exited(self, process: Process) -> None:
         """The trampoline is no more: reap it where it is ours."""
@@ -238,11 +288,35 @@ class Processes:
                 pid, process.waited = process.pid, None
             if not pid:
                 return
-        self._leave(process)
+        process.over = True
+        self._let_go(process)
+        if self._survives(process):
+            self._watch_within(WATCH_FAST_SECONDS)
+        else:
+            self._finish(process)
+
+    def _survives(self, process: Process) -> bool:
+        """Whether an execution that was told to end goes on without its trampoline: a program of it ignores TERM.
+
+        An execution that ends by itself ends with its trampoline: a job may leave a daemon behind.
+        """
+        if not process.stopped:
+            return False
+        try:
+            return process.has_survivors(self._processes())
+        except OSError:  # no descriptor left to look with: the next look will tell
+            return True
+
+    def _finish(self, process: Process) -> None:
+        process.masked_by = process.masked_by or self._loop.time() + MASKED_WITHIN_SECONDS
+        if process.output.is_being_masked() and self._loop.time() < process.masked_by:
+            self._watch_within(WATCH_FAST_SECONDS)  # it finishes this one: the trampoline is over
+            return
+        del self._running[process.execution_id]
         self._conclude(process)
 
-    def _leave(self, process: Process) -> None:
-        self._running.pop(process.execution_id, None)
+    def _let_go(self, process: Process) -> None:
+        """Close what tells the end of a trampoline."""
         self._children.pop(process.pid, None)
         if process.pidfd >= 0:
             self._loop.remove_reader(process.pidfd)
@@ -260,14 +334,35 @@ class Processes:
                 self._loop.call_later(WATCH_SECONDS, self._conclude, process, started_wall_us)
                 return
             ending, why = None, f"its process is gone, and its exit status cannot be read: {error.strerror}"
+        writer = process.uid if process.child else None
+        if ending and ending.exit_code and not process.why and self._disk.is_full(writer):
+            process.why = f"exit code {ending.exit_code}; {self._disk.warning()}"
+        if process.stopped:
+            with suppress(OSError):
+                self._folders.stop_mark(process.execution_id).unlink(missing_ok=True)
+        remove_files(process.execution_id)
         self._outputs.settle(process)
         self._watch_within(WATCH_SECONDS)
         if ending:
-            self._emit(ProcessEnded(process.execution_id, ending, started_wall_us))
+            self._emit(ProcessEnded(process.execution_id, ending, started_wall_us, process.why))
         else:
             self._emit(ProcessLost(process.execution_id, why))
 
     # Watching
+
+    def _limited(self) -> list[Limited]:
+        """What runs with a limit on its memory."""
+        return [
+            Limited(process.execution_id, process.quarry(), process.known, process.memory_bytes)
+            for process in self._running.values()
+            if process.memory_bytes
+        ]
+
+    def _exceeded(self, excess: Excess) -> None:
+        process = self._running.get(excess.execution_id)
+        if process and not process.why:
+            process.why = str(excess)
+            self.signal(excess.execution_id, force=True)
 
     def _watch_within(self, seconds: float) -> None:
         when = self._loop.time() + seconds
@@ -281,8 +376,10 @@ class Processes:
         self._watch = None
         parent = self._reaper.look()
         written, fast = self._outputs.look()
-        for process in self._running.values():
+        for process in list(self._running.values()):
             fast |= process.keep_bounded()
+            if process.over and not self._survives(process):
+                self._finish(process)
         if fast:
             self._fast_until = self._loop.time() + WATCH_FAST_FOR_SECONDS
         if self._loop.time() < self._fast_until:
@@ -290,7 +387,7 @@ class Processes:
         elif self._running or written:
             self._watch_within(WATCH_SECONDS)
         elif parent:
-            self._watch_within(WATCH_IDLE_SECONDS)
+            self._watch_within(seconds_to_look(WATCH_IDLE_SECONDS, self._loop.time()))
 
     def _ended(self, pid: int) -> bool:
         process = self._children.get(pid)

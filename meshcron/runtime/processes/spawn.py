@@ -8,13 +8,17 @@ run up to its exec, on a busy machine for milliseconds, and os.posix_spawn keeps
 from __future__ import annotations
 
 import ctypes
+import fcntl
 import os
 import signal
+import sys
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from typing import Self
 
+from meshcron.runtime.processes import mask_output
 from meshcron.runtime.processes.launch import Plan
+from meshcron.runtime.processes.mask_output import VALUES_FD
 from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD
 
 _PR_SET_CHILD_SUBREAPER = 36
@@ -64,24 +68,55 @@ def spawn(plan: Plan, folder: str) -> int:
     Returns when it has been exec'ed; other threads run meanwhile. Raises OSError when that failed: then nothing ran.
     """
     payload = _memory_file("payload", plan.payload) if plan.payload else -1
-    script = -1
+    script = masked = -1
     try:
+        masked = _masked(plan, f"{folder}/output") if plan.secrets.masked else -1
         script = _memory_file("job", plan.script) if plan.script else -1
         with _FileActions() as actions:
             if plan.payload:
                 actions.dup2(payload, 0)
             else:
                 actions.open(0, os.devnull, os.O_RDONLY, 0)
-            actions.open(1, f"{folder}/output", os.O_WRONLY | os.O_APPEND, 0)
+            if masked >= 0:
+                actions.dup2(masked, 1)
+            else:
+                actions.open(1, f"{folder}/output", os.O_WRONLY | os.O_APPEND, 0)
             actions.open(2, f"{folder}/status", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
             if plan.script:
                 actions.dup2(script, JOB_SCRIPT_FD)
             environment = (f"{name}={value}" for name, value in plan.env.items())
             return _posix_spawn(plan.argv, environment, actions)
     finally:
-        for fd in (payload, script):
+        for fd in (payload, script, masked):
             if fd >= 0:
                 os.close(fd)
+
+
+def _masked(plan: Plan, output: str) -> int:
+    """Start the program that masks the secrets in an output. Returns the descriptor to write to. The program holds a
+    lock on the file until it has written everything (`OutputFile.is_being_masked`). Raises OSError."""
+    reading, writing = os.pipe2(os.O_CLOEXEC)
+    file = values = -1
+    try:
+        file = os.open(output, os.O_WRONLY | os.O_APPEND | os.O_CLOEXEC)
+        fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        values = _memory_file("masked", "\n".join(value.hex() for value in plan.secrets.masked).encode())
+        if plan.gid is not None:  # so that the job may open /dev/stdout
+            os.fchown(writing, plan.uid, plan.gid)
+        with _FileActions() as actions:
+            actions.dup2(reading, 0)
+            actions.dup2(file, 1)
+            actions.open(2, os.devnull, os.O_WRONLY, 0)
+            actions.dup2(values, VALUES_FD)
+            _posix_spawn([sys.executable, "-I", "-S", mask_output.__file__], (), actions)
+    except OSError:
+        os.close(writing)
+        raise
+    finally:
+        for fd in (reading, file, values):
+            if fd >= 0:
+                os.close(fd)
+    return writing
 
 
 def _posix_spawn(argv: Sequence[str], environment: Iterable[str], actions: _FileActions) -> int:

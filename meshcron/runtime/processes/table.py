@@ -10,6 +10,7 @@ import os
 import signal
 from collections import defaultdict
 from collections.abc import Iterable
+from contextlib import suppress
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -52,6 +53,24 @@ def process_stat(pid: int) -> ProcessStat | None:
         return None
     finally:
         os.close(fd)
+
+
+def threads_of(uid: int) -> int:
+    """How many threads run as a user: the kernel compares this number with the limit on processes (RLIMIT_NPROC).
+
+    Takes some 20 us for each process of the machine.
+    """
+    count, own = 0, b"\nUid:\t%d\t" % uid
+    for pid in _pids():
+        with suppress(OSError):  # the process is gone
+            fd = os.open(f"/proc/{pid}/status", os.O_RDONLY | os.O_CLOEXEC)
+            try:
+                status = os.read(fd, _READ_BYTES)
+            finally:
+                os.close(fd)
+            if own in status:
+                count += int(status.partition(b"\nThreads:\t")[2].split(maxsplit=1)[0])
+    return count
 
 
 def children() -> list[ProcessStat]:
@@ -180,6 +199,16 @@ class Table:
             for stat in found
             if stat.pid in self._by_pid and stat.pid != 1 and stat.session != own_session and stat.start >= quarry.start
         )
+
+    def left_behind(self, session: int, start: int) -> frozenset[ProcessStat]:
+        """The processes of a session whose leader, started at `start`, is gone.
+
+        The kernel gives the leader's number to a new process only when the whole session is gone. So where a process
+        has that number, the session is another one. Session 0 is the kernel's.
+        """
+        if session == 0 or session in self._by_pid:
+            return frozenset()
+        return frozenset(stat for stat in self._by_session[session] if stat.start >= start)
 
     def _orphans(self, quarry: Quarry) -> list[ProcessStat]:
         """Those whose parent is gone: children of the agent, of process 1, or of whoever inherits in between."""

@@ -1,7 +1,7 @@
 """The shell script between the agent and a job's process, and what it leaves behind.
 
 A restarted agent is no parent of its jobs and can never wait() for them, so a small shell runs each command as its
-child and writes down how it ended (PROTOCOL 6, Runner). Its argument vector names the execution's folder, by which a
+child and writes down how it ended. Its argument vector names the execution's folder, by which a
 later session finds it; its standard error is the status file, its standard output the job's output.
 
 The status file is only appended to: a folder, and the file in it, serve one execution after another (see
@@ -54,7 +54,7 @@ class Exit:
 
 
 @dataclass(frozen=True, slots=True)
-class Status:
+class StatusFile:
     """What a status file says about one execution. `code` None: the trampoline has not finished, or never will."""
 
     code: int | None
@@ -77,7 +77,7 @@ def job_script(env: Mapping[str, str], folders: Sequence[str], words: Sequence[s
     return "\n".join(lines).encode("utf-8", "surrogateescape")
 
 
-def read_status(path: Path, execution_id: str) -> Status:
+def read_status(path: Path, execution_id: str) -> StatusFile:
     """What the status file at `path` holds about the execution; a file that is not there says nothing."""
     try:
         with path.open("rb") as file:
@@ -85,22 +85,22 @@ def read_status(path: Path, execution_id: str) -> Status:
             file.seek(max(0, size - STATUS_READ_BYTES))
             return parse_status(file.read(), execution_id)
     except FileNotFoundError:
-        return Status(None, "")
+        return StatusFile(None, "")
 
 
-def parse_status(data: bytes, execution_id: str) -> Status:
+def parse_status(data: bytes, execution_id: str) -> StatusFile:
     """The last execution's part of a status file; it counts only if its line carries `execution_id`."""
     parts = _END_LINE.split(data.decode(errors="replace"))
     # parts: text, code, id, text, code, id, ..., text after the last end line
     if len(parts) >= 4 and parts[-2] == execution_id:
-        return Status(int(parts[-3]), parts[-4].strip())
-    return Status(None, parts[-1].strip())
+        return StatusFile(int(parts[-3]), parts[-4].strip())
+    return StatusFile(None, parts[-1].strip())
 
 
 _END_LINE = re.compile(r"^([0-9]{1,3}) ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 
 
-def exit_of(waited: int | None, status: Status, shell_reports: bool) -> Exit | None:
+def exit_of(waited: int | None, status: StatusFile, shell_reports: bool) -> Exit | None:
     """How a command ended; None when nobody can know.
 
     `waited` is the trampoline's wait status where this agent was its parent, `status` what its file says. A shell's

@@ -1,28 +1,28 @@
 """What an operator does to a data directory while its agent is down: go on alone, or with what is whole of it.
 
-Either leaves a marker, by which the next start opens a new generation and records what may be lost (PROTOCOL 2).
+Either leaves a marker, by which the next start opens a new generation and records what may be lost.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import time
 from collections.abc import Sequence
 from pathlib import Path
 
 from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
-from meshcron.messages import GateMessage, Welcome, generation_number
-from meshcron.model import SECOND_US
+from meshcron.ledger_messages import generation_number
+from meshcron.messages import GateMessage, Welcome
 from meshcron.net.keys import ClusterKey, find_key
-from meshcron.runtime import clock
 from meshcron.runtime.credentials import new_identity
 from meshcron.runtime.recovery import quarantine
 from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery, begin_recovery, recovery
 from meshcron.runtime.recovery.survivors import Held, Inquiry, held, why_not
 from meshcron.store.directory import NODE_FILE, DataDirectory, machine_id
+from meshcron.store.errors import words
 from meshcron.store.log import LogBase
-from meshcron.store.refusals import words
 from meshcron.store.salvage import salvage as salvage_files
 from meshcron.store.store import Store
 from meshcron.values import Address
@@ -80,7 +80,7 @@ def salvage(folder: Path) -> str:
     _refuse_unused(folder)
     directory.lock()
     try:
-        label = str(clock.wall_clock_us() // SECOND_US)
+        label = str(int(time.time()))
         before = _begun(folder)
         # First: a crash or a full disk in between must not let the agent go on as if nothing were lost.
         begin_recovery(folder, Recovery("salvaged"))

@@ -15,16 +15,13 @@ import structlog
 from msgspec import Struct
 
 from meshcron.errors import StartRefused
-from meshcron.files import LOCAL_FILE
-from meshcron.model import SECOND_US
-from meshcron.runtime import clock
+from meshcron.files import LOCAL_FILE, PRIVATE_FOLDER_MODE, sync_folder
 from meshcron.runtime.credentials import ADMIN_FILE, new_identity, write_private
 from meshcron.runtime.recovery import marker
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE
 from meshcron.store.database import DATABASE
 from meshcron.store.directory import DataDirectory, machine_id
-from meshcron.store.files import PRIVATE_FOLDER_MODE, sync_folder
-from meshcron.store.refusals import words
+from meshcron.store.errors import words
 from meshcron.store.store import HARD_STATE
 
 PLAN_FILE = "set-aside"
@@ -33,7 +30,7 @@ PLAN_FILE = "set-aside"
 log = structlog.get_logger("meshcron")
 
 
-class Plan(Struct, frozen=True):
+class Quarantine(Struct, frozen=True):
     """What that file says."""
 
     why: str
@@ -46,10 +43,10 @@ class Plan(Struct, frozen=True):
 def begin(folder: Path, node_id: str, why: str) -> Path:
     """The agent of this folder, whose node id is `node_id`, joins anew: `finish` follows, at the next start if need be.
     Durable when this returns where the files will lie. Raises OSError."""
-    stamp = datetime.fromtimestamp(clock.wall_clock_us() // SECOND_US, UTC).strftime("%Y%m%dT%H%M%SZ")
+    stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ")
     names = (f"{PLAN_FILE}-{stamp}" + (f"-{n}" if n else "") for n in count())
     free = next(name for name in names if not (folder / name).exists())
-    write_private(folder / PLAN_FILE, msgspec.json.encode(Plan(why, free, node_id)).decode() + "\n")
+    write_private(folder / PLAN_FILE, msgspec.json.encode(Quarantine(why, free, node_id)).decode() + "\n")
     return folder / free
 
 
@@ -64,7 +61,7 @@ def finish(folder: Path) -> None:
     try:
         if is_begun(folder):
             directory.lock()
-            _finish(directory, msgspec.json.decode((folder / PLAN_FILE).read_bytes(), type=Plan))
+            _finish(directory, msgspec.json.decode((folder / PLAN_FILE).read_bytes(), type=Quarantine))
     except (msgspec.MsgspecError, UnicodeDecodeError):
         raise StartRefused(f"{folder / PLAN_FILE} is garbled: put a new data directory in this one's place") from None
     except OSError as error:
@@ -73,7 +70,7 @@ def finish(folder: Path) -> None:
         directory.close()
 
 
-def _finish(directory: DataDirectory, plan: Plan) -> None:
+def _finish(directory: DataDirectory, plan: Quarantine) -> None:
     folder, aside = directory.path, directory.path / plan.folder
     if directory.node_id == plan.node_id:
         directory.rename(new_identity())

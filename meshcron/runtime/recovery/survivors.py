@@ -1,4 +1,4 @@
-"""Whether a survivor may go on alone: what it holds itself, and what the others say at their gates (PROTOCOL 2).
+"""Whether a survivor may go on alone: what it holds itself, and what the others say at their gates.
 
 Offline: its own agent is stopped, so nobody but us speaks in its name.
 """
@@ -11,10 +11,12 @@ from collections.abc import Iterable
 from msgspec import Struct
 
 from meshcron.core.catalog.state import State
-from meshcron.core.ledger.ledger import Ledger
+from meshcron.core.ledger.ledger import RaftLedger
+from meshcron.core.members.places import hosts_of
 from meshcron.core.settings import NOWHERE
 from meshcron.core.timing import LAN
-from meshcron.messages import GateMessage, Hello, Profile, Refused, Welcome, generation_number, next_generation
+from meshcron.ledger_messages import generation_number, next_generation
+from meshcron.messages import GateMessage, Hello, Profile, Refused, Welcome
 from meshcron.net.gate import Gate
 from meshcron.net.interfaces import interface_addresses
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey
@@ -22,7 +24,7 @@ from meshcron.protocol import VOCABULARY
 from meshcron.rows import Loaded
 
 LOOK_SECONDS = 3.0
-"""So long mDNS is listened to: agents answer within a second. A gate that is known has two seconds more."""
+"""How long to listen to mDNS: agents answer within a second. A gate that is known has two seconds more."""
 
 
 class Held(Struct, frozen=True):
@@ -35,7 +37,7 @@ class Held(Struct, frozen=True):
     last: tuple[int, int]
     """Term and index of the log's last entry."""
     names: dict[str, str]
-    """Of the members, by node id."""
+    """Names of the members, by node id."""
 
     @property
     def next_generation(self) -> int:
@@ -46,7 +48,7 @@ class Held(Struct, frozen=True):
 def held(loaded: Loaded, node_id: str) -> Held:
     """Read it as the agent would."""
     state = State.load(loaded)
-    ledger = Ledger(
+    ledger = RaftLedger(
         node_id, LAN, loaded, state.applied, priority_of=lambda _: 0, mark_cluster_us=lambda: loaded.mark.cluster_us
     )
     return Held(
@@ -96,7 +98,7 @@ def _why_not_beside(ours: Held, other: Welcome) -> str:
 class Inquiry:
     """Knocks at every gate that is named, announced, or told of by those that answer."""
 
-    def __init__(self, ours: Held, public_key: str, session: int, key: ClusterKey) -> None:
+    def __init__(self, ours: Held, public_key: str, incarnation: int, key: ClusterKey) -> None:
         self._ours = ours
         self._fingerprint = key.fingerprint
         name = ours.names.get(ours.node_id, "")
@@ -107,10 +109,10 @@ class Inquiry:
             endpoint=NOWHERE,
             tags={},
             facts={},
-            session=session,
+            incarnation=incarnation,
             protocol=VOCABULARY.protocol,
         )
-        self._hello = Hello(profile, ours.cluster, ours.generation, virgin=False)
+        self._hello = Hello(profile, ours.cluster, ours.generation, unused=False)
         self._gate = Gate(
             key=None,
             pair=key.curve_pair(GATE_CLIENT),
@@ -144,7 +146,7 @@ class Inquiry:
         discovery = Discovery(
             fingerprint=self._fingerprint,
             node_id=self._ours.node_id,
-            session=0,
+            incarnation=0,
             gate_port=0,
             addresses=interface_addresses(interfaces),
             found=lambda _, host, port: self._learn(host, port),
@@ -164,4 +166,5 @@ class Inquiry:
         self._answers.append(answer)
         for one in answer.members if isinstance(answer, Welcome) else ():
             if one.endpoint is not None and one.node_id != self._ours.node_id:
-                self._learn(one.endpoint.host, one.endpoint.gate_port)
+                for place in hosts_of(one):
+                    self._learn(place, one.endpoint.gate_port)

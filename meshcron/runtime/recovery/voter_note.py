@@ -1,8 +1,8 @@
-"""Whether the cluster goes on without this agent, when its database cannot tell who the others are (PROTOCOL 2).
+"""Notes where the other voters are, and asks them whether one of them leads the cluster without this agent.
 
-While the agent runs it keeps a note of where the other voters are reached. A start that finds the database damaged or
-rolled back asks them: one that is led, by a majority without this agent, needs nothing of what lies here. Where nobody
-says so, as after a power cut that damaged all disks alike, an operator has to choose what to go on from.
+The agent writes the note while it runs, and each start knocks at the gates in it. A start that finds the database
+damaged or older than it should be asks there, because the database cannot tell who the others are. What follows from
+their answers is decided in damaged_database.py.
 """
 
 from __future__ import annotations
@@ -16,10 +16,12 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.core.agent import Agent
+from meshcron.core.members.places import hosts_of
 from meshcron.messages import GateMessage, MemberInfo, Welcome
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.credentials import write_private
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS, Held, Inquiry
+from meshcron.runtime.tasks import next_look
 from meshcron.store.directory import Identity
 
 OTHERS_FILE = "others"
@@ -48,16 +50,26 @@ def noted(folder: Path) -> Others | None:
         return None
 
 
+def gates(folder: Path) -> tuple[tuple[str, int], ...]:
+    """Where the other voters' gates were when this agent last ran; empty where nothing is noted."""
+    try:
+        known = noted(folder)
+    except OSError:
+        return ()
+    return known.gates if known is not None else ()
+
+
 def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before: Others | None) -> Others | None:
     """What is to be noted after `before`; None where nobody else votes. One not heard since the start may be where it
     was."""
     if not cluster or not members:
         return before
-    places = [one.endpoint for one in members if one.voter and one.node_id != node_id]
-    gates = {(place.host, place.gate_port) for place in places if place is not None}
-    if None in places and before is not None and before.cluster == cluster:
-        gates.update(before.gates)
-    return Others(cluster, tuple(sorted(gates))) if gates else None
+    voters = [one for one in members if one.voter and one.node_id != node_id]
+    places = {(host, one.endpoint.gate_port) for one in voters if one.endpoint is not None for host in hosts_of(one)}
+    unknown = any(one.endpoint is None for one in voters)
+    if unknown and before is not None and before.cluster == cluster:
+        places.update(before.gates)
+    return Others(cluster, tuple(sorted(places))) if places else None
 
 
 async def keep_noted(folder: Path, agent: Agent, node_id: str) -> None:
@@ -69,7 +81,7 @@ async def keep_noted(folder: Path, agent: Agent, node_id: str) -> None:
             with suppress(OSError):  # a full disk is told of elsewhere
                 await asyncio.to_thread(_write, folder, found)
                 written = found
-        await asyncio.sleep(NOTE_SECONDS)
+        await next_look(NOTE_SECONDS)
 
 
 def _write(folder: Path, found: Others | None) -> None:
@@ -96,7 +108,7 @@ async def leader_without(
 
 
 def leads_without(node_id: str, cluster: str, answer: GateMessage) -> str:
-    """Whom the answerer takes for the leader, where that one has a majority without `node_id`; else ""."""
+    """The leader as the answering agent knows it, where that one has a majority without `node_id`; else ""."""
     if not isinstance(answer, Welcome) or answer.cluster != cluster:
         return ""
     voters = {one.node_id: one.name for one in answer.members if one.voter}

@@ -13,6 +13,8 @@ from meshcron.store.directory import machine_id
 from meshcron.store.store import Store
 from tests.integration.agent.real_agent import RealAgent, contents, refusal, wait_for
 
+pytestmark = pytest.mark.slow
+
 
 @pytest.fixture
 def joined(agent: RealAgent, tmp_path: Path) -> Iterator[RealAgent]:
@@ -51,7 +53,7 @@ def test_what_is_given_counts_and_what_is_kept_stays(agent: RealAgent) -> None:
     agent.stop()
     agent.start()
     assert fingerprint(agent) == kept.fingerprint
-    assert agent.log.count("the cluster key that was given counts") == 1
+    assert agent.log.count("found two different cluster keys") == 1
 
 
 def test_no_new_key_for_an_agent_of_a_cluster(agent: RealAgent, tmp_path: Path) -> None:

@@ -1,4 +1,4 @@
-"""Damaged files (FAULTS 24): the agent says so and touches nothing; `meshcron recover --salvage` goes on with what is
+"""Damaged files (fault 24): the agent says so and touches nothing; `meshcron recover --salvage` goes on with what is
 whole, and what may be missing is on record as lost."""
 
 from __future__ import annotations
@@ -9,8 +9,12 @@ import sqlite3
 from contextlib import closing
 from pathlib import Path
 
+import pytest
+
 from tests.integration.agent.real_agent import RealAgent, contents, meshcron, refusal, until_there, wait_for
 from tests.integration.agent.ticks import Ticks
+
+pytestmark = pytest.mark.slow
 
 WAL_HEADER_BYTES = 32
 FRAME_BYTES = 24 + 4096

@@ -1,4 +1,4 @@
-"""A real file system that is full (FAULTS 22). Needs root for a tmpfs of its own."""
+"""A real file system that is full (fault 22). Needs root for a tmpfs of its own."""
 
 from __future__ import annotations
 
@@ -131,6 +131,20 @@ def test_it_is_too_small_for_a_first_start(disk: Disk, agent: RealAgent) -> None
     subprocess.run(["mount", "-o", f"remount,size={4 * MIB}", disk.mount], check=True)
     agent.start()
     agent.add("first")
+
+
+@pytest.mark.parametrize("disk", [40 * MIB], indirect=True)
+def test_a_full_disk_is_told_everywhere(disk: Disk, agent: RealAgent) -> None:
+    """A log file of somebody else fills the disk: the status, its warnings and /ready say so, until there is room."""
+    agent.start()
+    disk.fill()
+    full = f"the disk of {agent.folder} is full: free some space"
+    assert full in agent.call("GET", "/v1/")["mesh"]["warnings"]
+    ready = agent.client("GET", "/ready")
+    assert ready.status == 503
+    assert full in str(ready.json)
+    disk.clear()
+    assert agent.client("GET", "/ready").status == 200
 
 
 @pytest.mark.parametrize("disk", [40 * MIB], indirect=True)

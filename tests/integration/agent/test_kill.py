@@ -12,6 +12,8 @@ import pytest
 from tests.integration.agent.real_agent import RealAgent, wait_for
 from tests.integration.agent.ticks import Ticks, seconds_of
 
+pytestmark = pytest.mark.slow
+
 LONG_SECONDS = 18
 """Some ticks then are neither armed (3 s ahead) nor so young that they run late (10 s)."""
 
@@ -51,7 +53,6 @@ def burst(agent: RealAgent) -> list[int]:
     return ticks
 
 
-@pytest.mark.slow
 def test_five_kills_in_two_minutes(agent: RealAgent, tmp_path: Path) -> None:
     """The full dose. Once it is away for 18 s: of its ticks in that time those run, late, that were armed or are no
     older than 10 s, and the rest are one range, recorded as skipped. A job whose ticks are all older is caught up with

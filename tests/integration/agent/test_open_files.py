@@ -1,4 +1,4 @@
-"""An agent whose descriptors are wanted by everybody (FAULTS 26)."""
+"""An agent whose descriptors are wanted by everybody (fault 26)."""
 
 from __future__ import annotations
 
@@ -7,6 +7,8 @@ import time
 from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import urlsplit
+
+import pytest
 
 from tests.integration.agent.real_agent import RealAgent, wait_for
 
@@ -21,6 +23,7 @@ CPU_SHARE_MAX = 0.3
 """Of a processor, of an agent that is flooded and has one job a second; it was 45 % and a megabyte of log a second."""
 
 
+@pytest.mark.slow
 def test_26_a_flood_of_silent_connections_leaves_descriptors_for_runs(tmp_path: Path) -> None:
     """Accepting pauses and says so once, runs go on, and when the flood ends the API answers at once."""
     limit = ("/bin/sh", "-c", f'ulimit -n {OPEN_FILES}; exec "$@"', "sh")

@@ -14,7 +14,7 @@ import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.runtime.credentials import new_key
-from tests.integration.agent.real_agent import RealAgent, wait_for
+from tests.integration.agent.real_agent import LOOPBACK, RealAgent, meshcron, wait_for
 from tests.unit.api.api_client import Client
 
 CURVE_PORTS = ("gate_port", "mesh_port", "pub_port")
@@ -92,21 +92,18 @@ def test_four_ports_and_three_speak_curve_only(agent: RealAgent) -> None:
 
 
 def test_another_key_stays_outside_and_both_say_so(agent: RealAgent, tmp_path: Path) -> None:
-    """Told where our gate is, it knocks in vain: our counter rises, and its own log tells its operator in one line
-    what is wrong, however often it tries."""
-    before = refused(agent, "gate", "handshake")
-    stranger = joined(agent, tmp_path / "stranger")
-    stranger.start(MESHCRON_KEY=new_key().text)
-    try:
-        wait_for(lambda: stranger.client("GET", "/ready").status == 200, "a cluster of its own")
-        wait_for(lambda: refused(stranger, "own_knock", "another_key") >= 3, "three knocks")
-        assert refused(agent, "gate", "handshake") >= before + 3
-        line = f"the gate at 127.0.0.1:{agent.record['gate_port']} does not accept this key: another cluster's?"
-        assert stranger.log.count(line) == 1
-        assert agent.log.count("knocks refused") == 1
-        assert metrics(agent)["meshcron_members", "alive"] == 1
-    finally:
-        stranger.kill()
+    """Told to join where our gate is, it knocks in vain and ends: its last line says what is wrong and what to do. Our
+    counter rises, and our log tells it once."""
+    before, gate = refused(agent, "gate", "handshake"), f"127.0.0.1:{agent.record['gate_port']}"
+    folder = tmp_path / "stranger"
+    done = meshcron("up", "--data-dir", folder, *LOOPBACK, "--join", gate, MESHCRON_KEY=new_key().text)
+    assert done.returncode == 1
+    assert f"the gate at {gate} does not accept this key: another cluster's?" in done.stderr
+    assert done.stderr.splitlines()[-1].startswith("meshcron: --join: the agent there does not accept the key from")
+    assert "ready at" not in done.stdout
+    assert refused(agent, "gate", "handshake") >= before + 3
+    assert agent.log.count("knocks refused") == 1
+    assert metrics(agent)["meshcron_members", "alive"] == 1
 
 
 def test_what_a_worker_s_machine_opens(agent: RealAgent, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from meshcron.config import Config, Machine, load
-from meshcron.main import Process
+from meshcron.main import AgentProcess
 from meshcron.rows import Loaded
 from meshcron.store.store import Store
 
@@ -45,6 +45,6 @@ def test_what_a_start_has_read_is_let_go_of(tmp_path: Path, monkeypatch: pytest.
         return 0
 
     monkeypatch.setattr(Store, "open", open_)
-    monkeypatch.setattr(Process, "_serve", serve)
-    assert asyncio.run(Process(config(tmp_path / "data"), lambda: config(tmp_path / "data")).live()) == 0
+    monkeypatch.setattr(AgentProcess, "_serve", serve)
+    assert asyncio.run(AgentProcess(config(tmp_path / "data"), lambda: config(tmp_path / "data")).live()) == 0
     assert held == [None]

@@ -19,6 +19,8 @@ from meshcron.net.keys import ClusterKey, _checksum
 from meshcron.store.hard_state import _slot  # what a newer version writes is made as this one would
 from tests.integration.agent.real_agent import RealAgent, contents, meshcron, refusal
 
+pytestmark = pytest.mark.slow
+
 KEY = ClusterKey(secrets.token_bytes(32)).text
 """A right one, for tests that spoil it."""
 
@@ -77,7 +79,8 @@ KEY_FILES = {
     "a wrong letter": (b"mk1-" + b"1" * 56, "has a letter that is none of a-z, 2-7"),
     "mistyped": (KEY[:-1].encode() + (b"b" if KEY[-1] == "a" else b"a"), "is mistyped"),
     "guessable": (guessable(), "follows a pattern anyone may guess"),
-    "not text": (b"\xff\xfe\x00k", "is not text"),
+    "saved as UTF-16": (KEY.encode("utf-16"), "is saved as UTF-16; save it as UTF-8"),
+    "not text": (b"\xc3\x28k", "is not UTF-8 at byte 0"),
 }
 
 

@@ -1,5 +1,5 @@
 """What nobody should send, sent to a real agent: every refusal names the field and the remedy, nothing of it is
-stored, and the agent goes on as if nothing had been said (FAULTS 36, 37, 41, 42, 43)."""
+stored, and the agent goes on as if nothing had been said (faults 36, 37, 41, 42, 43)."""
 
 from __future__ import annotations
 
@@ -67,7 +67,8 @@ def agent(real: RealAgent) -> Iterator[RealAgent]:
 
 def told(agent: RealAgent) -> list[Any]:
     """All that a write could have changed."""
-    return [agent.call("GET", path) for path in ("/v1/jobs", "/v1/tokens", "/v1/history", "/v1/members")]
+    members = [one | {"load": 0, "heard_ms": 0} for one in agent.call("GET", "/v1/members")]
+    return [members, *(agent.call("GET", path) for path in ("/v1/jobs", "/v1/tokens", "/v1/history"))]
 
 
 def names(agent: RealAgent) -> set[str]:
@@ -298,10 +299,12 @@ def test_headers_of_a_write(agent: RealAgent) -> None:
     for write in ("PUT /v1/jobs/kept", "PATCH /v1/jobs/kept", "DELETE /v1/jobs/kept", "POST /v1/jobs"):
         method, path = write.split()
         body = None if method == "DELETE" else KEPT
-        for tag in ("7", 'W/"7"', '"x"', '"1", "2"', '"' + "9" * 30 + '"'):
+        for tag in ("7", '"1" "2"', '"1'):
             error = refused(agent.client(method, path, body, {"If-Match": tag}), tag)
             assert error["field"] == "If-Match"
             assert error["hint"]
+        for tag in ('W/"7"', '"x"', '"999998", "999999"', '"' + "9" * 30 + '"'):
+            assert agent.client(method, path, body, {"If-Match": tag}).status == 412, (write, tag)
         error = refused(agent.client(method, path, body, {"Idempotency-Key": "x" * 257}), write)
         assert error["field"] == "Idempotency-Key"
 
@@ -329,9 +332,11 @@ OTHER_TONGUES = {
 
 @pytest.mark.parametrize("what", OTHER_TONGUES)
 def test_other_tongues(agent: RealAgent, what: str) -> None:
-    """Somebody else's protocol on our port: an answer in ours or none, and the connection ends."""
+    """Somebody else's protocol on our port: an answer in ours or none, and the connection ends. A long line is a header
+    that is too large; a client that still sends may lose the answer."""
     received = exchanged(agent, OTHER_TONGUES[what])
-    assert received == b"" or answer_of(received).status == 400
+    too_large = len(OTHER_TONGUES[what]) > 65536
+    assert received == b"" or answer_of(received).status in ({400, 431} if too_large else {400})
 
 
 def exchanged(agent: RealAgent, data: bytes) -> bytes:

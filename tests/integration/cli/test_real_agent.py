@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import re
-import shutil
 import signal
 import subprocess
 import sys
@@ -111,7 +109,7 @@ def test_a_first_job(cli: Cli) -> None:
     assert cli("ls").stderr.startswith("no jobs yet: meshcron add")
     added = cli("add", "hello", "@every 1s", "--", "echo", "hello", "world")
     assert added.returncode == 0, added.stderr
-    assert 'added "hello" on every agent' in added.stdout
+    assert 'added "hello": every' in added.stdout
     assert "hello" in cli("ls").stdout
     wait_for(lambda: data(cli("show", "hello", "--json"))["success_count"])
     assert cli("output", "hello", "--follow").stdout == "hello world\n"  # the last one may just be running
@@ -278,26 +276,21 @@ def test_one_writes_out_a_tag_that_selects(cli: Cli) -> None:
     assert cli("run", "single", "--wait").returncode == 0
 
 
-@pytest.mark.skipif(shutil.which("curl") is None, reason="curl is not installed")
-def test_jobs_are_saved_and_loaded_again(cli: Cli, folder: Path, tmp_path: Path) -> None:
-    """As docs/CLI.md says it, twice; a child's name comes before its parents', here of two generations."""
+def test_jobs_are_saved_and_loaded_again(cli: Cli, tmp_path: Path) -> None:
+    """As docs/operating.md says it, twice; a child's name comes before its parents', here of two generations."""
     more = ("--env", "B=x, y", "--tz", "Europe/Berlin", "--timeout", "5m", "--disabled", "--tag", "role=web:1")
     add(cli, "saved-c", *more, command="echo '$A \\ ü'", schedule="0 3 * * *")
     add(cli, "saved-b", "--parent", "saved-c", "--when", "always", command="true")
     add(cli, "saved-a", "--parent", "saved-b", command="true")
     names = ("saved-a", "saved-b", "saved-c")
-    saved = cli("ls", "saved-", "--json").stdout
-    (tmp_path / "jobs.json").write_text(saved, encoding="utf-8")
-    (tmp_path / "scripts").symlink_to(ROOT / "scripts")
+    listed, saved = cli("ls", "saved-", "--json").stdout, cli("export", *names).stdout
+    (tmp_path / "jobs.yaml").write_text(saved, encoding="utf-8")
     assert cli("rm", *names).returncode == 0
     assert cli("ls", "saved-", "--json").stdout == "[]\n"
-    [block] = re.findall(r"```bash\n(python3 .*?)```", (ROOT / "docs/CLI.md").read_text(encoding="utf-8"), re.DOTALL)
     for _ in range(2):
-        done = subprocess.run(
-            ["bash", "-c", block], cwd=tmp_path, env=environment(folder), capture_output=True, text=True, check=True
-        )
-        assert (done.stdout, done.stderr) == ("", "")
-        assert cli("ls", "saved-", "--json").stdout == saved
+        assert cli("apply", "-f", str(tmp_path / "jobs.yaml")).returncode == 0
+        assert cli("ls", "saved-", "--json").stdout == listed
+        assert cli("export", *names).stdout == saved
     assert cli("rm", *names).returncode == 0
 
 

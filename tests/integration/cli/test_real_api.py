@@ -113,7 +113,7 @@ def test_every_field_is_understood(cli: Cli) -> None:
         ),
         (
             ["history", "--since", "soon"],
-            '--since: "soon" is no time; say 2h (that long ago) or 2030-01-31T12:00:00Z',
+            '--since: "soon" is not a time. Try: 2h, yesterday, 2030-01-31 or "2030-01-31 20:00"',
         ),
         (["add", "x", "60 * * * *", "--", "true"], "schedule: minute 60 is above 59 (column 3); 0-59"),
     ],
@@ -139,3 +139,94 @@ def test_the_cluster(cli: Cli) -> None:
     assert data(cli("status", "--json"))["ready"] is True
     assert "leader" in cli("members").stdout
     assert len(data(cli("members", "--json"))) == 2
+
+
+# ---- jobs as files
+
+JOBS = """\
+jobs:
+- name: backup
+  schedule: 0 3 * * *
+  command: pg_dumpall
+  timeout: 2h
+
+- name: check
+  command: |
+    set -e
+    check-backup
+  parent_jobs:
+  - backup
+"""
+
+
+@pytest.fixture
+def jobs(cli: Cli, tmp_path: Path) -> Iterator[Path]:
+    """A file whose jobs are stored; they go with the test."""
+    file = tmp_path / "jobs.yaml"
+    file.write_text(JOBS)
+    assert cli("apply", "-f", str(file)).stdout.splitlines()[-1] == "2 created"
+    yield file
+    cli("rm", "check", "backup")
+
+
+def test_export_gives_back_what_was_applied(cli: Cli, jobs: Path) -> None:
+    """The same bytes. A second apply changes nothing."""
+    assert cli("export", "backup", "check").stdout == JOBS
+    assert cli("apply", str(jobs)).stdout == "2 unchanged\n"
+
+
+def test_a_difference_is_shown_and_a_wrong_job_keeps_all_from_changing(cli: Cli, jobs: Path) -> None:
+    """With the line of the file."""
+    jobs.write_text(JOBS.replace("2h", "3h"))
+    assert cli("apply", str(jobs), "--dry-run").stdout == "change backup\n  timeout: 2h -> 3h\n"
+    jobs.write_text(JOBS.replace("2h", "3h").replace("parent_jobs", "parents"))
+    refused = cli("apply", str(jobs), code=2)
+    assert f"{jobs}:11: check: parents: is not a key of a job" in refused.stderr
+    assert cli("export", "backup", "check").stdout == JOBS
+
+
+def test_prune_deletes_what_left_the_file(cli: Cli, jobs: Path) -> None:
+    """Not where the files hold no job at all, which is most likely a slip."""
+    jobs.write_text("jobs: []\n")
+    assert "add --yes" in cli("apply", str(jobs), "--prune", code=2).stderr
+    jobs.write_text(JOBS[: JOBS.index("\n- name: check")])
+    assert cli("apply", str(jobs), "--prune").stdout == "delete check\n1 deleted, 1 unchanged\n"
+    cli("show", "check", code=3)
+    jobs.write_text(JOBS)
+    cli("apply", str(jobs))
+
+
+def test_a_job_is_changed_in_an_editor(cli: Cli, jobs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.chdir(jobs.parent)
+    monkeypatch.setenv("EDITOR", "sed -i s/2h/4h/")
+    assert cli("edit", "backup").stdout == 'changed "backup"\n'
+    assert "timeout: 4h" in cli("export", "backup").stdout
+    monkeypatch.setenv("EDITOR", "sed -i s/schedule:.*/schedule:x/")
+    assert "Your text is in backup.rejected.yaml" in cli("edit", "backup", code=2).stderr
+    assert "schedule:x" in Path("backup.rejected.yaml").read_text()
+
+
+def test_a_crontab_moves_in(cli: Cli, tmp_path: Path) -> None:
+    """First the jobs, disabled, and the crontab stays; then its lines are commented out, and the jobs run."""
+    crontab = tmp_path / "crontab"
+    crontab.write_bytes(b"\xef\xbb\xbfSHELL=/bin/sh\r\n0 3 * * * /usr/bin/tidy --all\r\n")
+    told = cli("import", "crontab", str(crontab), "--agent", "web1", "--tz", "Europe/Berlin", "--yes")
+    assert "tidy-web1" in told.stdout
+    assert "--take-over" in told.stderr
+    assert "disabled" in cli("ls", "tidy-web1").stdout
+    cli("import", "crontab", str(crontab), "--agent", "web1", "--take-over", "--yes")
+    assert crontab.read_text() == "SHELL=/bin/sh\n# taken over by meshcron: 0 3 * * * /usr/bin/tidy --all\n"
+    assert "disabled" not in cli("ls", "tidy-web1").stdout
+    cli("rm", "tidy-web1")
+
+
+def test_jobs_of_dkron_move_in(cli: Cli, tmp_path: Path) -> None:
+    """Their commands run without a shell, as they did there."""
+    file = tmp_path / "jobs.json"
+    job = {"name": "old", "schedule": "@every 1m", "executor": "shell", "executor_config": {"command": "a; b"}}
+    file.write_text(json.dumps([job | {"success_count": 3, "next": "2026-01-01T00:00:00Z", "tags": None}]))
+    assert "1 created" in cli("import", "dkron", str(file)).stdout
+    stored = json.loads(cli("show", "old", "--json").stdout)
+    assert (stored["shell"], stored["disabled"]) == (False, True)
+    assert "no jobs" in cli("import", "dkron", str(file)).stdout
+    cli("rm", "old")

@@ -1,4 +1,4 @@
-"""Relays that make a link slow, where the kernel has no netem (FAULTS 16): each connection through one has a delay of
+"""Relays that make a link slow, where the kernel has no netem (fault 16): each connection through one has a delay of
 its own in each direction, and jitter. What TCP carries stays in order within a connection; across connections, what is
 published beside what is sent to one alone, it does not.
 
@@ -24,6 +24,9 @@ PORTS = range(10_000, 32_768)
 """Whoever asks for any port gets none of these (ip_local_port_range): what is free stays so until it is used."""
 
 PORT_TRIES = 1000
+
+STARTING_SECONDS = 0.1
+"""Between two looks whether an agent that never ran has started. Hanging up would say that it holds another key."""
 
 
 class Delay(NamedTuple):
@@ -64,6 +67,8 @@ class Relay:
         """The delays of all ways that anything went since the last `set_delay`, in seconds."""
         self._delay = Delay()
         self._servers: list[asyncio.Server] = []
+        self._ran: set[int] = set()
+        """Ports whose agent has answered once."""
 
     def start(self) -> None:
         self._thread.start()
@@ -95,11 +100,17 @@ class Relay:
 
     async def _listen(self, host: str, port: int) -> None:
         async def caller(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            try:
-                far_reader, far_writer = await asyncio.open_connection(HERE, port)
-            except OSError:  # the agent does not run: nor does its relay, then
-                writer.transport.abort()
-                return
+            # From `host`: an agent also dials the address that it sees, and would go past the relay.
+            while True:
+                try:
+                    far_reader, far_writer = await asyncio.open_connection(HERE, port, local_addr=(host, 0))
+                    break
+                except OSError:
+                    if port in self._ran:  # the agent does not run any more: nor does its relay, then
+                        writer.transport.abort()
+                        return
+                await asyncio.sleep(STARTING_SECONDS)
+            self._ran.add(port)
             with suppress(asyncio.CancelledError):  # the test is over
                 await asyncio.gather(self._way(reader, far_writer), self._way(far_reader, writer))
 

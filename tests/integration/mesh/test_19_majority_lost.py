@@ -1,4 +1,4 @@
-"""The majority is gone for good (FAULTS 19): nothing is taken any more, `recover` on the survivor, and life goes on."""
+"""The majority is gone for good (fault 19): nothing is taken any more, `recover` on the survivor, and life goes on."""
 
 from __future__ import annotations
 

@@ -8,14 +8,18 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
+from tests.integration.agent.event_stream import follow, next_event
 from tests.integration.agent.real_agent import meshcron, wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster
+from tests.unit.api.api_client import Client
+
+pytestmark = pytest.mark.slow
 
 FAIL_OVER_SECONDS = 3.0
 """As in test_faults.py; a call to an agent that has ended would wait for twice as long."""
 
 SOON_SECONDS = 1.0
-"""An acknowledged write is read on every agent within this (PROTOCOL 10, 14)."""
+"""An acknowledged write is read on every agent within this."""
 
 
 def test_members_and_leader_are_true_everywhere(cluster: RealCluster) -> None:
@@ -92,6 +96,22 @@ def test_a_refusal_through_a_follower_is_the_leaders(cluster: RealCluster, name:
     assert [one == answers[0] for one in answers] == [True] * 3, answers
 
 
+def test_user_of_a_proxy_through_a_follower(cluster: RealCluster, name: str) -> None:
+    """A proxy in front of one agent has signed somebody in. The agent vouches for him at the leader, which knows no
+    proxy, and he has his own role there."""
+    agent = cluster.followers[0]
+    agent.stop()
+    agent.start("--proxy", "127.0.0.1", "--proxy-role", "ops=operator")
+    cluster.heal()
+    cluster.leader.add(name)
+    browser = Client(agent.client.port)
+    anna = {"Remote-User": "anna", "Remote-Groups": "ops"}
+    here = anna | {"Origin": agent.url}
+    assert browser("POST", f"/v1/jobs/{name}/run", headers=here).status == 200
+    assert browser("DELETE", f"/v1/jobs/{name}", headers=here).status == 403
+    assert Client(cluster.leader.client.port)("GET", "/v1/jobs", headers=anna).status == 401
+
+
 def test_output_is_read_through_every_agent(cluster: RealCluster, name: str) -> None:
     """A job runs on all three; each agent shows the whole output of each run, 300 kB in several pieces."""
     cluster.followers[0].add(name, 'echo "$MESHCRON_AGENT"; head -c 300000 /dev/zero | tr "\\0" x')
@@ -105,6 +125,17 @@ def test_output_is_read_through_every_agent(cluster: RealCluster, name: str) -> 
         for one in agent.executions(name):
             written = agent.client("GET", f"/v1/executions/{name}/{one['id']}/output").body
             assert written == f"{one['node_name']}\n".encode() + b"x" * 300_000
+
+
+def test_a_change_is_heard_through_every_agent(cluster: RealCluster, name: str) -> None:
+    """Each agent tells it once it can be read there."""
+    streams = [(agent, follow(agent)) for agent in cluster.agents]
+    cluster.followers[0].add(name)
+    for agent, stream in streams:
+        while next_event(stream) != ("job", name, name):
+            pass
+        assert agent.call("GET", f"/v1/jobs/{name}")["name"] == name
+        stream.close()
 
 
 def test_run_wait_through_a_follower(cluster: RealCluster, name: str) -> None:

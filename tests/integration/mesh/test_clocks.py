@@ -1,4 +1,4 @@
-"""Real agents whose wall clock is wrong (FAULTS 28). Python's own reading of it is turned in the agent's process alone:
+"""Real agents whose wall clock is wrong (fault 28). Python's own reading of it is turned in the agent's process alone:
 under libfaketime leases ran out by themselves, and it was not found out why."""
 
 from __future__ import annotations

@@ -8,6 +8,8 @@ import re
 import shutil
 import subprocess
 import sys
+import time
+import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -67,7 +69,7 @@ def pids(folder: Path) -> dict[str, int]:
 
 def test_quickstart(script: Script, tmp_path: Path) -> None:
     """Three agents, one cluster, both jobs run where they should; a second call finds them; the scripts find the first
-    of them; `stop` ends all three."""
+    of them; `stop` ends all three, and names a job that goes on."""
     first = script("quickstart")
     assert first.returncode == 0, first
     assert "one two three are one cluster" in first.stdout
@@ -76,13 +78,21 @@ def test_quickstart(script: Script, tmp_path: Path) -> None:
     assert agents.keys() == {"one", "two", "three"}
     url = json.loads((tmp_path / ".meshcron/one/agent.json").read_text())["url"]
     assert f"{url}/v1/" in first.stdout
+    browser = urllib.request.build_opener(urllib.request.HTTPCookieProcessor())
+    with browser.open(first.stdout.splitlines()[-1]) as page:
+        assert page.url == f"{url}/ui/"
     again = script("quickstart")
     assert again.returncode == 0, again
     assert pids(tmp_path / ".meshcron") == agents
     ran = {one["node_name"] for one in json.loads(script("executions", "web").stdout) if one["status"] == "success"}
     assert ran == {"one", "two"}
     assert script("smoke-test").returncode == 0
-    assert script("quickstart", "stop").returncode == 0
+    assert script("job-add", "long", "@manually", "sleep 30", "meshcron.host=two").returncode == 0
+    assert script("job-run", "long").returncode == 0
+    time.sleep(1)
+    stopped = script("quickstart", "stop")
+    assert stopped.returncode == 0
+    assert "these jobs still run: long\n" in stopped.stdout
     assert not pids(tmp_path / ".meshcron")
 
 

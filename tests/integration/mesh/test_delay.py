@@ -1,4 +1,4 @@
-"""Links with 300 ms of delay, more or less, which is not the same on any two connections (FAULTS 16)."""
+"""Links with 300 ms of delay, more or less, which is not the same on any two connections (fault 16)."""
 
 from __future__ import annotations
 

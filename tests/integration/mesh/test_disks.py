@@ -1,4 +1,4 @@
-"""Damaged and full disks among three voters (FAULTS 22, 24, 25): the other two go on, no tick is lost or doubled."""
+"""Damaged and full disks among three voters (faults 22, 24, 25): the other two go on, no tick is lost or doubled."""
 
 from __future__ import annotations
 
@@ -30,6 +30,8 @@ SOME_FRAMES = 100
 RETURN_SECONDS = 60.0
 """Who comes back under another node id takes its name after 30 s of silence."""
 
+FORGOT = "this agent's disk has lost entries that it had acknowledged"
+
 
 def flip_the_database(folder: Path) -> Path:
     """A bit of a page that the `-wal` holds no newer copy of; returns the damaged file."""
@@ -54,6 +56,17 @@ def roll_back(folder: Path) -> Path:
     file.write_both(replace(file.state, term=file.state.term + 1))
     file.close()
     return folder / "database"
+
+
+def remove_old(cluster: RealCluster, back: MeshAgent, old_id: str) -> None:
+    """An agent is back as a new member and has taken its name again: remove the old one, so that the new one votes."""
+    other = next(one for one in cluster.agents if one is not back)
+    wait_for(
+        lambda: {one["id"]: one["Name"] for one in other.members}.get(old_id) != back.name, "its return", RETURN_SECONDS
+    )
+    [left] = [one["Name"] for one in other.members if one["id"] == old_id]
+    assert meshcron("members", "rm", left, MESHCRON_DATA_DIR=str(other.folder)).returncode == 0
+    cluster.heal()
 
 
 @pytest.mark.slow
@@ -82,12 +95,7 @@ def test_24_a_flipped_bit_on_a_follower(cluster: RealCluster, damage: Callable[[
     assert {"database", "database-wal", HARD_STATE, "why"} <= there.keys()
     kept = there.keys() - {"why", "database-shm"}  # SQLite's own, made anew whenever it looks
     assert {name: there[name] for name in kept} == {name: damaged[name] for name in kept}
-    wait_for(
-        lambda: {one["id"]: one["Name"] for one in other.members}.get(old_id) != hurt.name, "its return", RETURN_SECONDS
-    )
-    [left] = [one["Name"] for one in other.members if one["id"] == old_id]
-    assert meshcron("members", "rm", left, MESHCRON_DATA_DIR=str(other.folder)).returncode == 0
-    cluster.heal()
+    remove_old(cluster, hurt, old_id)
     assert hurt.jobs() == other.jobs()
     watch.back(hurt)
     watch.end()
@@ -135,11 +143,15 @@ def ballot(folder: Path) -> tuple[int, str]:
 
 
 @pytest.mark.slow
-def test_25_a_torn_end_of_the_log(cluster: RealCluster, watch: Watch) -> None:
+def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
     """The `-wal` of a killed follower is cut at ever less: into nothing, into its half, a hundred frames before its
     end, in its last frame, at its last byte. Each start goes on with all that it has promised, or is refused and
-    touches nothing; its vote is never forgotten. From where it can, it follows again."""
+    touches nothing; its vote is never forgotten. From where it can, it follows again. Only the last transaction can
+    be lost unseen. Where the follower had acknowledged it, the leader notices, and the follower joins anew."""
     torn = cluster.followers[0]
+    old_id = torn.record["node_id"]
+    watch = Watch(cluster, "torn", everywhere=False)  # the old member is a target, too
+    watch.begin()
     watch.wait_for_more(3)
     watch.kill(torn)
     before = ballot(torn.folder)
@@ -161,11 +173,16 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster, watch: Watch) -> None:
     assert refused
     if not torn.running:
         wal.write_bytes(whole)
-    cluster.heal()
-    after = ballot(torn.folder)
-    assert after[0] > before[0] or after == before
+        torn.start()
+    wait_for(lambda: FORGOT in torn.log or cluster.is_one(cluster.voters), "its return", RETURN_SECONDS)
+    if FORGOT in torn.log:
+        remove_old(cluster, torn, old_id)
+    else:
+        after = ballot(torn.folder)
+        assert after[0] > before[0] or after == before
     watch.back(torn)
     watch.end()
+    watch.remove()
 
 
 @contextmanager

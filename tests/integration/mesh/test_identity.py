@@ -43,6 +43,7 @@ def pair_story(folder: Path, rounds: int) -> None:
         shutil.rmtree(pair.folder)
 
 
+@pytest.mark.slow
 def test_20_two_fresh_nodes_in_the_same_instant(folder: Path) -> None:
     """A short dose."""
     pair_story(folder, 1)

@@ -1,4 +1,4 @@
-"""A follower that lacks too much of the log, with real processes, sockets and disks (PROTOCOL 5)."""
+"""A follower that lacks too much of the log, with real processes, sockets and disks."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Rolling upgrades with real processes: agents of two protocols in one cluster, there and back (FAULTS 48)."""
+"""Rolling upgrades with real processes: agents of two protocols in one cluster, there and back (fault 48)."""
 
 from __future__ import annotations
 
@@ -11,6 +11,8 @@ import pytest
 from tests.checker import SECOND_US
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
+from tests.next_build import NEXT as NEXT_BUILD
+from tests.next_build import TOO_OLD
 
 OLD, NEXT = "meshcron", "tests.next_build"
 
@@ -68,7 +70,7 @@ def test_48_a_rolling_upgrade_and_back(own: RealCluster) -> None:
     for agent in own.agents:
         assert protocols(own) == [1, 1, 1]
         install(own, watch, agent, NEXT)
-    wait_for(lambda: protocols(own) == [2, 2, 2], "the next protocol")
+    wait_for(lambda: protocols(own) == [NEXT_BUILD.protocol] * 3, "the next protocol")
     watch.wait_for_more(3)
 
     back = own.followers[0]
@@ -79,7 +81,7 @@ def test_48_a_rolling_upgrade_and_back(own: RealCluster) -> None:
     said = len(back.log)
     back.spawn()
     wait_for(lambda: not back.running, "the old version's end")
-    line = "meshcron: the cluster speaks protocol 2, this agent only 1: upgrade meshcron on this machine"
+    line = f"meshcron: {TOO_OLD}: upgrade meshcron on this machine"
     assert back.log[said:].startswith(line)
     assert back.log[said:].count("\n") == 1
     watch.wait_for_more(2)

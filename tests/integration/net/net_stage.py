@@ -12,7 +12,8 @@ import zmq
 from msgspec import Struct
 from msgspec.structs import fields
 
-from meshcron.messages import Append, Fence, Heartbeat, Message, Run
+from meshcron.ledger_messages import Append, Fence
+from meshcron.messages import Heartbeat, Message, Run
 from meshcron.net.curve import DOMAIN
 from meshcron.net.keys import CurvePair, new_curve_pair
 from meshcron.net.transport import Peer, Transport
@@ -76,7 +77,9 @@ def inspected(context: zmq.Context[zmq.Socket[bytes]]) -> list[int]:
         assert each.getsockopt(zmq.ZAP_ENFORCE_DOMAIN) == 1
         assert each.getsockopt(zmq.MAXMSGSIZE) == 1024 * 1024
         assert each.getsockopt(zmq.HANDSHAKE_IVL) == 2000
-        assert (each.getsockopt(zmq.HEARTBEAT_IVL), each.getsockopt(zmq.HEARTBEAT_TIMEOUT)) == (1000, 3000)
+        if not each.getsockopt(zmq.CURVE_SERVER):  # who has dialled asks, and tells the other end when to give up
+            beats = (zmq.HEARTBEAT_IVL, zmq.HEARTBEAT_TIMEOUT, zmq.HEARTBEAT_TTL)
+            assert [each.getsockopt(one) for one in beats] == [1500, 2500, 4000]
         assert each.getsockopt(zmq.LINGER) == 0
     return sorted(found)
 
@@ -91,11 +94,11 @@ class Station:
         self.gone: list[str] = []
         self.transport: Transport
 
-    def up(self, mesh_port: int = 0, pub_port: int = 0, cluster: str = CLUSTER) -> None:
-        """Start, with any free ports or the same as before."""
+    def up(self, mesh_port: int = 0, pub_port: int = 0, cluster: str = CLUSTER, bind: str = HOST) -> None:
+        """Start, with any free ports or the same as before. Each address 127.0.0.x may stand for a machine."""
         self.transport = Transport(
             pair=self.pair,
-            bind=HOST,
+            bind=bind,
             mesh_port=mesh_port,
             pub_port=pub_port,
             heard=lambda *what: self.heard.append(what),
@@ -110,7 +113,7 @@ class Station:
     def peer(self) -> Peer:
         """How others are told of it."""
         ports = self.transport.mesh_port, self.transport.pub_port
-        return Peer(self.node_id, self.pair.public.decode(), HOST, *ports)
+        return Peer(self.node_id, self.pair.public.decode(), (HOST,), *ports)
 
     def messages(self, sender: str) -> list[Message]:
         return [message for who, _generation, message in self.heard if who == sender]

@@ -26,12 +26,12 @@ GROUP = ("224.0.0.251", 5353)
 class Finder:
     """A Discovery and what it found."""
 
-    def __init__(self, fingerprint: str, node_id: str, port: int = 1000, session: int = 1) -> None:
+    def __init__(self, fingerprint: str, node_id: str, port: int = 1000, incarnation: int = 1) -> None:
         self.found: list[tuple[str, str, int]] = []
         self.discovery = Discovery(
             fingerprint=fingerprint,
             node_id=node_id,
-            session=session,
+            incarnation=incarnation,
             gate_port=port,
             addresses=[HOST],
             found=lambda *place: self.found.append(place),
@@ -56,7 +56,7 @@ def fingerprint() -> str:
 
 async def test_two_find_each_other(fingerprint: str) -> None:
     """Each the other, with address and port; neither itself; nobody an agent of another key."""
-    a, b = Finder(fingerprint, "a" * 32, 1001), Finder(fingerprint, "b" * 32, 1002, session=2**62)
+    a, b = Finder(fingerprint, "a" * 32, 1001), Finder(fingerprint, "b" * 32, 1002, incarnation=2**62)
     stranger = Finder(secrets.token_hex(8), "c" * 32)
     async with finders(a, b, stranger):
         took = await until(lambda: a.found and b.found)
@@ -64,12 +64,30 @@ async def test_two_find_each_other(fingerprint: str) -> None:
         assert a.found == [("b" * 32, HOST, 1002)]
         assert b.found == [("a" * 32, HOST, 1001)]
         assert stranger.found == []
+        assert stranger.discovery.strangers == [HOST]
+
+
+async def test_an_agent_of_another_cluster_is_noted_until_it_leaves(fingerprint: str) -> None:
+    """Where it is, for a person whose agent should be in that cluster. What no agent announces is passed over."""
+    other = secrets.token_hex(8)
+    a, stranger = Finder(fingerprint, "a" * 32), Finder(other, "c" * 32)
+
+    def noted() -> list[str]:
+        """Of this test alone: other agents may run on this machine."""
+        return [host for name, host in a.discovery._strangers.items() if other in name]
+
+    async with finders(a), announced(announcement(f"{other}-bare", {}), announcement(f"{other}-odd", {"fp": "x"})):
+        async with finders(stranger):
+            await until(lambda: noted() == [HOST])
+            assert HOST in a.discovery.strangers
+        await until(lambda: not noted())
+    assert a.found == []
 
 
 async def test_a_later_start_is_found_anew(fingerprint: str) -> None:
     """A killed agent stays announced; its next start has another session, and perhaps another port."""
-    a, first = Finder(fingerprint, "a" * 32), Finder(fingerprint, "b" * 32, 1002, session=1)
-    second = Finder(fingerprint, "b" * 32, 2002, session=2)
+    a, first = Finder(fingerprint, "a" * 32), Finder(fingerprint, "b" * 32, 1002, incarnation=1)
+    second = Finder(fingerprint, "b" * 32, 2002, incarnation=2)
     async with finders(a, first):
         await until(lambda: a.found)
         async with finders(second):
@@ -224,7 +242,7 @@ def damaged(packet: bytes, chance: random.Random) -> bytes:
 @pytest.mark.parametrize("addresses", [[], ["192.0.2.77"], ["2001:db8::77"]])
 async def test_without_multicast_it_goes_on(addresses: list[str]) -> None:
     """No interface, or an address that this machine does not have: one warning, and nothing is found."""
-    lonely = Discovery(fingerprint="f", node_id="n", session=1, gate_port=1, addresses=addresses, found=print)
+    lonely = Discovery(fingerprint="f", node_id="n", incarnation=1, gate_port=1, addresses=addresses, found=print)
     with capture_logs() as lines:
         await lonely.start()
         await lonely.close()
@@ -261,7 +279,7 @@ async def test_a_start_that_failed_is_tried_again(fingerprint: str, monkeypatch:
 async def test_it_moves_with_its_machine(fingerprint: str) -> None:
     """A laptop gets an address after the agent started."""
     a = Finder(fingerprint, "a" * 32)
-    b = Discovery(fingerprint=fingerprint, node_id="b", session=1, gate_port=8, addresses=[], found=lambda *_: None)
+    b = Discovery(fingerprint=fingerprint, node_id="b", incarnation=1, gate_port=8, addresses=[], found=lambda *_: None)
     async with finders(a):
         await b.start()
         await b.move([HOST])
@@ -285,7 +303,7 @@ async def test_what_is_announced_is_what_the_protocol_says(fingerprint: str) -> 
 
     browser = AsyncServiceBrowser(zeroconf.zeroconf, SERVICE, handlers=[changed])
     try:
-        async with finders(Finder(fingerprint, "a" * 32, 1001, session=255)):
+        async with finders(Finder(fingerprint, "a" * 32, 1001, incarnation=255)):
             await until(lambda: seen)
             service = AsyncServiceInfo(SERVICE, seen[0])
             assert service.load_from_cache(zeroconf.zeroconf)

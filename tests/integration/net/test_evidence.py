@@ -1,4 +1,4 @@
-"""Evidence that a process is gone: seen within milliseconds of its death, and of nothing else (PROTOCOL 4)."""
+"""Evidence that a process is gone: seen within milliseconds of its death, and of nothing else."""
 
 from __future__ import annotations
 

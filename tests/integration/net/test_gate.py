@@ -1,4 +1,4 @@
-"""The gate: who holds the cluster key gets an answer, a member too, a stranger nothing (FAULTS 36-38)."""
+"""The gate: who holds the cluster key gets an answer, a member too, a stranger nothing (faults 36-38)."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ from meshcron.net.codec import Header, encode
 from meshcron.net.curve import LAN, Patience, harden
 from meshcron.net.gate import Gate
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair, new_curve_pair
-from meshcron.runtime.processes.fd_limits import raise_limit
+from meshcron.runtime.processes.agent_limits import raise_limit
 from tests.integration.net.net_stage import CLUSTER, HOST, inspected, linked, sample, stations, until
 from tests.integration.net.test_strangers import CUT_SECONDS, busy, calling, closed, noises
 

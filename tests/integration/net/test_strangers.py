@@ -1,4 +1,4 @@
-"""Who is no member gets nothing from the mesh ports, and cannot hurt those who are (FAULTS 36-40)."""
+"""Who is no member gets nothing from the mesh ports, and cannot hurt those who are (faults 36-40)."""
 
 from __future__ import annotations
 
@@ -16,12 +16,13 @@ from typing import get_args
 import pytest
 import zmq
 
-from meshcron.messages import MeshMessage, TakeOver
+from meshcron.ledger_messages import TakeOver
+from meshcron.messages import MeshMessage
 from meshcron.net.address import endpoint
 from meshcron.net.codec import Header, encode
 from meshcron.net.curve import harden
 from meshcron.net.keys import CurvePair, new_curve_pair
-from meshcron.runtime.processes.fd_limits import raise_limit
+from meshcron.runtime.processes.agent_limits import raise_limit
 from tests.integration.net.net_stage import (
     CLUSTER,
     HOST,

@@ -14,7 +14,8 @@ import zmq
 from structlog.testing import capture_logs
 
 from meshcron.errors import StartRefused
-from meshcron.messages import Append, Order, Run, TakeOver
+from meshcron.ledger_messages import Append, TakeOver
+from meshcron.messages import Order, Run
 from meshcron.net import transport as module
 from meshcron.net.address import endpoint
 from meshcron.net.codec import MESSAGE_BYTES_MAX, Header, Malformed, decode, encode
@@ -175,7 +176,7 @@ async def test_a_peer_whose_address_is_unknown_is_let_in() -> None:
 async def test_an_address_that_is_none_hurts_nobody(host: str, port: int) -> None:
     """It is the peer's own word. The peer is let in, not dialled; the others are."""
     async with stations("ab", start=False) as (a, b):
-        odd = Peer("x", Station("x").pair.public.decode(), host, port, port)
+        odd = Peer("x", Station("x").pair.public.decode(), (host,), port, port)
         a.transport.set_peers([odd, b.peer])
         b.transport.set_peers([a.peer])
         await until(lambda: linked(a, b))
@@ -208,7 +209,7 @@ async def test_telling_it_again_changes_nothing() -> None:
 async def test_many_peers_are_dialled_in_slices() -> None:
     """A hundred at once: a few in a turn of the loop, and who is removed meanwhile is not dialled any more."""
     async with stations("ab", start=False) as (a, b):
-        many = [Peer(f"x{n}", Station("x").pair.public.decode(), HOST, 1, 1) for n in range(99)]
+        many = [Peer(f"x{n}", Station("x").pair.public.decode(), (HOST,), 1, 1) for n in range(99)]
         a.transport.set_peers([*many, b.peer])
         seen = [len(a.transport._links)]
         while len(a.transport._links) < 40:
@@ -420,7 +421,7 @@ async def test_close_is_quick_and_final() -> None:
     async with stations("ab") as (a, b):
         c = Station("c")
         c.up()
-        c.transport.set_peers([a.peer, b.peer, Peer("x", Station("x").pair.public.decode(), HOST, 1, 1)])
+        c.transport.set_peers([a.peer, b.peer, Peer("x", Station("x").pair.public.decode(), (HOST,), 1, 1)])
         began = time.monotonic()
         await c.transport.close()
         assert time.monotonic() - began < 1.0

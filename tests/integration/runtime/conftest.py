@@ -12,6 +12,7 @@ import pytest
 
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessNotStarted, ProcessStarted
 from meshcron.model import Ending, Launch, Limits
+from meshcron.runtime.processes import processes
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 
@@ -94,8 +95,10 @@ Play = Callable[..., None]
 
 
 @pytest.fixture
-def play(tmp_path: Path) -> Play:
-    """Run a story, a coroutine function that takes a Stage; whatever it leaves running is killed behind it."""
+def play(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
+    """Run a story, a coroutine function that takes a Stage; whatever it leaves running is killed behind it.
+    The tests keep their own priority."""
+    monkeypatch.setattr(processes, "go_before_jobs", lambda: None)
 
     def perform(
         story: Callable[[Stage], Awaitable[None]],
@@ -110,8 +113,8 @@ def play(tmp_path: Path) -> Play:
             finally:
                 for execution_id in stage.still_open():
                     stage.processes.signal(execution_id, force=True)
-                await stage.until(lambda: not stage.still_open())
-                stage.processes.close()
+            await stage.until(lambda: not stage.still_open())  # not after a failure, whose error it would hide
+            stage.processes.close()
 
         asyncio.run(main())
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any
 
 from meshcron.model import Execution, Status
-from meshcron.runtime.processes.cleanup import Housekeeping
+from meshcron.runtime.processes.cleanup import Cleanup
 
 Play = Callable[..., None]
 Stage = Any
@@ -20,8 +20,8 @@ def record(execution_id: str, status: Status = Status.SUCCESS) -> Execution:
     )  # fmt: skip
 
 
-def keeper(stage: Stage, records: dict[str, Execution], total_bytes_max: int = 10**9) -> Housekeeping:
-    return Housekeeping(
+def keeper(stage: Stage, records: dict[str, Execution], total_bytes_max: int = 10**9) -> Cleanup:
+    return Cleanup(
         stage.processes,
         records.get,
         holds_log=lambda: True,
@@ -32,7 +32,7 @@ def keeper(stage: Stage, records: dict[str, Execution], total_bytes_max: int = 1
     )
 
 
-def sweep(keep: Housekeeping) -> None:
+def sweep(keep: Cleanup) -> None:
     for _ in keep.sweep():
         pass
 

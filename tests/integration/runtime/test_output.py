@@ -127,13 +127,13 @@ def flooded(play: Play, size: int) -> None:
 
 
 def test_a_flood_of_output_is_bounded(play: Play) -> None:
-    """FAULTS 33 in small: 300 MB."""
+    """Fault 33 in small: 300 MB."""
     flooded(play, 300 * 1000 * 1000)
 
 
 @pytest.mark.slow
 def test_a_gigabyte_of_output_is_bounded(play: Play) -> None:
-    """FAULTS 33: 1 GB of output grows memory by less than 8 MB and the disk by no more than the cap, plus what can be
+    """Fault 33: 1 GB of output grows memory by less than 8 MB and the disk by no more than the cap, plus what can be
     written between two looks at it."""
     flooded(play, 1000 * 1000 * 1000)
 

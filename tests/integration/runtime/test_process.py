@@ -7,8 +7,11 @@ import errno
 import os
 import pwd
 import signal as signals
+import subprocess
+import sys
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +22,7 @@ from meshcron.model import Limits
 from meshcron.runtime.processes import processes, reaper
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.starts import UNDER_WAY_MAX
-from meshcron.runtime.processes.table import ProcessStat, children, process_stat
+from meshcron.runtime.processes.table import ProcessStat, Table, children, process_stat
 from tests.integration.agent.real_agent import until_there
 
 Play = Callable[..., None]
@@ -27,6 +30,9 @@ Stage = Any
 
 LONG_SECONDS = 60
 """No test here waits so long."""
+
+NICE = os.getpriority(os.PRIO_PROCESS, 0)
+"""That of the tests, before an agent in one of them goes before its jobs."""
 
 
 def own_fds() -> set[str]:
@@ -293,17 +299,82 @@ def test_a_failed_spawn_leaves_nothing(play: Play) -> None:
     play(story)
 
 
-def test_niceness_and_limits_bind_the_job_only(play: Play) -> None:
-    """The job is nice and small, its trampoline is neither; a limit above the agent's own is lowered to it."""
+@pytest.fixture
+def small_disk(tmp_path: Path) -> Iterator[None]:
+    """The folder of the test is a file system of 1 MiB."""
+    subprocess.run(["mount", "-t", "tmpfs", "-o", "size=1m,mode=700", "meshcron-test", tmp_path], check=True)
+    yield
+    subprocess.run(["umount", tmp_path], check=True)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs needs root")
+@pytest.mark.usefixtures("small_disk")
+def test_a_full_disk_stands_in_the_record(play: Play, tmp_path: Path) -> None:
+    """`echo hello` cannot write its word, nor the shell its complaint: the agent says why."""
 
     async def story(stage: Stage) -> None:
-        gigabyte = 1024**3
-        command = "ulimit -v; ulimit -H -v; cut -d' ' -f19 /proc/$$/stat; cut -d' ' -f19 /proc/$PPID/stat"
-        seen = await stage.output(command, nice=7, limits=Limits(memory_bytes=gigabyte))
-        assert seen.split() == [str(gigabyte // 1024)] * 2 + ["7", str(os.getpriority(os.PRIO_PROCESS, 0))]
-        hungry = "dd if=/dev/zero of=/dev/null bs=400M count=1"
-        assert (await stage.run(hungry, "b", limits=Limits(memory_bytes=100_000_000))).exit_code == 1
-        assert (await stage.run(hungry, "c")).exit_code == 0
+        with suppress(OSError), (tmp_path / "filler").open("wb", buffering=0) as filler:
+            while filler.write(b"x" * 4096):
+                pass
+        ending = await stage.run("echo hello")
+        assert (ending.exit_code, ending.output_tail) == (1, "")
+        why = (await stage.event(ProcessEnded)).why
+        assert why == f"exit code 1; the disk of {tmp_path} is full: free some space"
+        (tmp_path / "filler").unlink()
+        assert await stage.output("echo hello", "b") == "hello\n"
+
+    play(story)
+
+
+def test_niceness_and_limits_bind_the_job_only(play: Play) -> None:
+    """The job is nice, its trampoline is not."""
+
+    async def story(stage: Stage) -> None:
+        command = "cut -d' ' -f19 /proc/$$/stat; cut -d' ' -f19 /proc/$PPID/stat"
+        seen = await stage.output(command, nice=7)
+        assert seen.split() == ["7", str(NICE)]
+
+    play(story)
+
+
+HOG = "import sys, time; held = b'x' * int(sys.argv[1]) * 1_000_000; time.sleep(60)"
+"""A program that holds so many megabytes for a minute."""
+
+RESERVES = "import mmap; held = mmap.mmap(-1, 4 << 30, prot=mmap.PROT_READ); print(len(held))"
+"""A program that reserves 4 GiB and uses nothing of it, as the runtimes of Go and Java do."""
+
+
+def test_the_memory_of_all_processes_counts_together(play: Play) -> None:
+    """Three processes of 60 MB in a job that may use 150 MB: all of them are killed, and the record says why."""
+
+    async def story(stage: Stage) -> None:
+        hog = f'{sys.executable} -c "{HOG}" 60'
+        started = await stage.started(f"{hog} & {hog} & {hog}", limits=Limits(memory_bytes=150_000_000))
+        over = await stage.event(ProcessEnded)
+        assert over.ending.signal == signals.SIGKILL
+        assert over.why.startswith("memory limit: its processes used ")
+        assert not Table.taken().left_behind(started.pid, started.process_start)
+
+    play(story)
+
+
+def test_memory_that_is_only_reserved_does_not_count(play: Play) -> None:
+    """A Go or Java program reserves gigabytes at its start: it runs within a limit of 100 MB."""
+
+    async def story(stage: Stage) -> None:
+        command = f'{sys.executable} -c "{RESERVES}"; sleep 1.5'
+        assert await stage.output(command, limits=Limits(memory_bytes=100_000_000)) == f"{4 << 30}\n"
+
+    play(story)
+
+
+def test_shared_memory_counts_once(play: Play) -> None:
+    """A program of 60 MB forks four times, as a database does: all five share the pages, and 150 MB are enough."""
+
+    async def story(stage: Stage) -> None:
+        forks = "import os, time; held = bytearray(60_000_000); os.fork(); os.fork(); time.sleep(2.5)"
+        ending = await stage.run(f'{sys.executable} -c "{forks}"', limits=Limits(memory_bytes=150_000_000))
+        assert ending.exit_code == 0
 
     play(story)
 

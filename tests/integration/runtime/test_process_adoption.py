@@ -16,6 +16,7 @@ from typing import Any
 import pytest
 
 from meshcron.core.events import ProcessEnded, ProcessLost, ProcessStarted
+from meshcron.runtime.processes import processes
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.processes import START_LATE_TICKS
@@ -112,6 +113,37 @@ def test_a_running_job_is_adopted(play: Play, first: Callable[..., FirstSession]
         assert (ending.exit_code, ending.signal, ending.output_tail) == (3, None, "one\ntwo\n")
         assert before <= ending.finished_wall_us <= time.time_ns() // 1000
         assert len(stage.events) == 2
+
+    play(story)
+
+
+def test_a_job_that_was_told_to_end_is_killed_after_a_restart(
+    play: Play, first: Callable[..., FirstSession], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """An operator kills a job and restarts the agent. The shell is gone, its program ignores TERM: KILL still comes."""
+    monkeypatch.setattr(processes, "STOP_GRACE_SECONDS", 3600)  # the first agent does not live to send it
+    pids = tmp_path / "pids"
+    session = first(f"sh -c 'trap \"\" TERM; echo $$ >> {pids}; while :; do sleep 0.1; done'; true")
+
+    async def story(stage: Stage) -> None:
+        await stage.until(lambda: pids.exists() and pids.read_text().endswith("\n"))
+        deaf = int(pids.read_text())
+        stage.processes.adopt("a", session.pid, session.start)
+        stage.processes.signal("a", force=False)
+        await asyncio.to_thread(session.wait)
+        again = type(stage)(stage.folder, RunAsPolicy(), 10**6)  # the agent restarts
+        stage.processes.close()
+        stage.processes = again.processes
+        again.processes.start()
+        assert process_stat(deaf)
+        monkeypatch.setattr(processes, "STOP_GRACE_SECONDS", 0.2)
+        again.processes.adopt("a", session.pid, session.start)
+        assert (await again.event(ProcessStarted)).pid == session.pid
+        await again.ended()
+        left = process_stat(deaf)
+        assert left is None or left.state == "Z"  # whoever inherited it may reap it late
+        assert not list(stage.folder.glob("open/*/stopped"))
+        stage.events.extend(again.events)
 
     play(story)
 

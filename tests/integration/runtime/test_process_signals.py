@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import errno
 import os
 import signal
@@ -107,6 +108,48 @@ def test_one_that_ignores_term_is_killed(play: Play, tmp_path: Path) -> None:
     play(story)
 
 
+@pytest.mark.parametrize(
+    "command",
+    [
+        pytest.param("sh -c 'trap \"\" TERM; echo $$ >> PIDS; while :; do sleep 0.1; done'; true", id="a child"),
+        pytest.param("(trap '' TERM; exec sh -c 'echo $$ >> PIDS; exec sleep 60') & wait", id="in the background"),
+        pytest.param(
+            "set -m; (trap '' TERM; exec sh -c 'echo $$ >> PIDS; exec sleep 60') & wait", id="in its own group"
+        ),
+    ],
+)
+def test_an_execution_that_was_stopped_is_over_with_its_last_process(play: Play, tmp_path: Path, command: str) -> None:
+    """A job times out. Its shell ends by TERM, its program ignores TERM: the job runs until KILL ends the program."""
+    pids = tmp_path / "pids"
+
+    async def story(stage: Stage) -> None:
+        trampoline = (await stage.started(command.replace("PIDS", str(pids)))).pid
+        (deaf,) = await written(stage, pids)
+        stage.processes.signal("a", force=False)
+        await stage.until(lambda: not alive(trampoline))
+        await asyncio.sleep(0.3)
+        assert alive(deaf)
+        assert not [event for event in stage.events if isinstance(event, ProcessEnded)]
+        stage.processes.signal("a", force=True)
+        assert (await stage.ended()).signal == signal.SIGTERM
+        assert not alive(deaf)
+
+    play(story)
+
+
+def test_a_job_that_ends_by_itself_may_leave_a_daemon(play: Play, tmp_path: Path) -> None:
+    """Nobody stopped the job, so it is over with its shell, and its daemon runs on."""
+    pids = tmp_path / "pids"
+
+    async def story(stage: Stage) -> None:
+        assert (await stage.run(f"sleep 60 & echo $! >> {pids}")).exit_code == 0
+        (daemon,) = await written(stage, pids)
+        assert alive(daemon)
+        os.kill(daemon, signal.SIGKILL)
+
+    play(story)
+
+
 def test_a_stopped_job_hears_term(play: Play, tmp_path: Path) -> None:
     """Somebody stopped the whole group (SIGSTOP); TERM must end it all the same."""
     pids = tmp_path / "pids"
@@ -136,7 +179,7 @@ def test_a_stopped_job_hears_term(play: Play, tmp_path: Path) -> None:
     ],
 )
 def test_kill_finds_what_left_the_group(play: Play, tmp_path: Path, escape: str) -> None:
-    """A grandchild in a session of its own, double forks included, does not outlive a KILL (FAULTS 34)."""
+    """A grandchild in a session of its own, double forks included, does not outlive a KILL (fault 34)."""
     pids = tmp_path / "pids"
 
     async def story(stage: Stage) -> None:

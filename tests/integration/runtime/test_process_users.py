@@ -15,6 +15,7 @@ import pytest
 
 from meshcron.model import Limits
 from meshcron.runtime.processes.launch import RunAsPolicy, User
+from meshcron.runtime.processes.table import threads_of
 
 Play = Callable[..., None]
 Stage = Any
@@ -37,7 +38,40 @@ def test_the_job_is_that_user_with_its_groups(play: Play) -> None:
         assert seen["Gid"] == [str(user.pw_gid)] * 4
         assert {int(group) for group in seen["Groups"]} == groups
         assert {seen[name][0] for name in ("CapInh", "CapPrm", "CapEff", "CapAmb")} == {"0" * 16}
-        assert seen["NoNewPrivs"] == ["1"]
+        assert seen["NoNewPrivs"] == ["0"]
+
+    play(story, NOBODY)
+
+
+@as_root
+@pytest.mark.parametrize(("strict", "becomes"), [(False, "0"), (True, None)])
+def test_set_user_id_programs_work_as_under_cron(play: Play, trap: Path, strict: bool, becomes: str | None) -> None:
+    """A job of an ordinary user calls sudo, crontab or a mailer: they become root, unless the operator is strict."""
+    program = trap / "whoami"
+    shutil.copy(shutil.which("id") or "", program)
+    program.chmod(0o4755)
+
+    async def story(stage: Stage) -> None:
+        seen = await stage.output(f"{program} -u", run_as_user="nobody")
+        assert seen.strip() == (becomes or str(pwd.getpwnam("nobody").pw_uid))
+
+    play(story, RunAsPolicy(("nobody",), no_new_privileges=strict))
+
+
+@as_root
+def test_a_limit_on_processes_leaves_out_what_the_user_runs_already(play: Play) -> None:
+    """The user has ten other processes. A job that may have eight starts seven beside its shell, and no more."""
+
+    async def story(stage: Stage) -> None:
+        nobody: dict[str, Any] = {"run_as_user": "nobody", "cwd": "/"}
+        await stage.started("for n in 1 2 3 4 5 6 7 8 9; do sleep 60 & done; sleep 60", "others", **nobody)
+        await stage.until(lambda: threads_of(pwd.getpwnam("nobody").pw_uid) >= 12)
+        start = "for n in {}; do sleep 1 & done; wait; echo all"
+        limits = Limits(processes=8)
+        assert await stage.output(start.format("1 2 3 4 5 6 7"), "seven", limits=limits, **nobody) == "all\n"
+        eight = await stage.run(start.format("1 2 3 4 5 6 7 8"), "eight", limits=limits, **nobody)
+        assert "fork" in eight.output_tail
+        stage.processes.signal("others", force=True)
 
     play(story, NOBODY)
 
@@ -194,17 +228,14 @@ def test_secrets_are_not_in_ps(play: Play) -> None:
 
 
 @as_root
-def test_endings_limits_and_signals_work_for_it_too(play: Play) -> None:
-    """Exit codes, deaths, niceness, a limit on processes that now binds, a folder it may not enter, TERM and KILL."""
+def test_endings_and_signals_work_for_it_too(play: Play) -> None:
+    """Exit codes, deaths, niceness, a folder it may not enter, TERM and KILL."""
 
     async def story(stage: Stage) -> None:
         nobody: dict[str, Any] = {"run_as_user": "nobody"}
         assert (await stage.run("exit 6", "exit", **nobody)).exit_code == 6
         assert (await stage.run("kill -9 $$", "death", **nobody)).signal == 9
-        limits = Limits(memory_bytes=2**30, processes=77)
-        command = "ulimit -v; grep 'Max processes' /proc/self/limits; nice"
-        seen = (await stage.output(command, "limits", nice=3, limits=limits, **nobody)).split()
-        assert seen == [str(2**20), "Max", "processes", "77", "77", "processes", "3"]
+        assert await stage.output("nice", "nice", nice=3, **nobody) == "3\n"
         closed = await stage.run("echo ran", "closed", cwd="/root", **nobody)
         assert closed.exit_code == 126
         assert "/root" in closed.output_tail

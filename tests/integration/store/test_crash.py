@@ -15,6 +15,8 @@ from meshcron.rows import Loaded
 from meshcron.store.directory import Identity
 from meshcron.store.store import Store
 
+pytestmark = pytest.mark.slow
+
 WRITING = Path(__file__).with_name("writing_process.py")
 LIFE_SECONDS_MAX = 0.4
 DEADLINE_SECONDS = 60

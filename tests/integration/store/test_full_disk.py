@@ -1,4 +1,4 @@
-"""A real file system that fills up (FAULTS 22). Needs root for a tmpfs of its own."""
+"""A real file system that fills up (fault 22). Needs root for a tmpfs of its own."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ import time
 from pathlib import Path
 from threading import Event
 
-from meshcron.chain import chain
+from meshcron.entries import chain
 from meshcron.model import Execution
 from meshcron.rows import BallotRow, ExecutionRow, LogRow, MetaRow, Row
 from meshcron.store.directory import Identity

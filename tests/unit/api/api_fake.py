@@ -19,13 +19,16 @@ from meshcron.api.app import make_app
 from meshcron.api.auth import token_hash
 from meshcron.api.server import serve
 from meshcron.api.settings import ApiSettings, allowed_hosts
+from meshcron.cluster_views import AgentView, MemberView
 from meshcron.commands import (
     ClearHistory,
     Command,
     DeleteJob,
+    DeleteResource,
     JobAnswer,
     JobView,
     PutJob,
+    PutResource,
     PutToken,
     RemoveMember,
     RevokeToken,
@@ -34,10 +37,27 @@ from meshcron.commands import (
     StopAnswer,
     StopRun,
 )
+from meshcron.core.schedule.calendars import calendar_body
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
-from meshcron.model import RANKS, SECOND_US, Execution, Job, Member, Role, Status, Token, Trigger
+from meshcron.model import (
+    RANKS,
+    SECOND_US,
+    Condition,
+    Execution,
+    Job,
+    Member,
+    Resource,
+    ResourceKind,
+    Role,
+    Status,
+    Token,
+    Trigger,
+)
+from meshcron.pauses import Paused
 from meshcron.rows import OwedRow
-from meshcron.service import AgentView, Explained, MemberView, OutputChunk, Service
+from meshcron.service import Service
+from meshcron.service_sources import Explained, OutputChunk
+from tests.unit.api.fake_notifications import FakeNotifications
 
 NOW_US = 1_893_456_000 * SECOND_US
 """2030-01-01T00:00:00Z: the fake's wall clock stands there until a test moves it."""
@@ -46,15 +66,31 @@ SECRETS: dict[Role, str] = {role: f"mc_secret-of-the-{role}" for role in RANKS}
 NODE_ID = "node-1"
 
 
-class FakeCluster:
+class Facts:
+    """A JobView as the core has it, before it is made."""
+
+    def __init__(self, view: JobView) -> None:
+        self.open_ids: tuple[str, ...] = ()
+        self.job, self.last_status, self.next_wall_us = view.job, view.last_status, view.next_wall_us
+        self.success_count, self.error_count = view.success_count, view.error_count
+        self.last_success_wall_us, self.last_error_wall_us = view.last_success_wall_us, view.last_error_wall_us
+
+
+class FakeCluster(FakeNotifications):
     """Jobs, executions and tokens in memory. Runs end at once, with the job's command as output."""
 
     def __init__(self) -> None:
+        super().__init__()
         self.wall_us = NOW_US
         self.monotonic_seconds = 1000.0
         self.views: dict[str, JobView] = {}
         self.rows: list[Execution] = []
         self.token_rows: dict[str, Token] = {}
+        self.resources: dict[tuple[ResourceKind, str], Resource] = {}
+        self.waits: dict[int, dict[str, str]] = {}
+        """Why the runs of a job wait, by its uid and by run."""
+        self.holders: dict[str, str] = {}
+        self.paused_parts: dict[str, Paused] = {}
         self.outputs: dict[str, bytes] = {}
         self.unread: BaseException | None = None
         """Raised by the next looks at an output."""
@@ -63,12 +99,24 @@ class FakeCluster:
         self.leader: str = "agent1"
         self.names = {"node-1": "agent1", "node-2": "agent2"}
         """Of the members, by node id."""
+        self.versions: dict[str, str] = {}
+        """Of members that do not have 0.1.0."""
+        self.conditions = {"agent1": Condition(slots=8, cpus=4, load=0.42, started_wall_us=NOW_US)}
+        """Of members that tell theirs, by name."""
+        self.silent_us = 38_500
+        """How long ago each member was heard."""
         self.not_ready: str | None = None
         self.waiting: dict[str, str] = {}
         """Armed executions that wait, and why."""
         self.fails: BaseException | None = None
         """Raised by the next proposals, as if the cluster said so."""
         self.runs_end = True
+        self.step_us = SECOND_US
+        """Between two ticks of every schedule."""
+        self.words = "every day"
+        """What every schedule means."""
+        self.failed: Collection[str] = ()
+        """Names of the members that have."""
         self.owed: dict[str, OwedRow] = {}
         self.disk_lags = 0
         """Entries that are known in memory and not yet on the disk."""
@@ -121,6 +169,11 @@ class FakeCluster:
         self.rows.append(row)
         return row
 
+    def note_end(self, name: str, status: str, wall_us: int) -> None:
+        """The catalog has heard how the last run of a job ended."""
+        ended = {"last_success_wall_us" if status == "success" else "last_error_wall_us": wall_us}
+        self.views[name] = msgspec.structs.replace(self.views[name], last_status=status, **ended)
+
     def end(self, execution_id: str, status: Status = Status.SUCCESS) -> None:
         for at, row in enumerate(self.rows):
             if row.id == execution_id:
@@ -148,14 +201,30 @@ class FakeCluster:
             run_id: {row.id for row in open_ones if row.run_id == run_id} for run_id in {r.run_id for r in open_ones}
         }
 
+    def lock_waits(self, uid: int) -> Mapping[str, str]:
+        return self.waits.get(uid, {})
+
+    def lock_holder(self, lock: str) -> str:
+        return self.holders.get(lock, "")
+
+    def jobs_with_lock(self, lock: str) -> Collection[int]:
+        return [view.uid for view in self.views.values() if view.job.lock == lock]
+
     def job_view(self, name: str) -> JobView | None:
         return self.views.get(name)
 
-    def job_views(self) -> Sequence[JobView]:
-        return [self.views[name] for name in sorted(self.views)]
+    @property
+    def uids(self) -> Mapping[str, int]:
+        return {name: view.uid for name, view in self.views.items()}
+
+    def named(self, name: str) -> Facts | None:
+        return Facts(self.views[name]) if name in self.views else None
 
     def job_name(self, uid: int) -> str | None:
         return next((view.job.name for view in self.views.values() if view.uid == uid), None)
+
+    def waits_for(self, uid: int) -> Sequence[str]:
+        return sorted(row.agent for row in self.rows if row.uid == uid and row.awaits_agent)
 
     def token_by_hash(self, sha256: str) -> Token | None:
         return next((token for token in self.token_rows.values() if token.sha256 == sha256), None)
@@ -170,8 +239,23 @@ class FakeCluster:
         found.sort(key=lambda row: row.index, reverse=newest_first)
         return found[offset : offset + limit]
 
+    def skipped(self, uid: int) -> tuple[str, int] | None:
+        newest = next(iter(self.executions(uid, newest_first=True, offset=0, limit=1)), None)
+        found = newest is not None and newest.status is Status.SKIPPED
+        return (newest.reason, newest.scheduled_wall_us) if newest and found else None
+
     def execution_count(self, uid: int) -> int:
         return sum(row.uid == uid for row in self.rows)
+
+    def count_due(self, since_wall_us: int, until_wall_us: int) -> int:
+        return sum(since_wall_us <= row.scheduled_wall_us < until_wall_us for row in self.rows)
+
+    def ended_amiss(
+        self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
+    ) -> list[tuple[int, int]]:
+        found = [row for row in self.rows if row.status is status]
+        due = [row for row in found if since_wall_us <= row.scheduled_wall_us < until_wall_us]
+        return [(row.uid, row.finished_wall_us) for row in due][offset : offset + limit]
 
     def execution(self, uid: int, public_id: str) -> Execution | None:
         return next((row for row in self.rows if row.uid == uid and row.public_id == public_id), None)
@@ -196,6 +280,10 @@ class FakeCluster:
 
     # ---- Cluster ----
 
+    @property
+    def paused(self) -> bool:
+        return "" in self.paused_parts
+
     def agent_view(self) -> AgentView:
         return AgentView(
             name="agent1",
@@ -211,7 +299,7 @@ class FakeCluster:
             applied_index=self.index,
             jobs=len(self.views),
             open_executions=sum(not row.status.final for row in self.rows),
-            paused=False,
+            paused=self.paused,
             encrypted=True,
             started_wall_us=NOW_US,
             refused={("gate", "handshake"): 3},
@@ -226,11 +314,14 @@ class FakeCluster:
                 port=8947,
                 tags={"role": "web"},
                 facts={"meshcron.os": "linux"},
-                status=1,
+                status=4 if name in self.failed else 1,
                 voter=True,
                 leader=self.leader == name,
-                version="0.1.0",
+                version=self.versions.get(name, "0.1.0"),
                 running=0,
+                url=f"http://10.0.0.{number}:8080",
+                condition=self.conditions.get(name),
+                silent_us=None if name in self.failed else self.silent_us,
             )
             for number, (node_id, name) in enumerate(self.names.items(), 1)
         ]
@@ -241,13 +332,26 @@ class FakeCluster:
     def why_waiting(self, execution: Execution) -> str:
         return self.waiting.get(execution.id, "")
 
+    def coming(self, name: str, count: int) -> tuple[int, ...]:
+        """As the schedule has them: `step_us` apart."""
+        first = self.views[name].next_wall_us if name in self.views else None
+        return tuple(first + at * self.step_us for at in range(count)) if first else ()
+
+    def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
+        """One step later than the schedule alone has it."""
+        return tuple(NOW_US + at * self.step_us for at in range(1, count + 1))
+
+    def calendar_body(self, text: str) -> str:
+        return calendar_body(text)
+
     def check_job(self, command: PutJob) -> None:
         self.explain(command.job.schedule, command.job.timezone, command.job.name, 1)
 
-    def explain(self, schedule: str, timezone: str, name: str, count: int) -> Explained:
+    def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
         if "60" in schedule:
             raise InvalidSchedule("minute 60 is above 59", "0-59", column=3)
-        return Explained(schedule, timezone or "UTC", "every day", tuple(NOW_US + i * SECOND_US for i in range(count)))
+        words = f"{self.words}, as in a crontab" if crontab_days else self.words
+        return Explained(schedule, timezone or "UTC", words, tuple(NOW_US + i * self.step_us for i in range(count)))
 
     # ---- What is proposed ----
 
@@ -260,7 +364,7 @@ class FakeCluster:
         except (NotFound, Conflict, PreconditionFailed) as error:
             return error
 
-    def _apply(self, command: Command) -> object:
+    def _apply(self, command: Command) -> object:  # noqa: C901, PLR0912 - one arm a command
         match command:
             case PutJob():
                 return self._put(command)
@@ -278,11 +382,22 @@ class FakeCluster:
                 if token_id not in self.token_rows:
                     raise NotFound("token", token_id)
                 return self.token_rows.pop(token_id)
+            case PutResource(resource=resource):
+                self.resources[resource.kind, resource.name] = resource
+                return resource
+            case DeleteResource(kind=kind, name=name):
+                if (kind, name) not in self.resources:
+                    raise NotFound(kind, name)
+                return self.resources.pop((kind, name))
             case RemoveMember(name=name):
                 node_id = next((one for one, known in self.names.items() if name in (one, known)), f"node-{name}")
                 return Member(node_id=node_id, name=self.names.get(node_id, name), number=1, leaving=True)
-            case SetPaused(paused=paused):
-                return paused
+            case SetPaused():
+                self.paused_parts.pop(command.tag, None)
+                if command.paused:
+                    part = Paused(command.tag, self.wall_us, command.until_wall_us, command.by)
+                    self.paused_parts[command.tag] = part
+                return self.paused
 
     def _put(self, command: PutJob) -> JobAnswer:
         self._check_revision(command.job.name, command.if_revision)
@@ -298,6 +413,7 @@ class FakeCluster:
             raise Conflict("name", f"the job {command.name!r} has children", "delete them first")
         open_ids = self._open_ids(view.uid)
         self.rows = [row for row in self.rows if row.uid != view.uid or not row.status.final]
+        self.index += 1
         return JobAnswer(view=self.views.pop(command.name), open_executions=open_ids)
 
     def _stop(self, command: StopRun) -> StopAnswer:
@@ -343,9 +459,9 @@ class FakeCluster:
             next_wall_us=None if job.disabled else NOW_US + 3600 * SECOND_US,
             success_count=before.success_count if before else 0,
             error_count=0,
-            last_success_wall_us=0,
-            last_error_wall_us=0,
-            last_status="",
+            last_success_wall_us=before.last_success_wall_us if before else 0,
+            last_error_wall_us=before.last_error_wall_us if before else 0,
+            last_status=before.last_status if before else "",
             open_runs=0,
         )
         self.views[job.name] = view

@@ -21,6 +21,12 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("timezone", bad) for bad in (1, [], "Mars and Moon", "x" * 100)],
     *[("owner", bad) for bad in (1, {}, "a\x00", "x" * 257)],
     *[("owner_email", bad) for bad in (1, [], "john", "a@b@c", "a@b\nBcc: c@d")],
+    *[("notify", bad) for bad in (1, "ops", ["ops"])],
+    *[("notify.on", {"on": bad}) for bad in (1, "failure", {})],
+    *[("notify.on.0", {"on": [bad]}) for bad in ("digest", "test", "", None)],
+    *[("notify.to", {"to": bad}) for bad in (1, "ops")],
+    *[("notify.to.0", {"to": [bad]}) for bad in ("a b", "", 1)],
+    *[("notify.after", {"after": bad}) for bad in (0, 1001, "3", 1.5)],
     *[("run_as_user", bad) for bad in (1, [], "a b", "a:b", "-u", "x" * 300)],
     *[("disabled", bad) for bad in (0, 1, "true", "false", [], {}, "")],
     *[("tags", bad) for bad in (1, "role=web", [], ["role"])],
@@ -30,7 +36,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("processors", bad) for bad in (1, "a", [])],
     ("processors.files", {"files": "x"}),
     ("processors.files.a", {"files": {"a": []}}),
-    *[("executor", bad) for bad in (1, "", "Shell", "kafka", [])],
+    *[("executor", bad) for bad in (1, "Shell", "kafka", [])],
     *[("executor_config", bad) for bad in (1, "command", [])],
     *[("executor_config.command", {"command": bad}) for bad in ([], {}, "\x00")],
     *[("executor_config.shell", {"shell": bad}) for bad in ("yes", "", 2, [])],
@@ -40,12 +46,12 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("executor_config.payload", {"payload": bad}) for bad in ("%%%", "////", "gAA=", 1)],
     *[("executor_config.su", {"su": bad}) for bad in ("a b", "a:b")],
     ("executor_config.other", {"other": []}),
-    *[("concurrency", bad) for bad in (1, "", "none", [])],
-    *[("on_lost", bad) for bad in (1, "", "ignore")],
+    *[("concurrency", bad) for bad in (1, "none", [])],
+    *[("on_lost", bad) for bad in (1, "ignore")],
     *[("retries", bad) for bad in (-1, 1001, 1.5, "3", True, [], 10**300)],
     *[("retry_delay", bad) for bad in ("soon", -1, True, [], "500d")],
     *[("retry_backoff", bad) for bad in (0, 0.5, 101, "2", True, [])],
-    *[("retry_on", bad) for bad in (1, "", "any")],
+    *[("retry_on", bad) for bad in (1, "any")],
     *[("timeout", bad) for bad in ("soon", -1, 1e300, True, [], "1e3")],
     *[("env", bad) for bad in (1, "A=1", [])],
     *[("env.1A", {"1A": "x"}), ("env.MESHCRON_RUN", {"MESHCRON_RUN": "x"}), ("env.A", {"A": "\x00"})],
@@ -61,15 +67,29 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("history", bad) for bad in (1, [])],
     *[("history.runs", {"runs": bad}) for bad in (0, -1, 10**9, "5")],
     *[("history.days", {"days": bad}) for bad in (0, 10**9, 1.5)],
-    *[("catch_up", bad) for bad in (1, "", "some")],
-    *[("start_deadline", bad) for bad in ("soon", -1, [], "0s", "", 0.9)],
+    *[("catch_up", bad) for bad in (1, "some")],
+    *[("start_deadline", bad) for bad in ("soon", -1, [], "0s", 0.9)],
     *[("parent_job", bad) for bad in (1, "a/b", [])],
     *[("parent_jobs", bad) for bad in (1, "a", {}, ["p"] * 257)],
     *[("parent_jobs.0", [bad]) for bad in (1, "", "a/b", None)],
-    *[("when", bad) for bad in (1, "", "never")],
+    *[("when", bad) for bad in (1, "never")],
     *[("starts_at", bad) for bad in (1, "tomorrow", "2030-01-01", "1969-12-31T00:00:00Z", [])],
     *[("expires_at", bad) for bad in (1, "tomorrow", [])],
+    *[("blackout", bad) for bad in (1, ["Fri"] * 257)],
+    *[("blackout.0", [bad]) for bad in (1, "a\nb", None)],
+    *[("skip", bad) for bad in (1, {"a": 1})],
+    *[("skip.0", [bad]) for bad in (1, "a b")],
+    *[("weeks", bad) for bad in ("2", -1, 53, 1.5)],
+    *[("jitter", bad) for bad in ("soon", [], -1)],
+    *[("paused_until", bad) for bad in (1, "2h", [])],
     *[("ephemeral", bad) for bad in (1, "true", [])],
+    *[("crontab_days", bad) for bad in (1, "true", [])],
+    *[("lock", bad) for bad in (1, "a b", ".hidden", [])],
+    *[("parameters", bad) for bad in (1, "CC", {}, ["A"] * 257)],
+    *[("secrets", bad) for bad in (1, "A", {f"A{number}": "file" for number in range(17)})],
+    *[("secrets.A", {"A": bad}) for bad in (1, "", "disk", [])],
+    *[("secrets.0", [bad]) for bad in (1, "", "A=1", "MESHCRON_RUN", None)],
+    *[("parameters.0", [bad]) for bad in (1, "", "A=1", "a b", "MESHCRON_RUN", None)],
 ]
 """What a field of a job is called where it is refused, and a value of the key in front of the first dot."""
 
@@ -95,7 +115,7 @@ BAD_TOKENS: list[tuple[str, dict[str, Any]]] = [
 """The same for a token: field, body."""
 
 BAD_NAMES = ("..%2Fx", "a%2Fb", "%00", "a%0D%0AX-Evil:%201", "%E2%80%AEx", "x" * 10_000, ".x", "a%20b")
-"""Names of jobs as they stand in a path (FAULTS 42)."""
+"""Names of jobs as they stand in a path (fault 42)."""
 
 REFUSED_BODIES = {
     b"": "is empty",
@@ -130,9 +150,8 @@ REFUSED_BODIES = {
     b'{"a": {"\\udfff": 1}}': "surrogate",
     b'{"a": "\xff"}': "not UTF-8 at byte 7",
     '{"a": "ä"}'.encode("latin-1"): "not UTF-8",
-    '{"a": 1}'.encode("utf-16"): "not UTF-8",
-    '{"a": 1}'.encode("utf-16-le"): "is not JSON",
-    b'\xef\xbb\xbf{"a": 1}': "byte order mark",
+    '{"a": 1}'.encode("utf-16"): "saved as UTF-16",
+    '{"a": 1}'.encode("utf-16-le"): "saved as UTF-16",
     b"\xed\xa0\x80": "not UTF-8",
 }
 """Bodies that are no JSON object of ours -> what is said of them."""

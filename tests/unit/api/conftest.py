@@ -12,12 +12,15 @@ import pytest
 from meshcron.api.app import make_app
 from meshcron.api.server import ApiServer, serve
 from meshcron.api.settings import ApiSettings, allowed_hosts
-from meshcron.service import Elsewhere
+from meshcron.forwarding import Forwarder
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
 
 SETTINGS = ApiSettings(
-    agent="agent1", node_id=NODE_ID, allowed_hosts=allowed_hosts(["127.0.0.1", "localhost", "agent1.lan", "::1"])
+    agent="agent1",
+    node_id=NODE_ID,
+    allowed_hosts=allowed_hosts(["127.0.0.1", "localhost", "agent1.lan", "::1"]),
+    secrets_key=b"k" * 32,
 )
 
 
@@ -54,13 +57,14 @@ def start(loop: asyncio.AbstractEventLoop, cluster: FakeCluster) -> Iterator[Ser
     """Starts servers with given settings; answers their ports."""
     servers: list[ApiServer] = []
 
-    async def listen(settings: ApiSettings, elsewhere: Elsewhere | None = None) -> int:
+    async def listen(settings: ApiSettings, elsewhere: Forwarder | None = None) -> int:
         app = make_app(
             cluster.service(),
             settings,
             wall_clock_us=lambda: cluster.wall_us,
             monotonic=lambda: cluster.monotonic_seconds,
             elsewhere=elsewhere,
+            try_receiver=cluster.try_receiver,
         )
         servers.append(serve(app, "127.0.0.1", 0))
         return servers[-1].port
@@ -84,6 +88,12 @@ def port(start: Serve, settings: ApiSettings) -> int:
 def admin(port: int) -> Client:
     """Somebody who may do everything."""
     return Client(port, SECRETS["admin"])
+
+
+@pytest.fixture
+def viewer(port: int) -> Client:
+    """Somebody who may only look."""
+    return Client(port, SECRETS["viewer"])
 
 
 @pytest.fixture

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import base64
 import inspect
 import json
 import re
+import urllib.request
 from pathlib import Path
 from typing import Any, ClassVar
 
@@ -24,9 +26,10 @@ from meshcron.api.router import Route
 from meshcron.api.server import ApiServer, serve
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import MeshcronError
-from meshcron.model import RANKS, Role, Status
+from meshcron.model import RANKS, Resource, Role, Status
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
+from tests.unit.api.conftest import SETTINGS
 
 METHODS = ("GET", "HEAD", "POST", "PUT", "PATCH", "DELETE", "OPTIONS", "TRACE", "CONNECT", "PROPFIND", "get")
 
@@ -36,12 +39,15 @@ OPEN_PATHS = {"/health", "/ready"}
 NEEDED = {
     ("/v1/jobs", "POST"): "editor",
     ("/v1/jobs", "PATCH"): "editor",
+    ("/v1/apply", "POST"): "editor",
+    ("/v1/import", "POST"): "editor",
     ("/v1/jobs/{name}", "PUT"): "editor",
     ("/v1/jobs/{name}", "PATCH"): "editor",
     ("/v1/jobs/{name}", "DELETE"): "editor",
     ("/v1/jobs/{name}", "POST"): "operator",
     ("/v1/jobs/{name}/run", "POST"): "operator",
     ("/v1/jobs/{name}/toggle", "POST"): "operator",
+    ("/v1/jobs/{name}/seen", "POST"): "operator",
     ("/v1/jobs/{name}/executions", "DELETE"): "editor",
     ("/v1/executions/{name}", "DELETE"): "editor",
     ("/v1/jobs/{name}/executions/{id}/kill", "POST"): "operator",
@@ -52,8 +58,21 @@ NEEDED = {
     ("/v1/tokens", "GET"): "admin",
     ("/v1/tokens", "POST"): "admin",
     ("/v1/tokens/{id}", "DELETE"): "admin",
+    ("/v1/notify", "POST"): "admin",
+    ("/v1/notify/{name}", "PUT"): "admin",
+    ("/v1/notify/{name}", "DELETE"): "admin",
+    ("/v1/notify/{name}/test", "POST"): "admin",
     ("/v1", "GET"): "local",
     ("/v1/members", "GET"): "local",
+    ("/v1/exec", "POST"): "editor",
+    ("/v1/secrets/{name}", "PUT"): "editor",
+    ("/v1/secrets/{name}", "DELETE"): "editor",
+    ("/v1/secrets-key", "POST"): "admin",
+    ("/v1/jobs/{name}/run-on", "POST"): "operator",
+    ("/v1/calendars/{name}", "PUT"): "editor",
+    ("/v1/calendars/{name}", "DELETE"): "editor",
+    ("/v1/pause", "POST"): "operator",
+    ("/v1/unpause", "POST"): "operator",
     ("/v1/leader", "GET"): "local",
     ("/v1/isleader", "GET"): "local",
     ("/metrics", "GET"): "local",
@@ -66,8 +85,13 @@ def path_of(route: str, cluster: FakeCluster) -> str:
     """A path of this route under which there is something."""
     if "a" not in cluster.views:
         cluster.add_job("a")
+    cluster.resources["calendar", "a"] = Resource("calendar", "a", '[["2026-12-25", "2026-12-25", ""]]')
     execution = cluster.add_execution("a", Status.RUNNING)
     cluster.outputs[execution.id] = b"so far"
+    if route.endswith("/seen"):
+        cluster.note_end("a", "failed", cluster.add_execution("a", Status.FAILED).finished_wall_us)
+    cluster.resources["receiver", "a"] = Resource("receiver", "a", '{"kind":"mail","to":"a@example.org"}')
+    cluster.resources.setdefault(("secret", "a"), Resource("secret", "a", "{}"))
     token = cluster.token_rows.get("id-spare") or cluster.add_token("spare", "spare", "viewer")
     ids = {"/v1/runs": execution.run_id, "/v1/tokens": token.id}
     given_id = next((found for start, found in ids.items() if route.startswith(start)), execution.public_id)
@@ -80,10 +104,28 @@ def body_of(route: str, method: str) -> dict[str, object] | None:
         return None
     if route == "/v1/tokens":
         return {"name": "new", "role": "viewer"}
+    if route in {"/v1/notify", "/v1/notify/{name}"}:
+        return {"name": "a", "to": "a@example.org"}
+    if "secrets" in route:
+        return {"value": "hunter2", "key": base64.b64encode(SETTINGS.secrets_key).decode()}
+    if route == "/v1/exec":
+        return {"command": "x", "all": True}
+    if route.endswith("/run-on"):
+        return {"agents": ["agent1"]}
+    if route == "/v1/import":
+        return {"crontab": ""}
+    if route == "/v1/calendars/{name}":
+        return {"text": "2026-12-25"}
+    if route == "/v1/apply":
+        return {"jobs": []}
     return {"name": "a", "schedule": "@daily", "command": "x"} if "jobs" in route and "kill" not in route else None
 
 
-@pytest.mark.parametrize("route", ROUTES, ids=lambda route: route.path)
+ENDING = [route for route in ROUTES if route.path != "/v1/events"]
+"""Routes whose answers have an end; test_events.py has the other one."""
+
+
+@pytest.mark.parametrize("route", ENDING, ids=lambda route: route.path)
 def test_every_method_and_role(route: Any, port: int, cluster: FakeCluster) -> None:
     """Who is below the role a method needs gets 403, without a token 401, a method nobody declared 405: no exceptions.
 
@@ -184,6 +226,7 @@ ERRORS = [
     (errors.NoLeader("why"), 503, "no_leader"),
     (errors.RefusedByMembers("why"), 503, "refused_by_members"),
     (errors.OutcomeUnknown("why"), 503, "outcome_unknown"),
+    (errors.NoEvents("why", "hint"), 503, "no_events"),
     (errors.DamagedStore("why"), 500, "internal"),
     (ZeroDivisionError("secret detail"), 500, "internal"),
     (HTTPError(405), 405, "method_not_allowed"),
@@ -210,6 +253,40 @@ def test_error_headers() -> None:
     assert refusal(errors.InvalidSchedule("minute 60 is above 59", "0-59", 3)).error["column"] == 3
 
 
+def test_an_error_has_its_message_at_the_top_too(admin: Client) -> None:
+    """A client of Dkron shows the `message` of an answer, wherever the error arose."""
+    for answer in (admin("GET", "/v1/jobs/none"), admin("GET", "/v1/none"), admin("GET", "/" + "x" * 20_000)):
+        assert answer.json["message"] == answer.error["message"] != ""
+
+
+@pytest.mark.parametrize(
+    ("client", "offers"),
+    [
+        ({"User-Agent": "Wget/1.21"}, ["Bearer", "Basic"]),
+        ({"User-Agent": "Python-urllib/3.13"}, ["Bearer", "Basic"]),
+        ({"User-Agent": "Wget/1.21", "Expect": "100-continue"}, ["Bearer", "Basic"]),
+        ({}, ["Bearer", "Basic"]),
+        ({"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)"}, ["Bearer"]),
+        ({"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)", "Expect": "100-continue"}, ["Bearer"]),
+        ({"Sec-Fetch-Mode": "navigate", "Sec-Fetch-Site": "none"}, ["Bearer"]),
+    ],
+)
+def test_who_is_offered_basic(stranger: Client, client: dict[str, str], offers: list[str]) -> None:
+    """wget and Python's urllib send their password once Basic is offered. A browser would ask its user for one."""
+    answer = stranger("GET", "/v1/jobs", headers=client)
+    assert answer.status == 401
+    assert re.findall(r"(\w+) realm=", answer.headers["WWW-Authenticate"]) == offers
+
+
+def test_python_s_urllib_logs_in(port: int) -> None:
+    """As its documentation shows it: the password goes out after the first 401."""
+    passwords = urllib.request.HTTPPasswordMgrWithDefaultRealm()
+    passwords.add_password(None, f"http://127.0.0.1:{port}/", "anybody", SECRETS["viewer"])
+    opener = urllib.request.build_opener(urllib.request.HTTPBasicAuthHandler(passwords))
+    with opener.open(f"http://127.0.0.1:{port}/v1/jobs", timeout=5) as answer:
+        assert answer.status == 200
+
+
 def test_a_bug_shows_nothing(admin: Client, cluster: FakeCluster, caplog: pytest.LogCaptureFixture) -> None:
     """An unexpected error is 500 in JSON for the caller, and a stack in the log for us."""
     cluster.fails = RuntimeError("secret detail")
@@ -233,7 +310,7 @@ class Extra(Handler):
 
 
 def test_more_routes(cluster: FakeCluster, settings: ApiSettings, loop: asyncio.AbstractEventLoop) -> None:
-    """What is added is judged by the same gate, and a method it does not declare does not exist."""
+    """What is added is checked in the same way, and a method it does not declare does not exist."""
 
     async def listen() -> ApiServer:
         routes = [Route("/extra", Extra)]
@@ -294,6 +371,7 @@ WRITES = [
 ]
 
 
+@pytest.mark.slow
 @examples(max_examples=250, suppress_health_check=[HealthCheck.function_scoped_fixture])
 @given(write=st.sampled_from(WRITES), body=BODIES)
 def test_any_body(port: int, cluster: FakeCluster, write: tuple[str, str], body: bytes) -> None:

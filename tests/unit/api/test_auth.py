@@ -9,7 +9,7 @@ import msgspec
 import pytest
 
 from meshcron.api import auth
-from meshcron.api.auth import WRONG_TOKENS_MAX, Caller, Gate, Throttle, secret_of, token_hash
+from meshcron.api.auth import WRONG_TOKENS_MAX, Authenticator, Caller, Throttle, secret_of, token_hash
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
 from meshcron.model import RANKS
@@ -19,8 +19,8 @@ SETTINGS = ApiSettings(agent="agent1", allowed_hosts=frozenset(), node_id=NODE_I
 HOME = "127.0.0.1"
 
 
-def gate(cluster: FakeCluster, settings: ApiSettings = SETTINGS) -> Gate:
-    return Gate(settings, cluster.token_by_hash, lambda: cluster.wall_us, lambda: cluster.monotonic_seconds)
+def authenticator(cluster: FakeCluster, settings: ApiSettings = SETTINGS) -> Authenticator:
+    return Authenticator(settings, cluster.token_by_hash, lambda: cluster.wall_us, lambda: cluster.monotonic_seconds)
 
 
 def basic(user: str, password: str) -> str:
@@ -51,17 +51,17 @@ def test_secret_of(header: str, secret: str) -> None:
 @pytest.mark.parametrize("role", RANKS)
 def test_token(role: str) -> None:
     """A known token is its role, and the audit learns name and address."""
-    caller = gate(FakeCluster()).admit(f"Bearer {SECRETS[role]}", "10.0.0.9")  # type: ignore[index]
+    caller = authenticator(FakeCluster()).admit(f"Bearer {SECRETS[role]}", "10.0.0.9")  # type: ignore[index]
     assert caller == Caller(role=role, token_id=f"id-{role}", actor=f"{role}@10.0.0.9")  # type: ignore[arg-type]
 
 
 def test_no_token() -> None:
     """Nothing given is refused, and is no guess."""
-    closed = gate(FakeCluster())
+    checker = authenticator(FakeCluster())
     for _ in range(2 * WRONG_TOKENS_MAX):
         with pytest.raises(Unauthenticated):
-            closed.admit(None, HOME)
-    assert closed.admit(f"Bearer {SECRETS['viewer']}", HOME).role == "viewer"
+            checker.admit(None, HOME)
+    assert checker.admit(f"Bearer {SECRETS['viewer']}", HOME).role == "viewer"
 
 
 def test_expired_token() -> None:
@@ -69,20 +69,20 @@ def test_expired_token() -> None:
     cluster = FakeCluster()
     cluster.add_token("brief", "s", "viewer", expires_wall_us=NOW_US + 5)
     cluster.wall_us = NOW_US + 4
-    assert gate(cluster).admit("Bearer s", HOME).role == "viewer"
+    assert authenticator(cluster).admit("Bearer s", HOME).role == "viewer"
     cluster.wall_us = NOW_US + 5
     with pytest.raises(Unauthenticated):
-        gate(cluster).admit("Bearer s", HOME)
+        authenticator(cluster).admit("Bearer s", HOME)
 
 
 def test_revoked_token() -> None:
     """What is gone from the catalog is refused at once, also for who used it a moment ago."""
     cluster = FakeCluster()
-    closed = gate(cluster)
-    assert closed.admit(f"Bearer {SECRETS['viewer']}", HOME).role == "viewer"
+    checker = authenticator(cluster)
+    assert checker.admit(f"Bearer {SECRETS['viewer']}", HOME).role == "viewer"
     del cluster.token_rows["id-viewer"]
     with pytest.raises(Unauthenticated):
-        closed.admit(f"Bearer {SECRETS['viewer']}", HOME)
+        checker.admit(f"Bearer {SECRETS['viewer']}", HOME)
 
 
 def test_token_of_another_node() -> None:
@@ -90,51 +90,51 @@ def test_token_of_another_node() -> None:
     cluster = FakeCluster()
     cluster.add_token("ours", "ours", "admin", node_id=NODE_ID)
     cluster.add_token("theirs", "theirs", "admin", node_id="node-2")
-    assert gate(cluster).admit("Bearer ours", HOME).role == "admin"
+    assert authenticator(cluster).admit("Bearer ours", HOME).role == "admin"
     with pytest.raises(Unauthenticated):
-        gate(cluster).admit("Bearer theirs", HOME)
+        authenticator(cluster).admit("Bearer theirs", HOME)
 
 
 def test_guessing_is_slowed_down() -> None:
-    """Ten wrong tokens a minute from an address; then it waits, whatever it sends (FAULTS 46)."""
+    """Ten wrong tokens a minute from an address; then it waits, whatever it sends (fault 46)."""
     cluster = FakeCluster()
-    closed = gate(cluster)
+    checker = authenticator(cluster)
     for guess in range(WRONG_TOKENS_MAX):
         with pytest.raises(Unauthenticated):
-            closed.admit(f"Bearer guess-{guess}", HOME)
+            checker.admit(f"Bearer guess-{guess}", HOME)
         cluster.monotonic_seconds += 1
     with pytest.raises(TooManyAttempts) as caught:
-        closed.admit("Bearer guess", HOME)
+        checker.admit("Bearer guess", HOME)
     assert caught.value.retry_after_seconds == 60 - WRONG_TOKENS_MAX + 1
     with pytest.raises(TooManyAttempts):
-        closed.admit(f"Bearer {SECRETS['admin']}", HOME)
-    assert closed.admit(f"Bearer {SECRETS['admin']}", "10.0.0.9").role == "admin"
+        checker.admit(f"Bearer {SECRETS['admin']}", HOME)
+    assert checker.admit(f"Bearer {SECRETS['admin']}", "10.0.0.9").role == "admin"
     cluster.monotonic_seconds += 60
-    assert closed.admit(f"Bearer {SECRETS['admin']}", HOME).role == "admin"
+    assert checker.admit(f"Bearer {SECRETS['admin']}", HOME).role == "admin"
 
 
 def test_a_guesser_locks_nobody_out() -> None:
     """Who used his token from that address before still may: a script with an old token is no denial of service."""
-    closed = gate(FakeCluster())
-    assert closed.admit(f"Bearer {SECRETS['operator']}", HOME).role == "operator"
+    checker = authenticator(FakeCluster())
+    assert checker.admit(f"Bearer {SECRETS['operator']}", HOME).role == "operator"
     for _ in range(WRONG_TOKENS_MAX):
         with pytest.raises(Unauthenticated):
-            closed.admit("Bearer old", HOME)
-    assert closed.admit(f"Bearer {SECRETS['operator']}", HOME).role == "operator"
+            checker.admit("Bearer old", HOME)
+    assert checker.admit(f"Bearer {SECRETS['operator']}", HOME).role == "operator"
     with pytest.raises(TooManyAttempts):
-        closed.admit("Bearer old", HOME)
+        checker.admit("Bearer old", HOME)
 
 
 def test_ipv6_guessers_share_their_network() -> None:
     """A host owns 2^64 addresses: they count as one; and an IPv4 address is itself also when mapped."""
-    closed = gate(FakeCluster())
+    checker = authenticator(FakeCluster())
     for guess in range(WRONG_TOKENS_MAX):
         with pytest.raises(Unauthenticated):
-            closed.admit("Bearer x", f"2001:db8::{guess}")
+            checker.admit("Bearer x", f"2001:db8::{guess}")
     with pytest.raises(TooManyAttempts):
-        closed.admit("Bearer x", "2001:db8::ffff:1")
+        checker.admit("Bearer x", "2001:db8::ffff:1")
     with pytest.raises(Unauthenticated):
-        closed.admit("Bearer x", "2001:db8:1::1")
+        checker.admit("Bearer x", "2001:db8:1::1")
     assert auth._site("::ffff:10.0.0.9") == "10.0.0.9"
     assert auth._site("fe80::1%eth0")
 
@@ -162,9 +162,9 @@ def test_comparison_takes_constant_time(monkeypatch: pytest.MonkeyPatch) -> None
         return real(a, b)
 
     monkeypatch.setattr(hmac, "compare_digest", watched)
-    assert gate(cluster).admit(f"Bearer {SECRETS['viewer']}", HOME).role == "viewer"
+    assert authenticator(cluster).admit(f"Bearer {SECRETS['viewer']}", HOME).role == "viewer"
     assert compared == [(token_hash(SECRETS["viewer"]),) * 2]
-    lax = Gate(SETTINGS, lambda digest: cluster.token_rows["id-admin"], lambda: NOW_US, lambda: 0.0)
+    lax = Authenticator(SETTINGS, lambda digest: cluster.token_rows["id-admin"], lambda: NOW_US, lambda: 0.0)
     with pytest.raises(Unauthenticated):
         lax.admit("Bearer anything", HOME)
 
@@ -173,12 +173,12 @@ def test_auth_off() -> None:
     """Everybody is admin, but only from this machine unless the LAN is trusted."""
     cluster = FakeCluster()
     off = msgspec.structs.replace(SETTINGS, auth_on=False)
-    assert gate(cluster, off).admit(None, HOME).role == "admin"
-    assert gate(cluster, off).admit("Bearer nonsense", "::1").role == "admin"
+    assert authenticator(cluster, off).admit(None, HOME).role == "admin"
+    assert authenticator(cluster, off).admit("Bearer nonsense", "::1").role == "admin"
     with pytest.raises(Forbidden):
-        gate(cluster, off).admit(None, "10.0.0.9")
+        authenticator(cluster, off).admit(None, "10.0.0.9")
     trusting = msgspec.structs.replace(off, trust_lan=True)
-    assert gate(cluster, trusting).admit(None, "10.0.0.9").actor == "anybody@10.0.0.9"
+    assert authenticator(cluster, trusting).admit(None, "10.0.0.9").actor == "anybody@10.0.0.9"
 
 
 def test_roles() -> None:

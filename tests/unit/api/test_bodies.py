@@ -25,6 +25,15 @@ def test_refused(body: bytes) -> None:
         parse(body)
 
 
+def test_a_job_saved_on_windows() -> None:
+    """Notepad puts a byte order mark first. Its "Unicode" is UTF-16, which is refused with the remedy."""
+    text = '{"name": "größe"}\r\n'
+    assert parse(text.encode("utf-8-sig")) == {"name": "größe"}
+    with pytest.raises(InvalidRequest, match="is saved as UTF-16") as caught:
+        parse(text.encode("utf-16"))
+    assert caught.value.hint == "save it as UTF-8"
+
+
 @pytest.mark.parametrize("written", ["NaN", "-Infinity", "1e400", "9" * 500, '"\\u0000"', '"x\\udfff"'])
 def test_the_field_at_fault_is_named(written: str) -> None:
     """Wherever it stands; where all of the body is one bad value, that is said."""
@@ -43,7 +52,7 @@ def test_the_field_at_fault_is_named(written: str) -> None:
 
 @pytest.mark.parametrize("what", HUGE_BODIES)
 def test_huge_takes_little(what: str) -> None:
-    """Whatever fits the largest body is read or refused in under 50 ms with flat memory (FAULTS 41)."""
+    """Whatever fits the largest body is read or refused in under 50 ms with flat memory (fault 41)."""
     body = HUGE_BODIES[what]
     took = []
     for _ in range(3):

@@ -12,9 +12,10 @@ from meshcron.api.executions import OUTPUT_SHOWN_MAX
 from meshcron.api.handler import LIST_SLICE
 from meshcron.commands import StopRun
 from meshcron.errors import NoLeader, UnknownExecution
+from meshcron.forwarding import Told
 from meshcron.model import SECOND_US, Execution, Status
 from meshcron.runtime.peers.forwarding import OUTPUT_BYTES_MAX
-from meshcron.service import OutputChunk, Told
+from meshcron.service_sources import OutputChunk
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
 from tests.unit.api.conftest import SETTINGS, Serve
@@ -62,7 +63,7 @@ def test_none_yet(admin: Client, cluster: FakeCluster) -> None:
     ],
 )
 def test_page(admin: Client, history: list[str], query: str, wanted: list[int]) -> None:
-    """Paged and sorted (API.md, point 7)."""
+    """Paged and sorted (API.md, Lists)."""
     answer = admin("GET", f"/v1/executions/a?{query}")
     assert [each["id"] for each in answer.json] == [history[at] for at in wanted]
     assert answer.headers["X-Total-Count"] == "5"
@@ -217,6 +218,19 @@ def test_kill(admin: Client, cluster: FakeCluster, history: list[str], place: st
     assert isinstance(command, StopRun)
     assert (command.execution_id, command.actor) == (running.id, "admin@127.0.0.1")
     assert admin("POST", f"/v1/{place}/none/kill").status == 404
+
+
+def test_kill_of_what_a_removed_job_left(admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its execution runs on. It can be killed under the old name, also where a new job has that name."""
+    view = cluster.add_job("stuck")
+    running = cluster.add_execution("stuck", Status.RUNNING)
+    admin("DELETE", "/v1/jobs/stuck")
+    monkeypatch.setattr(cluster, "job_name", {view.uid: "stuck"}.get)
+    path = f"/v1/executions/{{}}/{running.public_id}/kill"
+    assert admin("POST", path.format("other")).status == 404
+    cluster.add_job("stuck")
+    assert admin("POST", path.format("stuck")).json["executions"] == [running.public_id]
+    assert admin("POST", path.format("stuck")).status == 404
 
 
 def test_kill_of_what_has_ended(admin: Client, cluster: FakeCluster, history: list[str]) -> None:

@@ -14,6 +14,7 @@ from meshcron.api import forms, views
 from meshcron.api.bodies import parse_object
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.model import SECOND_US, History, Job, Limits
+from meshcron.notices import NotifyRule
 from tests.unit.api.bad_input import BAD_FIELDS, BAD_RUNS, BAD_TOKENS
 
 SEED = {
@@ -58,6 +59,7 @@ FULL_JOB = Job(
     timezone="Europe/Berlin",
     owner="o",
     owner_email="a@b.c",
+    notify=NotifyRule(on=("failure", "long"), to=("ops",), after=3),
     run_as_user="bob",
     disabled=True,
     tags={"role": "web:2"},
@@ -86,8 +88,20 @@ FULL_JOB = Job(
     expires_at_wall_us=20 * SECOND_US,
     ephemeral=True,
     history=History(runs=5, days=6),
+    crontab_days=True,
+    parameters=("CC",),
+    lock="db",
+    secrets={"PASSWORD": "variable", "TLS": "file"},
+    paused_until=30 * SECOND_US,
+    blackout=("Mon-Fri 08:00-18:00", "2026-12-24..2027-01-02"),
+    skip=("holidays",),
+    weeks=2,
+    jitter=600 * SECOND_US,
 )
 """A job with no field at its default."""
+
+BARE_PROCESS = {"executor_config": None, "run_as_user": "", "cwd": "", "env": None, "timeout_us": 0, "payload": ""}
+"""What changes in FULL_JOB when its executor_config is cut down to command and shell."""
 
 
 def shown(job: Job) -> dict[str, Any]:
@@ -97,16 +111,17 @@ def shown(job: Job) -> dict[str, Any]:
 
 
 def test_both_dialects_are_one_job() -> None:
-    """Posted one way or the other it is the same job (API.md, point 9)."""
+    """Posted one way or the other it is the same job (API.md, Fields)."""
     assert forms.job_form(dict(SEED)) == REFERENCE_JOB
     assert forms.job_form(dict(LATER)) == REFERENCE_JOB
 
 
 def test_full_job_differs_everywhere() -> None:
-    """The full job below really has nothing at its default, so that round trips prove something."""
+    """The full job really has nothing at its default, so that round trips prove something. `listed` is no key of a job:
+    only the agent sets it."""
     blank = Job(name="", schedule="")
     same = [field for field in Job.__struct_fields__ if getattr(FULL_JOB, field) == getattr(blank, field)]
-    assert same == ["executor"]
+    assert same == ["executor", "listed", "paused_by"]  # the server names who paused it
 
 
 @pytest.mark.parametrize("job", [REFERENCE_JOB, FULL_JOB])
@@ -153,6 +168,40 @@ def test_client_edits_one_name(edit: dict[str, Any], field: str, value: object) 
 
 
 @pytest.mark.parametrize(
+    ("emptied", "changes"),
+    [
+        ({"parent_job": None}, {"parent_jobs": ()}),
+        ({"timeout": None}, {"timeout_us": 0}),
+        ({"run_as_user": None, "env": None}, {"run_as_user": "", "env": None}),
+        ({"executor_config": {"command": FULL_JOB.command, "shell": "false"}}, dict(BARE_PROCESS)),
+        ({"parent_job": None, "parent_jobs": ["c"]}, {"parent_jobs": ("c",)}),
+    ],
+)
+def test_a_client_empties_one_of_two_names(emptied: dict[str, Any], changes: dict[str, Any]) -> None:
+    """Somebody removes the parent on a page of react-admin. The page sends `"parent_job": null` and all the rest as it
+    read it, `parent_jobs` included: the parent goes. So does every value that stands under two names."""
+    expected = msgspec.structs.replace(FULL_JOB, **changes)
+    assert forms.job_form(shown(FULL_JOB) | emptied, stored=FULL_JOB) == expected
+    if "executor_config" not in emptied:  # a patch merges maps
+        assert forms.job_patch(shown(FULL_JOB) | emptied, FULL_JOB) == expected
+
+
+def test_null_beside_another_name_empties_nothing_in_a_program_s_own_body() -> None:
+    """A script sends the same body each night, with null for what it sets under the other name. The job keeps its
+    user."""
+    body = {**LATER, "run_as_user": None, "command": None}
+    assert forms.job_form(dict(body)) == REFERENCE_JOB
+    assert forms.job_form(dict(body), stored=REFERENCE_JOB) == REFERENCE_JOB
+
+
+def test_an_empty_word_is_the_default() -> None:
+    """Terraform's providers send `"concurrency": ""` for every job: nobody has set it."""
+    words = ("concurrency", "executor", "on_lost", "retry_on", "catch_up", "when", "start_deadline")
+    assert forms.job_form({**SEED, **dict.fromkeys(words, "")}) == REFERENCE_JOB
+    assert forms.job_patch({"concurrency": ""}, FULL_JOB).concurrency == "allow"
+
+
+@pytest.mark.parametrize(
     "both",
     [
         {"command": "a", "executor_config": {"command": "b"}},
@@ -178,7 +227,7 @@ def test_two_names_that_agree() -> None:
 
 
 def test_what_is_not_ours_is_ignored() -> None:
-    """Counters, what the server computes, unknown keys: never refused, never stored; null is absent (point 2)."""
+    """Counters, what the server computes, unknown keys: never refused, never stored. null is absent."""
     noise = {
         "id": 7,
         "success_count": "many",
@@ -292,6 +341,7 @@ PATCHES: list[tuple[dict[str, Any], dict[str, Any]]] = [
     ({"env": {"A": None}}, {"env": {"B": "2"}}),
     ({"processors": {"files": {"forward": None, "x": 1}}}, {"processors": {"files": {"x": "1"}}}),
     ({"limits": {"memory": 5}}, {"limits": Limits(memory_bytes=5, processes=7)}),
+    ({"limits": {"memory": "512MiB"}}, {"limits": Limits(memory_bytes=512 * 2**20, processes=7)}),
     ({"history": {"days": None}}, {"history": History(runs=5, days=30)}),
     ({"history": None}, {"history": History()}),
     ({"timeout": None, "retries": None, "payload": None}, {"timeout_us": 0, "retries": 0, "payload": ""}),
@@ -313,6 +363,31 @@ def test_patch_cannot_remove_what_is_required(key: str) -> None:
     """null is "back to the default", and these have none."""
     with pytest.raises(InvalidRequest, match="is missing"):
         forms.job_patch({key: None}, REFERENCE_JOB)
+
+
+def test_keys_without_effect() -> None:
+    """Somebody writes `executor_config.memory_limit`: it is stored, and the answer warns that nothing obeys it."""
+    config = {"command": "x", "shell": True, "mem_limit": "50MB", "memory_limit": "50MB"}
+    job = forms.job_form({**SEED, "command": "x", "executor_config": config})
+    assert job.executor_config == {"mem_limit": "50MB", "memory_limit": "50MB"}
+    known = "command, cwd, env, mem_limit, payload, shell, su, timeout"
+    assert forms.without_effect(job) == [f"executor_config.memory_limit has no effect; known keys: {known}"]
+
+
+def test_a_command_of_dkron_runs_in_a_shell() -> None:
+    """Dkron itself runs it without one, where nobody asks for a shell. Programs rely on ours, and the API's page names
+    the difference."""
+    body = {"name": "a", "schedule": "@daily", "executor": "shell"}
+    assert forms.job_form({**body, "executor_config": {"command": "a; b > f"}}).shell
+    assert not forms.job_form({**body, "executor_config": {"command": "a", "shell": "false"}}).shell
+
+
+@pytest.mark.parametrize(("limit", "warned"), [("50 apples", True), ("", False), ("50MB", False), ("0", False)])
+def test_a_memory_limit_that_is_no_size(limit: str, warned: bool) -> None:
+    """Somebody would rely on a limit that does nothing."""
+    job = forms.job_form({**SEED, "executor_config": {"mem_limit": limit}})
+    said = f"executor_config.mem_limit has no effect: {limit} is not a size such as 50MB"
+    assert forms.without_effect(job) == [said] * warned
 
 
 NAMES = st.from_regex(r"[a-zA-Z0-9_-][a-zA-Z0-9_.-]{0,20}", fullmatch=True)
@@ -394,3 +469,16 @@ def test_bad_token(field: str, body: dict[str, Any]) -> None:
     with pytest.raises(InvalidRequest) as caught:
         forms.token_form(body)
     assert caught.value.field == field
+
+
+def test_a_job_that_comes_back_from_a_file_keeps_who_paused_it() -> None:
+    """Else each `apply` of an unchanged file would change the job."""
+    paused = msgspec.structs.replace(FULL_JOB, paused_by="anna")
+    assert forms.job_form(shown(paused), paused) == paused
+
+
+@pytest.mark.parametrize("key", ["skip", "blackout"])
+def test_an_empty_text_takes_all_away(key: str) -> None:
+    """As `meshcron set JOB --skip ''` sends it."""
+    assert getattr(forms.job_patch({key: [""]}, FULL_JOB), key) == ()
+    assert getattr(forms.job_patch({key: "Fri"}, FULL_JOB), key) == ("Fri",)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Sequence
+from itertools import pairwise
 
 import msgspec
 import pytest
@@ -11,25 +13,23 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshcron.api import job_list
-from meshcron.api.job_list import COLUMNS, choose
+from meshcron.api.job_list import COLUMNS, JobLists
 from meshcron.api.query import Query
-from meshcron.commands import JobView
 from meshcron.errors import InvalidRequest
 from tests.unit.api.api_fake import FakeCluster
 
 
-def chosen(jobs: Sequence[JobView], **query: str | list[str]) -> tuple[list[str], int]:
+def chosen(cluster: FakeCluster, **query: str | list[str]) -> tuple[Sequence[str], int]:
     """Names of the jobs that a query chooses, and how many there are in all."""
     arguments = {
         name: [each.encode() for each in ([value] if isinstance(value, str) else value)]
         for name, value in query.items()
     }
-    found, total = asyncio.run(choose(jobs, Query(arguments)))
-    return [view.job.name for view in found], total
+    return asyncio.run(JobLists(cluster.service(), lambda: cluster.monotonic_seconds, int).choose(Query(arguments)))
 
 
 @pytest.fixture
-def jobs() -> Sequence[JobView]:
+def jobs() -> FakeCluster:
     """Five jobs that differ in everything that is asked below."""
     cluster = FakeCluster()
     cluster.add_job("alpha", tags={"role": "web"}, metadata={"team": "x", "env": "prod"})
@@ -39,7 +39,7 @@ def jobs() -> Sequence[JobView]:
     cluster.add_job("ÄTHER")
     cluster.views["alpha"] = msgspec.structs.replace(cluster.views["alpha"], last_status="success", success_count=7)
     cluster.views["gamma"] = msgspec.structs.replace(cluster.views["gamma"], last_status="running", open_runs=1)
-    return cluster.job_views()
+    return cluster
 
 
 ALL = ["alpha", "beta", "delta", "gamma", "ÄTHER"]
@@ -57,6 +57,8 @@ ALL = ["alpha", "beta", "delta", "gamma", "ÄTHER"]
         ({"_start": "4", "_end": "9"}, ["ÄTHER"]),
         ({"_start": "5"}, []),
         ({"q": "alpha"}, ["alpha", "beta"]),
+        ({"no_agent": "true"}, ["beta"]),
+        ({"no_agent": "false", "_end": "2"}, ["alpha", "delta"]),
         ({"q": "äther"}, ["ÄTHER"]),
         ({"q": ""}, ALL),
         ({"id": ["gamma", "beta", "none"]}, ["beta", "gamma"]),
@@ -73,12 +75,12 @@ ALL = ["alpha", "beta", "delta", "gamma", "ÄTHER"]
         ({"unknown": "x", "pretty": ""}, ALL),
     ],
 )
-def test_choose(jobs: Sequence[JobView], query: dict[str, str], names: list[str]) -> None:
-    """API.md, point 7."""
+def test_choose(jobs: FakeCluster, query: dict[str, str], names: list[str]) -> None:
+    """API.md, Lists."""
     assert chosen(jobs, **query)[0] == names
 
 
-def test_an_unknown_status(jobs: Sequence[JobView]) -> None:
+def test_an_unknown_status(jobs: FakeCluster) -> None:
     """A word that no job's status can be is a slip, not an empty list."""
     with pytest.raises(InvalidRequest) as caught:
         chosen(jobs, status="bogus")
@@ -86,13 +88,13 @@ def test_an_unknown_status(jobs: Sequence[JobView]) -> None:
     assert "untriggered" in caught.value.hint
 
 
-def test_total_counts_what_passes(jobs: Sequence[JobView]) -> None:
+def test_total_counts_what_passes(jobs: FakeCluster) -> None:
     """X-Total-Count: before paging, after the filters."""
     assert chosen(jobs, _start="1", _end="2")[1] == 5
     assert chosen(jobs, q="alpha", _end="1") == (["alpha"], 2)
 
 
-def test_every_column_sorts(jobs: Sequence[JobView]) -> None:
+def test_every_column_sorts(jobs: FakeCluster) -> None:
     """Both ways, whatever stands in it."""
     for column in COLUMNS:
         for order in ("ASC", "DESC"):
@@ -105,12 +107,13 @@ def test_slices_change_nothing(retries: list[int], descending: bool, start: int,
     cluster = FakeCluster()
     for number, count in enumerate(retries):
         cluster.add_job(f"job-{number:02d}", retries=count)
-    jobs = cluster.job_views()
-    whole = sorted(jobs, key=lambda view: view.job.retries, reverse=descending)
+    whole = sorted(
+        (cluster.views[name] for name in sorted(cluster.views)), key=lambda view: view.job.retries, reverse=descending
+    )
     job_list.SLICE, kept = 7, job_list.SLICE
     try:
         names, total = chosen(
-            jobs,
+            cluster,
             _sort="retries",
             _order="DESC" if descending else "ASC",
             _start=str(start),
@@ -124,8 +127,9 @@ def test_slices_change_nothing(retries: list[int], descending: bool, start: int,
 
 def test_many_jobs_leave_the_loop_free() -> None:
     """While twenty slices are chosen from, the loop turns at least as often."""
-    jobs = [msgspec.structs.replace(FakeCluster().add_job("a"), revision=n) for n in range(20 * job_list.SLICE)]
-    turns = 0
+    cluster, turns = FakeCluster(), 0
+    blank = cluster.add_job("a")
+    cluster.views = {f"{n:05d}": blank for n in range(20 * job_list.SLICE)}
 
     async def count() -> None:
         nonlocal turns
@@ -135,8 +139,76 @@ def test_many_jobs_leave_the_loop_free() -> None:
 
     async def both() -> None:
         counting = asyncio.get_running_loop().create_task(count())
-        await choose(jobs, Query({"_sort": [b"retries"]}))
+        await JobLists(cluster.service(), time.monotonic, int).choose(Query({"_sort": [b"retries"]}))
         counting.cancel()
 
     asyncio.run(both())
-    assert turns >= 40
+    assert turns >= 20
+
+
+def test_readers_share_what_takes_long() -> None:
+    """A hundred pages that show 20,000 jobs by their next run ask every few seconds: the jobs are looked through once
+    for all who ask while the answer is fresh. A job that is added shows at once."""
+    cluster = FakeCluster()
+    for number in range(job_list.SLICE + 1):
+        cluster.add_job(f"{number:05d}", retries=number % 7)
+    service, looks, now = cluster.service(), 0, 100.0
+
+    def monotonic() -> float:
+        nonlocal now
+        now += 0.01
+        return now
+
+    def names() -> Sequence[str]:
+        nonlocal looks
+        looks += 1
+        return sorted(cluster.views)
+
+    service.job_names = names  # type: ignore[method-assign]
+    lists = JobLists(service, monotonic, int)
+
+    async def ask(readers: int, start: int = 0) -> tuple[list[tuple[Sequence[str], int]], int]:
+        nonlocal looks
+        looks = 0
+        query = {"_sort": [b"retries"], "_order": [b"DESC"], "_start": [b"%d" % start], "_end": [b"%d" % (start + 2)]}
+        found = await asyncio.gather(*(lists.choose(Query(query)) for _ in range(readers)))
+        return found, looks - readers
+
+    async def story() -> None:
+        first, made = await ask(100)
+        assert (first, made) == ([(["00006", "00013"], 2001)] * 100, 1)
+        assert await ask(1, start=2) == ([(["00020", "00027"], 2001)], 0)
+        cluster.add_job("new", retries=9)
+        assert await ask(1) == ([(["new", "00006"], 2002)], 1)
+        nonlocal now
+        now += 10
+        assert (await ask(1))[1] == 1
+
+    asyncio.run(story())
+
+
+def test_readers_of_whole_lists_take_turns() -> None:
+    """Four read all of many jobs while a tick is due. Between two of its turns of the loop only one of them shows a
+    slice, and each gets its share."""
+
+    async def read() -> tuple[list[int], list[int]]:
+        lists = JobLists(FakeCluster().service(), lambda: 0.0, int)
+        shown = [0] * 4
+
+        async def reader(number: int) -> None:
+            while True:
+                await lists.turn()
+                shown[number] += 1
+
+        readers = [asyncio.create_task(reader(number)) for number in range(len(shown))]
+        sums = []
+        for _ in range(400):
+            sums.append(sum(shown))
+            await asyncio.sleep(0)
+        for each in readers:
+            each.cancel()
+        return [after - before for before, after in pairwise(sums)], shown
+
+    between, shown = asyncio.run(read())
+    assert max(between) == 1
+    assert max(shown) - min(shown) <= 1

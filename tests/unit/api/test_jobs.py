@@ -8,6 +8,7 @@ import msgspec
 import pytest
 
 from meshcron import service
+from meshcron.api import forms
 from meshcron.commands import PutJob
 from meshcron.errors import NoLeader, OutcomeUnknown, PreconditionFailed
 from meshcron.model import Status
@@ -16,6 +17,42 @@ from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.bad_input import BAD_NAMES
 
 JOB: dict[str, Any] = {"name": "a", "schedule": "@daily", "command": "true"}
+
+
+def test_a_reader_that_has_the_job_already(admin: Client, cluster: FakeCluster) -> None:
+    """GET with If-None-Match is 304 without a body until the job changes; with a wrong If-Match it is 412."""
+    cluster.add_job("a")
+    etag = admin("GET", "/v1/jobs/a").headers["ETag"]
+    for had in (etag, f"W/{etag}", f'"99", {etag}', "*"):
+        answer = admin("GET", "/v1/jobs/a", headers={"If-None-Match": had})
+        assert (answer.status, answer.body, answer.headers["ETag"]) == (304, b"", etag)
+    assert admin("GET", "/v1/jobs/a", headers={"If-Match": '"99"'}).status == 412
+    cluster.add_job("a", command="new")
+    assert admin("GET", "/v1/jobs/a", headers={"If-None-Match": etag}).json["command"] == "new"
+
+
+def test_a_key_without_effect_is_told(admin: Client) -> None:
+    """In the answer to every write of the job, and nowhere else."""
+    config = {"command": "x", "memory": "50MB"}
+    made = admin("POST", "/v1/jobs", {"name": "a", "schedule": "@daily", "executor_config": config})
+    assert (made.status, len(made.json["warnings"])) == (201, 1)
+    assert admin("PATCH", "/v1/jobs/a", {"owner": "x"}).json["warnings"] == made.json["warnings"]
+    assert "warnings" not in admin("GET", "/v1/jobs/a").json
+    assert "warnings" not in admin("PATCH", "/v1/jobs/a", {"executor_config": {"memory": None}}).json
+
+
+def test_a_write_that_names_revisions(admin: Client, cluster: FakeCluster) -> None:
+    """A list in If-Match, and If-None-Match with the revision that is stored: 412 unless the condition holds."""
+    cluster.add_job("a")
+    body = {"schedule": "@daily", "command": "x"}
+    etag = admin("GET", "/v1/jobs/a").headers["ETag"]
+    for method, path in (("PUT", "/v1/jobs/a"), ("PATCH", "/v1/jobs/a"), ("DELETE", "/v1/jobs/a")):
+        sent = None if method == "DELETE" else body
+        assert admin(method, path, sent, {"If-None-Match": etag}).status == 412
+        assert admin(method, path, sent, {"If-Match": '"98", "99"'}).status == 412
+    assert admin("POST", "/v1/jobs/a", None, {"If-Match": '"99"', "Content-Length": "0"}).status == 412
+    assert admin("PUT", "/v1/jobs/a", body, {"If-Match": f'"99", {etag}'}).status == 201
+    assert admin("PUT", "/v1/jobs/a", body, {"If-None-Match": etag}).status == 201
 
 
 def test_create(admin: Client, cluster: FakeCluster) -> None:
@@ -53,7 +90,7 @@ def test_name_beyond_ascii(admin: Client) -> None:
 
 @pytest.mark.parametrize("name", BAD_NAMES)
 def test_bad_name_in_the_path(admin: Client, cluster: FakeCluster, name: str) -> None:
-    """FAULTS 42: refused everywhere a name can stand, with nothing injected anywhere."""
+    """Fault 42: refused everywhere a name can stand, with nothing injected anywhere."""
     for method, path in [
         ("GET", "/v1/jobs/{}"),
         ("PUT", "/v1/jobs/{}"),
@@ -195,7 +232,7 @@ def test_delete(admin: Client, cluster: FakeCluster) -> None:
 def test_what_was_armed_is_named_only_where_it_starts(
     admin: Client, cluster: FakeCluster, method: str, path: str
 ) -> None:
-    """The answer waits for the word of the agents on what was about to start (PROTOCOL 6, Edits)."""
+    """The answer waits for the word of the agents on what was about to start."""
     cluster.add_job("a")
     stopped, started = (cluster.add_execution("a", Status.ARMED) for _ in range(2))
     running = cluster.add_execution("a", Status.RUNNING)
@@ -297,3 +334,70 @@ def test_dkrons_clients(admin: Client) -> None:
     shown = admin("GET", "/v1/jobs/a").json
     config = {**shown["executor_config"], "command": "date"}
     assert admin("POST", "/v1/jobs", {**shown, "executor_config": config}).json["command"] == "date"
+
+
+def test_why_the_last_tick_was_skipped(admin: Client, cluster: FakeCluster) -> None:
+    """The only machine of a job has died: `status` tells how it last ended, and `skip_reason` that it no longer runs.
+    Once a run has ended after the skipped tick, as one does that was only slow, nothing is wrong any more."""
+    cluster.add_job("backup")
+    skipped = cluster.add_execution("backup", Status.SKIPPED, reason="agent down")
+    assert admin("GET", "/v1/jobs/backup").json["skip_reason"] == "agent down"
+    assert [job["skip_reason"] for job in admin("GET", "/v1/jobs").json] == ["agent down"]
+    ended = skipped.scheduled_wall_us + 1
+    cluster.views["backup"] = msgspec.structs.replace(cluster.views["backup"], last_success_wall_us=ended)
+    assert admin("GET", "/v1/jobs/backup").json["skip_reason"] == ""
+
+
+def test_jobs_that_no_agent_can_run(admin: Client, cluster: FakeCluster) -> None:
+    """A tag with a slip in it, or one whose machines are all down; a count or a fact of the machine is no slip."""
+    cluster.add_job("slip", tags={"role": "wbe"})
+    cluster.add_job("counted", tags={"role": "web:1"})
+    cluster.add_job("everywhere")
+    cluster.add_job("fact", tags={"meshcron.os": "linux"})
+    assert [job["name"] for job in admin("GET", "/v1/jobs?no_agent=true").json] == ["slip"]
+    cluster.failed = cluster.names.values()
+    assert len(admin("GET", "/v1/jobs?no_agent=true").json) == 4
+
+
+def test_a_key_that_no_job_has(admin: Client) -> None:
+    """`timezome` and `tag` make a job for all machines in UTC: it is stored, since clients send keys of their own, and
+    the answer names the keys that were meant."""
+    body = JOB | {"timezome": "Europe/Berlin", "tag": {"role": "db"}, "x": 1, "limits": {"memroy": 5}}
+    for method, path in (("POST", "/v1/jobs"), ("PUT", "/v1/jobs/a"), ("PATCH", "/v1/jobs/a")):
+        told = admin(method, path, body).json["warnings"]
+        assert [text.partition(" has no effect")[::2] for text in told] == [
+            ("timezome is not a key of a job and", "; did you mean timezone?"),
+            ("tag is not a key of a job and", "; did you mean tags?"),
+            ("x is not a key of a job and", ""),
+            ("limits.memroy is not a key of a job and", "; did you mean memory?"),
+        ]
+    shown = admin("GET", "/v1/jobs/a").json
+    assert "warnings" not in admin("PUT", "/v1/jobs/a", shown).json
+    many = admin("POST", "/v1/jobs", JOB | {f"key{number}": 1 for number in range(5000)})
+    assert (many.status, len(many.json["warnings"])) == (201, forms.UNKNOWN_TOLD_MAX)
+
+
+def test_a_tag_that_no_agent_has(admin: Client) -> None:
+    """Every run would be skipped: the answer to the write says so, and which tags there are."""
+    told = admin("POST", "/v1/jobs", JOB | {"tags": {"role": "dbb:1"}}).json["warnings"]
+    assert told == ["no agent has role=dbb, so the job will not run; the agents have role=web"]
+    assert "warnings" not in admin("PATCH", "/v1/jobs/a", {"tags": {"role": "web:1"}}).json
+
+
+def test_recent_runs_of_a_list(admin: Client, cluster: FakeCluster) -> None:
+    """The newest first, each with its duration; nothing of it where nobody asks."""
+    for name in ("a", "b"):
+        cluster.add_job(name)
+    good, bad = cluster.add_execution("a"), cluster.add_execution("a", Status.FAILED)
+    a, b = admin("GET", "/v1/jobs?recent=2").json
+    assert (a["name"], a["words"], a["usual_ms"]) == ("a", "every day", 1500)
+    assert a["recent"] == [
+        {"run_id": bad.run_id, "status": "failed", "duration_ms": 1500},
+        {"run_id": good.run_id, "status": "success", "duration_ms": 1500},
+    ]
+    assert (b["usual_ms"], b["recent"]) == (0, [])
+    assert len(admin("GET", "/v1/jobs?recent=1&_end=1").json[0]["recent"]) == 1
+    assert "recent" not in admin("GET", "/v1/jobs").json[0]
+    for wrong in ("0", "101", "x"):
+        answer = admin("GET", f"/v1/jobs?recent={wrong}")
+        assert (answer.status, answer.error["hint"]) == (400, "1 to 100")

@@ -15,8 +15,8 @@ from meshcron.api.router import Route
 from meshcron.api.server import ApiServer, serve
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import NoLeader
+from meshcron.forwarding import VIA_HEADER, Told
 from meshcron.model import Status
-from meshcron.service import VIA_HEADER, Told
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 

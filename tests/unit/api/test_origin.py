@@ -1,4 +1,4 @@
-"""Where a request comes from: programs and our own pages may, foreign pages may not (FAULTS 44)."""
+"""Where a request comes from: programs and our own pages may, foreign pages may not (fault 44)."""
 
 from __future__ import annotations
 

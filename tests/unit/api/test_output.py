@@ -13,8 +13,9 @@ from msgspec.structs import replace
 from meshcron.api.output import CHUNK_BYTES
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import NoLeader
+from meshcron.forwarding import VIA_HEADER
 from meshcron.model import Execution, Status
-from meshcron.service import COMMIT_WAIT_SECONDS, VIA_HEADER
+from meshcron.service import COMMIT_WAIT_SECONDS
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.conftest import SETTINGS
@@ -232,3 +233,16 @@ def test_events_resume(admin: Client, cluster: FakeCluster, running: Execution) 
 def test_events_without_follow(admin: Client, running: Execution) -> None:
     """What there is, and no end that has not come."""
     assert [kind for kind, _, _ in events(admin("GET", path(running), headers=SSE).body)] == ["output"]
+
+
+def test_an_event_source_that_returns_after_the_end(admin: Client, cluster: FakeCluster, running: Execution) -> None:
+    """A browser asks again whenever a stream has closed. After `end` the answer is 204, and the browser stops. Where it
+    has all of the output and not the end, it gets the end."""
+    cluster.end(running.id)
+    last = admin("GET", path(running, "?follow=true"), headers=SSE).body.decode().split("\nid: ")[-1].split("\n")[0]
+    again = admin("GET", path(running, "?follow=true"), headers={**SSE, "Last-Event-ID": last})
+    assert (again.status, again.body) == (204, b"")
+    cut_off = admin("GET", path(running, "?follow=true"), headers={**SSE, "Last-Event-ID": "4"})
+    assert [kind for kind, *_ in events(cut_off.body)] == ["end"]
+    unheard = admin("GET", path(running, "?follow=true"), headers={**SSE, "Last-Event-ID": "0"})
+    assert [kind for kind, *_ in events(unheard.body)] == ["output", "end"]

@@ -21,7 +21,7 @@ JOB = b'{"name": "a", "schedule": "@daily", "command": "x"}'
 
 
 def test_declared_too_large(admin: Client, cluster: FakeCluster) -> None:
-    """100 MB are refused by their Content-Length, before a byte of them came (FAULTS 41)."""
+    """100 MB are refused by their Content-Length, before a byte of them came (fault 41)."""
     began = time.perf_counter()
     with socket.create_connection(("127.0.0.1", admin.port), timeout=5) as connection:
         connection.sendall(head("POST", "/v1/jobs", "Content-Length: 100000000"))
@@ -111,16 +111,18 @@ def test_malformed(admin: Client, what: str) -> None:
     assert received.count(b"HTTP/1.1 400 ") == 1
     assert answer.status == 400
     assert answer.error["code"] == "invalid_request"
-    assert json.loads(answer.body).keys() == {"error"}
+    assert json.loads(answer.body).keys() == {"error", "message"}
 
 
 def test_long_headers(admin: Client) -> None:
-    """Too much in front of the body is told so, up to the point where Tornado hangs up."""
+    """Too much in front of the body is told so, however much it is."""
     assert admin("GET", "/v1/jobs", headers={"X-Long": "x" * HEADER_BYTES_MAX}).status == 431
     assert admin("GET", "/v1/jobs?" + "x" * HEADER_BYTES_MAX).status == 414
     assert admin("HEAD", "/v1/jobs?" + "x" * HEADER_BYTES_MAX).status == 414
     assert admin("GET", "/v1/jobs?" + "a&" * 5000).status == 400
-    assert admin.bytes(head("GET", "/v1/jobs", "X-Long: " + "x" * 100_000)) == b""
+    for characters in (70_000, 5_000_000):
+        answer = answer_of(admin.bytes(head("GET", "/v1/jobs", "X-Long: " + "x" * characters)))
+        assert (answer.status, answer.error["code"]) == (431, "headers_too_large")
 
 
 @pytest.mark.parametrize(
@@ -176,7 +178,7 @@ def test_foreign_pages(admin: Client, cluster: FakeCluster, method: str, path: s
 
 
 class TestAuthOff:
-    """Everybody is admin; where he comes from is checked all the same (FAULTS 44)."""
+    """Everybody is admin; where he comes from is checked all the same (fault 44)."""
 
     @pytest.fixture
     def settings(self, open_settings: ApiSettings) -> ApiSettings:
@@ -220,3 +222,20 @@ def test_client_that_goes_away(admin: Client) -> None:
         with socket.create_connection(("127.0.0.1", admin.port), timeout=5) as connection:
             connection.sendall(request[:cut])
     assert admin("GET", "/v1/jobs").json == []
+
+
+@pytest.mark.parametrize(
+    "target", ["http://localhost/health", "HTTP://LOCALHOST/health", "http://127.0.0.1:80/health/?a"]
+)
+def test_a_request_in_absolute_form(admin: Client, target: str) -> None:
+    """A client that takes the agent for a proxy writes the whole URL into the request line. Its host counts, not
+    Host."""
+    received = admin.bytes(f"GET {target} HTTP/1.1\r\nHost: elsewhere\r\nConnection: close\r\n\r\n".encode())
+    assert received.startswith(b"HTTP/1.1 200 OK")
+
+
+def test_the_host_of_an_absolute_form_is_judged(admin: Client) -> None:
+    """Under a foreign name nobody comes in, however it is written; without a path there is nothing."""
+    end = " HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+    assert admin.bytes(f"GET http://evil.example/health{end}".encode()).startswith(b"HTTP/1.1 403 ")
+    assert admin.bytes(f"GET http://localhost{end}".encode()).startswith(b"HTTP/1.1 404 ")

@@ -15,9 +15,10 @@ import pytest
 from meshcron import entries
 from meshcron.api.runs import VIA_WAIT_SECONDS
 from meshcron.commands import RunJob
+from meshcron.forwarding import VIA_HEADER
 from meshcron.model import Execution, Status
 from meshcron.rows import OwedRow
-from meshcron.service import VIA_HEADER, Service
+from meshcron.service import Service
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.conftest import SETTINGS, Serve
@@ -78,6 +79,34 @@ def test_operator_stays_an_operator(admin: Client, cluster: FakeCluster, name: s
     assert (answer.status, answer.error["code"]) == (403, "forbidden")
     assert Client(admin.port, SECRETS["operator"])("POST", "/v1/jobs/a", {"env": {"MY_PATH": "/x"}}).status == 200
     assert Client(admin.port, SECRETS["editor"])("POST", "/v1/jobs/a", body).status == 200
+
+
+def test_an_operator_sets_what_the_job_names(admin: Client, cluster: FakeCluster) -> None:
+    """A job calls `make`, and an operator runs it with CC, which make would start as a program. Only the variables that
+    the job names or mentions pass; an editor may set any."""
+    cluster.add_job("a", command='make TARGET="$TARGET" -j${JOBS:-2} $PATH', parameters=("VERSION",))
+    operator, editor = Client(admin.port, SECRETS["operator"]), Client(admin.port, SECRETS["editor"])
+    named = {"VERSION": "7", "TARGET": "all", "JOBS": "4"}
+    answer = operator("POST", "/v1/jobs/a/run", {"env": named})
+    assert (answer.status, "warnings" in answer.json) == (200, False)
+    for unnamed in ("CC", "PATH", "ANYTHING"):
+        refused = operator("POST", "/v1/jobs/a/run", {"env": named | {unnamed: "id; true"}})
+        assert (refused.status, f"env.{unnamed} " in refused.error["message"]) == (403, True)
+        assert editor("POST", "/v1/jobs/a/run", {"env": {unnamed: "x"}}).status == 200
+    cluster.add_job("closed", command="make", parameters=())
+    assert operator("POST", "/v1/jobs/closed/run", {"env": {"CC": "x"}}).status == 403
+    assert operator("POST", "/v1/jobs/closed/run", {}).status == 200
+
+
+def test_a_job_that_names_no_parameters_warns(admin: Client, cluster: FakeCluster) -> None:
+    """It was stored before jobs could name them: what worked goes on, and the operator hears what is missing."""
+    cluster.add_job("a", command="make $TARGET")
+    operator = Client(admin.port, SECRETS["operator"])
+    answer = operator("POST", "/v1/jobs/a/run", {"env": {"CC": "gcc", "TARGET": "all"}})
+    assert answer.status == 200
+    assert ["(CC)" in text and "parameters" in text for text in answer.json["warnings"]] == [True]
+    assert "warnings" not in operator("POST", "/v1/jobs/a/run", {"env": {"TARGET": "all"}}).json
+    assert "warnings" not in admin("POST", "/v1/jobs/a/run", {"env": {"CC": "gcc"}}).json
 
 
 @contextmanager
@@ -351,18 +380,19 @@ def test_open_runs(admin: Client, cluster: FakeCluster) -> None:
     """What runs, and what waits for its turn or another attempt; of exactly this job, and nothing that is over."""
     cluster.add_job("b")
     cluster.add_execution("b", Status.RUNNING)
-    cluster.add_job("a")
+    uid = cluster.add_job("a").uid
     cluster.add_execution("a", Status.FAILED, run_id="r3")
     some = [cluster.add_execution("a", status, run_id="r2") for status in (Status.RUNNING, Status.ARMED)]
     one = cluster.add_execution("a", Status.RUNNING, run_id="r1")
     for kind, run_id in {"retry": "r3", "queued": "r0", "late": "r5", "join": ""}.items():
         owe(cluster, kind, run_id)
+    why = cluster.waits[uid] = {"r0": "lock db is held by b on one"}
     answer = admin("GET", "/v1/jobs/a/runs")
     assert answer.json == [
-        {"run_id": "r2", "executions": [each.public_id for each in some]},
-        {"run_id": "r1", "executions": [one.public_id]},
-        {"run_id": "r0", "executions": []},
-        {"run_id": "r3", "executions": []},
+        {"run_id": "r2", "executions": [each.public_id for each in some], "wait_reason": ""},
+        {"run_id": "r1", "executions": [one.public_id], "wait_reason": ""},
+        {"run_id": "r0", "executions": [], "wait_reason": why["r0"]},
+        {"run_id": "r3", "executions": [], "wait_reason": ""},
     ]
     assert answer.headers["X-Total-Count"] == "4"
     assert admin("GET", "/v1/jobs/a/runs?_start=1&_end=2").json == answer.json[1:2]
@@ -396,3 +426,14 @@ def test_kill_a_run(admin: Client, cluster: FakeCluster) -> None:
     assert cluster.rows[0].status is Status.KILLED
     assert admin("POST", f"/v1/runs/{running.run_id}/kill").json["executions"] == []
     assert admin("POST", "/v1/runs/none/kill").status == 404
+
+
+def test_a_run_that_waits_for_a_lock_says_for_whom(admin: Client, cluster: FakeCluster) -> None:
+    """In the answer to the run, and in the job as long as it waits."""
+    uid = cluster.add_job("a", lock="db").uid
+    cluster.waits[uid] = {"r0": "lock db is held by b on one"}
+    for answer in (admin("POST", "/v1/jobs/a/run"), admin("GET", "/v1/jobs/a")):
+        assert (answer.status, answer.json["lock"]) == (200, "db")
+        assert answer.json["wait_reason"] == "lock db is held by b on one"
+    cluster.waits.clear()
+    assert admin("GET", "/v1/jobs/a").json["wait_reason"] == ""

@@ -15,8 +15,9 @@ from meshcron.api import server as server_module
 from meshcron.api import views
 from meshcron.api.app import make_app
 from meshcron.api.request_guard import DRAIN_BYTES_MAX
-from meshcron.api.server import TORNADO_REFUSAL, serve
+from meshcron.api.server import serve
 from meshcron.api.settings import ApiSettings
+from meshcron.api.streams import MALFORMED
 from meshcron.commands import JobView
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
@@ -56,7 +57,7 @@ def test_limits_reach_tornado(cluster: FakeCluster, settings: ApiSettings, loop:
 
 
 class TestSlowClients:
-    """Slowloris (FAULTS 47): who sends a byte now and then is cut off, others never notice."""
+    """Slowloris (fault 47): who sends a byte now and then is cut off, others never notice."""
 
     @pytest.fixture(autouse=True)
     def impatient(self, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -101,9 +102,9 @@ def test_slow_reader_holds_nobody_up(admin: Client, cluster: FakeCluster, monkey
     rendered: list[str] = []
     real = views.job
 
-    def watched(view: JobView) -> dict[str, Any]:
+    def watched(view: JobView, *more: Any) -> dict[str, Any]:
         rendered.append(view.job.name)
-        return real(view)
+        return real(view, *more)
 
     monkeypatch.setattr(views, "job", watched)
     request = (
@@ -129,4 +130,4 @@ def test_slow_reader_holds_nobody_up(admin: Client, cluster: FakeCluster, monkey
 
 def test_refusal_is_the_one_tornado_sends() -> None:
     """Our JSON takes the place of these very bytes: a Tornado that says something else would be heard here."""
-    assert repr(TORNADO_REFUSAL)[1:] in inspect.getsource(http1connection).replace('"', "'")
+    assert repr(MALFORMED)[1:] in inspect.getsource(http1connection).replace('"', "'")

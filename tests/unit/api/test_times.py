@@ -41,10 +41,14 @@ def test_instant_text(wall_us: int, text: str) -> None:
         ("1970-01-01T00:00:00.5Z", 500_000),
         ("1970-01-01T00:00:00.123456789Z", 123_456),
         (LAST, WALL_US_MAX),
+        ("2026-12-20T10:00", 1_797_760_800 * SECOND_US),
+        ("2026-12-20 10:00:01", 1_797_760_801 * SECOND_US),
+        ("2026-12-20T10:00:00.5", 1_797_760_800 * SECOND_US + 500_000),
+        ("2026-12-20T11:00+01:00", 1_797_760_800 * SECOND_US),
     ],
 )
 def test_instant_us(text: str, wall_us: int) -> None:
-    """Any offset, up to nine digits of a second."""
+    """Any offset, up to nine digits of a second. A time without an offset, as the page of Dkron sends it, is UTC."""
     assert instant_us(text) == wall_us
 
 
@@ -54,7 +58,9 @@ def test_instant_us(text: str, wall_us: int) -> None:
         "",
         "now",
         "2030-01-01",
-        "2030-01-01T00:00:00",
+        "2030-01-01T00",
+        "2030-01-01T00:00.5Z",
+        "2030-01-01T00:00:00+01",
         "2030-13-01T00:00:00Z",
         "2030-02-30T00:00:00Z",
         "2030-01-01T24:00:01Z",

@@ -11,8 +11,9 @@ import pytest
 
 from meshcron.api.app import make_app
 from meshcron.api.server import serve
+from meshcron.forwarding import VIA_HEADER, Told
 from meshcron.model import Execution
-from meshcron.service import VIA_HEADER, OutputChunk, Told
+from meshcron.service_sources import OutputChunk
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
 from tests.unit.api.bad_input import answer_of, head

@@ -23,19 +23,19 @@ LATER_KEYS = (
     "id displayname timezone metadata retries parent_job dependent_jobs processors concurrency executor executor_config"
     " status next ephemeral starts_at expires_at"
 ).split()
-"""API.md, point 9."""
+"""API.md, Fields."""
 
 EXECUTION_KEYS = (
     "job_name started_at finished_at success output node_name id group attempt output_truncated status exit_code signal"
     " scheduled_at lateness_ms duration_ms trigger reason run_id"
 ).split()
-"""API.md, point 11."""
+"""API.md, Executions and runs."""
 
 MEMBER_KEYS = (
     "Name Addr Port Tags Status ProtocolMin ProtocolMax ProtocolCur DelegateMin DelegateMax DelegateCur id statusText"
-    " voter leader version clock_skew_ms running facts"
+    " voter leader version clock_skew_ms running url facts slots load cpus heard_ms started_at"
 ).split()
-"""API.md, point 12."""
+"""API.md, The cluster."""
 
 
 def test_job_shows_both_dialects() -> None:
@@ -67,7 +67,7 @@ def an_execution(**more: Any) -> Execution:
 
 
 def test_execution() -> None:
-    """All keys of point 11, durations in milliseconds, exit code and signal as they are."""
+    """All keys that the API names, durations in milliseconds, exit code and signal as they are."""
     found = an_execution()
     shown = views.execution(found, "a")
     assert set(EXECUTION_KEYS) <= shown.keys()

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
@@ -125,6 +126,8 @@ class FakeAgent:
     tokens: list[dict[str, Any]] = field(default_factory=list)
     mesh: dict[str, Any] = field(default_factory=dict)
     requests: list[Request] = field(default_factory=list)
+    stranded: frozenset[str] = frozenset()
+    """Jobs that no agent can run."""
     waiting: list[str] = field(default_factory=list)
     """Runs of every job that wait, for their turn or for another attempt."""
     goes_on: bool = False
@@ -162,8 +165,8 @@ class FakeAgent:
                 return Reply(200, {**page, "mesh": self.mesh})
             case ("GET", "members"):
                 return Reply(200, self.members)
-            case ("GET", "history"):
-                return Reply(200, self._history(request.query))
+            case ("GET", "history" | "busy" as page):
+                return Reply(200, self._history(request.query | ({"status": ["running"]} if page == "busy" else {})))
             case ("POST", "runs", run, "kill"):
                 return self._kill_run(run)
             case ("GET", "runs", run):
@@ -208,15 +211,11 @@ class FakeAgent:
         return Reply(200, {"run_id": run, "executions": ids})
 
     def _jobs(self, request: Request, rest: list[str]) -> Reply:
-        match (request.method, *rest):
-            case ("GET",):
-                return Reply(200, list(self.jobs.values()))
-            case ("POST",):
-                name = request.body["name"]
-                if name in self.jobs and request.headers.get("If-None-Match") == "*":
-                    return refused(412, "precondition_failed", "there is one")
-                self.jobs[name] = make_job(name, **{k: v for k, v in request.body.items() if k != "name"})
-                return Reply(201, self.jobs[name])
+        if not rest and request.method == "GET":
+            chosen = self._chosen(request.query)
+            return Reply(200, chosen, {"X-Total-Count": str(len(chosen))})
+        if not rest:
+            return self._add(request)
         name = rest[0]
         if name not in self.jobs:
             return refused(404, "unknown_job", f"no job named {name!r}")
@@ -227,6 +226,8 @@ class FakeAgent:
                 return answer
             case ("DELETE",):
                 return Reply(200, self.jobs.pop(name))
+            case ("PATCH",):
+                return Reply(200, self._patched(self.jobs[name], request.body))
             case ("POST", "toggle"):
                 if request.headers.get("If-Match") not in (None, self._etag(name)):
                     return refused(412, "precondition_failed", "the job is at another revision")
@@ -241,6 +242,28 @@ class FakeAgent:
                 start, end = (int(request.query[key][0]) for key in ("_start", "_end"))
                 return Reply(200, [each for each in self.executions if each["job_name"] == name][start:end])
         return refused(405, "method_not_allowed", "no such method")
+
+    def _chosen(self, query: dict[str, list[str]]) -> list[dict[str, Any]]:
+        asked = query.get("disabled", [""])[0]
+        found = [job for job in self.jobs.values() if asked in ("", str(job.get("disabled")).lower())]
+        return [job for job in found if "no_agent" not in query or job["name"] in self.stranded]
+
+    def _add(self, request: Request) -> Reply:
+        name = request.body["name"]
+        if name in self.jobs and request.headers.get("If-None-Match") == "*":
+            return refused(412, "precondition_failed", "there is one")
+        self.jobs[name] = make_job(name, **{k: v for k, v in request.body.items() if k != "name"})
+        return Reply(201, self.jobs[name])
+
+    def _patched(self, job: dict[str, Any], changes: dict[str, Any]) -> dict[str, Any]:
+        blank = make_job(job["name"])
+        for key, value in changes.items():
+            if isinstance(value, dict):
+                merged = job.get(key, {}) | value
+                job[key] = {each: content for each, content in merged.items() if content is not None}
+            else:
+                job[key] = blank.get(key) if value is None else value
+        return job
 
     def _execution(self, job: str, ident: str, verb: str = "") -> Reply:
         found = [each for each in self.executions if each["job_name"] == job and each["id"] == ident]
@@ -294,7 +317,7 @@ class Handler(BaseHTTPRequestHandler):
         self.end_headers()
         self.wfile.write(raw)
 
-    do_GET = do_POST = do_DELETE = do_PATCH = _serve
+    do_GET = do_POST = do_PUT = do_DELETE = do_PATCH = _serve
 
     def log_message(self, format: str, *args: Any) -> None:  # noqa: A002
         """Tests print nothing."""
@@ -327,3 +350,13 @@ def cli(agent: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Cli:
         return CliRunner().invoke(root, args, env=env, prog_name="meshcron", **more)
 
     return run
+
+
+@pytest.fixture
+def here(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """The zone of this terminal."""
+    monkeypatch.setenv("TZ", request.param)
+    time.tzset()
+    yield request.param
+    monkeypatch.undo()
+    time.tzset()

@@ -184,6 +184,14 @@ def test_an_answer_that_breaks_off(script: Any, answer: bytes) -> None:
     assert raised.value.exit_code == 4
 
 
+def test_https_to_the_http_port(agent: Any) -> None:
+    """Somebody types https:// out of habit. An agent runs there, so "start one" would be the wrong advice."""
+    secured = agent.url.replace("http", "https")
+    with pytest.raises(Failure) as raised:
+        Client(Endpoint(secured, "t")).get(url_path("jobs"))
+    assert str(raised.value) == f"{secured} does not speak https. Try: --url {agent.url}"
+
+
 def test_a_host_that_is_none() -> None:
     """A name nobody knows: the resolver's reason is passed on."""
     with pytest.raises(Failure, match=r"no agent answers at http://does-not-exist\.invalid") as raised:

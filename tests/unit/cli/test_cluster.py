@@ -8,6 +8,8 @@ from typing import Any
 
 import pytest
 
+from tests.unit.cli.conftest import Reply, make_job
+
 
 def member(name: str, **more: Any) -> dict[str, Any]:
     return {
@@ -89,12 +91,14 @@ def test_members(cli: Any, agent: Any) -> None:
     agent.members = [
         member("two", Status=4, voter=False, Addr="fe80::1", clock_skew_ms=-300, Tags={"role": "web"}),
         member("one", leader=True, running=2),
+        member("unheard", Status=4, Addr="", Port=0, version=""),
     ]
     lines = [line.split() for line in cli("members").stdout.splitlines()]
     assert lines == [
         ["NAME", "STATE", "ROLE", "ADDRESS", "RUNNING", "CLOCK", "VERSION", "TAGS"],
         ["one", "alive", "leader", "10.0.0.1:8947", "2", "ok", "0.1.0", "-"],
         ["two", "failed", "agent", "[fe80::1]:8947", "0", "-300", "ms", "0.1.0", "role=web"],
+        ["unheard", "failed", "voter", "-", "0", "ok", "-", "-"],
     ]
 
 
@@ -172,3 +176,27 @@ def test_a_worker_is_told_how_it_is_taken_out(cli: Any, agent: Any) -> None:
     said = "this needs a token with the role admin"
     said += '; "meshcron members rm NAME" on another machine takes this one out as well'
     assert (result.exit_code, result.stderr) == (5, f"meshcron: {said}\n")
+
+
+def test_jobs_that_no_agent_can_run(cli: Any, agent: Any) -> None:
+    """The only machine of a backup is down, or has just left: `status` and `leave` count such jobs. A disabled
+    job is meant not to run, and an agent that knows no such filter answers with every job."""
+    agent.mesh = {"jobs": 3, "applied_index": 9}
+    agent.jobs = {name: make_job(name, skip_reason="") for name in ("backup", "old", "fine")}
+    agent.jobs["old"]["disabled"] = True
+    agent.stranded = frozenset({"backup", "old"})
+    assert "jobs     3 (1 that no agent can run: meshcron ls --no-agent)\n" in cli("status").stdout
+    agent.will_answer("POST", "/v1/leave", Reply(202, {"name": "one"}))
+    said = "warning: 1 job is left that no other agent can run. Try: meshcron ls --no-agent\n"
+    assert cli("leave").stderr == said
+    assert [line.split()[0] for line in cli("ls", "--no-agent").stdout.splitlines()[1:]] == ["backup", "old"]
+    del agent.jobs["backup"]["skip_reason"]
+    assert "jobs     3\n" in cli("status").stdout
+
+
+def test_a_pause_is_not_forgotten(cli: Any, agent: Any) -> None:
+    """Each job looks well meanwhile, with a next tick: whoever lists them hears that none will run."""
+    agent.jobs["backup"] = make_job("backup", status="success")
+    assert cli("ls").stderr == ""
+    agent.mesh = {"paused": True}
+    assert cli("ls").stderr == "warning: all schedules are paused. Try: meshcron resume\n"

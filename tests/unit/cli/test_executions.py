@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import time
 from typing import Any
 
 import pytest
@@ -10,9 +11,11 @@ import pytest
 from meshcron.api.executions import WAITING
 from meshcron.cli import executions
 from meshcron.cli.executions import LOOKED_AT, OPEN, STATUSES
+from meshcron.cli.times import iso
 from meshcron.model import Status
 
 NEVER = "0001-01-01T00:00:00Z"
+SENT = "sent TERM to {}; KILL follows in 10 s if it still runs\n"
 
 
 def execution(ident: str, **more: Any) -> dict[str, Any]:
@@ -57,15 +60,15 @@ def test_history_of_nothing(cli: Any) -> None:
 @pytest.mark.parametrize("filters", [["--agent", "nobody"], ["--status", "lost"], ["--since", "2h"]])
 def test_history_of_nothing_that_matches(cli: Any, filters: list[str]) -> None:
     """Something may have run all the same: it is not called nothing."""
-    assert cli("history", *filters).stderr == "nothing that ran is like that: meshcron history\n"
-    assert cli("history", "hello", *filters).stderr == "nothing that ran is like that: meshcron history hello\n"
+    assert cli("history", *filters).stderr == "no run matches these filters. Try: meshcron history\n"
+    assert cli("history", "hello", *filters).stderr == "no run matches these filters. Try: meshcron history hello\n"
 
 
-@pytest.mark.parametrize("since", ["5", "yesterday", ""])
+@pytest.mark.parametrize("since", ["5", "soon", ""])
 def test_history_since_no_time(cli: Any, since: str) -> None:
     """Code 2, with an example of each that would do."""
     result = cli("history", "--since", since)
-    said = f'meshcron: --since: "{since}" is no time; say 2h (that long ago) or 2030-01-31T12:00:00Z\n'
+    said = f'meshcron: --since: "{since}" is not a time. Try: 2h, yesterday, 2030-01-31 or "2030-01-31 20:00"\n'
     assert (result.exit_code, result.stderr) == (2, said)
 
 
@@ -90,6 +93,14 @@ def test_history_shows_how_each_ended(cli: Any, agent: Any) -> None:
     ]
 
 
+def test_history_of_what_runs(cli: Any, agent: Any) -> None:
+    """A backup has run for three hours, and has no duration yet."""
+    began = iso(time.time_ns() // 1000 - 3 * 3600 * 1_000_000)
+    agent.executions = [execution("4-one", status="running", started_at=began, exit_code=None, duration_ms=0)]
+    assert rows(cli("history").stdout)[1][3:5] == ["running", "-"]
+    assert rows(cli("history").stdout)[1][5].strip() == "3h"
+
+
 def test_history_asks_for_what_was_wanted(cli: Any, agent: Any) -> None:
     """Filters and length are the agent's to apply: it may hold millions."""
     cli("history", "hello", "-n", "5", "--status", "failed", "--agent", "two", "--since", "2030-01-01T00:00:00Z")
@@ -103,6 +114,18 @@ def test_history_asks_for_what_was_wanted(cli: Any, agent: Any) -> None:
         "since": ["2030-01-01T00:00:00Z"],
         "output_size_limit": ["0"],
     }
+
+
+def test_history_of_several_states(cli: Any, agent: Any) -> None:
+    """Failed and timed out together, newest first, as many as were asked for; `--problems` is all that went wrong."""
+    agent.executions = [
+        execution(f"{minute}-one", status=status, scheduled_at=f"2026-01-31T12:0{minute}:00Z")
+        for minute, status in enumerate(["failed", "success", "timeout", "killed", "failed", "skipped", "running"])
+    ]
+    both = cli("history", "--status", "failed", "--status", "timeout", "--json").stdout
+    assert [each["id"] for each in json.loads(both)] == ["4-one", "2-one", "0-one"]
+    newest = cli("history", "--problems", "-n", "4", "--json").stdout
+    assert [each["id"] for each in json.loads(newest)] == ["5-one", "4-one", "3-one", "2-one"]
 
 
 def test_output_is_the_jobs_own_bytes(cli: Any, agent: Any) -> None:
@@ -196,7 +219,7 @@ def test_kill_ends_what_is_open(cli: Any, agent: Any) -> None:
         execution("3-one"),
     ]
     result = cli("kill", "hello")
-    assert (result.exit_code, result.stdout) == (0, "killed 4-one\nkilled 4-two\nkilled 4-six\n")
+    assert (result.exit_code, result.stdout) == (0, "".join(map(SENT.format, ("4-one", "4-two", "4-six"))))
     assert [each["status"] for each in agent.executions] == ["killed", "killed", "killed", "success"]
 
 
@@ -213,7 +236,7 @@ def test_kill_ends_what_waits(cli: Any, agent: Any) -> None:
     ]
     agent.waiting = ["run-9"]
     result = cli("kill", "hello")
-    assert (result.exit_code, result.stdout) == (0, "killed run run-9, which waited\n")
+    assert (result.exit_code, result.stdout) == (0, "gave up run run-9, which waited\n")
 
 
 def test_kill_of_what_ends_meanwhile(cli: Any, agent: Any) -> None:
@@ -223,13 +246,13 @@ def test_kill_of_what_ends_meanwhile(cli: Any, agent: Any) -> None:
     gone = {"error": {"code": "unknown_execution", "message": "no execution named 'run-9'"}}
     agent.will_answer("POST", "/v1/runs/run-9/kill", type("R", (), {"status": 404, "value": gone, "headers": {}})())
     result = cli("kill", "hello")
-    assert (result.exit_code, result.stdout) == (0, "killed 4-one\n")
+    assert (result.exit_code, result.stdout) == (0, SENT.format("4-one"))
 
 
 def test_kill_one(cli: Any, agent: Any) -> None:
     """With an ID only that one."""
     agent.executions = [execution("4-one", status="running"), execution("4-two", status="running")]
-    assert cli("kill", "hello", "4-two").stdout == "killed 4-two\n"
+    assert cli("kill", "hello", "4-two").stdout == SENT.format("4-two")
     assert [each["status"] for each in agent.executions] == ["running", "killed"]
 
 
@@ -257,3 +280,42 @@ def test_the_states_are_the_models() -> None:
     """The words are repeated for a fast start; here they are held to the one place that defines them."""
     assert set(STATUSES) == {*Status, WAITING}
     assert set(OPEN) == {status for status in Status if not status.final} | {WAITING}
+
+
+def test_kill_by_an_id_alone(cli: Any, agent: Any) -> None:
+    """The job was removed while it ran: the name finds nothing and leads to the ID, which ends it."""
+    ident = "1769860800000000004-one"
+    agent.executions = [execution(ident, status="running", job_name="stuck"), execution("4-two", status="running")]
+    result = cli("kill", "stuck")
+    assert (result.exit_code, result.stderr.partition("Try: ")[2]) == (3, f"meshcron kill {ident}\n")
+    assert cli("kill", ident).stdout == SENT.format(ident)
+    assert [each["status"] for each in agent.executions] == ["killed", "running"]
+    again = cli("kill", ident)
+    assert (again.exit_code, again.stderr.partition(";")[0]) == (3, f"meshcron: no execution {ident} is running")
+
+
+def test_output_of_a_run_that_failed_on_one_agent(cli: Any, agent: Any) -> None:
+    """One of three backups fails at once, two succeed later: its output is the one to read, and stderr names them."""
+    agent.executions = [
+        execution("4-two", node_name="two"),
+        execution("4-one", status="failed", exit_code=1),
+        execution("4-six", node_name="six"),
+    ]
+    agent.outputs = {"4-one": b"disk full\n", "4-two": b"done\n", "4-six": b"done\n"}
+    result = cli("output", "hello")
+    assert result.stdout == "disk full\n"
+    assert result.stderr.startswith("output of one (failed); also ran: two success, six success")
+    agent.executions[2]["status"] = "running"
+    assert cli("output", "hello", "-f").stdout == "done\n"
+    agent.executions = [execution("5-one", attempt=2), execution("4-one", status="failed")]
+    agent.outputs["5-one"] = b"well\n"
+    assert (cli("output", "hello").stdout, cli("output", "hello").stderr) == ("well\n", "")
+
+
+def test_a_tick_that_is_skipped_before_its_time(cli: Any, agent: Any) -> None:
+    """It is decided three seconds ahead. A history shows nothing as skipped that is still to come."""
+    soon = iso(time.time_ns() // 1000 + 3_000_000)
+    agent.executions = [execution("4-none", status="skipped", started_at=NEVER, scheduled_at=soon)]
+    assert "(now)" in cli("history").stdout
+    agent.executions[0]["status"] = "armed"
+    assert "(in " in cli("history").stdout

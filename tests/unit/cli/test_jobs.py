@@ -7,6 +7,8 @@ from typing import Any
 
 import pytest
 
+from tests.unit.cli.conftest import Reply, make_job
+
 
 def with_jobs(agent: Any, *names: str, **more: Any) -> None:
     for name in names:
@@ -51,9 +53,9 @@ def test_ls_shows_state_and_place(cli: Any, agent: Any) -> None:
     with_jobs(agent, "a", disabled=True, status="success", last_success="2026-01-31T12:00:00Z", success_count=12)
     result = cli("ls", "--utc")
     assert [line.split() for line in result.stdout.splitlines()] == [
-        ["NAME", "SCHEDULE", "STATE", "NEXT", "LAST", "RUN", "OK", "FAILED", "WHERE"],
-        ["a", "@every", "10s", "disabled", "-", "2026-01-31", "12:00:00Z", "12", "0", "every", "agent"],
-        ["b", "@every", "10s", "failed", "-", "-", "0", "3", "role=web:1"],
+        ["NAME", "SCHEDULE", "ZONE", "STATE", "NEXT", "LAST", "RUN", "OK", "FAILED", "WHERE"],
+        ["a", "@every", "10s", "-", "disabled", "-", "2026-01-31", "12:00:00Z", "12", "0", "every", "agent"],
+        ["b", "@every", "10s", "-", "failed", "-", "-", "0", "3", "role=web:1"],
     ]
 
 
@@ -63,10 +65,10 @@ def test_ls_asks_the_agent_to_filter(cli: Any, agent: Any) -> None:
     assert agent.requests[-1].query == {
         "tags[role]": ["a b&c"],
         "q": ["back"],
-        "status": ["failed"],
+        "state": ["failed"],
         "disabled": ["true"],
     }
-    assert result.stderr == "no job is like that: meshcron ls\n"
+    assert result.stderr == "no job matches these filters. Try: meshcron ls\n"
 
 
 def test_show_lists_what_is_set(cli: Any, agent: Any) -> None:
@@ -192,3 +194,149 @@ def test_a_job_that_is_changed_all_the_time_is_given_up(cli: Any, agent: Any) ->
     result = cli("enable", "a")
     assert (result.exit_code, result.stderr) == (2, "meshcron: the job is at another revision\n")
     assert len(agent.requests) == 10
+
+
+def test_ls_shows_that_the_last_tick_was_skipped(cli: Any, agent: Any) -> None:
+    """The only machine of a job has died: `ls` does not go on saying "success", and says why, in colour. A job that
+    runs while a tick of it is skipped runs."""
+    agent.jobs = {
+        "backup": make_job("backup", status="success", skip_reason="agent down"),
+        "long": make_job("long", status="running", skip_reason="overlap: the last run is still open"),
+        "well": make_job("well", status="success", skip_reason=""),
+    }
+    lines = cli("ls").stdout.splitlines()
+    assert "skipped: agent down" in lines[1]
+    assert " running " in lines[2]
+    assert " success " in lines[3]
+    assert "\x1b[33mskipped: agent down" in cli("ls", color=True).stdout
+    assert [line.split()[0] for line in cli("ls", "--status", "skipped").stdout.splitlines()] == [
+        "NAME",
+        "backup",
+        "long",
+    ]
+
+
+def test_ls_says_why_a_job_waits(cli: Any, agent: Any) -> None:
+    """That its last tick was skipped matters less."""
+    why = "lock db is held by backup on db1"
+    agent.jobs = {"report": make_job("report", status="success", skip_reason="agent down", wait_reason=why)}
+    agent.jobs["well"] = make_job("well", status="success", skip_reason="", wait_reason="")
+    assert f"waiting: {why}" in cli("ls").stdout
+    assert [line.split()[0] for line in cli("ls", "--status", "waiting").stdout.splitlines()] == ["NAME", "report"]
+    shown = [line.split(maxsplit=1) for line in cli("show", "report").stdout.splitlines()]
+    assert ["wait_reason", why] in shown
+    assert ["status", "success"] in shown
+
+
+def test_ls_names_the_machines_that_will_make_up_for_a_run(cli: Any, agent: Any) -> None:
+    """They are down. It still says how the last run went, and never that no agent has the tags."""
+    agent.jobs = {"backup": make_job("backup", status="success", skip_reason="", waits_for=["laptop"], tags={"a": "b"})}
+    agent.jobs["all"] = make_job("all", status="failed", skip_reason="", waits_for=["a", "b", "c", "d"])
+    agent.jobs["new"] = make_job("new", status="", skip_reason="", waits_for=["laptop"])
+    agent.jobs["well"] = make_job("well", status="success", skip_reason="", waits_for=[])
+    agent.stranded = frozenset({"backup"})
+    states = [line.split("  -  ")[1].strip() for line in cli("ls").stdout.splitlines()[1:]]
+    assert states == ["failed, waits for 4 agents", "success, waits for laptop", "waits for laptop", "success"]
+    found = cli("ls", "--status", "waiting").stdout.splitlines()
+    assert [line.split()[0] for line in found] == ["NAME", "all", "backup", "new"]
+
+
+def test_ls_shows_that_no_agent_can_run_a_job(cli: Any, agent: Any) -> None:
+    """A tag with a slip in it, or the only machine has died: `ls` says so at once, not after the tick of the night."""
+    agent.jobs = {
+        name: make_job(name, status="success", skip_reason="", tags={"role": "wbe"})
+        for name in ("backup", "off", "well")
+    }
+    agent.jobs["off"]["disabled"] = True
+    agent.stranded = frozenset({"backup", "off"})
+    states = [line.split("  -  ")[1].strip() for line in cli("ls").stdout.splitlines()[1:]]
+    assert states == ["no agent has its tags", "disabled", "success"]
+    assert "\x1b[33mno agent has its tags" in cli("ls", color=True).stdout
+
+
+@pytest.mark.parametrize(
+    ("schedule", "timezone", "zone"),
+    [
+        ("0 3 * * *", "", "UTC"),
+        ("0 3 * * *", "Europe/Berlin", "Europe/Berlin"),
+        ("CRON_TZ=Asia/Tokyo 0 3 * * *", "", "Asia/Tokyo"),
+        ("@daily", "", "UTC"),
+        ("@every 10s", "", "-"),
+        ("@reboot", "Europe/Berlin", "-"),
+    ],
+)
+def test_ls_shows_the_zone(cli: Any, agent: Any, schedule: str, timezone: str, zone: str) -> None:
+    """`0 3 * * *` is no time of day without its zone. Some schedules have none."""
+    agent.jobs["a"] = make_job("a", schedule=schedule, timezone=timezone, status="success")
+    line = cli("ls").stdout.splitlines()[1]
+    assert line.removeprefix(f"a     {schedule}").split()[:2] == [zone, "success"]
+
+
+def test_several_jobs_are_disabled_at_once(cli: Any, agent: Any) -> None:
+    """As `rm` takes several names: the others are done where one does not exist, and the code says so."""
+    with_jobs(agent, "a", "b", "c")
+    result = cli("disable", "a", "nosuch", "b")
+    assert result.exit_code == 3
+    assert result.stdout == '"a" is disabled\n"b" is disabled\n'
+    assert [job["disabled"] for job in agent.jobs.values()] == [True, True, False]
+    assert [job["name"] for job in json.loads(cli("enable", "a", "b", "--json").stdout)] == ["a", "b"]
+
+
+def test_all_jobs_are_disabled_and_enabled_again(cli: Any, agent: Any) -> None:
+    """One that was disabled before stays so afterwards: the line that takes it back names the others."""
+    with_jobs(agent, "a", "b")
+    with_jobs(agent, "old", disabled=True)
+    result = cli("disable", "--all")
+    assert all(job["disabled"] for job in agent.jobs.values())
+    assert result.stderr == "to enable these again: meshcron enable a b\n"
+    assert cli("enable", "--all").exit_code == 0
+    assert not any(job["disabled"] for job in agent.jobs.values())
+
+
+@pytest.mark.parametrize("words", [["disable"], ["enable"], ["disable", "a", "--all"]])
+def test_names_or_all(cli: Any, agent: Any, words: list[str]) -> None:
+    """An empty list, as of a script's variable, is not every job."""
+    result = cli(*words)
+    assert (result.exit_code, agent.requests) == (2, [])
+    assert "name one job or more, or give --all" in result.stderr
+
+
+@pytest.mark.parametrize(("schedule", "shown"), [("0 3 * * *", "timezone       UTC\n"), ("@every 10s", "")])
+def test_show_names_the_zone(cli: Any, agent: Any, schedule: str, shown: str) -> None:
+    """Also where nobody chose it, and only where it matters."""
+    agent.jobs["a"] = make_job("a", schedule=schedule)
+    lines = cli("show", "a").stdout.splitlines(keepends=True)
+    assert "".join(line for line in lines if line.startswith("timezone")) == shown
+
+
+@pytest.mark.parametrize(
+    ("last_run", "shown"),
+    [
+        ({"status": "failed", "agents": ["one"], "others": 2}, "failed on one"),
+        ({"status": "timeout", "agents": ["one", "two"], "others": 1}, "timeout on one, two"),
+        ({"status": "failed", "agents": ["a", "b", "c", "d"], "others": 3}, "failed on 4 of 7 agents"),
+        ({"status": "failed", "agents": ["one"], "others": 0}, "failed"),
+        ({"status": "success", "agents": ["one", "two"], "others": 0}, "success"),
+    ],
+)
+def test_ls_shows_where_the_last_run_failed(cli: Any, agent: Any, last_run: dict[str, Any], shown: str) -> None:
+    """One of three backups failed, and the last to end succeeded."""
+    agent.jobs = {"bk": make_job("bk", status="success", last_run=last_run)}
+    assert f"  {shown}  " in cli("ls").stdout
+    assert shown in cli("show", "bk").stdout
+    assert (f"\x1b[31m{shown}" in cli("ls", color=True).stdout) is (shown != "success")
+
+
+def test_ls_filters_by_itself_where_an_older_agent_does_not(cli: Any, agent: Any) -> None:
+    """An agent that does not know the filter answers with every job."""
+    agent.jobs = {name: make_job(name, status=name) for name in ("failed", "success")}
+    assert [line.split()[0] for line in cli("ls", "--status", "failed").stdout.splitlines()] == ["NAME", "failed"]
+
+
+def test_rm_names_the_command_that_ends_what_still_runs(cli: Any, agent: Any) -> None:
+    """Once the job is gone its name ends nothing."""
+    agent.jobs = {"stuck": make_job("stuck")}
+    agent.will_answer("DELETE", "/v1/jobs/stuck", Reply(200, {}, {"X-Meshcron-Open": "4-one"}))
+    result = cli("rm", "stuck")
+    assert result.stdout == 'removed "stuck"; still running: 4-one\n'
+    assert result.stderr == "to end it: meshcron kill 4-one\n"

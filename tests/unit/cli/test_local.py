@@ -74,7 +74,7 @@ def test_a_restarted_agent_is_found_again(tmp_path: Path) -> None:
     an_agent(tmp_path, pid=dead.pid)
     assert find_again(given(tmp_path), before) is None
     an_agent(tmp_path, "http://127.0.0.1:4321")
-    assert find_again(given(tmp_path), before) == ("http://127.0.0.1:4321", "local-secret", "")
+    assert find_again(given(tmp_path), before) == Endpoint("http://127.0.0.1:4321", "local-secret")
     assert find_again(given(tmp_path, "http://127.0.0.1:1"), Endpoint("http://127.0.0.1:1", "")) is not None
 
 
@@ -179,7 +179,7 @@ def test_a_wrong_url_is_refused(tmp_path: Path, url: str) -> None:
     assert refused.value.exit_code == 2
 
 
-@pytest.mark.parametrize("content", [b"", b"two words", b"\xff\xfe", "tök".encode()])
+@pytest.mark.parametrize("content", [b"", b"two words", "tök".encode()])
 def test_a_token_file_without_a_token_is_refused(tmp_path: Path, content: bytes) -> None:
     """What is no token is never sent: a wrong file name must not leak a file."""
     file = tmp_path / "t"
@@ -187,6 +187,16 @@ def test_a_token_file_without_a_token_is_refused(tmp_path: Path, content: bytes)
     with pytest.raises(Failure, match="holds no token") as refused:
         find(given(tmp_path, "http://127.0.0.1:1", file))
     assert refused.value.exit_code == 2
+
+
+def test_a_token_file_saved_on_windows(tmp_path: Path) -> None:
+    """The byte order mark is no part of the token; UTF-16 is refused with the remedy."""
+    file = tmp_path / "t"
+    file.write_bytes(b"\xef\xbb\xbfsecret\r\n")
+    assert find(given(tmp_path, "http://127.0.0.1:1", file)).token == "secret"
+    file.write_bytes("secret".encode("utf-16"))
+    with pytest.raises(Failure, match="is saved as UTF-16; save it as UTF-8"):
+        find(given(tmp_path, "http://127.0.0.1:1", file))
 
 
 def test_a_token_file_that_is_not_there(tmp_path: Path) -> None:

@@ -180,3 +180,11 @@ def test_the_manual_names_every_command_and_option() -> None:
         }
         missing += [f"{name} {option}" for option in options if option.startswith("--") and option not in manual]
     assert missing == []
+
+
+@pytest.mark.parametrize(
+    ("word", "ours"), [("remove", "rm"), ("list", "ls"), ("change", "set"), ("stop", "kill"), ("logs", "output")]
+)
+def test_the_words_of_other_programs(cli: Any, word: str, ours: str) -> None:
+    """`remove` looks like `recover`, which is the last thing to try."""
+    assert cli(word, "x").stderr == f'meshcron: no command "{word}", did you mean "{ours}"?; see "meshcron --help"\n'

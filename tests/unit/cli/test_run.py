@@ -10,7 +10,8 @@ from typing import Any
 import pytest
 
 from meshcron.cli import client, run
-from meshcron.cli.run import decisive, exit_code
+from meshcron.cli.executions import decisive
+from meshcron.cli.run import exit_code
 
 NEVER = "0001-01-01T00:00:00Z"
 
@@ -54,12 +55,36 @@ def script(agent: Any, *looks: Callable[[], object]) -> None:
 
 
 def test_run_answers_at_once(cli: Any, agent: Any) -> None:
-    """Without --wait nobody looks at the run; parameters are sent along."""
+    """Without --wait nobody waits for the run; parameters are sent along."""
     agent.jobs["hello"] = job()
     result = cli("run", "hello", "--env", "A=1", "--env", "B=x=y")
     assert result.exit_code == 0
     assert result.stdout == '"hello" was started; meshcron output hello -f shows what it writes\n'
-    assert agent.requests[-1].body == {"env": {"A": "1", "B": "x=y"}}
+    assert [each.body for each in agent.requests if each.method == "POST"] == [{"env": {"A": "1", "B": "x=y"}}]
+
+
+def test_run_that_starts_nowhere(cli: Any, agent: Any) -> None:
+    """No agent has the tags of the job: it was not started, and a script must see that."""
+    agent.jobs["hello"] = job()
+    skipped = execution("1-none", status="skipped", reason="no agent matches its tags", node_name="")
+    agent.executions = [skipped]
+    result = cli("run", "hello")
+    assert (result.exit_code, result.stdout) == (1, "")
+    assert '"hello" was skipped: no agent matches its tags' in result.stderr
+    assert cli("run", "hello", "--json").exit_code == 1
+    agent.executions = [skipped, execution("1-one", status="running")]
+    assert cli("run", "hello").exit_code == 0
+
+
+def test_run_says_for_whom_it_waits(cli: Any, agent: Any) -> None:
+    """Another job holds the lock. With --wait it is a remark, as the output still comes."""
+    agent.jobs["hello"] = job(wait_reason="lock db is held by backup on db1")
+    result = cli("run", "hello")
+    assert (result.exit_code, result.stdout) == (0, '"hello" waits: lock db is held by backup on db1\n')
+    agent.executions = [execution()]
+    result = cli("run", "hello", "--wait")
+    assert (result.exit_code, result.stdout) == (0, "")
+    assert '"hello" waits: lock db is held by backup on db1\n' in result.stderr
 
 
 def test_run_json_has_the_run_id(cli: Any, agent: Any) -> None:

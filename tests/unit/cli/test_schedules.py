@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.times import NEVER, iso
-from tests.unit.cli.conftest import make_job
+from tests.unit.cli.conftest import Reply, make_job
 
 NO_AGENT = {"MESHCRON_URL": "http://127.0.0.1:1"}
 
@@ -109,3 +109,54 @@ def test_next_of_a_job_without_an_agent(cli: Any) -> None:
     result = cli("next", "a", env=NO_AGENT)
     assert result.exit_code == 4
     assert result.stderr == 'meshcron: no agent answers at http://127.0.0.1:1; start one with "meshcron up"\n'
+
+
+@pytest.mark.parametrize("here", ["America/New_York"], indirect=True)
+def test_ticks_are_shown_in_the_zone_of_the_words(cli: Any, here: str) -> None:
+    """Somebody in New York asks about a schedule of Berlin: "At 02:30" and 20:30 below it would not fit together."""
+    env = NO_AGENT | {"TZ": here}
+    first, tick, *_ = cli("explain", "30 2 * 12 *", "--tz", "Europe/Berlin", env=env).stdout.splitlines()
+    assert first == "At 02:30, only in December (time zone Europe/Berlin)"
+    assert " 02:30:00 +01:00, 20:30 here (in " in tick
+    assert " 02:30:00 +01:00, 20:30 here (in " in cli("next", "30 2 * 12 *", "--tz", "Europe/Berlin", env=env).stdout
+    assert " 01:30:00Z (in " in cli("explain", "30 2 * 12 *", "--tz", "Europe/Berlin", "--utc", env=env).stdout
+
+
+def test_explain_reads_a_schedule_as_add_does(cli: Any) -> None:
+    """Also where this machine's configuration names a zone for new jobs."""
+    env = NO_AGENT | {"MESHCRON_JOB_TIMEZONE": "Asia/Tokyo"}
+    assert json.loads(cli("explain", "0 3 * * *", "--json", env=env).stdout)["timezone"] == "Asia/Tokyo"
+
+
+@pytest.mark.parametrize("command", ["explain", "next"])
+def test_habits_from_a_crontab(cli: Any, command: str) -> None:
+    """A schedule without quotes, and a whole line of a crontab: what is wrong is the form, not a field."""
+    said = f"put the schedule in quotes. Try: meshcron {command} "
+    assert f"{said}'30 4 * * *'\n" in cli(command, "30", "4", "*", "*", "*", env=NO_AGENT).stderr
+    assert f"{said}'0 3 * * *'\n" in cli(command, "30", "4", "docs", "tests", "docs", env=NO_AGENT).stderr
+    line = cli(command, "0 3 * * * /usr/bin/backup", env=NO_AGENT)
+    assert (line.exit_code, "the command belongs behind --" in line.stderr) == (2, True)
+
+
+def test_a_typed_schedule_follows_the_crontab_rule(cli: Any, agent: Any) -> None:
+    """`next` and `explain` tell what `add` will store; a job that exists is told by its own rule."""
+    text = "0 0 1-7 * */7"
+    explained = json.loads(cli("explain", text, "-n", "12", "--json", env=NO_AGENT).stdout)
+    assert explained["words"] == "At 00:00, between day 1 and 7 of the month, only on Sunday"
+    assert len({tick[:7] for tick in explained["next"]}) == 12
+    assert json.loads(cli("next", text, "-n", "12", "--json", env=NO_AGENT).stdout) == explained["next"]
+    first = explained["next"][0]
+    agent.jobs |= {name: make_job(name, schedule=text, next=first) for name in ("old", "new")}
+    agent.jobs["new"]["crontab_days"] = True
+    assert json.loads(cli("next", "new", "-n", "3", "--json").stdout) == explained["next"][:3]
+    assert json.loads(cli("next", "old", "-n", "3", "--json").stdout) != explained["next"][:3]
+
+
+def test_a_job_that_leaves_out_times(cli: Any, agent: Any) -> None:
+    """The agent knows the real dates."""
+    agent.jobs["backup"] = make_job("backup", schedule="@daily", blackout=["Sat"], skip=["holidays"], weeks=2)
+    answer = Reply(200, [{"at": "2999-01-01T00:00:00Z"}])
+    agent.will_answer("GET", "/v1/jobs/backup/next", answer, answer)
+    assert cli("next", "backup", "--utc").stdout.startswith("2999-01-01 00:00:00Z")
+    said = cli("explain", "backup", "--utc").stdout
+    assert "every 2 weeks (time zone UTC)\n  not in Sat\n  not on the days of the calendar holidays\n2999-01-01" in said

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshcron.cli import times
+from meshcron.cli.failures import Failure
 
 NOON_US = 1_769_860_800_000_000
 """2026-01-31T12:00:00Z."""
@@ -88,7 +89,54 @@ def test_absolute_is_local_unless_utc_was_asked_for(monkeypatch: pytest.MonkeyPa
         time.tzset()
 
 
-def test_instant_is_ago_or_as_given() -> None:
-    """`--since 90m` counts back from now; an instant is passed on."""
-    assert times.instant("90m", NOON_US) == "2026-01-31T10:30:00Z"
-    assert times.instant("2030-01-01T00:00:00+01:00", NOON_US) == "2030-01-01T00:00:00+01:00"
+@pytest.mark.parametrize(
+    ("text", "ahead", "instant"),
+    [
+        ("90m", False, "2026-01-31T10:30:00Z"),
+        ("1w", False, "2026-01-24T12:00:00Z"),
+        ("2h 5m ago", False, "2026-01-31T09:55:00Z"),
+        ("2 weeks ago", False, "2026-01-17T12:00:00Z"),
+        ("in 3 days", True, "2026-02-03T12:00:00Z"),
+        ("1w", True, "2026-02-07T12:00:00Z"),
+        ("yesterday", False, "2026-01-29T23:00:00Z"),
+        ("Yesterday 20:00", False, "2026-01-30T19:00:00Z"),
+        ("today", False, "2026-01-30T23:00:00Z"),
+        ("tomorrow", True, "2026-01-31T23:00:00Z"),
+        ("friday", False, "2026-01-29T23:00:00Z"),
+        ("friday", True, "2026-02-05T23:00:00Z"),
+        ("20:00", False, "2026-01-30T19:00:00Z"),
+        ("20:00", True, "2026-01-31T19:00:00Z"),
+        ("9:30:15", False, "2026-01-31T08:30:15Z"),
+        ("2026-01-18", False, "2026-01-17T23:00:00Z"),
+        ("2026-07-18 20:00", True, "2026-07-18T18:00:00Z"),
+        ("2026-07-18T20:00", True, "2026-07-18T18:00:00Z"),
+        ("2030-01-01T00:00:00+05:00", False, "2029-12-31T19:00:00Z"),
+        ("2030-01-01T00:00:00.5Z", False, "2030-01-01T00:00:00.500000Z"),
+    ],
+)
+@pytest.mark.parametrize("here", ["Europe/Berlin"], indirect=True)
+def test_a_time_as_people_type_it(here: str, text: str, ahead: bool, instant: str) -> None:
+    """By the clock of the terminal, in Berlin on a Saturday at 13:00: what `history` prints can be typed back."""
+    assert times.instant("--since", text, NOON_US, ahead=ahead) == instant
+
+
+def test_a_time_in_utc() -> None:
+    """With --utc the times that are typed are in UTC, as those that are printed."""
+    assert times.instant("--since", "2026-01-18", NOON_US, utc=True) == "2026-01-18T00:00:00Z"
+    assert times.instant("--since", "11:00", NOON_US, utc=True) == "2026-01-31T11:00:00Z"
+
+
+@pytest.mark.parametrize(
+    "text",
+    ["", "5", "soon", "soon 20:00", "25:00", "2026-02-30", "2026-01-18 25:00", "1w2", ":", "2 5m", "ago", "in 2h"],
+)
+def test_what_is_not_a_time(text: str) -> None:
+    """Refused with the name of the option and examples."""
+    with pytest.raises(Failure, match=r'--since: ".*" is not a time. Try: 2h, yesterday'):
+        times.instant("--since", text, NOON_US)
+
+
+def test_a_time_ago_is_not_ahead() -> None:
+    """`--starts-at "2 days ago"` does not start in two days."""
+    with pytest.raises(Failure, match="is not a time"):
+        times.instant("--starts-at", "2 days ago", NOON_US, ahead=True)

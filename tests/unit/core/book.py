@@ -12,11 +12,11 @@ from meshcron import entries
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.catalog.state import State
-from meshcron.core.ledger.raft_state import Committed
+from meshcron.core.ledger.interface import Committed
 from meshcron.entries import UNCHANGED, Entry, Intent
 from meshcron.messages import ResultItem, ResultKind
 from meshcron.model import SECOND_US, Execution, Job, Trigger
-from meshcron.rows import OwedRow
+from meshcron.rows import OwedRow, Row
 from tests.unit.core.disk import CLUSTER, START_WALL_US, TOKEN, Disk, contents, ending, member, second, shown
 
 
@@ -28,6 +28,8 @@ class Book:
         self.state = State()
         self.index = 0
         self.said: list[Entry] = []
+        self.rows: list[Row] = []
+        """Those of the last entry."""
         self.wrote: list[list[bytes]] = []
         """The rows of each entry, in an order of their own."""
         self._catalog = Catalog(self.state)
@@ -42,6 +44,7 @@ class Book:
         decoded = entries.decode(entries.encode(entry))
         assert decoded == entry
         applied, written = self._catalog.apply(Committed(self.index, 1, self.index, decoded))
+        self.rows = written
         self.disk.write(written)
         self.wrote.append(sorted(msgspec.msgpack.encode(row) for row in written))
         assert contents(State.load(self.disk.load())) == contents(self.state)
@@ -92,6 +95,7 @@ class Book:
         owed_key: str = "",
         reason: str = "",
         env: dict[str, str] | None = None,
+        down: tuple[int, ...] = (),
     ) -> Intent:
         """The decision to launch the tick of second `tick`; with `moves` it takes the cursor along."""
         job = self.state.named(name)
@@ -111,6 +115,7 @@ class Book:
             owed_key,
             reason,
             env,
+            down,
         )
 
     def launch(self, tick: int, name: str = "job", **how: Any) -> Applied:
@@ -132,14 +137,14 @@ class Book:
             moves=False,
             run_id=row.run_id,
             owed_key=key,
-            env=json.loads(row.env) if row.env else None,
+            env=json.loads(row.env) if row.env and row.kind != "away" else None,
             **how,
         )
 
     def queue(
         self,
         tick: int,
-        kind: Literal["queued", "replace"] = "queued",
+        kind: Literal["queued", "replace", "lock"] = "queued",
         *,
         name: str = "job",
         moves: bool = True,
@@ -163,16 +168,25 @@ class Book:
     def intents(self, *items: Intent) -> entries.Intents:
         return entries.Intents(second(0), second(0), 0, items, "a call")
 
-    def end(self, execution: Execution, kind: ResultKind = "ended", *, success: bool = True, at: int = 50) -> Applied:
-        """The final word about an execution, committed at second `at`."""
+    def end(
+        self, execution: Execution, kind: ResultKind = "ended", *, success: bool = True, at: int = 50, reason: str = ""
+    ) -> Applied:
+        """Apply the final word about an execution, committed at second `at`."""
+        return self.apply(self.result(execution, kind, success=success, at=at, reason=reason))
+
+    @staticmethod
+    def result(
+        execution: Execution, kind: ResultKind = "ended", *, success: bool = True, at: int = 50, reason: str = ""
+    ) -> entries.Results:
         item = ResultItem(
             execution_id=execution.id,
             kind=kind,
+            reason=reason,
             success=success and kind == "ended",
             started_wall_us=second(at - 1),
             ending=ending(0 if success else 1, finished_wall_us=second(at)) if kind in ("ended", "timeout") else None,
         )
-        return self.apply(entries.Results(second(at), (item,)))
+        return entries.Results(second(at), (item,))
 
     # what came of it
 

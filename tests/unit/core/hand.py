@@ -13,7 +13,8 @@ from meshcron.core.effects import Effect, Persist
 from meshcron.core.runner.runner import Runner
 from meshcron.core.runner.specs import spec_digest
 from meshcron.core.turn import Turn
-from meshcron.messages import Ack, Fence, Order, Result, ResultAck, ResultItem, Run, RunAck, Stop, StopAck, StopItem
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Ack, Order, Result, ResultAck, ResultItem, Run, RunAck, Stop, StopAck, StopItem
 from meshcron.model import SECOND_US, Instant, Spec
 from tests.fits import assert_fits
 from tests.unit.core.disk import BOOT_US, NODE, START_WALL_US, Disk, ending, second
@@ -48,10 +49,12 @@ class Hand:
         self.disk = Disk()
         self.slots = slots
         self.boot_us = BOOT_US
-        self.session = 0
+        self.incarnation = 0
         self.persists = 0
         self.starts: list[str] = []
         self.adopted: list[tuple[str, int]] = []
+        self.adopted_limits: list[int] = []
+        """The limits on memory of what was adopted."""
         self.signals: list[tuple[str, bool]] = []
         self.results: list[ResultItem] = []
         self.forgotten: list[str] = []
@@ -84,9 +87,9 @@ class Hand:
 
     def start(self) -> Hand:
         """A session begins, with what is on the disk."""
-        self.session += 1
+        self.incarnation += 1
         self.persists = 0
-        self.runner = Runner(NODE, "one", self.session, self.slots, self.disk.load(), ClusterClock())
+        self.runner = Runner(NODE, "one", self.incarnation, self.slots, self.disk.load(), ClusterClock())
         self.do(self.runner.resume)
         return self
 
@@ -108,6 +111,7 @@ class Hand:
                 self.starts.append(effect.launch.execution_id)
             case effects.AdoptProcess():
                 self.adopted.append((effect.execution_id, effect.pid))
+                self.adopted_limits.append(effect.memory_bytes)
             case effects.SignalProcess():
                 self.signals.append((effect.execution_id, effect.force))
             case effects.ForgetProcess():
@@ -174,10 +178,17 @@ class Hand:
         self.do(lambda turn: self.runner.process(event, turn))
 
     def ended(
-        self, name: str = "x", code: int | None = 0, *, signal: int | None = None, started_us: int = 0, tail: str = ""
+        self,
+        name: str = "x",
+        code: int | None = 0,
+        *,
+        signal: int | None = None,
+        started_us: int = 0,
+        tail: str = "",
+        why: str = "",
     ) -> None:
         how = ending(code, signal=signal, finished_wall_us=self.now().wall_us)
-        event = events.ProcessEnded(name, replace(how, output_tail=tail) if tail else how, started_us)
+        event = events.ProcessEnded(name, replace(how, output_tail=tail) if tail else how, started_us, why)
         self.do(lambda turn: self.runner.process(event, turn))
 
     def not_started(self, name: str = "x", why: str = "no such user") -> None:

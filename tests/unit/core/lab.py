@@ -9,13 +9,14 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from meshcron import commands, rows
+from meshcron import commands, notices, rows
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.settings import Settings
-from meshcron.messages import Message, next_generation
+from meshcron.ledger_messages import next_generation
+from meshcron.messages import Message
 from meshcron.model import SECOND_US, Ending, Execution, Instant, Job, Launch
 from tests.fits import assert_fits
 from tests.unit.core.disk import BOOT_US, CLUSTER, NODE, START_WALL_US, TOKEN, Disk, ending, second, shown
@@ -36,12 +37,18 @@ class Lab:
         self.tags = tags or {"role": "web"}
         self.boot_us = BOOT_US
         self.wall_shift_us = START_WALL_US - BOOT_US
-        self.session = 0
+        self.incarnation = 0
+        self.boot_start = 0
+        """Of the first session since the machine booted; 0 = each session is one."""
         self.disk_answers = True
         self.loses: Callable[[Message], bool] = lambda message: False
         """Which messages get lost on the way."""
         self.spawns = True
         """False: a process takes long to start."""
+        self.notified: list[tuple[int, notices.Message]] = []
+        """Every try to send a notification, and in which second of the story."""
+        self.receives: Callable[[notices.Message], str | None] = lambda message: ""
+        """What receivers say; None = the answer never comes."""
         self.sent: list[Message] = []
         self.launches: dict[str, Launch] = {}
         self.signals: list[tuple[str, bool]] = []
@@ -83,13 +90,14 @@ class Lab:
     def start(self, *, recovering: bool = False, generation: int = 0) -> Lab:
         """A session begins; with a disk that answers it leads soon. `recovering`: its directory was salvaged;
         `generation`: and so at an earlier start, which has chosen that one."""
-        self.session += 1
+        self.incarnation += 1
         if recovering and not generation:
             generation = next_generation(self.disk.load().mark.generation, NODE)
         settings = Settings(
             node_id=NODE,
             name="one",
-            session=self.session,
+            incarnation=self.incarnation,
+            boot_start=self.boot_start,
             tags=self.tags,
             facts={"meshcron.os": "linux"},
             slots=self.slots,
@@ -165,7 +173,7 @@ class Lab:
             else:
                 self._do(effect)
 
-    def _do(self, effect: Effect) -> None:
+    def _do(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one arm a kind of effect
         match effect:
             case effects.Persist():
                 self._unsynced.append(effect)
@@ -188,6 +196,10 @@ class Lab:
                 self.signals.append((effect.execution_id, effect.force))
             case effects.ForgetProcess():
                 self.forgotten.append(effect.execution_id)
+            case effects.Deliver():
+                self.notified.append(((self.now().wall_us - START_WALL_US) // SECOND_US, effect.message))
+                if (said := self.receives(effect.message)) is not None:
+                    self._inbox.append(events.Delivered(effect.message.id, said))
             case effects.Alarm():
                 self.alarms.append(effect.code)
             case _:

@@ -65,10 +65,12 @@ class RandomLife:
         self._lab.ask(commands.ClearHistory(NAMES[n % 3]))
 
     def pause(self, n: int) -> None:
-        self._lab.ask(commands.SetPaused(True))
+        until_us = self._lab.now().wall_us + n * SECOND_US if n % 2 else 0
+        tag = "role=web" if n % 3 == 0 else ""
+        self._lab.ask(commands.SetPaused(True, until_wall_us=until_us, tag=tag, by="anna" if n % 5 else ""))
 
     def unpause(self, n: int) -> None:
-        self._lab.ask(commands.SetPaused(False))
+        self._lab.ask(commands.SetPaused(False, tag="role=web" if n % 3 == 0 else ""))
 
     # the world
 

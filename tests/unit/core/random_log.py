@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from typing import Any
 
+import msgspec
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from meshcron import entries
 from meshcron.core.catalog.state import JobState
-from meshcron.messages import ResultKind, StartedItem
-from meshcron.model import SECOND_US, Execution, Token
+from meshcron.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
+from meshcron.model import SECOND_US, Execution, Resource, Token
+from meshcron.notices import TOLD_BY_DEFAULT, NotifyRule, Receiver
 from meshcron.rows import OwedRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import START_WALL_US, member, second
@@ -33,7 +36,17 @@ class RandomLog:
     def write(self, steps: int) -> None:
         acts = [self._put, self._launch, self._launch, self._launch_owed, self._launch_owed, self._end, self._end]
         acts += [self._end, self._started, self._delete, self._stop, self._pause, self._prune, self._skip, self._queue]
-        acts += [self._step_clock, self._reseat, self._token, self._noop, self._change_roster]
+        acts += [
+            self._speak,
+            self._step_clock,
+            self._reseat,
+            self._token,
+            self._resource,
+            self._noop,
+            self._change_roster,
+        ]
+        if self._chance():
+            acts = self._notified_acts()
         for _ in range(steps):
             self._of(acts)()
 
@@ -68,10 +81,14 @@ class RandomLog:
             disabled=self._of((False, False, True)),
             concurrency=self._of(POLICIES),
             retries=self._of((0, 2)),
+            catch_up=self._of(("skip", "latest", "all")),
             retry_delay_us=self._of((0, SECOND_US)),
             on_lost=self._of(("lost", "rerun")),
             parent_jobs=parents,
+            owner_email=self._of(("", "ann@example.org")),
+            notify=self._of((None, NotifyRule(to=("ops",), after=2), NotifyRule(on=("output", "long")))),
             when=self._of(WHENS),
+            lock=self._of(("", "", "db", "files")),
         )
 
     def _delete(self) -> None:
@@ -85,16 +102,19 @@ class RandomLog:
         job = self._job()
         if job is None:
             return
+        targets = self._of(((), (1,), (2,), (1, 2)))
         trigger = self._of(("schedule", "manual"))  # a tick takes the cursor along, or it would be decided twice
+        targets = self._of(((), (1,), (2,), (1, 2)))
         intent = self.book.intent(
             self._cursor(job) + self._of((1, 1, 2, 0)),
             job.job.name,
             epoch=job.epoch,
-            targets=self._of(((), (1,), (2,), (1, 2))),
+            targets=targets,
             reason="nobody",
             trigger=trigger,
             moves=trigger == "schedule",
             env=self._of((None, {"A": "1"})),
+            down=tuple(number for number in self._of(((), (1,), (2,))) if number not in targets),
         )
         self.book.apply(self.book.intents(intent))
 
@@ -124,7 +144,7 @@ class RandomLog:
         if job := self._job():
             tick = self._cursor(job) + self._of((0, 1))
             self.book.queue(
-                tick, self._of(("queued", "replace")), name=job.job.name, moves=self._chance(), epoch=job.epoch
+                tick, self._of(("queued", "replace", "lock")), name=job.job.name, moves=self._chance(), epoch=job.epoch
             )
 
     def _reseat(self) -> None:
@@ -140,7 +160,7 @@ class RandomLog:
 
     def _end(self) -> None:
         if execution := self._open():
-            self.book.end(execution, self._of(KINDS), success=self._chance())
+            self.book.end(execution, self._of(KINDS), success=self._chance(), reason=self._of(("", AGENT_WAS_AWAY)))
 
     def _started(self) -> None:
         if execution := self._open():
@@ -156,11 +176,21 @@ class RandomLog:
     # the cluster
 
     def _pause(self) -> None:
-        self.book.apply(entries.Pause(self._chance(), second(self.book.index)))
+        at = self.book.index
+        if self._chance():
+            self.book.apply(entries.Pause(self._chance(), second(at)))
+            return
+        self.book.apply(entries.ProtocolVersion(3))
+        until, tag = self._of((0, second(at + 5))), self._of(("", "role=web", "role=db"))
+        self.book.apply(entries.Pause(self._chance(), second(at), until_wall_us=until, tag=tag, by="anna"))
 
     def _prune(self) -> None:
         if job := self._job():
             self.book.apply(entries.Prune(job.uid, self._of((0, 1, 3)), clear=self._chance()))
+
+    def _speak(self) -> None:
+        """Machines that are down make up for what they miss from protocol 3 on."""
+        self.book.apply(entries.ProtocolVersion(self._of((2, 3))))
 
     def _step_clock(self) -> None:
         offset = self.book.state.clock[2]
@@ -202,3 +232,56 @@ class RandomLog:
             )
         else:
             self.book.apply(entries.TokenRevoke(id_))
+
+    def _resource(self) -> None:
+        name = self._of(("holidays", "fair"))
+        if self._chance():
+            self.book.apply(entries.ResourcePut(Resource("calendar", name, f'["{self.book.index}"]')))
+        else:
+            self.book.apply(entries.ResourceDelete("calendar", name))
+
+    # notifications
+
+    def _notified_acts(self) -> list[Callable[[], None]]:
+        """The steps of a log that is about notifications: a job that ends has somebody who is told."""
+        self.book.apply(entries.ProtocolVersion(3))
+        self._receiver()
+        self._put()
+        acts = [self._launch, self._launch, self._end, self._end, self._end, self._launch_owed, self._skip, self._put]
+        acts += [self._notice_try, self._notice_outcome, self._overdue, self._summary, self._receiver, self._delete]
+        return acts
+
+    def _receiver(self) -> None:
+        name = self._of(("ops", "owner", "ping"))
+        if self._of((True, True, False)):
+            one = Receiver(
+                kind={"ops": "webhook", "owner": "mail", "ping": "ping"}[name],  # type: ignore[arg-type]
+                to="" if name == "owner" else "http://localhost/",
+                on=self._of((TOLD_BY_DEFAULT, ("success", "failure"), ("long", "output"))),
+                every_job=self._chance(),
+                digest=self._of(("", "07:00")),
+            )
+            self.book.apply(entries.ResourcePut(Resource("receiver", name, msgspec.json.encode(one).decode())))
+        else:
+            self.book.apply(entries.ResourceDelete("receiver", name))
+
+    def _overdue(self) -> None:
+        if execution := self._open():
+            item = entries.OverdueItem(execution.id, self._of(("late", "long")), "so late")
+            self.book.apply(entries.Overdue(second(self.book.index), (item,)))
+
+    def _summary(self) -> None:
+        at = second(self.book.index)
+        self.book.apply(entries.SummaryDue(self._of(("ops", "owner", "ping")), at, at))
+
+    def _notice_try(self) -> None:
+        addresses = sorted(self.book.state.notices.queues) or [("ops", "")]
+        self.book.apply(entries.NoticeTry(second(self.book.index), (self._of(addresses),)))
+
+    def _notice_outcome(self) -> None:
+        queues = sorted(self.book.state.notices.queues.items(), key=lambda one: one[0])
+        if queues:
+            (name, to), queue = self._of(queues)
+            at = second(self.book.index + self._of((0, 100_000)))
+            said = self._of(("", "it is down"))
+            self.book.apply(entries.NoticeOutcome(at, ((queue.head.message, name, to, said),)))

@@ -14,8 +14,8 @@ from meshcron.core import effects, events
 from meshcron.core.catalog.state import State
 from meshcron.entries import ENTRY_BYTES_MAX
 from meshcron.errors import NoLeader
-from meshcron.messages import Result, ResultItem, StartedItem, StartedReport
-from meshcron.model import SECOND_US, History, Job, Token
+from meshcron.messages import Endpoint, Result, ResultItem, StartedItem, StartedReport
+from meshcron.model import SECOND_US, History, Job, Resource, Token
 from tests.unit.core.disk import NODE, contents, ending, second
 from tests.unit.core.lab import Lab
 from tests.unit.core.random_life import RandomLife
@@ -48,6 +48,8 @@ def logged(lab: Lab, kind: type[Kind]) -> list[Kind]:
         commands.ClearHistory("job"),
         commands.PutToken(Token(id="t", name="t", role="viewer", sha256="0", created_wall_us=1)),
         commands.RevokeToken("t"),
+        commands.PutResource(Resource("calendar", "holidays", "[]")),
+        commands.DeleteResource("calendar", "holidays"),
     ],
     ids=lambda command: type(command).__name__,
 )
@@ -99,7 +101,7 @@ def test_many_entries_that_nobody_has_applied_yet() -> None:
 
 def test_a_salvaged_agent_records_what_may_have_run(lab: Lab) -> None:
     """What was open is lost, and so is every tick until two horizons from now: it may have run. Then the schedule goes
-    on (PROTOCOL 2, recover)."""
+    on."""
     lab.put(schedule="*/10 * * * * *")
     lab.advance_to(18)
     lab.boot_us += 30 * SECOND_US
@@ -161,7 +163,7 @@ def test_what_ends_soon_is_never_logged_as_started(lab: Lab) -> None:
 
 
 def test_outcomes_too_many_for_one_entry_are_cut(lab: Lab) -> None:
-    """200 of them with 4 KiB of output each: none is left out, no entry is too large (PROTOCOL 5, Sizes)."""
+    """200 of them with 4 KiB of output each: none is left out, no entry is too large."""
     lab.put(schedule="@manually")
     for _ in range(64):
         lab.run()
@@ -262,6 +264,7 @@ def test_records_grow_old_where_no_new_ones_come(lab: Lab) -> None:
     assert 2 <= len(lab.executions()) <= 4
 
 
+@pytest.mark.slow
 def test_what_a_job_ran_is_forgotten_with_it(lab: Lab) -> None:
     """A Spec holds commands and environments: it goes some hours after the last order that needed it."""
     for n in range(5):
@@ -280,11 +283,12 @@ policies = st.permutations(("allow", "forbid", "queue", "replace"))
 """One for each job, for its whole life."""
 
 
+@pytest.mark.slow
 @given(steps=story, concurrency=policies)
 @settings(max_examples=60, suppress_health_check=[HealthCheck.too_slow])
 def test_a_random_life_keeps_every_invariant(steps: list[tuple[str, int]], concurrency: list[str]) -> None:
     """And comes to rest: paused and with all processes ended nothing is open, nothing starts twice, and the disk holds
-    the state (PROTOCOL 10)."""
+    the state."""
     lab = RandomLife(concurrency).live(steps)
     lab.disk_answers = True
     lab.sync()
@@ -310,6 +314,7 @@ def test_the_same_events_make_the_same_log(steps: list[tuple[str, int]], concurr
     assert first.sent == again.sent
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(0, 4), min_size=5, max_size=40))
 @settings(max_examples=40)
 def test_every_second_has_one_record(waits: list[int]) -> None:
@@ -339,3 +344,13 @@ def test_who_is_over_is_not_woken_for_what_is_due(lab: Lab) -> None:
     assert any(isinstance(effect, effects.StartOver) for effect in wanted)
     lab.boot_us += 10 * SECOND_US
     assert lab.agent.next_wakeup(lab.now()) > lab.now().boot_us
+
+
+def test_an_agent_tells_every_address_of_its_machine() -> None:
+    """A machine with two network cards and a container network: others are told all three addresses, the best first,
+    and the one that agents of the first release read stays where they read it."""
+    lab = Lab().start()
+    endpoint = Endpoint("192.0.2.1", 8946, 8947, 8948)
+    lab.give(events.EndpointChanged(endpoint, ("192.0.2.1", "198.51.100.7", "172.17.0.1")))
+    said = lab.agent.known.profile()
+    assert (said.endpoint, said.addresses) == (endpoint, ("192.0.2.1", "198.51.100.7", "172.17.0.1"))

@@ -1,4 +1,4 @@
-"""Cluster time never steps and never falls; wall time follows the machine's clock by slewing."""
+"""Cluster time is the leader's, and others follow it; wall time follows the machine's clock by slewing."""
 
 from __future__ import annotations
 
@@ -154,7 +154,7 @@ def test_followed_time_rises_too(stamps: list[tuple[int, int]]) -> None:
     [(0.9, 500), (-0.9, -500), (1.5, 50_000), (-25, -50_000), (30, 50_000), (0.0001, 100), (0, 0)],
 )
 def test_a_difference_is_slewed_at_its_rate(ahead_s: float, per_second_us: int) -> None:
-    """Under 1 s: 0.5 ms a second; above: 50 ms a second; never past the target (PROTOCOL 7)."""
+    """Under 1 s: 0.5 ms a second; above: 50 ms a second; never past the target."""
     clock = leading()
     assert clock.slew(at(1), at(1, ahead_s).wall_us) == 0
     assert clock.offset_us == per_second_us
@@ -218,7 +218,7 @@ def test_more_than_thirty_seconds_is_a_step(ahead_s: float) -> None:
     ],
 )
 def test_the_median_counts_where_a_majority_agrees(walls_s: tuple[int, ...], voters: int, agreed_s: int | None) -> None:
-    """Within 2 s, of the whole roster; never a mean: of two clocks one may be an hour off (PROTOCOL 7)."""
+    """Within 2 s, of the whole roster; never a mean: of two clocks one may be an hour off."""
     agreed = agreed_wall_us([second(one) for one in reversed(walls_s)], voters)
     assert agreed == (None if agreed_s is None else second(agreed_s))
 
@@ -259,7 +259,7 @@ def test_a_small_step_opens_no_epoch() -> None:
 
 
 def test_a_step_back_opens_an_epoch_and_a_wildcard_job_goes_on_from_the_new_time() -> None:
-    """An hour back: the job runs again within the minute, under ids of the new epoch (PROTOCOL 7)."""
+    """An hour back: the job runs again within the minute, under ids of the new epoch."""
     lab = Lab().start()
     lab.put(schedule="*/10 * * * * *")
     lab.advance_to(30.5)
@@ -287,6 +287,7 @@ def test_a_step_back_keeps_the_cursor_of_a_fixed_time_job() -> None:
     assert lab.view().next_wall_us == second(24 * HOUR_S + 120)
 
 
+@pytest.mark.slow
 def test_a_fixed_time_job_goes_on_from_the_new_time_after_three_hours() -> None:
     """As above, but four hours back: 08:02 comes again, and is run again."""
     lab = Lab().start()
@@ -299,10 +300,11 @@ def test_a_fixed_time_job_goes_on_from_the_new_time_after_three_hours() -> None:
     assert len({one.run_id for one in lab.executions()}) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("hours", "runs"), [(2, 1), (4, 2)])
 def test_the_step_decides_and_not_how_far_ahead_the_last_tick_lies(hours: int, runs: int) -> None:
     """11:00 ran; at 14:00 the clock goes back, and 11:00 is an hour ago or an hour ahead: only after a step of more
-    than three hours does it run again (PROTOCOL 7)."""
+    than three hours does it run again."""
     lab = Lab().start()
     lab.put(schedule="0 11 * * *")
     lab.advance_to(6 * HOUR_S)

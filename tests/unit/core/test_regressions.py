@@ -21,6 +21,7 @@ from tests.unit.core.lab import Lab
 from tests.unit.runtime.scripted import World, story
 
 
+@pytest.mark.slow
 def test_many_owed_runs_of_one_moment_are_cut_into_entries() -> None:
     lab = Lab().start()
     lab.put(schedule="@manually", retries=1, retry_delay_us=3600 * SECOND_US)
@@ -31,6 +32,7 @@ def test_many_owed_runs_of_one_moment_are_cut_into_entries() -> None:
     assert len(lab.launches) > 2000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("by", ["a tick", "a person"])
 def test_a_replace_of_many_runs_is_cut_into_entries(by: str) -> None:
     """Some hours of `allow` with a command that hangs, and retries that wait; then an edit to `replace`."""
@@ -210,6 +212,7 @@ def test_a_kill_before_the_spawn_is_not_forgotten() -> None:
     assert hand.signals[-1:] == [("x", True)]
 
 
+@pytest.mark.slow
 def test_history_keeps_nothing_older_than_its_days() -> None:
     lab = Lab().start()
     lab.put(schedule="@manually", history=History(runs=100, days=2))

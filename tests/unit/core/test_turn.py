@@ -21,7 +21,7 @@ def test_rows_become_one_persist_with_the_next_number() -> None:
     """In the order in which they were written."""
     turn = Turn(NOW)
     turn.write(ROW)
-    turn.write_all([LogCut(1), LogCut(2)])
+    turn.write(LogCut(1), LogCut(2))
     assert turn.close(7) == (8, [Persist(8, (ROW, LogCut(1), LogCut(2)))])
 
 

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.net.address import endpoint, is_address, is_place, resolve
+from meshcron.net.address import are_ports, endpoint, is_address, is_name, resolve
 
 
 @pytest.mark.parametrize("host", ["127.0.0.1", "10.0.0.255", "::1", "fe80::1", "::ffff:1.2.3.4"])
@@ -33,9 +33,31 @@ def test_no_text_crashes_it(host: str) -> None:
 
 
 @pytest.mark.parametrize(("ports", "there"), [((1, 65535), True), ((0,), False), ((1, 65536), False), ((-1,), False)])
-def test_a_place_has_real_ports(ports: tuple[int, ...], there: bool) -> None:
+def test_real_ports(ports: tuple[int, ...], there: bool) -> None:
     """0 stands for an unknown one."""
-    assert is_place("127.0.0.1", *ports) is there
+    assert are_ports(*ports) is there
+
+
+@pytest.mark.parametrize(
+    ("host", "there"),
+    [
+        ("web1.lan", True),
+        ("localhost", True),
+        ("web1.lan.", True),
+        ("_x-1", True),
+        ("", False),
+        ("a b", False),
+        ("*", False),
+        ("h\0st", False),
+        ("é" * 99, False),
+        ("256.1.1.1", False),
+        ("1.2.3", False),
+        ("a" * 254, False),
+    ],
+)
+def test_a_name(host: str, there: bool) -> None:
+    """What is looked up: no near miss of an address."""
+    assert is_name(host) is there
 
 
 def test_endpoint() -> None:

@@ -12,7 +12,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import Struct
 
-from meshcron.messages import Append, Hello, LogHead, Message, RosterNews, Run, TakeOver
+from meshcron.ledger_messages import Append, LogHead, TakeOver
+from meshcron.messages import Hello, Message, RosterNews, Run
 from meshcron.net import codec
 from meshcron.net.codec import (
     FRAMES_MAX,
@@ -44,6 +45,7 @@ SIMPLE: dict[Any, st.SearchStrategy[Any]] = {
     str: texts,
     int: st.integers(-INTEGER_MAX, INTEGER_MAX),
     bool: st.booleans(),
+    float: st.floats(allow_nan=False, allow_infinity=False),
     bytes: st.binary(max_size=20),
     types.NoneType: st.none(),
 }
@@ -132,7 +134,7 @@ wild = st.recursive(
 @given(data=st.data(), kind=st.sampled_from(CLASSES))
 def test_no_values_crash_it(data: st.DataObject, kind: type[Message]) -> None:
     """A well-formed frame with the right names and any values is a message or malformed, and nothing worse."""
-    fields = {name: data.draw(wild) for name in kind.__struct_fields__ if name != "payload"}
+    fields = {name: data.draw(wild) for name in kind.__struct_encode_fields__ if name != "payload"}
     fields |= {"v": 1, "cluster": "c", "generation": data.draw(wild), "type": kind.__struct_config__.tag}
     decoded_or_malformed([json.dumps(fields).encode()])
 
@@ -156,8 +158,8 @@ def test_the_example_is_good() -> None:
 
 
 @pytest.mark.parametrize("term", ["NaN", "Infinity", "-Infinity", "1e400", "1.0", "true", '"1"', "null", "[]", "1,"])
-def test_what_ujson_takes_for_a_number_is_refused(term: str) -> None:
-    """ujson reads more than JSON has; none of it becomes an integer of ours."""
+def test_what_is_no_integer_is_refused(term: str) -> None:
+    """Some JSON parsers read more than JSON has; none of that becomes an integer here."""
     with pytest.raises(Malformed):
         decode(take_over(term=term))
 
@@ -223,7 +225,7 @@ def test_a_wrong_header_is_refused(start: str) -> None:
     [b"", b"null", b"[]", b'"v"', b"\xff", b"\xed\xa0\x80", b"{}", b"[" * 5000, b'{"a":' * 5000, b"{} x"],
 )
 def test_what_is_no_object_is_refused(frame: bytes) -> None:
-    """Deep nesting included: ujson stops by itself."""
+    """Deep nesting included: the parser stops by itself."""
     with pytest.raises(Malformed):
         decode([frame])
 
@@ -234,6 +236,14 @@ def test_a_payload_stands_where_it_belongs() -> None:
     for frames in ([first[:-1] + b',"payload":[]}'], [*take_over(), b"more"], []):
         with pytest.raises(Malformed):
             decode(frames)
+
+
+def test_the_payload_of_a_message_is_never_read_from_its_json() -> None:
+    """A message whose kind has a payload is refused, too, where its JSON names one."""
+    first, *payload = encode(HEADER, APPEND)
+    for value in (b"null", b'["b25l"]', b"7"):
+        with pytest.raises(Malformed, match="where none belongs"):
+            decode([first[:-1] + b',"payload":' + value + b"}", *payload])
 
 
 @pytest.mark.parametrize("tag", ['"no such"', "null", "7", "[]", "{}", '"hello"'])

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from structlog.testing import capture_logs
 
-from meshcron.net.complaints import REMEMBERED_MAX, SILENCE_SECONDS, Complaints
+from meshcron.net.complaints import OFTEN, REMEMBERED_MAX, SILENCE_SECONDS, Complaints
 
 
 def test_once_a_minute_of_a_kind_and_sender() -> None:
@@ -26,6 +26,20 @@ def test_once_a_minute_of_a_kind_and_sender() -> None:
         complaints.say("malformed message", "a", "why")
         complaints.say("malformed message", "a", "why")
     assert [line["why"] for line in lines] == ["why"]
+
+
+def test_what_happens_a_few_times_when_agents_meet_is_not_said() -> None:
+    """A plain start logs no warning about keys; a stranger who tries on and on is told of."""
+    now = 0.0
+    complaints = Complaints(lambda: now)
+    with capture_logs() as lines:
+        for _ in range(3):
+            now += SILENCE_SECONDS + 1
+            for _ in range(OFTEN):
+                complaints.say_if_often("handshakes failed")
+        assert not lines
+        complaints.say_if_often("handshakes failed")
+    assert [line["event"] for line in lines] == ["handshakes failed"]
 
 
 def test_any_number_of_senders_is_a_bounded_number_of_lines() -> None:

@@ -2,8 +2,14 @@
 
 from __future__ import annotations
 
+import socket
+from types import SimpleNamespace
+from typing import Any, NamedTuple
+
+import psutil
 import pytest
 
+from meshcron.net import interfaces
 from meshcron.net.interfaces import interface_addresses
 
 
@@ -23,3 +29,54 @@ def test_none_given_means_every_one_but_loopback() -> None:
     found = interface_addresses([])
     assert not [address for address in found if address.startswith("127.")]
     assert len(found) == len(set(found))
+
+
+class Card(NamedTuple):
+    """A network card as the kernel shows it."""
+
+    addresses: tuple[str, ...]
+    flags: str = "up,broadcast,running,multicast"
+
+
+def machine_with(monkeypatch: pytest.MonkeyPatch, cards: dict[str, Card], routed: str = "") -> None:
+    """Let this machine have these cards."""
+
+    def addresses() -> dict[str, list[Any]]:
+        return {name: [_address(one) for one in card.addresses] for name, card in cards.items()}
+
+    stats = {name: SimpleNamespace(flags=card.flags) for name, card in cards.items()}
+    monkeypatch.setattr(psutil, "net_if_addrs", addresses)
+    monkeypatch.setattr(psutil, "net_if_stats", lambda: stats)
+    monkeypatch.setattr(socket, "if_nameindex", lambda: list(enumerate(cards, 1)))
+    monkeypatch.setattr(interfaces, "_cards_with_default_route", lambda: frozenset({routed}))
+
+
+def _address(host: str) -> SimpleNamespace:
+    family = socket.AF_INET6 if ":" in host else socket.AF_INET
+    return SimpleNamespace(family=family, address=host)
+
+
+def test_the_likeliest_address_comes_first(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Docker's bridge and an unplugged card are older than the card that leads to everybody. IPv4 goes before IPv6, and
+    what means nothing elsewhere is left out."""
+    cards = {
+        "lo": Card(("127.0.0.1", "::1"), "up,loopback,running"),
+        "docker0": Card(("172.17.0.1",), "up,broadcast,multicast"),
+        "br-0123456789ab": Card(("172.18.0.1",)),
+        "eth0": Card(("10.0.0.1",), "up,broadcast,multicast"),
+        "eth1": Card(("10.0.1.1", "10.0.9.1")),
+        "eth2": Card(("192.168.1.5", "fd00::5", "fe80::1%eth2")),
+        "eth3": Card(("10.0.3.1",), "broadcast,multicast"),
+    }
+    machine_with(monkeypatch, cards, routed="eth2")
+    physical = ["192.168.1.5", "10.0.1.1", "10.0.9.1", "10.0.0.1", "fd00::5"]
+    assert interface_addresses([]) == [*physical, "172.18.0.1", "172.17.0.1"]
+
+
+def test_a_card_that_is_plugged_in_again_is_another_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Its address is the same: who watches sees the change by the card's number."""
+    machine_with(monkeypatch, {"eth0": Card(("10.0.0.1",))})
+    before = interfaces.own_addresses()
+    machine_with(monkeypatch, {"lo": Card(()), "eth0": Card(("10.0.0.1",))})
+    assert [one.host for one in before] == [one.host for one in interfaces.own_addresses()]
+    assert before != interfaces.own_addresses()

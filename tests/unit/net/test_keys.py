@@ -188,6 +188,13 @@ def test_where_a_key_is_found(system_file: Path, tmp_path: Path) -> None:
     assert find_key(named, folder, {"MESHCRON_KEY": KEY.text}) == (KEY, "MESHCRON_KEY")
 
 
+@pytest.mark.parametrize("saved", [f"\ufeff{KEY.text}\r\n", f"\r\n{KEY.text}\r\n\r\n", f"{KEY.text}"])
+def test_a_key_file_saved_on_windows(tmp_path: Path, saved: str) -> None:
+    """Notepad puts a byte order mark first and ends lines with CR LF."""
+    (tmp_path / "key").write_bytes(saved.encode())
+    assert keys.read_key(tmp_path / "key") == KEY
+
+
 def test_a_wrong_key_is_not_passed_over(system_file: Path, tmp_path: Path) -> None:
     """An agent that would start with another key than it was given might form a cluster of its own: it stops."""
     (tmp_path / "cluster.key").write_text(KEY.text, encoding="ascii")
@@ -198,5 +205,5 @@ def test_a_wrong_key_is_not_passed_over(system_file: Path, tmp_path: Path) -> No
     with pytest.raises(StartRefused, match="cannot be read"):
         find_key(tmp_path, tmp_path, {})
     system_file.write_bytes(b"\xff\xfe")
-    with pytest.raises(StartRefused, match="is not text"):
+    with pytest.raises(StartRefused, match="is saved as UTF-16; save it as UTF-8"):
         find_key(None, tmp_path, {})

@@ -6,13 +6,17 @@ import hashlib
 from pathlib import Path
 from typing import Any, cast
 
+from meshcron.model import Condition
 from meshcron.net.keys import ClusterKey, CurvePair
-from meshcron.runtime.peers.mesh import Mesh, Place
+from meshcron.runtime.peers.mesh import Mesh, MeshSettings
+
+CONDITION = Condition(slots=8, cpus=4, load=0.5, started_wall_us=1)
+"""Of the agent "me"."""
 
 
 def unopened_mesh(folder: Path) -> Mesh:
     """Of the agent "me", with its database in this folder; nothing may be asked of its API."""
-    place = Place(
+    place = MeshSettings(
         bind="127.0.0.1",
         advertise="127.0.0.1",
         gate_port=0,
@@ -28,8 +32,9 @@ def unopened_mesh(folder: Path) -> Mesh:
         ClusterKey(hashlib.sha256(b"a key").digest()),
         CurvePair(b"p" * 40, b"s" * 40),
         node_id="me",
-        session=1,
+        incarnation=1,
         database=folder / "database",
         install=lambda *_: None,
         serve=cast("Any", None),
+        condition=lambda: CONDITION,
     )

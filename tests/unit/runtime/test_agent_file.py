@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
 import os
+import ssl
 from pathlib import Path
 
 from meshcron.files import AGENT_FILE
@@ -54,3 +56,13 @@ def test_it_is_withdrawn_once_or_twice(tmp_path: Path) -> None:
     withdraw(tmp_path)
     withdraw(tmp_path)
     assert list(tmp_path.iterdir()) == []
+
+
+def test_the_certificate_of_the_api_is_named(tmp_path: Path) -> None:
+    """By the fingerprint of the first one in its file: those of its authorities may follow."""
+    certificates = [b"the server's own", b"its authority's"]
+    chain = tmp_path / "chain.pem"
+    chain.write_text("Subject: web1\n" + "".join(map(ssl.DER_cert_to_PEM_cert, certificates)))
+    prepare(tmp_path, "one", "ab" * 16, "https://127.0.0.1:9", HERE, KEY, chain)()
+    found = json.loads((tmp_path / AGENT_FILE).read_text())["tls_sha256"]
+    assert found == hashlib.sha256(certificates[0]).hexdigest()

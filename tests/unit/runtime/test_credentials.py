@@ -111,11 +111,33 @@ def test_the_invitation_shows_the_key_to_people_only(tmp_path: Path) -> None:
 def test_a_key_out_of_the_environment_is_kept(tmp_path: Path) -> None:
     """For its owner alone, where none is kept; one that lies in a file already is not copied."""
     key, file = new_key(), tmp_path / "cluster.key"
-    keep_key(FoundKey(key, "/etc/meshcron/cluster.key"), tmp_path)
+    given = tmp_path / "given.key"
+    given.touch(mode=0o600)
+    keep_key(FoundKey(key, str(given)), tmp_path)
     assert not file.exists()
     keep_key(FoundKey(key, "MESHCRON_KEY"), tmp_path)
     assert read_key(file) == key
     assert file.stat().st_mode & 0o777 == 0o600
+
+
+def test_a_key_file_that_everybody_can_read(tmp_path: Path) -> None:
+    """Whoever has the key can run commands on every machine: a warning says so, with the remedy. Nobody but the agent's
+    user gets into its data directory."""
+    folder = tmp_path / "data"
+    folder.mkdir()
+    for file, mode, warned in (
+        (tmp_path / "my key", 0o644, True),
+        (tmp_path / "my key", 0o640, False),
+        (tmp_path / "my key", 0o600, False),
+        (folder / "cluster.key", 0o644, False),
+    ):
+        key = new_key()
+        file.write_text(key.text)
+        file.chmod(mode)
+        with capture_logs() as lines:
+            keep_key(FoundKey(key, str(file)), folder)
+        (folder / "cluster.key").unlink(missing_ok=True)
+        assert [one["remedy"] for one in lines] == [f"chmod 600 '{file}'"] * warned
 
 
 def test_a_kept_key_stays_as_it_is(tmp_path: Path) -> None:

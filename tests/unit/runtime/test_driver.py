@@ -16,7 +16,9 @@ from meshcron.core.events import Event
 from meshcron.errors import OutcomeUnknown
 from meshcron.messages import Endpoint, Hello, Profile, Refused, ResultAck
 from meshcron.model import SECOND_US
+from meshcron.notices import Message, Notice, Receiver
 from meshcron.rows import BallotRow
+from meshcron.runtime.driver import CHANGES_PER_TURN, NO_DELIVERER
 from tests.unit.runtime.scripted import FAR_US, NODE, World, start, story
 
 ROW = BallotRow(1, NODE)
@@ -30,7 +32,7 @@ HELLO = Hello(
         endpoint=Endpoint("192.0.2.2", 1, 2, 3),
         tags={},
         facts={},
-        session=1,
+        incarnation=1,
     ),
     "",
     0,
@@ -47,14 +49,14 @@ def test_each_effect_is_performed() -> None:
         world.core.at_start = [
             effects.Persist(1, (ROW,)),
             start("x"),
-            effects.AdoptProcess("y", 7, 8),
+            effects.AdoptProcess("y", 7, 8, 9),
             effects.SignalProcess("y", True),
             effects.ForgetProcess("z"),
             effects.Alarm("full", "the disk is full"),
         ]
         world.driver.start()
         assert world.written == [1]
-        assert world.did == [("launch", "x"), ("adopt", "y", 7, 8), ("signal", "y", True), ("forget", "z")]
+        assert world.did == [("launch", "x"), ("adopt", "y", 7, 8, 9), ("signal", "y", True), ("forget", "z")]
 
     story(tell)
 
@@ -77,6 +79,25 @@ def test_each_effect_on_the_network_is_performed() -> None:
             ("publish", "all", ACK),
             *zip(("connect", "knock", "send snapshot", "install snapshot"), wanted, strict=True),
         ]
+
+    story(tell)
+
+
+def test_a_notification_goes_to_the_deliverer() -> None:
+    """While there is none, the core hears that the try failed."""
+    receiver = Receiver(kind="webhook", to="http://localhost/")
+    message = Message(id="m", receiver="ops", notices=(Notice(occasion="failure", job="backup", at_wall_us=1),))
+
+    def tell(world: World) -> None:
+        sent = []
+        world.core.at_start = [effects.Deliver(message, receiver)]
+        world.driver.start()
+        assert world.core.heard == [events.Delivered("m", NO_DELIVERER)]
+        world.driver.deliver_with(lambda *told: sent.append(told))
+        world.core.says = lambda event: [effects.Deliver(message, receiver)] if event == events.Woke() else []
+        world.driver.handle(events.Woke())
+        assert sent == [(message, receiver)]
+        assert world.core.heard[1:] == [events.Woke()]
 
     story(tell)
 
@@ -111,6 +132,26 @@ def test_the_disk_shows_an_entry_once_its_rows_are_durable() -> None:
             world.driver.persisted(n)
             shown.append(world.driver.index_on_disk)
         assert shown == [7, 8, 8, 9, 20]
+
+    story(tell)
+
+
+def test_who_wants_to_know_hears_of_rows_once_they_are_durable() -> None:
+    """Of those that show more of the log, and after the core has heard of it; a snapshot has no rows."""
+
+    def tell(world: World) -> None:
+        heard: list[tuple[object, int]] = []
+        world.driver.tell_what_is_shown(lambda rows: heard.append((rows, len(world.core.heard))))
+        world.core.at_start = [
+            effects.Persist(1, (ROW,)),
+            effects.Persist(2, (ROW, ROW), 9),
+            effects.InstallSnapshot(3, 20, 1, 0),
+        ]
+        world.driver.start()
+        world.driver.persisted(1)
+        assert heard == []
+        world.driver.persisted(3)
+        assert heard == [((ROW, ROW), 2), ((), 2)]
 
     story(tell)
 
@@ -228,6 +269,30 @@ def test_a_halt_is_told_with_its_reason() -> None:
 # ---- events
 
 
+def test_what_happens_to_processes_is_told_together() -> None:
+    """A thousand jobs are due at one instant: the core hears of their processes in a few turns, and of what keeps a
+    leader in between."""
+
+    async def tell(world: World) -> None:
+        world.driver.start()
+        ends = [events.ProcessLost(f"x{number}", "gone") for number in range(CHANGES_PER_TURN + 1)]
+        for end in ends:
+            world.driver.handle(end)
+        world.driver.handle(events.Woke())
+        assert world.core.heard == [events.Woke()]
+        await asyncio.sleep(0)
+        world.driver.handle(events.Woke())
+        await asyncio.sleep(0)
+        assert world.core.heard == [
+            events.Woke(),
+            events.ProcessesChanged(tuple(ends[:-1])),
+            events.Woke(),
+            events.ProcessesChanged(tuple(ends[-1:])),
+        ]
+
+    story(tell)
+
+
 def test_an_event_within_a_turn_waits_for_its_end() -> None:
     """The core is never entered twice: what a process says while it is being started comes right after."""
 
@@ -238,14 +303,14 @@ def test_an_event_within_a_turn_waits_for_its_end() -> None:
             depth.append(1)
             assert len(depth) == 1
             if isinstance(event, events.Woke):
-                world.driver.handle(events.ProcessLost("x", "gone"))
+                world.driver.handle(events.PeerGone("x"))
             depth.pop()
             return []
 
         world.core.says = says
         world.driver.start()
         world.driver.handle(events.Woke())
-        assert world.core.heard == [events.Woke(), events.ProcessLost("x", "gone")]
+        assert world.core.heard == [events.Woke(), events.PeerGone("x")]
 
     story(tell)
 
@@ -463,6 +528,40 @@ def test_after_close_nothing_happens() -> None:
         assert len(world.core.heard) == 1
         assert world.did == []
         assert isinstance(await waiting, OutcomeUnknown)
+
+    story(tell)
+
+
+def test_who_is_asked_to_end_starts_what_the_disk_will_tell_of() -> None:
+    """The next session would record it as lost. Nothing else happens any more."""
+
+    async def tell(world: World) -> None:
+        world.core.at_start = [start("x", after=1), effects.Send(OTHER, ACK, after=1), start("y", after=2)]
+        world.driver.start()
+        ending = asyncio.ensure_future(world.driver.finish())
+        await asyncio.sleep(0)
+        world.driver.handle(events.Woke())
+        world.driver.persisted(1)
+        await asyncio.sleep(0.01)
+        assert not ending.done()
+        world.driver.persisted(2)
+        await ending
+        assert world.core.heard == []
+        assert world.did == [("launch", "x"), ("launch", "y")]
+
+    story(tell)
+
+
+def test_who_had_to_end_starts_nothing_more() -> None:
+    """A defect, a disk that cannot be written: what it says of its starts may be wrong."""
+
+    async def tell(world: World) -> None:
+        world.core.at_start = [start("x", after=1)]
+        world.driver.start()
+        world.driver.close()
+        await world.driver.finish()
+        world.driver.persisted(1)
+        assert world.did == []
 
     story(tell)
 

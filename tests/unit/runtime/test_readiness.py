@@ -10,6 +10,7 @@ from typing import Any, cast
 
 import pytest
 from msgspec.structs import replace
+from structlog.testing import capture_logs
 
 from meshcron import commands
 from meshcron.core import events
@@ -18,8 +19,8 @@ from meshcron.model import Token
 from meshcron.runtime import readiness
 from meshcron.runtime.credentials import ADMIN_FILE, admin_token, local_token
 from meshcron.runtime.readiness import READY_LOOK_SECONDS, WAITING_LOOK_SECONDS, Readiness
-from meshcron.runtime.shutdown import Finish
-from meshcron.runtime.status import Standing
+from meshcron.runtime.shutdown import Shutdown
+from meshcron.runtime.status import AgentStatus
 from tests.unit.core.disk import NODE
 from tests.unit.core.lab import Lab
 from tests.unit.runtime.test_status import FACTS
@@ -32,8 +33,8 @@ def wait(
     announced: list[str] = []
 
     async def story() -> None:
-        finish = Finish(asyncio.get_running_loop())
-        driver, standing = SimpleNamespace(handle=handle), SimpleNamespace(why_not_ready=why_not_ready)
+        finish = Shutdown(asyncio.get_running_loop())
+        driver, standing = SimpleNamespace(handle=handle), SimpleNamespace(why_no_writes=why_not_ready)
         ready = Readiness(folder, cast("Any", agent), cast("Any", driver), cast("Any", standing), local)
         async with asyncio.timeout(10):
             await ready.wait(finish, lambda: announced.append("here"))
@@ -43,7 +44,7 @@ def wait(
 
 
 def of_lab(lab: Lab) -> Callable[[], str | None]:
-    return Standing(lab.agent, FACTS, lab.now).why_not_ready
+    return AgentStatus(lab.agent, FACTS, lab.now).why_no_writes
 
 
 def test_a_leader_makes_its_local_token_known_first(tmp_path: Path) -> None:
@@ -99,6 +100,16 @@ def test_a_member_that_waits_for_others_can_be_asked_meanwhile(
     assert pauses == [pause] * 5
 
 
+def test_what_a_member_waits_for_is_in_its_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """`--join` names an address where nobody answers: somebody who looks at the terminal sees that, once."""
+    monkeypatch.setattr(readiness, "WONDER_SECONDS", 0.0)
+    why = "this agent is looking for a cluster at 192.0.2.7:8946"
+    looks = iter([why, why, why, None])
+    with capture_logs() as lines:
+        wait(tmp_path, stuck(alone=False), print, lambda: next(looks), local_token(tmp_path, NODE, 7))
+    assert lines == [{"event": "not ready yet", "why": why, "log_level": "info"}]
+
+
 def test_a_disk_that_does_not_answer_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent alone waits for nothing else."""
     monkeypatch.setattr(readiness, "READY_SECONDS", 0.01)
@@ -111,8 +122,8 @@ def test_an_end_meanwhile_ends_the_wait(tmp_path: Path, ending: str) -> None:
     """A failure with its reason; an agent that begins again says nothing."""
 
     async def story() -> None:
-        finish = Finish(asyncio.get_running_loop())
-        standing = SimpleNamespace(why_not_ready=lambda: "no leader")
+        finish = Shutdown(asyncio.get_running_loop())
+        standing = SimpleNamespace(why_no_writes=lambda: "no leader")
         local = local_token(tmp_path, NODE, 7)
         ready = Readiness(tmp_path, cast("Any", stuck(alone=False)), cast("Any", None), cast("Any", standing), local)
         waiting = asyncio.ensure_future(ready.wait(finish, lambda: pytest.fail("it is not ready")))

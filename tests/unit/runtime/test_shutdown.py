@@ -9,14 +9,14 @@ from collections.abc import Callable
 
 import pytest
 
-from meshcron.runtime.shutdown import START_OVER, Finish
+from meshcron.runtime.shutdown import START_OVER, Shutdown
 
 
-def code_after(*happens: Callable[[Finish], object]) -> tuple[int, str]:
+def code_after(*happens: Callable[[Shutdown], object]) -> tuple[int, str]:
     """What the process is told to end with, and why, when this happens one after the other."""
 
     async def story() -> tuple[int, str]:
-        finish = Finish(asyncio.get_running_loop())
+        finish = Shutdown(asyncio.get_running_loop())
         finish.listen()
         finish.listen()
         before = finish.decided
@@ -29,24 +29,24 @@ def code_after(*happens: Callable[[Finish], object]) -> tuple[int, str]:
     return asyncio.run(story())
 
 
-def halt(finish: Finish) -> None:
+def halt(finish: Shutdown) -> None:
     finish.halt("the disk is gone")
 
 
-def start_over(finish: Finish) -> None:
+def start_over(finish: Shutdown) -> None:
     finish.start_over("its cluster was dissolved")
 
 
-def interrupt(_: Finish) -> None:
+def interrupt(_: Shutdown) -> None:
     os.kill(os.getpid(), signal.SIGINT)
 
 
-def terminate(_: Finish) -> None:
+def terminate(_: Shutdown) -> None:
     os.kill(os.getpid(), signal.SIGTERM)
 
 
 @pytest.mark.parametrize("ask", [terminate, interrupt])
-def test_whoever_asks_gets_a_clean_end(ask: Callable[[Finish], None]) -> None:
+def test_whoever_asks_gets_a_clean_end(ask: Callable[[Shutdown], None]) -> None:
     """TERM of a service manager, INT of a terminal: exit code 0."""
     assert code_after(ask) == (0, "")
 
@@ -61,7 +61,7 @@ def test_whoever_asks_gets_a_clean_end(ask: Callable[[Finish], None]) -> None:
     ],
 )
 def test_what_comes_first_counts(
-    first: Callable[[Finish], None], second: Callable[[Finish], None], ends_with: tuple[int, str]
+    first: Callable[[Shutdown], None], second: Callable[[Shutdown], None], ends_with: tuple[int, str]
 ) -> None:
     """A process on its way out is not turned round, and its reason is not written over."""
     assert code_after(first, second) == ends_with
@@ -78,7 +78,7 @@ def test_a_second_term_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(os, "_exit", leave)
 
     async def story() -> None:
-        finish = Finish(asyncio.get_running_loop())
+        finish = Shutdown(asyncio.get_running_loop())
         finish.listen()
         finish.halt("the disk is gone")
         terminate(finish)

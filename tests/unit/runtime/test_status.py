@@ -2,18 +2,23 @@
 
 from __future__ import annotations
 
+import getpass
 import platform
 
 import pytest
+from msgspec.structs import replace
 
-from meshcron import __version__, commands
+from meshcron import commands
 from meshcron.core import events
 from meshcron.core.agent import Agent
 from meshcron.errors import InvalidSchedule
-from meshcron.messages import Admit, Endpoint, Fence, Heartbeat, Profile, Stop
-from meshcron.model import SECOND_US, Job
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Admit, Endpoint, Heartbeat, Profile, Stop
+from meshcron.model import SECOND_US, Condition, Job, Resource
+from meshcron.notices import Delivery
 from meshcron.rows import MarkRow
-from meshcron.runtime.status import ALIVE, FAILED, LEAVING, Facts, Standing, machine_facts
+from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentStatus, Facts, machine_facts, unreached
+from meshcron.version import version
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, second
 from tests.unit.core.lab import Lab
 
@@ -28,8 +33,8 @@ FACTS = Facts(
 )
 
 
-def standing(lab: Lab) -> Standing:
-    return Standing(lab.agent, FACTS, lab.now)
+def standing(lab: Lab) -> AgentStatus:
+    return AgentStatus(lab.agent, FACTS, lab.now)
 
 
 def mute() -> Lab:
@@ -45,11 +50,55 @@ def test_the_view_of_a_leading_agent() -> None:
     lab.put(schedule="@manually")
     lab.run()
     view = standing(lab).agent_view()
-    assert (view.name, view.version, view.tags, view.fingerprint) == ("one", __version__, {"role": "web"}, "ab12")
+    assert (view.name, view.version, view.tags, view.fingerprint) == ("one", version(), {"role": "web"}, "ab12")
     assert (view.cluster, view.leader, view.paused, view.warnings) == (CLUSTER, "one", False, ("the API is open",))
     assert (view.jobs, view.open_executions, view.started_wall_us) == (1, 1, START_WALL_US)
     assert view.commit_index == view.applied_index == lab.agent.state.applied[0]
     assert view.term >= 1
+
+
+class SmallDisk:
+    """A disk with room for so many bytes."""
+
+    def __init__(self, free: str) -> None:
+        self.free = free
+
+    def is_full(self) -> bool:
+        return self.free == "nothing"
+
+    def warning(self) -> str:
+        return "" if self.free == "much" else f"{self.free} is free"
+
+
+@pytest.mark.parametrize(("free", "ready"), [("much", True), ("little", True), ("nothing", False)])
+def test_a_full_disk_is_told_everywhere(free: str, ready: bool) -> None:
+    """A disk fills up: the agent warns. Once the disk is full the agent is not ready, and still takes writes."""
+    lab = Lab().start()
+    here = AgentStatus(lab.agent, FACTS, lab.now, disk=SmallDisk(free))
+    low = () if free == "much" else (f"{free} is free",)
+    assert here.agent_view().warnings == (*FACTS.warnings, *low)
+    assert here.why_not_ready() == (None if ready else "nothing is free")
+    assert here.why_no_writes() is None
+
+
+def test_status_says_the_name_that_the_members_know() -> None:
+    """A renamed machine has one name everywhere. Where another member has the new one, status tells what to do."""
+    lab = Lab().start()
+    renamed = AgentStatus(lab.agent, replace(FACTS, name="another"), lab.now)
+    assert (renamed.agent_view().name, renamed.agent_view().warnings) == ("one", FACTS.warnings)
+    lab.hear(Admit(heartbeat(lab, Fence(1, 7)).profile))
+    view = renamed.agent_view()
+    assert view.name == "one"
+    assert "another member has that name. Try: meshcron members rm another" in view.warnings[-1]
+
+
+def test_status_tells_of_another_cluster() -> None:
+    """For as long as there is something to tell."""
+    said = ["another cluster is on this network"]
+    here = AgentStatus(Lab().start().agent, FACTS, Lab().now, other_clusters=lambda: "".join(said))
+    assert here.agent_view().warnings == (*FACTS.warnings, *said)
+    said.clear()
+    assert here.agent_view().warnings == FACTS.warnings
 
 
 def test_the_view_follows_the_state() -> None:
@@ -103,7 +152,10 @@ def test_members_tell_where_they_are_and_what_they_do() -> None:
     (member,) = standing(lab).member_views()
     assert (member.node_id, member.name) == (NODE, "one")
     assert (member.status, member.voter, member.leader, member.running) == (ALIVE, True, True, 1)
-    assert (member.tags, member.facts, member.version) == ({"role": "web"}, {"meshcron.os": "linux"}, __version__)
+    assert (member.tags, member.facts, member.version) == ({"role": "web"}, {"meshcron.os": "linux"}, version())
+    assert member.condition is not None
+    assert (member.condition.slots, member.condition.started_wall_us, member.silent_us) == (2, START_WALL_US, 0)
+    assert member.condition.cpus >= 1
 
 
 def heartbeat(lab: Lab, fence: Fence) -> Heartbeat:
@@ -115,7 +167,7 @@ def heartbeat(lab: Lab, fence: Fence) -> Heartbeat:
         endpoint=Endpoint("192.0.2.2", 8946, 8947, 8948),
         tags={"role": "db"},
         facts={"meshcron.os": "freebsd"},
-        session=1,
+        incarnation=1,
         version="9.9",
     )
     return Heartbeat(
@@ -137,16 +189,42 @@ def test_another_member_is_shown_as_it_was_last_heard() -> None:
     lab.hear(Admit(other))
     (silent, own) = standing(lab).member_views()
     assert (silent.name, silent.status, silent.tags, silent.running) == ("another", FAILED, {}, 0)
+    assert (silent.condition, silent.silent_us) == (None, None)
     assert (own.name, own.status, own.leader) == ("one", ALIVE, True)
     lab.give(events.MessageReceived(other.node_id, heartbeat(lab, Fence())))
     heard = standing(lab).member_views()[0]
     assert (heard.status, heard.tags, heard.facts) == (ALIVE, other.tags, other.facts)
     assert (heard.running, heard.address, heard.port, heard.version) == (3, "192.0.2.2", 8947, "9.9")
     assert (heard.clock_skew_ms, heard.leader, heard.voter) == (1, False, False)
+    assert (heard.condition, heard.silent_us) == (None, 0)  # as an agent of the first release
+    told = Condition(slots=8, cpus=4, load=0.5, started_wall_us=1)
+    lab.give(events.MessageReceived(other.node_id, replace(heartbeat(lab, Fence()), condition=told)))
+    assert standing(lab).member_views()[0].condition == told
     lab.put(schedule="@manually", tags={"role": "db"})
     lab.run()
     lab.ask(commands.RemoveMember("another"))
     assert standing(lab).member_views()[0].status == LEAVING
+
+
+@pytest.mark.parametrize(
+    ("page", "url"),
+    [
+        ("http://:8080", "http://192.0.2.2:8080"),
+        ("https://db.example:443", "https://db.example:443"),
+        ("http://[fd00::1]:80", "http://[fd00::1]:80"),
+        ("", ""),
+        ("javascript://:1", ""),
+        ("http://a@b.example:80", ""),
+        ("http://:80/path", ""),
+    ],
+)
+def test_page_of_another_member(page: str, url: str) -> None:
+    """The web page links to it. Whatever is no address leads nowhere."""
+    lab = Lab().start()
+    heard = heartbeat(lab, Fence())
+    lab.hear(Admit(heard.profile))
+    lab.give(events.MessageReceived(heard.profile.node_id, replace(heard, profile=replace(heard.profile, page=page))))
+    assert standing(lab).member_views()[0].url == url
 
 
 def test_another_address_is_told_as_it_is() -> None:
@@ -168,8 +246,10 @@ def test_tags_that_were_changed_are_told_as_they_are() -> None:
 
 
 def test_machine_facts_are_those_that_can_be_selected() -> None:
-    """API.md, Jobs, `tags`."""
-    assert machine_facts("box") == {
+    """API.md, Fields, `tags`."""
+    assert machine_facts("box", ["www", "alice"]) == {
+        "meshcron.user": getpass.getuser(),
+        "meshcron.run_as": "www,alice",
         "meshcron.host": "box",
         "meshcron.os": platform.system().lower(),
         "meshcron.arch": platform.machine(),
@@ -236,13 +316,14 @@ def test_a_schedule_that_never_fires_is_refused(schedule: str) -> None:
 
 
 def test_an_instant_a_little_behind_us_passes() -> None:
-    """By less than the job's start_deadline (API.md, @at)."""
+    """By less than the job's start_deadline (API.md, Fields)."""
     here = standing(Lab().start())
     here.check_job(put("@at 2027-01-15T07:59:00Z"))
     with pytest.raises(InvalidSchedule):
         here.check_job(put("@at 2027-01-15T07:59:00Z", start_deadline_us=30 * SECOND_US))
 
 
+@pytest.mark.slow
 def test_a_job_whose_time_has_passed_can_still_be_edited() -> None:
     """As long as its schedule stays the same."""
     lab = Lab().start()
@@ -262,3 +343,30 @@ def test_a_schedule_is_explained() -> None:
     assert found.next_wall_us == (second(1800), second(1800 + 86_400))
     with pytest.raises(InvalidSchedule):
         standing(Lab().start()).explain("nonsense", "", "job", 2)
+
+
+def test_days_are_explained_as_the_job_has_them() -> None:
+    """The first Sunday of a month, as a crontab means it; else each of the first seven days, and each Sunday."""
+    here = standing(Lab().start())
+    ticks = [here.explain("0 0 1-7 * */7", "", "job", 2, crontab_days=days).next_wall_us for days in (True, False)]
+    assert ticks[0][1] - ticks[0][0] >= 28 * 86_400 * SECOND_US
+    assert ticks[1][1] - ticks[1][0] <= 7 * 86_400 * SECOND_US
+
+
+def test_a_receiver_that_is_not_reached_is_a_warning() -> None:
+    """Once, also if it has several addresses. It ends with the next message that arrives."""
+    failed = Delivery(receiver="ops", said="it is down", at_wall_us=1)
+    good = Delivery(receiver="chat", at_wall_us=1)
+    said = "nothing reaches the receiver 'ops': it is down. Try: meshcron notify test ops"
+    assert list(unreached([good, failed, failed])) == [said]
+
+
+def test_a_draft_of_a_job_leaves_out_its_calendars() -> None:
+    """Before anybody has stored it: it runs only when the fair is over."""
+    lab = Lab().start()
+    days = standing(lab).calendar_body("2000-01-01..2099-12-31")
+    assert isinstance(lab.ask(commands.PutResource(Resource("calendar", "fair", days))), Resource)
+    job = Job(name="draft", schedule="@daily", command="x")
+    first, *_ = standing(lab).coming_of(job, 3)
+    after_fair, *_ = standing(lab).coming_of(replace(job, skip=("fair",)), 3)
+    assert first < second(86_400) < after_fair == 4_102_444_800 * SECOND_US

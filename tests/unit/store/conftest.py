@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.chain import chain
+from meshcron.entries import chain
 from meshcron.model import Execution, Status
 from meshcron.rows import ExecutionRow, Loaded, LogRow, Row
 from meshcron.store.directory import Identity

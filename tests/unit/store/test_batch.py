@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.chain import chain
+from meshcron.entries import chain
 from meshcron.model import Execution, Member, Status, Token
 from meshcron.rows import (
     BallotRow,
@@ -32,9 +32,8 @@ from meshcron.rows import (
 )
 from meshcron.store.batch import fold
 from meshcron.store.log import LogBase, read_base, write_log
-from meshcron.store.queries import schema
 from meshcron.store.shapes import BY_TABLE, SHAPES
-from meshcron.store.statements import write_rows
+from meshcron.store.statements import schema, write_rows
 
 SMALL = st.integers(0, 3)
 TEXT = st.text(alphabet="ab\0é😀", max_size=3)
@@ -149,6 +148,7 @@ def contents(connection: sqlite3.Connection) -> dict[str, dict[Any, Any]]:
     return found
 
 
+@pytest.mark.slow
 @settings(max_examples=400)
 @given(st.lists(ROWS, max_size=3))
 def test_a_group_is_its_rows_in_their_order(groups: list[list[Row]]) -> None:
@@ -204,6 +204,7 @@ class Log:
         return self.rows[-1].index if self.rows else self.base.index
 
 
+@pytest.mark.slow
 @settings(max_examples=300)
 @given(st.data())
 def test_the_log_is_cut_back_and_cut_off_in_order(data: st.DataObject) -> None:

@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 import sys
+import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,7 +16,7 @@ import pytest
 
 from meshcron.errors import StartRefused
 from meshcron.store import directory
-from meshcron.store.directory import DataDirectory, Identity, Place
+from meshcron.store.directory import DataDirectory, DirectoryPlace, Identity
 
 
 def who(letter: str) -> Callable[[], Identity]:
@@ -134,16 +135,14 @@ def test_a_machine_without_an_id_is_not_accused(data: DataDirectory) -> None:
     again.close()
 
 
-def test_a_device_number_handed_out_anew_proves_nothing(data: DataDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
-    """On btrfs, overlayfs, NFS and tmpfs (major 0) it may differ after each mount; elsewhere it counts."""
+def test_a_disk_may_get_another_device_number(data: DataDirectory, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After a reboot sda is sdb, or a USB disk or an encrypted volume comes back under the next number."""
     data.identity(who("a"))
     there = data.path.stat()
-    for before, after, accused in ((37, 41, False), (os.makedev(8, 1), os.makedev(8, 17), True)):
-        kept = Place(machine_id="machine-1", st_dev=before, st_ino=there.st_ino)
-        monkeypatch.setattr(
-            data, "_place", lambda after=after: Place(machine_id="machine-1", st_dev=after, st_ino=there.st_ino)
-        )
-        assert bool(data._moved(kept)) is accused
+    for device in (os.makedev(8, 17), os.makedev(259, 3), os.makedev(253, 1), 41):
+        place = DirectoryPlace(machine_id="machine-1", st_dev=device, st_ino=there.st_ino)
+        monkeypatch.setattr(data, "_place", lambda place=place: place)
+        assert data.identity(never) == who("a")()
 
 
 def test_an_adopted_copy_goes_on_as_somebody_new(data: DataDirectory) -> None:
@@ -224,11 +223,35 @@ def test_a_file_that_is_no_identity_is_refused(data: DataDirectory) -> None:
 
 
 def test_the_machine_id_is_the_systems(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Empty where there is none, without an error."""
+    """Empty where there is none, without an error; an image that was never booted says "uninitialized"."""
     monkeypatch.setattr(directory, "MACHINE_ID", tmp_path / "machine-id")
+    monkeypatch.setattr(directory, "MOUNTS", tmp_path / "mountinfo")
+    device = tmp_path.stat().st_dev
+    number = f"{os.major(device)}:{os.minor(device)}"
+    (tmp_path / "mountinfo").write_text(
+        f"22 28 0:21 / /proc rw - proc proc rw\n28 1 {number} / / rw - ext4 /dev/sda1 rw\n"
+    )
     assert directory.machine_id() == ""
-    (tmp_path / "machine-id").write_text("abc\n")
-    assert directory.machine_id() == "abc"
+    for text, found in (("abc\n", "abc"), ("uninitialized\n", ""), ("", "")):
+        (tmp_path / "machine-id").write_text(text)
+        assert directory.machine_id() == found
+
+
+def test_a_machine_id_made_for_one_boot_counts_as_none(
+    data: DataDirectory, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """/etc is read-only, so systemd makes another id at each boot, in memory, and mounts it over /etc/machine-id. The
+    directory of such a machine starts, whichever of these ids it has kept."""
+    data.identity(who("a"))
+    with tempfile.NamedTemporaryFile("w", dir="/dev/shm") as in_memory:
+        in_memory.write("of this boot\n")
+        in_memory.flush()
+        (tmp_path / "machine-id").symlink_to(in_memory.name)
+        monkeypatch.setattr(directory, "MACHINE_ID", tmp_path / "machine-id")
+        assert directory.machine_id() == ""
+        again = reopened(data, directory.machine_id())
+        assert again.identity(never) == who("a")()
+        again.close()
 
 
 def test_one_that_was_told_to_be_a_copy_is_adopted_where_it_lies(data: DataDirectory) -> None:

@@ -93,7 +93,7 @@ def test_a_file_cut_short_is_damage(file: HardStateFile, tmp_path: Path, size: i
 
 
 def test_a_missing_file_is_damage(tmp_path: Path) -> None:
-    """Whoever opens it knows that it was there once."""
+    """The file is only opened after a first start has made it."""
     with pytest.raises(DamagedStore, match="missing"):
         HardStateFile(tmp_path / "hard_state").open()
 
@@ -132,7 +132,7 @@ def test_any_bytes_are_a_state_or_damage(tmp_path_factory: Any, data: bytes) -> 
 
 @pytest.mark.parametrize("place", range(0, 2 * SLOT_BYTES, 97))
 def test_a_flipped_bit_never_lowers_the_start_or_invents_a_vote(tmp_path: Path, place: int) -> None:
-    """Of two slots the older one is at most one write behind; the database is then ahead of it, which is fine."""
+    """The older slot is at most one write behind, and then the database is ahead of it, as after a crash."""
     path = tmp_path / "hard_state"
     file = HardStateFile(path)
     file.create()

@@ -21,7 +21,7 @@ STEP = 97
 
 
 def fill(agent: Any, build: Any, commits: int = COMMITS) -> None:
-    """So many commits: an entry, one of three small rows beside it, and now and then an execution."""
+    """Write this many commits: an entry each, and with every tenth an execution and a scalar."""
     for row in build.entries(commits, after=agent.store.log_end):
         more = [build.execution(row.index), MetaRow("k", str(row.index))] if row.index % 10 == 0 else []
         agent.write(row, *more)
@@ -62,7 +62,7 @@ def flip_everywhere(agent: Any, damage: Any, name: str, whole: Loaded, step: int
 @pytest.mark.parametrize("step", [31 * STEP, pytest.param(STEP, marks=pytest.mark.slow)])
 @pytest.mark.parametrize("way", ["stopped", "killed"])
 def test_a_flipped_bit_in_the_wal_is_found(agent: Any, build: Any, damage: Any, way: str, step: int) -> None:
-    """Of an agent that stopped by itself, and of one killed a second after its last commit: any bit of the `-wal`."""
+    """Any bit of the `-wal` counts, whether the agent was stopped, or killed a second after its last commit."""
     fill(agent, build)
     prove(agent)
     whole = _end(agent, way)
@@ -90,6 +90,7 @@ def test_a_flipped_bit_in_the_database_is_found_or_hidden(
     agent.start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["database.sums", "hard_state"])
 def test_a_flipped_bit_in_the_small_files_is_found_or_harmless(agent: Any, build: Any, damage: Any, name: str) -> None:
     """hard_state has two copies, and the database is ahead of the older one."""
@@ -118,6 +119,7 @@ def test_a_flip_in_the_last_transaction_of_a_killed_agent_loses_no_more_than_it(
     agent.start()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["stopped", "killed"])
 def test_a_wal_cut_anywhere_is_whole_up_to_what_was_proved_or_damage(
     agent: Any, build: Any, damage: Any, way: str
@@ -245,7 +247,7 @@ def test_what_hard_state_proves_of_the_wal(found: WalScan, proof: HardState, why
 
 
 def test_a_missing_database_is_damage(tmp_path: Path) -> None:
-    """Whoever inspects knows that there was one."""
+    """The files are only inspected after a first start has made them."""
     with pytest.raises(DamagedStore, match="missing"):
         inspect(tmp_path, HardState(start=1))
 

@@ -8,11 +8,10 @@ from typing import Any
 
 import pytest
 
-from meshcron.errors import DamagedStore
 from meshcron.rows import LogCut, LogRow, Row
 from meshcron.store.batch import fold
 from meshcron.store.log import LogBase, intact_rows, log_end, read_base, read_log, write_base, write_log
-from meshcron.store.queries import schema
+from meshcron.store.statements import schema
 
 
 @pytest.fixture
@@ -53,7 +52,7 @@ def test_a_broken_chain_is_damage(connection: sqlite3.Connection, build: Any, da
     """Whatever was changed behind our back, and where the log was cut too."""
     write(connection, *build.entries(6), LogCut(2))
     connection.execute(damage)
-    with pytest.raises(DamagedStore, match="the log is damaged at entry"):
+    with pytest.raises(ValueError, match="the log is damaged at entry"):
         read_log(connection)
 
 
@@ -74,7 +73,7 @@ def test_a_cut_beyond_the_end_leaves_only_a_number(connection: sqlite3.Connectio
     write(connection, *rows, end=end)
     assert read_log(connection) == rows
     connection.execute("UPDATE log SET body = x'00' WHERE idx = 12")
-    with pytest.raises(DamagedStore, match="entry 12"):
+    with pytest.raises(ValueError, match="entry 12"):
         read_log(connection)
 
 

@@ -11,7 +11,7 @@ import pytest
 from meshcron.store import migrations
 from meshcron.store.database import DATABASE, Database, settle
 from meshcron.store.log import LogBase, read_base, read_log
-from meshcron.store.queries import schema
+from meshcron.store.statements import schema
 
 VERSION_1 = (
     schema()

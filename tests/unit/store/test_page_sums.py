@@ -8,7 +8,7 @@ import pytest
 
 from meshcron.errors import DamagedStore
 from meshcron.store.page_sums import PageSums, pages_of
-from meshcron.store.wal_index import WalReach
+from meshcron.store.wal import WalReach
 
 PAGE = 512
 REACH = WalReach(b"saltsalt", 7)

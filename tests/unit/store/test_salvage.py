@@ -80,6 +80,18 @@ def test_after_a_flip_in_the_wal_the_prefix_before_it_remains(agent: Any, build:
     assert (agent.path / "database-wal.damaged-7").read_bytes() == damaged
 
 
+def test_entries_of_the_last_second_count_as_lost(agent: Any, build: Any) -> None:
+    """`hard_state` does not know them yet. The frames behind the bad one show how many there were."""
+    work(agent, build, 20)
+    assert agent.store.hard_state.state.last_index == 0
+    agent.crash()
+    wal = agent.path / "database-wal"
+    flip(wal, 32 + scan(wal).frames // 2 * FRAME + 500)
+    report = rescue(agent)
+    assert 0 < report.last.index < 20
+    assert report.entries_lost_max == 20 - report.last.index
+
+
 def test_an_agent_that_had_settled_loses_nothing_with_its_wal(agent: Any, build: Any) -> None:
     """Everything stands in the database file too, whose pages all match."""
     rows = work(agent, build, 20)

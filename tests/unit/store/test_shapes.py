@@ -8,8 +8,8 @@ import pytest
 
 from meshcron.model import Execution, Status
 from meshcron.rows import ExecutionRow
-from meshcron.store.queries import schema
 from meshcron.store.shapes import BY_TABLE, CATALOG, Shape, executions_from
+from meshcron.store.statements import schema
 
 
 @pytest.mark.parametrize("shape", BY_TABLE.values(), ids=lambda shape: shape.table)
@@ -24,7 +24,7 @@ def test_the_schema_has_the_columns_of_the_rows(shape: Shape) -> None:
 
 
 def test_the_catalog_is_all_but_what_is_the_agents_own() -> None:
-    """Term, vote, what the runner has seen and its specs never leave the agent (PROTOCOL 5)."""
+    """Term, vote, what the runner has seen and its specs never leave the agent."""
     assert set(BY_TABLE) - set(CATALOG) == {"ballot", "mark", "seen", "specs"}
 
 

@@ -1,10 +1,11 @@
-"""The SQL that writes: few statements, exact values."""
+"""The SQL of the store: every query is used, and what writes takes few statements and keeps exact values."""
 
 from __future__ import annotations
 
 import re
 import sqlite3
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -13,8 +14,10 @@ from meshcron.model import OPEN_STATUSES
 from meshcron.rows import DropHistory, MetaRow, Row
 from meshcron.store import statements
 from meshcron.store.batch import fold
-from meshcron.store.queries import queries, schema
 from meshcron.store.shapes import SHAPES
+from meshcron.store.statements import queries, schema
+
+SOURCES = "\n".join(path.read_text() for path in sorted(Path(statements.__file__).parent.glob("*.py")))
 
 
 @pytest.fixture
@@ -49,7 +52,7 @@ def test_any_number_of_rows_is_written_once(connection: sqlite3.Connection, coun
 
 
 def test_the_widest_statement_stays_under_its_limit() -> None:
-    """So that a prepared statement stays small."""
+    """A prepared statement must stay small."""
     for shape in SHAPES.values():
         rows = [tuple([0] * len(shape.columns))] * 5000
         assert all(
@@ -90,3 +93,19 @@ def test_sql_and_model_agree_on_what_is_open() -> None:
         for states in re.findall(r"status (?:NOT )?IN \(([^)]*)\)", text)
     }
     assert spelt == {frozenset(status.value for status in OPEN_STATUSES)}
+
+
+@pytest.mark.parametrize("name", queries())
+def test_every_query_is_used_and_one_statement(name: str) -> None:
+    """Named, described, and none is left over."""
+    assert f'"{name}"' in SOURCES
+    assert re.match(r"(SELECT|FROM) ", queries()[name])
+    assert ";" not in queries()[name]
+    assert "--" not in queries()[name]
+
+
+def test_every_query_is_described() -> None:
+    """A sentence after its name."""
+    text = (Path(statements.__file__).parent / "queries.sql").read_text()
+    for part in text.split("-- name: ")[1:]:
+        assert part.splitlines()[1].startswith("-- ")

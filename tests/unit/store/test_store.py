@@ -26,7 +26,7 @@ def test_a_first_start_finds_nothing_and_is_number_one(agent: Any) -> None:
 
 
 def test_each_start_takes_the_next_number(agent: Any) -> None:
-    """Also after a crash (PROTOCOL 1)."""
+    """Also after a crash."""
     agent.crash()
     agent.start()
     assert agent.store.start == 2
@@ -211,6 +211,16 @@ def test_a_vote_that_a_crash_left_in_the_database_alone_is_in_both_places_after_
     file.write_both(honest)
     file.close()
     agent.start()
+
+
+def test_a_broken_chain_names_the_file_and_the_remedy(agent: Any, build: Any) -> None:
+    """The page has the right checksum: the entry was wrong when it was written."""
+    agent.write(*build.entries(5))
+    agent.store.database.writer.execute("UPDATE log SET body = x'00' WHERE idx = 3")
+    agent.stop()
+    with pytest.raises(DamagedStore, match=r"/database: the log is damaged at entry 3: .*meshcron recover --salvage"):
+        agent.look()
+    agent.begin_anew()
 
 
 def test_a_log_cut_off_entirely_still_ends_where_it_did(agent: Any, build: Any) -> None:

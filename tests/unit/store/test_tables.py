@@ -21,7 +21,7 @@ from meshcron.rows import (
     TokenRow,
 )
 from meshcron.store import tables
-from meshcron.store.queries import queries
+from meshcron.store.statements import queries
 
 
 def ids(found: list[Execution]) -> list[int]:
@@ -128,6 +128,30 @@ def test_a_run_is_listed_whole(filled: Any) -> None:
     assert filled.run_executions("run99") == []
 
 
+SKIPPED = {"status": Status.SKIPPED, "reason": "agent down", "agent": ""}
+
+
+@pytest.mark.parametrize(
+    ("newest", "found"),
+    [
+        ([{}], None),
+        ([SKIPPED], ("agent down", 9_000_000)),
+        ([SKIPPED | {"until_wall_us": 12_000_000}], ("agent down", 12_000_000)),
+        ([SKIPPED | {"attempt": 2}], None),
+        ([{"status": Status.RUNNING}, SKIPPED], None),
+        ([SKIPPED, SKIPPED], ("agent down", 9_000_000)),
+        ([{"run_id": "the tick before"}, SKIPPED], ("agent down", 9_000_000)),
+    ],
+    ids=["it ran", "nowhere", "many ticks", "a retry", "elsewhere it runs", "on two dead agents", "two ticks at once"],
+)
+def test_the_newest_run_was_skipped(agent: Any, build: Any, newest: list[dict[str, Any]], found: object) -> None:
+    """Only where it started on no agent at all. A run of several agents has a record for each, of one index."""
+    rows = [{"id": f"{n:032x}", "index": 9, "run_id": "newest"} | row for n, row in enumerate(newest, start=5)]
+    agent.write(build.execution(3), *(build.execution(9, **row) for row in rows), build.execution(10, uid=2))
+    assert agent.store.tables.skipped(1) == found
+    assert agent.store.tables.skipped(3) is None
+
+
 FILTERS: dict[str, list[Any]] = {
     "uid": [None, 2],
     "agent": [None, "beta", "gamma"],
@@ -152,6 +176,16 @@ def test_history_filters_as_it_says(filled: Any, chosen: tuple[Any, ...]) -> Non
     ]
     assert filled.history(filters=filters, offset=0, limit=99) == wanted
     assert filled.history(filters=filters, offset=2, limit=3) == wanted[2:5]
+
+
+def test_what_ended_amiss(filled: Any) -> None:
+    """Job and end of each, by the time when it was due; a page at a time."""
+    failed = filled.history(filters={"status": Status.FAILED}, offset=0, limit=99)[::-1]
+    first_us, last_us = failed[0].scheduled_wall_us, failed[-1].scheduled_wall_us
+    expected = [(one.uid, one.finished_wall_us) for one in failed]
+    assert filled.ended_amiss(Status.FAILED, first_us, last_us + 1, 0, 99) == expected
+    assert filled.ended_amiss(Status.FAILED, first_us + 1, last_us, 1, 2) == expected[2:4]
+    assert filled.ended_amiss(Status.LOST, first_us, last_us, 0, 99) == []
 
 
 @pytest.mark.parametrize("filters", [{"status": "no"}, {"uid": "x"}, {"owner": "me"}])

@@ -1,4 +1,4 @@
-"""The scan of a `-wal` against what SQLite itself makes of it."""
+"""A scan of a `-wal` finds what SQLite reads of it, and its index is read only in the known format."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.store.wal import WAL_HEADER_BYTES, copy_prefix, copy_repaired, images, scan
+from meshcron.store.wal import WAL_HEADER_BYTES, WalIndex, WalReach, copy_repaired, images, scan
 
 COMMITS = 12
 FRAME = 24 + 4096
@@ -91,11 +91,12 @@ def test_no_file_an_empty_one_and_one_of_zeros_hold_nothing(tmp_path: Path) -> N
 
 
 def test_an_undamaged_file_is_read_to_its_end(made: Made) -> None:
-    """All frames, and every page's last place among them."""
+    """All frames and pages, up to the last byte."""
     found = scan(made.wal)
-    assert (found.frames, found.damage, found.page_bytes) == (made.frames(), "", 4096)
-    places = [struct.unpack_from(">I", made.wal.read_bytes(), made.place(n))[0] for n in range(found.frames)]
-    assert found.pages == {page: n for n, page in enumerate(places)}
+    assert (found.frames, found.damage, found.size) == (made.frames(), "", made.wal.stat().st_size)
+    assert found.pages == {
+        struct.unpack_from(">I", made.wal.read_bytes(), made.place(n))[0] for n in range(found.frames)
+    }
 
 
 def test_the_images_are_what_sqlite_would_read(made: Made) -> None:
@@ -141,6 +142,7 @@ def test_a_flip_in_the_header_is_damage(made: Made, byte: int) -> None:
     assert scan(made.wal).damage == "its header is damaged"
 
 
+@pytest.mark.slow
 def test_cut_at_any_place_the_last_whole_commit_counts(made: Made) -> None:
     """A torn tail is no damage: the frames are those of the last commit that is whole."""
     data = made.wal.read_bytes()
@@ -213,9 +215,7 @@ def test_it_agrees_with_sqlite_wherever_a_byte_is_wrong(made: Made) -> None:
     whole = made.wal.read_bytes()
     for place in range(WAL_HEADER_BYTES, len(whole), 4999):
         made.flip(place)
-        copy = made.wal.with_name("cut-wal")
-        copy_prefix(made.wal, copy, scan(made.wal).frames)
-        prefix = copy.read_bytes()
+        prefix = made.wal.read_bytes()[: scan(made.wal).size]
         damaged = made.sqlite_reads()
         made.wal.write_bytes(prefix)
         assert made.sqlite_reads() == damaged
@@ -230,20 +230,6 @@ def test_a_repaired_copy_shows_what_lies_behind_the_damage(made: Made) -> None:
     assert scan(copy).frames == made.frames()
 
 
-def test_sixteen_words_at_a_time_is_the_definition(made: Made) -> None:
-    """The unrolled sum against SQLite's description of it, for both byte orders."""
-    from meshcron.store import wal
-
-    data = bytes(range(256)) * 16
-    for order in "<>":
-        words = struct.unpack(f"{order}1024I", data)
-        first = second = 0
-        for n in range(0, len(words), 2):
-            first = (first + words[n] + second) & 0xFFFFFFFF
-            second = (second + words[n + 1] + first) & 0xFFFFFFFF
-        assert wal._page_checksum(words, (0, 0)) == (first, second)
-
-
 def test_big_endian_checksums_are_read_too(made: Made) -> None:
     """A `-wal` says itself in which order its words are summed."""
     from meshcron.store import wal
@@ -253,10 +239,58 @@ def test_big_endian_checksums_are_read_too(made: Made) -> None:
     other: Any = "<" if header.order == ">" else ">"
     data = bytearray(made.wal.read_bytes())
     struct.pack_into(">I", data, 0, 0x377F0682 | (other == ">"))
-    struct.pack_into(">II", data, 24, *wal._head_checksum(struct.unpack_from(f"{other}6I", data), (0, 0)))
+    struct.pack_into(">II", data, 24, *wal._checksum(struct.unpack_from(f"{other}6I", data), (0, 0)))
     made.wal.write_bytes(data)
     copy = made.wal.with_name("other-order")
     copy_repaired(made.wal, copy)
     copy.replace(made.wal)
     assert scan(made.wal).frames == made.frames()
     assert made.sqlite_reads() == 3 * COMMITS
+
+
+INDEX = struct.pack("=I8xBxHI12x8s8x", 3007000, 1, 4096, 5, b"saltsalt")
+
+
+def index_of(path: Path, data: bytes) -> WalIndex:
+    path.write_bytes(data)
+    index = WalIndex(path)
+    index.open()
+    return index
+
+
+def test_it_tells_salts_and_frames(tmp_path: Path) -> None:
+    """The index is made by hand here; test_database.py asks SQLite's own."""
+    index = index_of(tmp_path / "shm", INDEX * 2)
+    assert index.reach() == WalReach(b"saltsalt", 5)
+    index.close()
+    index.close()
+
+
+@pytest.mark.parametrize(
+    "data",
+    [
+        INDEX + INDEX[:-1] + b"x",
+        struct.pack("=I8xBxHI12x8s8x", 3007001, 1, 4096, 5, b"saltsalt") * 2,
+        struct.pack("=I8xBxHI12x8s8x", 3007000, 0, 4096, 5, b"saltsalt") * 2,
+    ],
+    ids=["copies differ", "another version", "not initialised"],
+)
+def test_an_index_of_another_kind_is_an_error(tmp_path: Path, data: bytes) -> None:
+    """Better no answer than a wrong one."""
+    index = index_of(tmp_path / "shm", data)
+    with pytest.raises(ValueError, match="not a WAL index"):
+        index.reach()
+    index.close()
+
+
+def test_an_empty_wal_reaches_nowhere(tmp_path: Path) -> None:
+    """Its salts mean nothing yet."""
+    index = index_of(tmp_path / "shm", struct.pack("=I8xBxHI12x8s8x", 3007000, 1, 4096, 0, b"saltsalt") * 2)
+    assert index.reach() == WalReach()
+    index.close()
+
+
+def test_an_index_not_open_is_an_error(tmp_path: Path) -> None:
+    """A mistake of ours."""
+    with pytest.raises(ValueError, match="not open"):
+        WalIndex(tmp_path / "shm").reach()

@@ -72,7 +72,7 @@ def test_what_waits_is_committed_together_in_order(agent: Any, monkeypatch: pyte
 def test_a_transaction_is_bounded(
     agent: Any, build: Any, monkeypatch: pytest.MonkeyPatch, make: Callable[[Any, int], list[Any]]
 ) -> None:
-    """So that what comes next does not wait behind it for long; each group of rows stays whole."""
+    """The next rows must not wait long. Each group of rows stays whole."""
     gate = Gate(agent, monkeypatch)
     for n in range(12):
         agent.submit(*make(build, n))
@@ -112,7 +112,7 @@ def test_close_writes_what_was_submitted(agent: Any) -> None:
 
 
 def test_a_vote_is_in_both_places_before_anybody_hears_of_it(agent: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Database, hard_state, Persisted: in that order (PROTOCOL 2, Amnesia)."""
+    """Database, hard_state, Persisted: in that order."""
     order: list[str] = []
     write = HardStateFile.write
 
@@ -246,7 +246,7 @@ class Broken:
 @pytest.mark.parametrize("statement", ["BEGIN", "INSERT", "COMMIT"])
 @pytest.mark.parametrize("code", [sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_WRITE, sqlite3.SQLITE_READONLY])
 def test_a_failed_write_ends_it_and_nothing_is_tried_again(agent: Any, statement: str, code: int) -> None:
-    """After a failed fsync nobody knows what is on the disk (FAULTS 23): told once, then silence."""
+    """After a failed fsync nobody knows what is on the disk (fault 23): told once, then silence."""
     connection = agent.store.database.writer
     broken = Broken(connection, statement, code)
     agent.store.database.writer = broken
@@ -320,7 +320,7 @@ def test_no_descriptor_for_a_checkpoint_is_no_failure(agent: Any, monkeypatch: p
 
 
 def test_the_wal_is_kept_short(agent: Any) -> None:
-    """A start scans it: 4 MiB take 70 ms."""
+    """A start reads all of it: 0.1 s for 4 MiB."""
     for n in range(30):
         agent.write(*[MetaRow(f"{n}-{m}", "v" * 1000) for m in range(300)])
     agent.write()

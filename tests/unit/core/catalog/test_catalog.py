@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from meshcron import entries
 from meshcron.errors import Conflict, NotFound, UnknownJob
 from meshcron.messages import StartedItem
-from meshcron.model import SECOND_US, Status, Token
+from meshcron.model import SECOND_US, Resource, Status, Token
 from tests.unit.core.book import Book
 from tests.unit.core.disk import TOKEN, second
 from tests.unit.core.random_log import RandomLog
@@ -46,7 +46,7 @@ def test_committed_cluster_time_never_falls(book: Book) -> None:
 
 @pytest.mark.parametrize(("to_offset_us", "epoch"), [(60_000_000, 0), (-60_000_000, 1)])
 def test_only_a_step_back_opens_an_epoch(book: Book, to_offset_us: int, epoch: int) -> None:
-    """Forward there is a gap, and the same epoch (PROTOCOL 7)."""
+    """Forward there is a gap, and the same epoch."""
     book.apply(entries.ClockStep(second(5), second(5), 0, to_offset_us))
     assert book.state.clock == (second(5), second(5), to_offset_us, epoch)
 
@@ -83,6 +83,21 @@ def test_a_token_nobody_has_cannot_be_revoked(book: Book) -> None:
     """A second revocation finds nothing."""
     book.apply(entries.TokenRevoke("t1"))
     assert isinstance(book.apply(entries.TokenRevoke("t1")).outcome, NotFound)
+
+
+# ---- resources
+
+
+def test_a_resource_is_put_replaced_and_deleted(book: Book) -> None:
+    """Each kind has names of its own."""
+    holidays = Resource("calendar", "holidays", "[]")
+    secret = Resource("secret", "holidays", "{}")
+    for resource in (secret, holidays, replace(holidays, body='["2027-01-01"]')):
+        assert book.apply(entries.ResourcePut(resource)).outcome == resource
+    assert book.state.resources["calendar", "holidays"].body == '["2027-01-01"]'
+    assert isinstance(book.apply(entries.ResourceDelete("calendar", "holidays")).outcome, Resource)
+    assert isinstance(book.apply(entries.ResourceDelete("calendar", "holidays")).outcome, NotFound)
+    assert list(book.state.resources.values()) == [secret]
 
 
 # ---- pause
@@ -190,7 +205,7 @@ def test_the_history_of_a_job_that_is_gone(book: Book) -> None:
 
 
 def test_an_entry_of_a_kind_nobody_knows_is_refused() -> None:
-    """A newer version's entry must never be skipped over silently (PROTOCOL 5)."""
+    """A newer version's entry must never be skipped over silently."""
     with pytest.raises(msgspec.ValidationError):
         entries.decode(b'{"type":"from_the_future"}')
 
@@ -213,7 +228,7 @@ def test_started_in_an_empty_entry_changes_nothing(book: Book) -> None:
 @given(data=st.data())
 @settings(max_examples=40, suppress_health_check=[HealthCheck.too_slow, HealthCheck.data_too_large])
 def test_every_voter_makes_the_same_rows_of_a_log(data: st.DataObject) -> None:
-    """Also one that crashed somewhere on the way and folds the rest over what its disk holds (PROTOCOL 10, 5)."""
+    """Also one that crashed somewhere on the way and folds the rest over what its disk holds."""
     random_log = RandomLog(data)
     random_log.write(30)
     said, first = random_log.book.said, random_log.book.disk

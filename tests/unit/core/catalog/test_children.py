@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import json
+
 import pytest
 
+from meshcron import entries
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 
@@ -126,3 +129,35 @@ def test_children_of_children(book: Book) -> None:
         assert row.uid == book.uid(name)
         book.end(book.launch_owed(row.key).opened[0])
     assert book.state.owed == {}
+
+
+def told(book: Book) -> dict[str, str]:
+    """What the owed run of a child will find in its environment."""
+    (row,) = book.owed
+    found: dict[str, str] = json.loads(row.env or "{}")
+    return {name.removeprefix("MESHCRON_PARENT"): value for name, value in found.items()}
+
+
+def test_a_child_learns_of_its_parent(book: Book) -> None:
+    """Since protocol 3. Before that its row is the same as in older versions."""
+    book.put("child", parent_jobs=("job",), when="always")
+    first = book.launch(1).opened[0]
+    book.end(first, success=False)
+    assert told(book) == {}
+    book.launch_owed(book.owed[0].key)
+    book.apply(entries.ProtocolVersion(3))
+    second_run = book.launch(2).opened[0]
+    book.end(second_run, success=False)
+    assert told(book) == {"": "job", "_STATUS": "failed", "_EXIT_CODE": "1", "_RUN": second_run.run_id}
+
+
+def test_a_child_of_a_run_on_two_agents() -> None:
+    """One of them failed, and the other one ended last: the run has failed, with a code that is not known any more."""
+    book = Book(members=2)
+    book.apply(entries.ProtocolVersion(3))
+    book.put()
+    book.put("child", parent_jobs=("job",), when="failure")
+    one, two = book.launch(1, targets=(1, 2)).opened
+    book.end(one, success=False)
+    book.end(two)
+    assert told(book) == {"": "job", "_STATUS": "failed", "_EXIT_CODE": "", "_RUN": one.run_id}

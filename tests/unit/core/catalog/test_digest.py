@@ -7,8 +7,9 @@ from collections.abc import Sequence
 import pytest
 
 from meshcron.core.catalog import digest
-from meshcron.core.catalog.digest import COMPARE_US, KEPT, Digest, Verdict
-from meshcron.messages import Endpoint, Fence, Heartbeat, Profile
+from meshcron.core.catalog.digest import COMPARE_US, KEPT, Comparison, Digest
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Endpoint, Heartbeat, Profile
 from meshcron.rows import MetaRow, Row
 
 A, B, C = (MetaRow("key", value) for value in "abc")
@@ -31,7 +32,7 @@ def again(one: Digest, index: int, build: str = "1") -> Digest:
 def beat(node_id: str, index: int, told: int) -> Heartbeat:
     """What a voter says."""
     profile = Profile(
-        node_id=node_id, name=node_id, public_key="", endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, session=1
+        node_id=node_id, name=node_id, public_key="", endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, incarnation=1
     )
     return Heartbeat(
         profile=profile,
@@ -128,7 +129,7 @@ def test_who_is_alone_with_its_rows_is_odd(voters: str, said: dict[str, str], di
     one.name_index(COMPARE_US)
     told = {"ours": one.told, "other": one.told ^ 1, "third": one.told ^ 2, "": 0}
     beats = [beat(node_id, 1, told[what]) for node_id, what in said.items()]
-    assert one.judge(beats, frozenset(voters)) == Verdict(frozenset(differ), odd)
+    assert one.judge(beats, frozenset(voters)) == Comparison(frozenset(differ), odd)
     assert any(one.differs_from(heard) for heard in beats) == bool(differ)
 
 
@@ -137,5 +138,5 @@ def test_what_was_said_of_another_entry_is_not_compared() -> None:
     one = fed([A], [B])
     one.name_index(COMPARE_US)
     old = [beat("b", 1, 7), beat("c", 1, 7)]
-    assert one.judge(old, frozenset("abc")) == Verdict()
+    assert one.judge(old, frozenset("abc")) == Comparison()
     assert not one.differs_from(old[0])

@@ -1,4 +1,4 @@
-"""Repeated calls: the first answer comes again, and nothing is done again (PROTOCOL 6)."""
+"""Repeated calls: the first answer comes again, and nothing is done again."""
 
 from __future__ import annotations
 

@@ -97,7 +97,7 @@ def test_an_edit_of_a_job_that_is_gone_is_nothing(book: Book) -> None:
         next_wall_us=0,
     )
     assert isinstance(book.apply(put).outcome, DecideAgain)
-    assert book.state.job_views() == []
+    assert book.state.uids == {}
 
 
 def test_an_edit_moves_the_job_into_the_present_epoch(book: Book) -> None:
@@ -179,7 +179,7 @@ def test_a_job_with_nothing_open_is_gone_at_once(book: Book) -> None:
     deleted = answer(book.apply(entries.JobDelete(2, 2)))
     assert (deleted.view.job.name, deleted.view.success_count) == ("job", 1)
     assert deleted.open_executions == ()
-    assert book.state.job_views() == []
+    assert book.state.uids == {}
     loaded = book.disk.load()
     assert (loaded.jobs, loaded.job_states, book.records) == ([], [], [])
 
@@ -205,7 +205,7 @@ def test_a_deleted_job_is_hidden_until_its_last_execution_ends(book: Book) -> No
 
 
 def test_of_very_many_open_executions_an_answer_names_the_first(book: Book, monkeypatch: pytest.MonkeyPatch) -> None:
-    """It is kept as a row, which has to fit into a message (PROTOCOL 5, Sizes); all are stopped all the same."""
+    """It is kept as a row, which has to fit into a message; all are stopped all the same."""
     monkeypatch.setattr(jobs, "OPEN_NAMED_MAX", 2)
     book.put()
     first, second_, third = (book.launch(tick).opened[0] for tick in (1, 2, 3))

@@ -8,8 +8,8 @@ import time
 import pytest
 
 from meshcron import entries
-from meshcron.core.catalog.late import LATE_MAX
-from meshcron.core.ledger.raft_state import Committed
+from meshcron.core.catalog.outcomes import LATE_MAX
+from meshcron.core.ledger.interface import Committed
 from meshcron.messages import ResultItem
 from meshcron.model import Execution
 from tests.unit.core.book import Book
@@ -53,6 +53,7 @@ def seconds_to_lose(runs: int, entry: entries.Entry) -> float:
     return took
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("entry", [REMOVED, RECOVERED], ids=["removed", "recovered"])
 def test_a_loss_costs_no_more_among_many(entry: entries.Entry) -> None:
     """One entry may end all that is open, and the loop stands still meanwhile: eight times as many runs take eight

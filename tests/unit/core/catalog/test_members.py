@@ -69,7 +69,7 @@ def test_a_node_id_never_changes_its_key_or_number(book: Book, change: dict[str,
 
 
 def test_a_name_is_taken_over_from_a_silent_member_only(book: Book) -> None:
-    """The leader says whom it saw silent: that one is gone with it, and what was open on it is lost (PROTOCOL 1)."""
+    """The leader says whom it saw silent: that one is gone with it, and what was open on it is lost."""
     token = replace(TOKEN, id="local2", name="local 2", node_id=member(2).node_id)
     book.apply(entries.MemberPut(member(2), (token,)))
     book.put()
@@ -84,7 +84,7 @@ def test_a_name_is_taken_over_from_a_silent_member_only(book: Book) -> None:
 
 
 def test_a_voter_that_loses_its_name_keeps_its_seat_until_another_one_has_it(book: Book) -> None:
-    """Its copies are counted on (PROTOCOL 2); once they are not it is on its way out, however alive."""
+    """Its copies are counted on; once they are not it is on its way out, however alive."""
     book.apply(entries.MemberPut(member(2)))
     book.apply(entries.Roster((NODE, member(2).node_id)))
     book.apply(entries.MemberPut(replace(member(3), name="agent2"), replaces=2, cluster_us=second(40)))
@@ -167,16 +167,16 @@ def test_the_roster_says_who_votes(book: Book) -> None:
 
 
 def test_a_voter_loses_its_seat_before_its_right_to_one(book: Book) -> None:
-    """Its votes and copies are counted on until then; nobody else's are (core/members/members, may_command)."""
+    """Its votes and copies are counted on until then; nobody else's are (core/members/members, can_vote)."""
     book.apply(entries.MemberPut(member(2)))
     nodes = tuple(member(n).node_id for n in (1, 2))
     book.apply(entries.Roster(nodes))
-    worker = entries.MemberPut(replace(member(2), eligible=False))
+    worker = entries.MemberPut(replace(member(2), can_vote=False))
     assert isinstance(book.apply(worker).outcome, DecideAgain)
-    assert book.state.members[2].eligible
+    assert book.state.members[2].can_vote
     book.apply(entries.Roster(nodes[:1]))
     book.apply(worker)
-    assert not book.state.members[2].eligible
+    assert not book.state.members[2].can_vote
 
 
 def test_who_was_asked_to_go_is_not_called_back(book: Book) -> None:
@@ -217,7 +217,7 @@ def test_every_change_of_the_members_is_numbered(book: Book) -> None:
 
 
 def test_hand_overs_are_held_down(book: Book) -> None:
-    """One in five minutes; on a relapse the wait doubles, up to an hour (PROTOCOL 4)."""
+    """One in five minutes; on a relapse the wait doubles, up to an hour."""
     minute = 60
     entry = entries.HandOver(member(2).node_id, second(0))
     assert book.apply(entry).outcome is None
@@ -230,14 +230,14 @@ def test_hand_overs_are_held_down(book: Book) -> None:
     assert book.state.hand_over == (second(600 * minute), 5 * minute * SECOND_US)
 
 
-def test_a_virgin_cluster_dissolves_into_another(book: Book) -> None:
+def test_an_unused_cluster_dissolves_into_another(book: Book) -> None:
     """After that every entry applies as nothing."""
     book.apply(entries.TokenPut(replace(TOKEN, id="local2", name="l2", node_id=member(2).node_id)))
-    assert book.state.is_virgin()
+    assert book.state.unused
     assert book.apply(entries.Dissolve("e" * 32)).outcome is None
     assert book.state.dissolved == "e" * 32
     assert isinstance(book.put().outcome, DecideAgain)
-    assert book.state.job_views() == []
+    assert book.state.uids == {}
 
 
 @pytest.mark.parametrize("by", ["job", "token"])
@@ -249,13 +249,13 @@ def test_a_cluster_that_was_used_does_not_dissolve(book: Book, by: str) -> None:
     else:
         book.apply(entries.TokenPut(replace(TOKEN, id="t2", name="ci")))
         book.apply(entries.TokenRevoke("t2"))
-    assert not book.state.is_virgin()
+    assert not book.state.unused
     assert isinstance(book.apply(entries.Dissolve("e" * 32)).outcome, DecideAgain)
     assert book.state.dissolved == ""
 
 
 def test_after_a_recovery_what_was_open_is_lost(book: Book) -> None:
-    """And ticks up to the given instant may have run (PROTOCOL 2, recover)."""
+    """And ticks up to the given instant may have run."""
     book.put()
     book.launch(1)
     book.launch(2)
@@ -271,7 +271,7 @@ def test_19_after_a_recovery_the_roster_is_this_member_alone() -> None:
     Whoever holds no log stays."""
     book = Book(members=3)
     token = replace(TOKEN, id="local2", name="local 2", node_id=member(2).node_id)
-    worker = replace(member(4), eligible=False, voter=False)
+    worker = replace(member(4), can_vote=False, voter=False)
     book.apply(entries.MemberPut(member(2), (token,)))
     book.apply(entries.MemberPut(worker))
     book.apply(entries.Recovered(replace(member(1), number=9), second(9), 5 << 32))
@@ -289,3 +289,16 @@ def test_a_salvaged_agent_takes_the_place_of_its_former_self() -> None:
     assert book.state.members == {3: replace(alone, number=3)}
     assert book.disk.load().members == [replace(alone, number=3)]
     assert State.load(book.disk.load()).last_number == 3
+
+
+def test_the_tags_of_a_member_are_kept_until_it_leaves(book: Book) -> None:
+    """A new leader that has not heard a member reads there what the member should run."""
+    book.apply(entries.MemberPut(member(2)))
+    said = entries.Described(2, {"role": "db"}, {"meshcron.os": "linux"})
+    book.apply(entries.MemberTags((said, entries.Described(9, {"role": "nobody"}, {}))))
+    assert State.load(book.disk.load()).described == {2: said}
+    changed = entries.Described(2, {"role": "web"}, {})
+    book.apply(entries.MemberTags((changed,)))
+    assert book.state.described == {2: changed}
+    book.apply(entries.MemberRemove(2, second(5)))
+    assert State.load(book.disk.load()).described == {}

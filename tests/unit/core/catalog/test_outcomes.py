@@ -345,7 +345,7 @@ def test_a_lost_run_runs_again_where_the_job_says_so() -> None:
 
 
 def test_a_late_result_turns_lost_into_the_truth(book: Book) -> None:
-    """Visibly, and counted as what it was (PROTOCOL 6)."""
+    """Visibly, and counted as what it was."""
     execution = book.launch(1).opened[0]
     book.end(execution, "lost")
     assert book.records == [(1, "lost", "")]

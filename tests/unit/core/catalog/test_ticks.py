@@ -138,7 +138,7 @@ def test_manual_runs_of_one_instant_are_two_runs(book: Book) -> None:
 
 @pytest.mark.parametrize("policy", ["forbid", "queue", "replace"])
 def test_what_does_not_allow_overlap_has_one_run_open(policy: str) -> None:
-    """Whatever the leader saw: at most one (PROTOCOL 10, 16)."""
+    """Whatever the leader saw: at most one."""
     book = Book()
     book.put(concurrency=policy)
     first = book.launch(1).opened[0]
@@ -278,7 +278,7 @@ def test_a_manual_run_is_queued_without_touching_the_cursor(book: Book) -> None:
 
 
 def test_what_waits_survives_an_edit(book: Book) -> None:
-    """A queued run decided later uses the definition of then (PROTOCOL 6, Edits)."""
+    """A queued run decided later uses the definition of then."""
     book.queue(1)
     book.put(command="new", cursor=1)
     (key,) = book.state.owed

@@ -11,6 +11,7 @@ from meshcron.core.joining.admission import (
     ADDRESSES_MAX,
     ADDRESSES_OF_ONE_MAX,
     FORGOTTEN_US,
+    JOINING_KNOCKS_MAX,
     KNOCK_BACK_US,
     KNOCK_MIN_US,
     KNOCK_TAKES_US,
@@ -29,16 +30,16 @@ GATES = 30
 def knocks(admission: Admission, cluster: str, at_us: int, in_touch: frozenset[str] = frozenset()) -> list[int]:
     """The gates, by their ports, that are knocked at in a turn."""
     profile = Profile(
-        node_id="a", name="one", public_key="", endpoint=Endpoint("", 1, 2, 3), tags={}, facts={}, session=1
+        node_id="a", name="one", public_key="", endpoint=Endpoint("", 1, 2, 3), tags={}, facts={}, incarnation=1
     )
     turn = Turn(Instant(at_us, at_us))
-    admission.knock(Hello(profile, cluster, 0), in_touch.__contains__, turn)
+    admission.knock(Hello(profile, cluster, 0), lambda node_id, _untried_since: node_id in in_touch, turn)
     return [effect.port for effect in turn.close(0)[1] if isinstance(effect, Knock)]
 
 
 def knocked_for(seconds: int, cluster: str) -> list[list[int]]:
     """At which gates of thirty, each time that the agent wakes up for it."""
-    admission = Admission("a", form_at_once=False, expect=1, eligible=False, remembers=str)
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
     admission.start(0)
     for port in range(1, GATES + 1):
         admission.learn("192.0.2.1", port, f"node {port}", 0)
@@ -60,21 +61,61 @@ def test_a_newcomer_among_many_knocks_at_a_few_at_once() -> None:
     assert {port for ports in found for port in ports} == set(range(1, GATES + 1))
 
 
+def test_a_newcomer_that_a_cluster_answered_knocks_at_one_member_and_one_other() -> None:
+    """Thirty that wait for their admission would else keep the machine busy that has to admit them."""
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
+    for port in range(1, GATES + 1):
+        admission.learn("192.0.2.1", port, f"node {port}", 0)
+    assert len(knocks(admission, "", 0)) == NEWCOMERS_KNOCKS_MAX
+    admission.heard_of_cluster(SECOND_US)
+    at = Endpoint("192.0.2.1", 7, 2, 3)
+    member = Profile(node_id="node 7", name="seven", public_key="", endpoint=at, tags={}, facts={}, incarnation=1)
+    admission.answered("192.0.2.1", 7, member, Turn(Instant(SECOND_US, SECOND_US)), cluster="c")
+    found = [knocks(admission, "", at * SECOND_US) for at in (1, 2, 3)]
+    assert [len(ports) for ports in found] == [JOINING_KNOCKS_MAX] * 3
+    assert all(7 in ports for ports in found)
+    assert len({port for ports in found for port in ports}) == 4
+
+
 def test_a_member_that_hears_nobody_knocks_at_all() -> None:
     """It may be that all others have new addresses."""
     assert knocked_for(1, "c")[0] == list(range(1, GATES + 1))
 
 
+def test_a_member_looks_at_all_that_it_hears_in_the_same_moment() -> None:
+    """It learned of each at another time. If it kept those times, it would wake for each of them every second."""
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
+    admission.start(0)
+    heard = frozenset(f"node {port}" for port in range(1, GATES + 1))
+    wakeups, now_us = [], 0
+    while now_us < 10 * SECOND_US:
+        if now_us < 3 * SECOND_US:
+            for port in range(1, GATES + 1):
+                if port * SECOND_US // 10 <= now_us:
+                    admission.learn("192.0.2.1", port, f"node {port}", now_us)
+        assert not knocks(admission, "cluster", now_us, heard)
+        wakeups.append(now_us)
+        next_us = admission.next_wakeup(Instant(now_us, now_us), member=True)
+        now_us = min(next_us or 10 * SECOND_US, now_us + SECOND_US // 10 if now_us < 3 * SECOND_US else 10 * SECOND_US)
+    assert len([one for one in wakeups if one >= 4 * SECOND_US]) <= 6
+
+
 def caller(port: int) -> Profile:
     """Of a member that knocks at ours."""
     return Profile(
-        node_id="m", name="m", public_key="", endpoint=Endpoint("192.0.2.9", port, 2, 3), tags={}, facts={}, session=1
+        node_id="m",
+        name="m",
+        public_key="",
+        endpoint=Endpoint("192.0.2.9", port, 2, 3),
+        tags={},
+        facts={},
+        incarnation=1,
     )
 
 
 def test_who_is_called_by_a_cluster_knocks_back_soon_and_not_more_often() -> None:
     """However often it is called: a gate has KNOCK_MIN_US between two knocks of ours."""
-    admission = Admission("a", form_at_once=False, expect=1, eligible=True, remembers=str)
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
     admission.start(0)
     admission.learn("192.0.2.9", 7, "m", 0)
     assert knocks(admission, "", 0) == [7]
@@ -90,7 +131,7 @@ def test_who_is_called_by_a_cluster_knocks_back_soon_and_not_more_often() -> Non
 
 def test_who_has_formed_calls_a_few_of_those_that_wait() -> None:
     """At once, however lately it had knocked there; of thirty only so many as it may knock at in a second."""
-    admission = Admission("a", form_at_once=False, expect=1, eligible=True, remembers=str)
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
     admission.start(0)
     for port in range(1, GATES + 1):
         admission.learn("192.0.2.1", port, f"node {port}", 0)
@@ -104,7 +145,7 @@ def test_who_has_formed_calls_a_few_of_those_that_wait() -> None:
 
 
 def member() -> Admission:
-    admission = Admission("a", form_at_once=False, expect=1, eligible=False, remembers=str)
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
     admission.start(0)
     return admission
 
@@ -118,9 +159,9 @@ def answer(admission: Admission, port: int, node_id: str, at_us: int) -> None:
         endpoint=Endpoint("192.0.2.9", port, 2, 3),
         tags={},
         facts={},
-        session=1,
+        incarnation=1,
     )
-    admission.answered("192.0.2.9", port, profile, Turn(Instant(at_us, at_us)))
+    admission.answered("192.0.2.9", port, profile, Turn(Instant(at_us, at_us)), cluster="c")
 
 
 def ports(admission: Admission) -> list[int]:
@@ -222,3 +263,23 @@ def test_the_ports_of_earlier_starts_are_forgotten() -> None:
         answer(admission, port, "m", port * SECOND_US)
         knocks(admission, "c", port * SECOND_US, frozenset({"m"}))
     assert ports(admission) == list(range(101 - ADDRESSES_OF_ONE_MAX, 101))
+
+
+def test_who_was_told_to_join_waits_for_an_answer() -> None:
+    """The agent there is not started yet: this one forms no cluster of its own, however long that takes. Once somebody
+    has answered there, be it this very agent, it does what all newcomers do."""
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
+    admission.start(0)
+    admission.found("192.0.2.9", 1, "", 0, joined=True)
+    assert not admission.should_form(3600 * SECOND_US)
+    answer(admission, 1, "a", 3600 * SECOND_US)
+    assert admission.should_form(3601 * SECOND_US)
+
+
+def test_two_that_were_told_to_join_a_third_form_a_cluster() -> None:
+    """The third machine is off: they hear each other, and the lower node id forms the cluster."""
+    admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
+    admission.start(0)
+    admission.found("192.0.2.9", 1, "", 0, joined=True)
+    admission.heard_newcomer(caller(7002), "", 3 * SECOND_US)
+    assert admission.should_form(3 * SECOND_US)

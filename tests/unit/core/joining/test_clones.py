@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.joining.clones import PROOF_US, Copies, Judged
-from meshcron.core.members.ring import Membership
+from meshcron.core.joining.clones import PROOF_US, Clones, Judged
+from meshcron.core.members.ring import Ring
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
-from meshcron.messages import Endpoint, Fence, Heartbeat, Profile
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Endpoint, Heartbeat, Profile
 from meshcron.model import SECOND_US, Instant
 
 NOW_US = 100 * SECOND_US
@@ -22,13 +23,13 @@ def start(number: int, start_id: str, node_id: str = "other") -> Profile:
         endpoint=Endpoint("", 0, 0, 0),
         tags={},
         facts={},
-        session=number,
+        incarnation=number,
         start_id=start_id,
     )
 
 
-def beat(membership: Membership, profile: Profile, at_us: int) -> None:
-    membership.heartbeat(
+def beat(ring: Ring, profile: Profile, at_us: int) -> None:
+    ring.heartbeat(
         Heartbeat(
             profile=profile,
             fence=Fence(),
@@ -44,12 +45,12 @@ def beat(membership: Membership, profile: Profile, at_us: int) -> None:
 
 
 @pytest.fixture
-def copies() -> Copies:
+def copies() -> Clones:
     """Start 7 of the other agent was heard just now; this agent is in its start 3."""
-    membership = Membership("own", LAN)
-    membership.start(0)
-    beat(membership, start(7, "a"), NOW_US)
-    return Copies("own", 3, "mine", membership, LAN)
+    ring = Ring("own", LAN)
+    ring.start(0)
+    beat(ring, start(7, "a"), NOW_US)
+    return Clones("own", 3, "mine", ring, LAN)
 
 
 @pytest.mark.parametrize(
@@ -68,7 +69,7 @@ def copies() -> Copies:
         (start(2, "b", "own"), "waits"),
     ],
 )
-def test_what_a_start_shows(copies: Copies, profile: Profile, judged: Judged) -> None:
+def test_what_a_start_shows(copies: Clones, profile: Profile, judged: Judged) -> None:
     """One number is given once; a higher one may be a restart, a lower one an old message."""
     assert copies.judge(profile, "", NOW_US) == judged
 
@@ -76,17 +77,17 @@ def test_what_a_start_shows(copies: Copies, profile: Profile, judged: Judged) ->
 @pytest.mark.parametrize(
     ("echo", "judged"), [("", "unproven"), ("theirs-1", "unproven"), ("mine-x", "unproven"), ("mine-1", "unproven")]
 )
-def test_an_echo_that_proves_nothing(copies: Copies, echo: str, judged: Judged) -> None:
+def test_an_echo_that_proves_nothing(copies: Clones, echo: str, judged: Judged) -> None:
     """None at all, another gate's, none of ours, one from long ago."""
     assert copies.judge(start(6, "b"), echo, NOW_US) == judged
 
 
-def test_a_fresh_echo_proves_a_lower_number(copies: Copies) -> None:
+def test_a_fresh_echo_proves_a_lower_number(copies: Clones) -> None:
     """It was said after what the gate said."""
     assert copies.judge(start(6, "b"), copies.nonce(NOW_US - SECOND_US), NOW_US) == "copy"
 
 
-def test_a_restart_is_let_in_once_the_earlier_start_is_silent(copies: Copies) -> None:
+def test_a_restart_is_let_in_once_the_earlier_start_is_silent(copies: Clones) -> None:
     """Four beats."""
     copies.met(start(8, "b"), "", Turn(Instant(NOW_US, 0)))
     assert copies.judge(start(8, "b"), "", NOW_US + 2 * SECOND_US) == ""
@@ -94,11 +95,11 @@ def test_a_restart_is_let_in_once_the_earlier_start_is_silent(copies: Copies) ->
 
 def test_an_earlier_start_that_is_heard_on_shows_a_copy() -> None:
     """Three seconds after the later one knocked; the operator is told once."""
-    membership = Membership("own", LAN)
-    copies = Copies("own", 3, "mine", membership, LAN)
+    ring = Ring("own", LAN)
+    copies = Clones("own", 3, "mine", ring, LAN)
     told: list[object] = []
     for at_us in range(NOW_US, NOW_US + 2 * PROOF_US, LAN.beat_us):
-        beat(membership, start(7, "a"), at_us)
+        beat(ring, start(7, "a"), at_us)
         turn = Turn(Instant(at_us, 0))
         judged = copies.judge(start(8, "b"), "", at_us)
         assert judged == ("copy" if at_us - NOW_US >= PROOF_US else "waits")
@@ -107,7 +108,7 @@ def test_an_earlier_start_that_is_heard_on_shows_a_copy() -> None:
     assert len(told) == 1
 
 
-def test_a_gate_of_an_earlier_start_of_ours_makes_us_the_copy(copies: Copies) -> None:
+def test_a_gate_of_an_earlier_start_of_ours_makes_us_the_copy(copies: Clones) -> None:
     """Its answer to our knock is new by itself."""
     assert copies.is_ours(start(2, "b", "own"))
     assert not copies.is_ours(start(3, "mine", "own"))

@@ -12,7 +12,13 @@ from tests.unit.core.disk import TOKEN
 from tests.unit.core.lab import Lab
 
 NEWCOMER = Profile(
-    node_id="b" * 32, name="another", public_key="k" * 40, endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, session=1
+    node_id="b" * 32,
+    name="another",
+    public_key="k" * 40,
+    endpoint=Endpoint("", 0, 0, 0),
+    tags={},
+    facts={},
+    incarnation=1,
 )
 
 LONG = "x" * 300_000

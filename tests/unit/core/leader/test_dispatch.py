@@ -10,10 +10,10 @@ from meshcron import commands
 from meshcron.api.forms import RUN_ENV_BYTES_MAX
 from meshcron.core.chunks import json_bytes
 from meshcron.core.leader.dispatch import order_bytes
+from meshcron.ledger_messages import Fence
 from meshcron.messages import (
     Ack,
     AckState,
-    Fence,
     Order,
     Result,
     ResultAck,
@@ -58,7 +58,7 @@ def answer(lab: Lab, state: AckState, **more: str) -> None:
 
 
 def test_an_order_says_all_but_the_command(lab: Lab) -> None:
-    """What it runs travels only to who asks for it: on PUB all could read it (PROTOCOL 6)."""
+    """What it runs travels only to who asks for it: on PUB all could read it."""
     deaf(lab, Run)
     lab.run(env={"A": "1"})
     (message,) = lab.sent
@@ -73,7 +73,7 @@ def test_an_order_says_all_but_the_command(lab: Lab) -> None:
 
 @pytest.mark.parametrize(("deadline_s", "start_by_s"), [(30, 40), (600, 130)])
 def test_a_tick_may_start_until_its_deadline(deadline_s: int, start_by_s: int) -> None:
-    """And until 120 s past its due time at most; for a slot it may wait until the deadline (PROTOCOL 6)."""
+    """And until 120 s past its due time at most; for a slot it may wait until the deadline."""
     lab = Lab().start()
     lab.put(schedule="@at 2027-01-15T08:00:10Z", start_deadline_us=deadline_s * SECOND_US)
     lab.advance_to(8)
@@ -198,7 +198,7 @@ def test_an_order_is_repeated_until_it_is_answered(lab: Lab, lost: type) -> None
 
 
 def test_an_order_far_ahead_is_repeated_at_leisure() -> None:
-    """A quarter of the time to due, when that is more (PROTOCOL 6)."""
+    """A quarter of the time to due, when that is more."""
     lab = Lab().start()
     lab.put(schedule="@at 2027-01-15T08:00:10Z")
     deaf(lab, Run)
@@ -242,6 +242,7 @@ def in_slices(lab: Lab, kind: type[Run | Stop]) -> list[int]:
         lab.advance(TURN_US / SECOND_US)
 
 
+@pytest.mark.slow
 def test_a_new_leader_orders_in_slices_what_is_due_first() -> None:
     """450 are armed when it takes over: each turn 200 of them, and all that is due next before what is due later."""
     lab = Lab(slots=450).start()
@@ -271,6 +272,7 @@ def test_what_runs_is_asked_after_last(lab: Lab) -> None:
     assert [lab.agent.state.open[order.execution_id].status for order in message.orders] == ["armed", "running"]
 
 
+@pytest.mark.slow
 def test_stops_are_sent_in_slices() -> None:
     """Everything is paused while 450 are armed: each turn 200 stops; and so they are repeated."""
     lab = Lab().start()
@@ -421,7 +423,7 @@ def test_a_stop_is_asked_for_again_after_a_restart(lab: Lab) -> None:
 
 
 def test_an_outcome_is_acknowledged_once_it_is_committed(lab: Lab) -> None:
-    """Not before: the outbox is all there is of it (PROTOCOL 6)."""
+    """Not before: the outbox is all there is of it."""
     lab.run()
     lab.disk_answers = False
     lab.end_all()

@@ -47,7 +47,7 @@ def test_what_is_replaced_is_stopped_by_one_entry_before_the_one_that_waits() ->
 
 
 def test_what_is_too_much_for_one_entry_is_stopped_by_several() -> None:
-    """In order, each once, and the one that waits comes last (PROTOCOL 5, Sizes)."""
+    """In order, each once, and the one that waits comes last."""
     ids = [f"{n:032}" for n in range(2 * STOPS_MAX + 1)]
     run_ids = [f"{UID}-0-{UID + n}" for n in range(10 * STOPS_MAX)]
     state, job = busy(ids, run_ids)

@@ -63,7 +63,7 @@ def test_a_parent_must_be_there(lab: Lab) -> None:
     refused = put(lab, "child", parent_jobs=("nobody",))
     assert isinstance(refused, InvalidRequest)
     assert refused.field == "parent_job"
-    assert lab.agent.state.job_views() == []
+    assert lab.agent.state.uids == {}
 
 
 def test_a_job_cannot_run_after_itself(lab: Lab) -> None:
@@ -81,11 +81,44 @@ def test_a_job_cannot_run_after_itself(lab: Lab) -> None:
 def test_a_schedule_that_is_wrong_is_refused(lab: Lab) -> None:
     """The core parses again what the service has checked: nothing gets into the log that no leader can read."""
     assert isinstance(put(lab, schedule="61 * * * *"), InvalidSchedule)
-    assert lab.agent.state.job_views() == []
+    assert lab.agent.state.uids == {}
+
+
+def test_the_crontab_rule_is_kept_where_it_matters(lab: Lab) -> None:
+    """A program sends `crontab_days` with every job: only a schedule that needs it asks for a newer protocol."""
+    assert isinstance(put(lab, "plain", schedule="0 3 * * *", crontab_days=True), commands.JobAnswer)
+    assert not lab.view("plain").job.crontab_days
+    assert lab.agent.state.protocol == 1
+    assert isinstance(put(lab, "sunday", schedule="0 0 1-7 * */7", crontab_days=True), commands.JobAnswer)
+    assert lab.view("sunday").job.crontab_days
+    assert lab.agent.state.protocol == 2
+
+
+def test_parameters_ask_for_a_newer_protocol(lab: Lab) -> None:
+    """Also an empty list: it says that an operator may set nothing."""
+    put(lab, "a")
+    assert lab.agent.state.protocol == 1
+    put(lab, "a", parameters=())
+    assert (lab.view("a").job.parameters, lab.agent.state.protocol) == ((), 2)
+
+
+def test_a_job_with_a_parent_learns_of_it(lab: Lab) -> None:
+    """The cluster speaks the protocol for this as soon as all members can, also where the child has to wait."""
+    put(lab)
+    assert lab.agent.state.protocol == 1
+    put(lab, "child", parent_jobs=("job",), concurrency="queue")
+    assert lab.agent.state.protocol == 3
+    lab.run("child")
+    lab.run("job")
+    lab.end_all()
+    lab.advance(1)
+    last = lab.executions("child")[-1]
+    assert lab.launches[last.id].env["MESHCRON_PARENT"] == "job"
+    assert lab.launches[last.id].env["MESHCRON_PARENT_STATUS"] == "success"
 
 
 def test_what_is_too_large_for_the_log_is_refused(lab: Lab) -> None:
-    """An entry has 256 KiB at most (PROTOCOL 5, Sizes); the next call goes well."""
+    """An entry has 256 KiB at most; the next call goes well."""
     assert isinstance(put(lab, command="x" * 256 * 1024), TooLarge)
     assert isinstance(put(lab), commands.JobAnswer)
 
@@ -220,7 +253,7 @@ def test_tokens(lab: Lab) -> None:
 
 def profile(name: str, node_id: str) -> Profile:
     return Profile(
-        node_id=node_id, name=name, public_key=name, endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, session=1
+        node_id=node_id, name=name, public_key=name, endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, incarnation=1
     )
 
 

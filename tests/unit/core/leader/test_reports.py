@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.leader.reports import ID_CHARS_MAX, REASON_CHARS_MAX, bounded, may_report, owner
-from meshcron.messages import ResultItem
+from meshcron.core.leader.reports import ID_CHARS_MAX, REASON_CHARS_MAX, Reports, bounded, may_report, owner
+from meshcron.core.turn import Turn
+from meshcron.entries import Results
+from meshcron.messages import Result, ResultItem
 from meshcron.model import OUTPUT_TAIL_BYTES
 from tests.unit.core.disk import NODE, ending
 from tests.unit.core.lab import Lab
@@ -47,3 +49,17 @@ def test_an_honest_report_stays_as_it_is() -> None:
     assert cut.ending is not None
     assert cut.ending.output_tail == tail[3:]
     assert cut.reason == long.reason[:REASON_CHARS_MAX]
+
+
+def test_outcomes_of_several_agents_become_one_entry_for_each(lab: Lab) -> None:
+    """300 outcomes of three agents arrive in turn. Three entries hold them all, also where an agent repeats some."""
+    agent = lab.agent
+    reports = Reports(agent.shared, lambda _: 0)
+    agents = ["a", "b", "c"]
+    for number in [*range(100), 0, 1]:
+        for sender in agents:
+            reports.result(sender, Result((ResultItem(execution_id=f"{sender}{number}", kind="ended"),)))
+    before = len(agent.ledger.waiting_entries())
+    reports.flush(Turn(lab.now()))
+    written = [one for one in agent.ledger.waiting_entries()[before:] if isinstance(one, Results)]
+    assert [(one.sender, len(one.items)) for one in written] == [("a", 100), ("b", 100), ("c", 100)]

@@ -56,6 +56,14 @@ def test_each_tick_is_launched_once(lab: Lab) -> None:
     ]
 
 
+def test_the_day_rule_of_a_crontab_holds_from_tick_to_tick(lab: Lab) -> None:
+    """Every odd day that is a Friday, as cron reads it. After the run on 15 January comes the 29th, not the 17th."""
+    lab.put(schedule="5 0 8 */2 * FRI", crontab_days=True)
+    lab.advance_to(5.5)
+    assert len(lab.launches) == 1
+    assert lab.view().next_wall_us == second(5 + 14 * 24 * HOUR_S)
+
+
 def test_the_environment_names_the_run(lab: Lab) -> None:
     """What API.md promises a job's process."""
     lab.put("backup", schedule="@at 2027-01-15T08:00:10Z", env={"A": "1"})
@@ -80,7 +88,7 @@ def test_an_idle_agent_sleeps(lab: Lab) -> None:
 
 
 def test_many_jobs_of_one_second_are_decided_in_slices(lab: Lab) -> None:
-    """No turn decides more than a slice (PROTOCOL 8), no entry outgrows the log, and none is left out."""
+    """No turn decides more than a slice, no entry outgrows the log, and none is left out."""
     for n in range(350):
         lab.put(f"job{n:03}", schedule="@at 2027-01-15T08:00:10Z")
     lab.loses = lambda message: isinstance(message, Run)
@@ -93,7 +101,7 @@ def test_many_jobs_of_one_second_are_decided_in_slices(lab: Lab) -> None:
 
 
 def test_owed_runs_of_one_moment_are_cut_into_entries(lab: Lab) -> None:
-    """The end of a pause brings many retries at once: none is left out, no entry is too large (PROTOCOL 5, Sizes)."""
+    """The end of a pause brings many retries at once: none is left out, no entry is too large."""
     lab.put(schedule="@manually", retries=1)
     lab.ask(commands.SetPaused(True))
     for _ in range(40):
@@ -337,7 +345,7 @@ def test_an_instant_whose_tick_has_run_does_not_run_again(lab: Lab, after_s: int
 
 
 def test_an_instant_a_little_ago_that_no_tick_had_runs(lab: Lab) -> None:
-    """Late by less than start_deadline (API.md, @at)."""
+    """Late by less than start_deadline (API.md, Fields)."""
     lab.put(schedule="@manually")
     lab.advance_to(100)
     lab.put(schedule="@at 2027-01-15T08:01:00Z")
@@ -362,13 +370,25 @@ def test_a_reboot_job_runs_once_a_start(lab: Lab) -> None:
     assert len({one.run_id for one in lab.executions()}) == 3
 
 
+def test_a_restart_of_the_agent_is_no_reboot(lab: Lab) -> None:
+    """The agent restarts three times while its machine runs on: the job runs once, and again after the next boot."""
+    lab.put(schedule="@reboot")
+    for runs in (1, 2):
+        lab.boot_start = lab.incarnation + 1
+        for _ in range(3):
+            lab.crash()
+            lab.advance(10)
+            lab.end_all()
+        assert len(lab.launches) == runs
+
+
 def test_a_new_term_is_no_start(lab: Lab) -> None:
     """A run is owed to a start of an agent, and to each one once, however often anybody begins to lead."""
     lab.put(schedule="@reboot")
     lab.crash()
     lab.advance(1)
     lab.end_all()
-    lab.session -= 1  # the same start is told of again
+    lab.incarnation -= 1  # the same start is told of again
     lab.crash()
     lab.advance(300)
     assert len(lab.launches) == len(lab.executions()) == 1
@@ -451,7 +471,7 @@ def test_a_decision_on_its_way_is_not_taken_twice(lab: Lab) -> None:
 
 
 def test_a_decision_is_committed_before_any_process_starts(lab: Lab) -> None:
-    """With a disk that does not answer nothing leaves: no order, no process (PROTOCOL 10, 8)."""
+    """With a disk that does not answer nothing leaves: no order, no process."""
     lab.put()
     lab.disk_answers = False
     sent = len(lab.sent)

@@ -46,7 +46,7 @@ def later_records(lab: Lab) -> list[tuple[int, str, str, int]]:
 
 @pytest.mark.parametrize("catch_up", ["skip", "latest", "all"])
 def test_a_tick_decided_within_ten_seconds_runs_merely_late(catch_up: str) -> None:
-    """Whatever the policy: it was not missed (PROTOCOL 7)."""
+    """Whatever the policy: it was not missed."""
     lab = after_down_time(38, catch_up=catch_up)
     assert later_records(lab) == [(120, "running", "", 1)]
     assert lab.executions()[-1].trigger == "schedule"
@@ -148,8 +148,8 @@ def test_an_edit_during_a_long_catch_up_loses_no_tick(steps_first: int) -> None:
     ("deadline_s", "records"),
     [
         (200, [(120, "skipped", MADE_UP, 9), (660, "running", "", 1)]),
-        (20, [(120, "skipped", MISSED, 10)]),
-        (5, [(120, "skipped", MISSED, 10)]),
+        (20, [(120, "skipped", f"{MISSED}; start_deadline is 20 s", 10)]),
+        (5, [(120, "skipped", f"{MISSED}; start_deadline is 5 s", 10)]),
     ],
 )
 def test_past_its_start_deadline_nothing_is_made_up(deadline_s: int, records: list[tuple[int, str, str, int]]) -> None:
@@ -171,7 +171,7 @@ def test_all_makes_up_for_those_within_the_deadline_only() -> None:
 def test_a_short_deadline_makes_a_late_tick_a_missed_one() -> None:
     """8 s late, 5 s allowed: neither late nor made up."""
     lab = after_down_time(38, start_deadline_us=5 * SECOND_US)
-    assert later_records(lab) == [(120, "skipped", MISSED, 1)]
+    assert later_records(lab) == [(120, "skipped", f"{MISSED}; start_deadline is 5 s", 1)]
 
 
 def test_an_instant_missed_by_less_than_the_deadline_runs() -> None:
@@ -179,14 +179,14 @@ def test_an_instant_missed_by_less_than_the_deadline_runs() -> None:
     lab = after_down_time(30 * MINUTE_S, schedule="@at 2027-01-15T08:05:00Z")
     assert later_records(lab) == [(300, "running", "", 1)]
     late = after_down_time(90 * MINUTE_S, schedule="@at 2027-01-15T08:05:00Z")
-    assert later_records(late) == [(300, "skipped", MISSED, 1)]
+    assert later_records(late) == [(300, "skipped", f"{MISSED}; start_deadline is 1 h", 1)]
 
 
 # ---- ranges
 
 
 def test_a_long_gap_is_one_record_however_many_ticks_it_has() -> None:
-    """A month of seconds is not walked: counting stops, the range is exact (PROTOCOL 6)."""
+    """A month of seconds is not walked: counting stops, the range is exact."""
     lab = after_down_time(30 * 24 * 3600, schedule="* * * * * *", catch_up="skip")
     (missed,) = [one for one in lab.executions() if one.reason == MISSED]
     assert missed.count == 0
@@ -195,7 +195,7 @@ def test_a_long_gap_is_one_record_however_many_ticks_it_has() -> None:
 
 
 def test_missed_ticks_are_counted_in_slices(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Twenty jobs of each minute, five days away: no turn looks for more ticks than a slice has (PROTOCOL 8). It took
+    """Twenty jobs of each minute, five days away: no turn looks for more ticks than a slice has. It took
     seconds, and an agent with voters beside it lost its lease again and again."""
     lab = Lab().start()
     for n in range(20):
@@ -249,3 +249,35 @@ def test_what_was_armed_long_before_is_late() -> None:
     lab.crash(seconds_down=150)
     lab.advance(1)
     assert later_records(lab) == [(120, "skipped", "late: the agent was away", 1), (180, "skipped", MISSED, 2)]
+
+
+@pytest.mark.slow
+def test_what_was_missed_in_a_night_is_spread() -> None:
+    """300 daily jobs missed their tick while the machine was off. They start one after the other, 50 in a second, and
+    each starts once. The agent takes writes from the first second on."""
+    lab = Lab(slots=1000).start()
+    for number in range(300):
+        lab.put(f"job{number}", schedule="0 2 8 * * *")
+    lab.crash(1800)
+    lab.advance(1)
+    assert 40 <= len(lab.launches) <= 60
+    lab.put("new", schedule="@manually")
+    lab.advance(1)
+    assert 90 <= len(lab.launches) <= 110
+    lab.advance(5)
+    assert len(lab.launches) == 300
+
+
+@pytest.mark.slow
+def test_a_spread_run_starts_before_its_deadline_and_before_the_next_tick() -> None:
+    """1,000 jobs take 20 s. Behind them stand a job with 16 s until its deadline, and a job with 11 s until its next
+    tick: both start in time."""
+    lab = Lab(slots=1100).start()
+    for number in range(1000):
+        lab.put(f"job{number}", schedule="0 2 8 * * *")
+    lab.put("tight", schedule="0 2 8 * * *", start_deadline_us=1685 * SECOND_US)
+    lab.put("often", schedule="0 */5 * * * *")
+    lab.crash(1789 - (lab.now().wall_us - second(0)) / SECOND_US)
+    lab.advance(11)
+    assert [one.status for one in lab.executions("tight")] == ["running"]
+    assert "running" in [one.status for one in lab.executions("often") if one.trigger == "catch_up"]

@@ -9,17 +9,16 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from meshcron import commands, entries
-from meshcron.chain import CHAIN_START, chain
 from meshcron.core.effects import Alarm, Send
-from meshcron.core.ledger.follower import Following
+from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
-from meshcron.core.ledger.raft_state import Voter
-from meshcron.core.ledger.replication import AWAY_BEATS, IN_FLIGHT_MAX, Replication
-from meshcron.core.ledger.second_copy import PATIENCE_US
+from meshcron.core.ledger.raft_state import RaftState
+from meshcron.core.ledger.replication import AWAY_BEATS, IN_FLIGHT_MAX, PATIENCE_US, Replication
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
+from meshcron.entries import CHAIN_START, chain
 from meshcron.errors import NoLeader
-from meshcron.messages import Append, Appended, Forgotten, TakeOver
+from meshcron.ledger_messages import Append, Appended, Forgotten, TakeOver
 from meshcron.model import SECOND_US, Instant, Job
 from meshcron.protocol import VOCABULARY
 from meshcron.rows import BallotRow, LogRow, MemberRow, MetaRow
@@ -55,7 +54,7 @@ def test_a_leader_applies_what_its_log_says_and_not_what_it_was_handed() -> None
 
 
 def test_nobody_leads_before_the_own_vote_is_durable() -> None:
-    """A vote that a crash forgets could be given twice (PROTOCOL 10, 2): no entry, no leadership, no write."""
+    """A vote that a crash forgets could be given twice: no entry, no leadership, no write."""
     lab = slow().start()
     lab.advance(5)
     rows = lab.unsynced_rows
@@ -156,9 +155,9 @@ def test_entries_are_committed_in_order_as_far_as_they_are_durable() -> None:
     lab.ask(commands.PutJob(JOB))
     lab.ask(commands.PutJob(Job(name="other", schedule="@manually")))
     lab.sync(1)
-    assert [view.job.name for view in lab.agent.state.job_views()] == ["job"]
+    assert sorted(lab.agent.state.uids) == ["job"]
     lab.sync(1)
-    assert [view.job.name for view in lab.agent.state.job_views()] == ["job", "other"]
+    assert sorted(lab.agent.state.uids) == ["job", "other"]
 
 
 def test_what_was_not_durable_at_the_crash_is_gone() -> None:
@@ -250,7 +249,7 @@ def formed_disk(applied: int) -> Disk:
 
 @pytest.mark.parametrize(("entries_kept", "cut"), [(2 * KEPT_ENTRIES - 50, False), (2 * KEPT_ENTRIES, True)])
 def test_the_log_is_cut_behind_what_is_applied(entries_kept: int, cut: bool) -> None:
-    """In bulk: past twice what is kept, down to that (PROTOCOL 5)."""
+    """In bulk: past twice what is kept, down to that."""
     lab = Lab(disk=formed_disk(entries_kept)).start()
     for n in range(3):
         lab.put(f"job{n}", schedule="@manually")
@@ -262,7 +261,7 @@ def test_the_log_is_cut_behind_what_is_applied(entries_kept: int, cut: bool) -> 
     assert KEPT_ENTRIES <= len(lab.disk.log) <= KEPT_ENTRIES + 10
     assert max(lab.disk.log) == applied
     lab.crash()
-    assert [view.job.name for view in lab.agent.state.job_views()] == ["job0", "job1", "job2"]
+    assert sorted(lab.agent.state.uids) == ["job0", "job1", "job2"]
 
 
 # ---- as a whole
@@ -328,10 +327,10 @@ def leading_voter() -> tuple[Replication, Turn]:
         body = entries.encode(entries.Noop(index, 0, 0))
         crc = chain(crc, index, 1, body)
         rows.append(LogRow(index, 1, crc, body))
-    voter = Voter("a", LAN, VOCABULARY, BallotRow(1, "a"), rows, (0, 0, CHAIN_START))
-    voter.rosters = [(0, frozenset("abc"))]
-    leader, turn = Replication(voter), Turn(Instant(SECOND_US, 0))
-    voter.become("candidate")
+    raft = RaftState("a", LAN, VOCABULARY, BallotRow(1, "a"), rows, (0, 0, CHAIN_START))
+    raft.rosters = [(0, frozenset("abc"))]
+    leader, turn = Replication(raft), Turn(Instant(SECOND_US, 0))
+    raft.become("candidate")
     leader.lead(turn)
     leader.follow({"b", "c"}, turn)
     leader.appended("b", answered(ok=True, match=3, sent_us=900_000), turn)
@@ -344,7 +343,7 @@ def answered(*, ok: bool, match: int, sent_us: int, last: int = 3) -> Appended:
 
 def grow(leader: Replication) -> None:
     """The leader's log gets one entry longer."""
-    log = leader._voter.log
+    log = leader._raft.log
     body, index = entries.encode(entries.Noop(9, 0, 0)), log.last_index + 1
     assert log.take(LogRow(index, 1, chain(log.last_crc, index, 1, body), body))
 
@@ -356,6 +355,16 @@ def sent(leader: Replication, at_us: int) -> list[Append]:
     _, wanted = turn.close(0)
     found = [one.message for one in wanted if isinstance(one, Send) and one.to == "b"]
     return [message for message in found if isinstance(message, Append)]
+
+
+@pytest.mark.parametrize(("voters", "often"), [("abc", True), ("ac", False), ("a", True)])
+def test_a_learner_hears_of_an_idle_leader_less_often_than_a_voter(voters: str, often: bool) -> None:
+    """Unless the leader votes alone and waits for its copies."""
+    leader, _ = leading_voter()
+    leader._raft.rosters = [(0, frozenset(voters))]
+    sent(leader, 2 * SECOND_US)
+    assert bool(sent(leader, 2 * SECOND_US + LAN.append_us)) == often
+    assert sent(leader, 2 * SECOND_US + LAN.beat_us)
 
 
 def test_answers_to_heartbeats_open_no_window() -> None:
@@ -376,7 +385,7 @@ def test_answers_to_heartbeats_open_no_window() -> None:
     assert len(loaded) == IN_FLIGHT_MAX
     leader.appended("b", answered(ok=True, match=loaded[1].heads[-1].index, sent_us=now_us, last=99), turn)
     (rest,) = sent(leader, now_us)
-    assert [rest.heads[0].index, rest.heads[-1].index] == [loaded[-1].heads[-1].index + 1, leader._voter.log.last_index]
+    assert [rest.heads[0].index, rest.heads[-1].index] == [loaded[-1].heads[-1].index + 1, leader._raft.log.last_index]
     grow(leader)
     assert [len(one.heads) for one in sent(leader, now_us)] == [1]
     grow(leader)
@@ -387,7 +396,7 @@ def test_answers_to_heartbeats_open_no_window() -> None:
 def test_small_entries_too_many_for_one_append_are_cut(entry: entries.Entry) -> None:
     """Each is a frame of its own, and a message may have 4,096 of them: a follower far behind gets them all."""
     leader, _ = leading_voter()
-    body, log = entries.encode(entry), leader._voter.log
+    body, log = entries.encode(entry), leader._raft.log
     for index in range(log.last_index + 1, log.last_index + 12_001):
         log.take(LogRow(index, 1, chain(log.last_crc, index, 1, body), body))
     loaded = [one for one in sent(leader, SECOND_US) if one.heads]
@@ -405,9 +414,9 @@ def test_an_heir_is_asked_once_it_has_the_whole_log() -> None:
     turn = Turn(Instant(SECOND_US, 0))
     leader.hand_over("b", turn)
     assert turn.close(0)[1] == []
-    last = leader._voter.log.last_index
+    last = leader._raft.log.last_index
     leader.appended("b", answered(ok=True, match=last, sent_us=append.sent_boot_us, last=last), turn)
-    assert turn.close(0)[1] == [Send("b", TakeOver(leader._voter.term))]
+    assert turn.close(0)[1] == [Send("b", TakeOver(leader._raft.term))]
     late = Turn(Instant(3 * SECOND_US, 0))
     leader.appended("b", answered(ok=True, match=last, sent_us=append.sent_boot_us, last=last), late)
     assert late.close(0)[1] == []
@@ -423,7 +432,7 @@ def test_nothing_waits_for_a_follower_that_is_away() -> None:
         sent(leader, now_us)
     found = leader.progress("b")
     assert found is not None
-    assert found.next_index == leader._voter.log.last_index + 1
+    assert found.next_index == leader._raft.log.last_index + 1
 
 
 def test_a_lost_append_is_sent_again() -> None:
@@ -488,10 +497,10 @@ def test_what_proves_no_loss(answer: Appended) -> None:
 def test_only_the_leader_of_the_term_may_say_so(sender: str, message: Forgotten, is_so: bool) -> None:
     """And only where our log really ends before it."""
     leader, _ = leading_voter()
-    voter = leader._voter
-    voter.become("follower")
-    voter.leader = "b"
-    assert Following(voter).has_forgotten(sender, message) is is_so
+    raft = leader._raft
+    raft.become("follower")
+    raft.leader = "b"
+    assert Follower(raft).has_forgotten(sender, message) is is_so
 
 
 # ---- two machines
@@ -500,8 +509,8 @@ def test_only_the_leader_of_the_term_may_say_so(sender: str, message: Forgotten,
 def alone(*, learner_at: int) -> Replication:
     """The only voter, leading with five durable entries, and a learner with so many of them at second 1."""
     leader, turn = leading_voter()
-    leader._voter.rosters = [(0, frozenset("a"))]
-    leader._voter.commit_index = leader._voter.durable_index = 5
+    leader._raft.rosters = [(0, frozenset("a"))]
+    leader._raft.commit_index = leader._raft.durable_index = 5
     leader.appended("b", answered(ok=True, match=learner_at, sent_us=990_000, last=learner_at), turn)
     return leader
 
@@ -509,9 +518,9 @@ def alone(*, learner_at: int) -> Replication:
 def commit(leader: Replication, at_us: int) -> int:
     """One more entry is durable here: up to where the log is committed."""
     grow(leader)
-    leader._voter.durable_index += 1
+    leader._raft.durable_index += 1
     leader.count_copies(at_us)
-    return leader._voter.commit_index
+    return leader._raft.commit_index
 
 
 def test_the_only_voter_waits_a_moment_for_its_learner() -> None:
@@ -523,10 +532,10 @@ def test_the_only_voter_waits_a_moment_for_its_learner() -> None:
     assert leader.next_wakeup(first_us) == first_us + PATIENCE_US
     turn = Turn(Instant(first_us + 4_000, 0))
     leader.appended("b", answered(ok=True, match=6, sent_us=first_us, last=6), turn)
-    assert leader._voter.commit_index == 6
+    assert leader._raft.commit_index == 6
     assert commit(leader, first_us + 5_000) == 6
     leader.count_copies(first_us + 5_000 + PATIENCE_US)
-    assert leader._voter.commit_index == 7
+    assert leader._raft.commit_index == 7
 
 
 def test_nobody_waits_for_a_learner_that_is_away() -> None:
@@ -556,6 +565,6 @@ def test_where_others_vote_learners_are_not_waited_for() -> None:
     """A majority is enough; and what was waited for before another one voted is not any more."""
     leader = alone(learner_at=5)
     assert commit(leader, 2 * SECOND_US) == 5
-    leader._voter.rosters.append((6, frozenset("ac")))
+    leader._raft.rosters.append((6, frozenset("ac")))
     leader.appended("c", answered(ok=True, match=6, sent_us=SECOND_US, last=6), Turn(Instant(2 * SECOND_US, 0)))
-    assert leader._voter.commit_index == 6
+    assert leader._raft.commit_index == 6

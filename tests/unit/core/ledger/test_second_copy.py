@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.ledger.second_copy import MISSES_MAX, PATIENCE_US, SecondCopy
+from meshcron.core.ledger.replication import MISSES_MAX, PATIENCE_US, SecondCopy
 
 
 def warm() -> SecondCopy:

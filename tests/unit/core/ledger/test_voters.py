@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.ledger.voters import FRESH_BEATS, SMALL, Health, log_holders, next_voters
+from meshcron.core.ledger.interface import VoterHealth
+from meshcron.core.ledger.voters import FRESH_BEATS, SMALL, log_holders, next_voters
 from meshcron.core.timing import LAN
 from meshcron.model import Member
 
@@ -14,7 +15,7 @@ NOBODY: frozenset[str] = frozenset()
 def members(count: int, workers: int = 0) -> list[Member]:
     """Node ids are the numbers; the last ones are workers."""
     return [
-        Member(node_id=str(at), name=f"m{at}", number=at, public_key="", eligible=at < count - workers)
+        Member(node_id=str(at), name=f"m{at}", number=at, public_key="", can_vote=at < count - workers)
         for at in range(count)
     ]
 
@@ -44,7 +45,7 @@ def test_a_failed_voter_holds_it_all_the_same() -> None:
 def asked_to_go(silent_us: int) -> frozenset[str] | None:
     """Who votes next where 0 leads, 2 is asked to go, and 1 was last heard so long ago."""
     three = {one.number: replace(one, voter=True, leaving=one.node_id == "2") for one in members(3)}
-    heard = Health(silent_us, LAN.stable_us, 0)
+    heard = VoterHealth(silent_us, LAN.stable_us, 0)
     return next_voters("0", frozenset("012"), three, {"1": heard, "2": heard}, LAN)
 
 

@@ -3,14 +3,19 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 
+from meshcron.core import events
 from meshcron.core.effects import Persist, Send, StartProcess
-from meshcron.core.runner.runner import GRACE_US, RESEND_US
-from meshcron.messages import Fence, RunAck, StartedReport
-from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US
+from meshcron.core.runner.outbox import RESEND_US
+from meshcron.core.runner.runner import GRACE_US
+from meshcron.core.runner.specs import spec_digest
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Result, RunAck, StartedReport
+from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US, Limits
 from meshcron.rows import SeenRow
 from tests.unit.core.disk import second
-from tests.unit.core.hand import Hand, order
+from tests.unit.core.hand import SPEC, Hand, order
 
 
 @pytest.fixture
@@ -97,18 +102,18 @@ def test_an_order_below_the_fence_is_stale(hand: Hand) -> None:
 
 def test_fence_and_mark_are_those_of_one_cluster(hand: Hand) -> None:
     """In another one both begin anew, also after a restart; in the same one neither falls."""
-    hand.do(lambda turn: hand.runner.enter("old", 0, turn))
+    hand.do(lambda turn: hand.runner.obeyed.enter("old", 0, turn))
     hand.run(order("x"), fence=Fence(0, 9))
     hand.stop("y", start_by=1, fence=Fence(0, 9))
     hand.advance_to(10)
-    assert hand.runner.mark_cluster_us > 0
+    assert hand.runner.obeyed.mark_cluster_us > 0
     hand.start()
-    hand.do(lambda turn: hand.runner.enter("old", 0, turn))
-    assert (hand.runner.fence, hand.runner.mark_cluster_us > 0) == (Fence(0, 9), True)
+    hand.do(lambda turn: hand.runner.obeyed.enter("old", 0, turn))
+    assert (hand.runner.obeyed.fence, hand.runner.obeyed.mark_cluster_us > 0) == (Fence(0, 9), True)
     hand.start()
-    hand.do(lambda turn: hand.runner.enter("new", 0, turn))
+    hand.do(lambda turn: hand.runner.obeyed.enter("new", 0, turn))
     for _ in range(2):
-        assert (hand.runner.fence, hand.runner.mark_cluster_us) == (Fence(0, 0), 0)
+        assert (hand.runner.obeyed.fence, hand.runner.obeyed.mark_cluster_us) == (Fence(0, 0), 0)
         hand.start()
     assert hand.run(order("z"), fence=Fence(0, 1)) == [("accepted", "")]
 
@@ -271,6 +276,24 @@ def test_an_ending_is_judged(hand: Hand, code: int | None, signal: int | None, s
     assert item.ending.output_tail == "said so"
 
 
+def test_a_limit_that_was_passed_stands_in_the_record(hand: Hand) -> None:
+    """The agent killed the job for its memory: the record names the limit, not the signal."""
+    hand.run(order())
+    hand.started()
+    hand.ended(code=None, signal=9, why="memory limit: too much")
+    assert hand.outcomes == [("x", "ended", "memory limit: too much")]
+
+
+def test_a_limit_on_memory_outlives_a_restart(hand: Hand) -> None:
+    """The agent restarts: the job that it adopts keeps its limit."""
+    limited = replace(SPEC, limits=Limits(memory_bytes=5))
+    hand.run(order("free"), replace(order(), digest=spec_digest(limited)), specs=(SPEC, limited))
+    hand.started("free")
+    hand.started()
+    hand.start()
+    assert (hand.adopted, hand.adopted_limits) == ([("free", 7), ("x", 7)], [0, 5])
+
+
 def test_what_could_not_be_started_has_failed(hand: Hand) -> None:
     """For certain: nothing ran."""
     hand.run(order())
@@ -315,6 +338,23 @@ def test_the_leader_hears_of_a_start(hand: Hand) -> None:
     assert isinstance(report.message, StartedReport)
     assert report.after == 0
     assert hand.disk.tables["seen"]["x"].pid == 42
+
+
+def test_what_ends_together_is_told_together(hand: Hand) -> None:
+    """In a burst of jobs the leader gets one message about the starts of a turn, and one about its ends; the slots that
+    became free are taken."""
+    hand.run(order("x"), order("y"), order("z"))
+    changes = (
+        events.ProcessStarted("x", 7, 1, 1),
+        events.ProcessStarted("y", 8, 1, 1),
+        events.ProcessLost("x", "gone"),
+        events.ProcessLost("y", "gone"),
+    )
+    hand.do(lambda turn: hand.runner.process(events.ProcessesChanged(changes), turn))
+    told = [one.message for one in hand.effects if isinstance(one, Send)]
+    items = [message.items for message in told if isinstance(message, StartedReport | Result)]
+    assert [[item.execution_id for item in some] for some in items] == [["x", "y"], ["x", "y"]]
+    assert hand.starts == ["x", "y", "z"]
 
 
 # ---- timeouts
@@ -380,7 +420,8 @@ def test_only_what_is_acknowledged_leaves_the_outbox(hand: Hand) -> None:
 
 
 def test_outcomes_too_many_for_one_message_are_cut() -> None:
-    """Of 64 whose outputs are control characters, six bytes of JSON each: all are told again each second."""
+    """Of 64 whose outputs are control characters, six bytes of JSON each: all are told within a second, none is left
+    out."""
     hand = Hand(slots=64).start()
     names = [f"{n}" for n in range(64)]
     hand.run(*(order(name) for name in names))
@@ -388,6 +429,6 @@ def test_outcomes_too_many_for_one_message_are_cut() -> None:
         hand.ended(name, tail="\x01" * OUTPUT_TAIL_BYTES)
     hand.results.clear()
     hand.advance(RESEND_US / SECOND_US + 0.1)
-    assert [item.execution_id for item in hand.results] == names
+    assert {item.execution_id for item in hand.results} == set(names)
     hand.acknowledge(*names)
     assert hand.forgotten == names

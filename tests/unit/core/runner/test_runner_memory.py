@@ -6,7 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.runner.runner import DEAD_DEADLINES_MAX, GRACE_US
+from meshcron.core.runner.deadlines import DEAD_DEADLINES_MAX
+from meshcron.core.runner.runner import GRACE_US
 from meshcron.model import SECOND_US
 from meshcron.rows import Drop, MarkRow
 from tests.unit.core.hand import Hand, order
@@ -117,7 +118,7 @@ def test_a_stop_of_what_came_too_late(hand: Hand) -> None:
 
 
 def test_what_was_accepted_fires_after_a_restart(hand: Hand) -> None:
-    """But not before a leader's stamp was heard: until then it does not know the time (PROTOCOL 6)."""
+    """But not before a leader's stamp was heard: until then it does not know the time."""
     hand.run(order(due=10))
     hand.start()
     hand.advance_to(20)
@@ -276,6 +277,7 @@ def test_what_is_acknowledged_is_kept_until_its_start_by(hand: Hand) -> None:
     assert hand.knows("x") == ""
 
 
+@pytest.mark.slow
 def test_what_is_not_acknowledged_is_kept_for_ever(hand: Hand) -> None:
     """However long ago its start_by was."""
     hand.run(order("x", start_by=120))

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.schedule.cron_text import read_fields
+from meshcron.core.schedule.cron import read_fields
 
 
 @pytest.mark.parametrize(

@@ -8,8 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.schedule.cron_fields import FIELDS
-from meshcron.core.schedule.cron_text import read_fields
+from meshcron.core.schedule.cron import FIELDS, read_fields
 from meshcron.errors import InvalidSchedule
 
 PLAIN = [

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 from concurrent.futures import ThreadPoolExecutor
-from datetime import datetime
+from datetime import UTC, datetime
+from itertools import islice
 from unittest.mock import patch
 from zoneinfo import ZoneInfo
 
 import pytest
+from cronsim import CronSim
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.schedule.schedule import Calendar, check_fires, explain, next_n, parse
+from meshcron.core.schedule.schedule import Calendar, check_fires, crontab_days_matter, explain, next_n, parse
 from meshcron.errors import InvalidSchedule
 
 SECOND_US = 1_000_000
@@ -369,7 +371,7 @@ def test_explained() -> None:
         ("TZ=UTC  @at  2030-01-31 18:00:00Z ", "Once, at 2030-01-31 18:00:00Z", 1),
         ("@at 2020-01-31T18:00:00Z", "Once, at 2020-01-31T18:00:00Z", 0),
         ("@manually", "Only when asked to", 0),
-        ("@reboot", "When an agent starts, on that agent", 0),
+        ("@reboot", "When a machine boots, on that machine", 0),
     ],
 )
 def test_in_words(text: str, said: str, ticks: int) -> None:
@@ -384,3 +386,60 @@ def test_what_was_read_once_is_read_for_the_right_job() -> None:
     assert parse("H H * * *", name="a") == parse("H H * * *", name="a")
     assert parse("H H * * *", name="a") != parse("H H * * *", name="b")
     assert parse("0 3 * * *", timezone="Europe/Berlin").timezone == "Europe/Berlin"
+
+
+CRONTAB_DAYS = [
+    (
+        "0 0 1-7 * */7",
+        "between day 1 and 7 of the month, only on Sunday",
+        "2027-01-03 2027-02-07 2027-03-07 2027-04-04",
+    ),
+    ("0 0 */2 * MON", "", "2026-12-21 2027-01-11 2027-01-25 2027-02-01"),
+    ("0 0 */2 * FRI#2", "", "2027-04-09 2027-06-11 2027-07-09 2027-08-13"),
+    ("0 0 L * */2", "", "2026-12-31 2027-01-31 2027-02-28 2027-07-31"),
+    ("0 0 */2 * L5,MON", "", "2026-12-21 2026-12-25 2027-01-11 2027-01-25"),
+    ("0 0 29 2 */7", "", "2032-02-29 2060-02-29 2088-02-29 2128-02-29"),
+]
+
+
+@pytest.mark.parametrize(("text", "words", "days"), CRONTAB_DAYS)
+def test_the_day_fields_of_a_crontab(text: str, words: str, days: str) -> None:
+    """`0 0 1-7 * */7` is how people write "the first Sunday": for cron a day field that begins with `*` restricts
+    nothing, and then both must match. By the documented rule the same text runs 11 times a month."""
+    start = us("2026-12-18 12:00")
+    crontab = parse(text, crontab_days=True)
+    ticks = next_n(crontab, start, 4)
+    assert [f"{datetime.fromtimestamp(tick // SECOND_US, UTC):%F}" for tick in ticks] == days.split()
+    assert crontab.latest_before(ticks[3] - 1, 0) == ticks[2]
+    assert words in crontab.describe()
+    assert crontab_days_matter(crontab)
+    assert next_n(parse(text), start, 4) != ticks
+
+
+@given(
+    st.sampled_from(["*", "*/2", "*/5,13", "1-7", "13", "1,15,29"]),
+    st.sampled_from(["*", "*/2", "*/7", "1-5", "MON", "FRI,SUN"]),
+    st.integers(us("2000-01-01"), us("2060-01-01")),
+)
+def test_the_day_fields_of_a_crontab_are_those_of_debian(day: str, weekday: str, start: int) -> None:
+    """cronsim has the rules of Debian's cron, and shares no code with us."""
+    text = f"0 0 {day} * {weekday}"
+    search = CronSim(text, datetime.fromtimestamp(start // SECOND_US, UTC))
+    expected = [int(tick.timestamp()) * SECOND_US for tick in islice(search, 8)]
+    assert next_n(parse(text, crontab_days=True), start - start % SECOND_US, 8) == expected
+
+
+@pytest.mark.parametrize(
+    "text", ["0 0 13 * FRI", "0 0 * * MON", "0 0 */2 * *", "0 0 1-7 * 0,*/7", "@daily", "@every 5s"]
+)
+def test_schedules_that_both_rules_read_alike(text: str) -> None:
+    """No day field begins with `*`, or only one of them says anything: one schedule, whoever reads it."""
+    assert parse(text, crontab_days=True) == parse(text)
+    assert not crontab_days_matter(parse(text, crontab_days=True))
+
+
+def test_days_that_never_match_both_fields() -> None:
+    """The first of a month is never its second Friday: refused at once, as the 30th of February is."""
+    for text in ("0 0 */31 * FRI#2", "0 0 */28 1 FRI#3"):
+        with pytest.raises(InvalidSchedule, match="never fires"):
+            check_fires(parse(text, crontab_days=True), us("2026-12-18"))

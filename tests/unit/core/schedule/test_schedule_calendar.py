@@ -6,6 +6,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from datetime import UTC, datetime, timedelta
 
+import pytest
 from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
@@ -55,6 +56,7 @@ YEAR = set(range(1, 13))
 NEW_YEAR = datetime(2019, 1, 1)  # noqa: DTZ001
 
 
+@pytest.mark.slow
 @example(days=[LAST, stretch(2, 31)], weekdays=[STAR], months=YEAR, begin=NEW_YEAR)
 @example(days=[stretch(1, 28), LAST, stretch(30, 31)], weekdays=[STAR], months={2, 3}, begin=NEW_YEAR)
 @given(

@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.schedule.cron_text import Token
+from meshcron.core.schedule.cron import CronToken
 from meshcron.core.schedule.schedule_forms import period_words, read_instant, read_period
 from meshcron.errors import InvalidSchedule
 
@@ -33,7 +33,7 @@ from meshcron.errors import InvalidSchedule
 )
 def test_durations(text: str, seconds: int, words: str) -> None:
     """Go's durations, and days; the words say what was understood."""
-    period_us = read_period(Token(text, 1))
+    period_us = read_period(CronToken(text, 1))
     assert period_us == seconds * 1_000_000
     assert period_words(period_us) == words
 
@@ -64,7 +64,7 @@ def test_durations(text: str, seconds: int, words: str) -> None:
 def test_a_wrong_duration(text: str, column: int, why: str) -> None:
     """As behind `@every `: the column is that of the piece that is wrong, or of the whole sum."""
     with pytest.raises(InvalidSchedule) as refused:
-        read_period(Token(text, 8))
+        read_period(CronToken(text, 8))
     assert (refused.value.column, refused.value.why) == (column, why)
 
 
@@ -75,7 +75,7 @@ def test_times_agree_with_the_standard_library(moment: datetime, offset_minutes:
     aware = moment.replace(tzinfo=timezone(timedelta(minutes=offset_minutes)))
     delta = aware - datetime(1970, 1, 1, tzinfo=UTC)
     seconds = -(-delta // timedelta(seconds=1))
-    assert read_instant(Token(aware.isoformat(), 1)) == seconds * 1_000_000
+    assert read_instant(CronToken(aware.isoformat(), 1)) == seconds * 1_000_000
 
 
 @pytest.mark.parametrize(
@@ -92,13 +92,13 @@ def test_times_agree_with_the_standard_library(moment: datetime, offset_minutes:
 )
 def test_times(text: str, utc: datetime) -> None:
     """What RFC 3339 allows beside the common form."""
-    assert read_instant(Token(text, 1)) == int(utc.timestamp()) * 1_000_000
+    assert read_instant(CronToken(text, 1)) == int(utc.timestamp()) * 1_000_000
 
 
 def test_a_time_before_the_year_one() -> None:
     """The first minutes of the year 1 with an offset lie in the year before, which Python has no date for."""
-    first = read_instant(Token("0001-01-01T00:00:00Z", 1))
-    assert read_instant(Token("0001-01-01T00:00:00+23:59", 1)) == first - (23 * 60 + 59) * 60_000_000
+    first = read_instant(CronToken("0001-01-01T00:00:00Z", 1))
+    assert read_instant(CronToken("0001-01-01T00:00:00+23:59", 1)) == first - (23 * 60 + 59) * 60_000_000
 
 
 @pytest.mark.parametrize(
@@ -124,5 +124,5 @@ def test_a_time_before_the_year_one() -> None:
 def test_a_wrong_time(text: str, column: int, why: str) -> None:
     """As behind `@at `: the form as a whole, or the number that is out of range."""
     with pytest.raises(InvalidSchedule) as refused:
-        read_instant(Token(text, 5))
+        read_instant(CronToken(text, 5))
     assert (refused.value.column, refused.value.why) == (column, why)

@@ -96,6 +96,7 @@ def use(text: str, zone: str) -> Schedule | None:
     return schedule
 
 
+@pytest.mark.slow
 @given(text=TEXTS, zone=st.sampled_from(ZONES))
 @settings(max_examples=1500, database=None)
 def test_any_text(text: str, zone: str) -> None:

@@ -489,6 +489,7 @@ def test_what_cronsim_reads_otherwise(text: str, zone: str, begin: datetime, res
     assert ours == theirs(respelt)
 
 
+@pytest.mark.slow
 @given(data=st.data(), begin=st.integers(0, 4_000_000_000), seconds=st.booleans())
 @settings(max_examples=150, database=None)
 def test_against_cronsim_where_no_clock_changes(data: st.DataObject, begin: int, seconds: bool) -> None:

@@ -11,8 +11,15 @@ from collections.abc import Callable
 
 import pytest
 
-from meshcron.core.schedule.wall_clock import WallClock, wall_clock
-from meshcron.core.schedule.wall_ticks import END_S, latest_match, latest_slot, next_match, next_slot
+from meshcron.core.schedule.wall_clock import (
+    END_S,
+    WallClock,
+    latest_match,
+    latest_slot,
+    next_match,
+    next_slot,
+    wall_clock,
+)
 
 BERLIN = wall_clock("Europe/Berlin")
 FORWARD = timegm((2026, 3, 29, 1, 0, 0))

@@ -6,7 +6,7 @@ import locale
 
 import pytest
 
-from meshcron.core.schedule.cron_text import read_fields
+from meshcron.core.schedule.cron import read_fields
 from meshcron.core.schedule.words import cron_words
 
 

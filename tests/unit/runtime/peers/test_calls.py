@@ -8,7 +8,7 @@ import pytest
 
 from meshcron.errors import NoLeader, OutcomeUnknown, TooLarge
 from meshcron.messages import Call, Message, Reply
-from meshcron.runtime.peers.calls import BODY_BYTES_MAX, ENDED, OUTPUT, PIECE_BYTES, Answered, Calls
+from meshcron.runtime.peers.rpc import BODY_BYTES_MAX, ENDED, OUTPUT, PIECE_BYTES, Answered, RemoteCalls
 from meshcron.runtime.tasks import Tasks
 
 BODY = b"x" * (PIECE_BYTES + 1)
@@ -30,8 +30,8 @@ class Pair:
         self.asked: list[str] = []
         self.cut = False
         self.mute = False
-        self.a = Calls(self._from_a, self._serve, self.tasks, session=1)
-        self.b = Calls(self._from_b, self._serve, self.tasks, session=2)
+        self.a = RemoteCalls(self._from_a, self._serve, self.tasks, incarnation=1)
+        self.b = RemoteCalls(self._from_b, self._serve, self.tasks, incarnation=2)
 
     async def _serve(self, sender: str, call: Call) -> Answered:
         self.asked.append(call.path)
@@ -145,7 +145,7 @@ def test_a_write_whose_answer_was_lost_is_done_once() -> None:
 @pytest.mark.parametrize("bound", ["KEPT_MAX", "KEPT_BYTES_MAX"])
 def test_answers_kept_are_bounded(bound: str, monkeypatch: pytest.MonkeyPatch) -> None:
     """Beyond that the oldest are not said again; what was done is not done again either."""
-    monkeypatch.setattr(f"meshcron.runtime.peers.taken.{bound}", 3)
+    monkeypatch.setattr(f"meshcron.runtime.peers.rpc.{bound}", 3)
 
     async def story() -> None:
         pair = Pair()
@@ -183,7 +183,7 @@ def test_calls_sort_as_they_were_asked_over_all_starts() -> None:
         pair = Pair()
         for _ in range(20):
             await pair.ask()
-        pair.a = Calls(pair._from_a, pair._serve, pair.tasks, session=10)
+        pair.a = RemoteCalls(pair._from_a, pair._serve, pair.tasks, incarnation=10)
         await pair.ask()
         ids = [call.call_id for call in pair.sent if isinstance(call, Call)]
         assert ids == sorted(set(ids))
@@ -196,7 +196,7 @@ def test_calls_sort_as_they_were_asked_over_all_starts() -> None:
 def test_one_agent_piles_up_no_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     """Beyond the cap it hears 503 at once, and that nothing was done stays true of every copy; others are served, and
     so is it once something is answered."""
-    monkeypatch.setattr("meshcron.runtime.peers.taken.OPEN_MAX", 3)
+    monkeypatch.setattr("meshcron.runtime.peers.rpc.OPEN_MAX", 3)
 
     async def story() -> None:
         pair, free = Pair(), asyncio.Event()
@@ -205,7 +205,7 @@ def test_one_agent_piles_up_no_calls(monkeypatch: pytest.MonkeyPatch) -> None:
             await free.wait()
             return await pair._serve(sender, call)
 
-        pair.b = Calls(pair._from_b, slow, pair.tasks, session=2)
+        pair.b = RemoteCalls(pair._from_b, slow, pair.tasks, incarnation=2)
         open_calls = [pair.ask() for _ in range(3)]
         refused, read = await pair.ask(), await pair.ask("GET")
         for answer in (refused, read):
@@ -243,7 +243,7 @@ def test_whatever_goes_wrong_is_answered(method: str, error: Exception, status: 
         async def fails(_sender: str, _call: Call) -> Answered:
             raise error
 
-        pair.b = Calls(pair._from_b, fails, pair.tasks, session=2)
+        pair.b = RemoteCalls(pair._from_b, fails, pair.tasks, incarnation=2)
         answer = await pair.ask(method)
         assert answer is not None
         assert (answer.status, "Retry-After" in answer.headers) == (status, status == 503)
@@ -319,7 +319,7 @@ def test_a_body_that_no_message_holds_is_refused() -> None:
 
 def test_an_answer_without_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is not gathered beyond the limit."""
-    monkeypatch.setattr("meshcron.runtime.peers.calls.ANSWER_BYTES_MAX", PIECE_BYTES)
+    monkeypatch.setattr("meshcron.runtime.peers.rpc.ANSWER_BYTES_MAX", PIECE_BYTES)
 
     async def story() -> None:
         pair = Pair()
@@ -346,8 +346,8 @@ def test_a_restarted_agent_does_not_what_its_earlier_session_was_asked() -> None
 
 def test_a_write_to_an_agent_not_heard_yet_is_sent_once(monkeypatch: pytest.MonkeyPatch) -> None:
     """Whether it was restarted in between could not be told."""
-    monkeypatch.setattr("meshcron.runtime.peers.calls.CALL_SECONDS", 0.3)
-    monkeypatch.setattr("meshcron.runtime.peers.calls.REPEAT_SECONDS", 0.05)
+    monkeypatch.setattr("meshcron.runtime.peers.rpc.CALL_SECONDS", 0.3)
+    monkeypatch.setattr("meshcron.runtime.peers.rpc.REPEAT_SECONDS", 0.05)
 
     async def story() -> None:
         pair = Pair()

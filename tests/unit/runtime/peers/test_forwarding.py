@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Mapping
+from types import SimpleNamespace
 from typing import Any, cast
 
 import pytest
 
 from meshcron.core.agent import Agent
-from meshcron.errors import NoLeader, OutcomeUnknown
+from meshcron.errors import Conflict, NoLeader, OutcomeUnknown
+from meshcron.forwarding import VIA_HEADER, Told
 from meshcron.messages import Call
 from meshcron.model import Execution, Status
 from meshcron.runtime.peers import forwarding
-from meshcron.runtime.peers.calls import Answered, Calls
-from meshcron.runtime.peers.forwarding import Answering, OtherAgents
-from meshcron.service import VIA_HEADER, OutputChunk, Told
+from meshcron.runtime.peers.forwarding import Answering, MeshForwarder
+from meshcron.runtime.peers.rpc import Answered, RemoteCalls
+from meshcron.service_sources import OutputChunk
 
 
 class FakeAgent:
@@ -47,7 +49,7 @@ def no_output(execution_id: str, offset: int, most: int) -> OutputChunk:
 
 
 def answer(own_api: OwnApi, headers: dict[str, str] | None = None) -> Any:
-    call = Call(call_id="c", method="POST", path="/v1/jobs", headers=headers or {}, session=1, payload=(b"{", b"}"))
+    call = Call(call_id="c", method="POST", path="/v1/jobs", headers=headers or {}, incarnation=1, payload=(b"{", b"}"))
     answering = Answering(cast(Agent, FakeAgent()), no_output, own_api, "secret")
     return asyncio.run(answering("node-2", call))
 
@@ -105,12 +107,14 @@ class Follower:
 
     holds_log = False
     refused = ""
+    state: object = None
     worker = False
+    ring: object = SimpleNamespace(beat_of=lambda _: None)
 
     def __init__(self, *leaders: str) -> None:
         self.leaders = list(leaders)
 
-    def may_command(self, node_id: str) -> bool:
+    def can_vote(self, node_id: str) -> bool:
         assert node_id == "me"
         return not self.worker
 
@@ -141,10 +145,10 @@ BEGINNING = Answered(503, {}, b"no_leader", 0)
 
 def others(
     follower: Follower, calls: FakeCalls, index_on_disk: Callable[[], int] = lambda: 0, *, auth_on: bool = True
-) -> OtherAgents:
+) -> MeshForwarder:
     """What asks them."""
     agent = cast(Agent, follower)
-    return OtherAgents(agent, "me", cast(Calls, calls), "token", auth_on=auth_on, index_on_disk=index_on_disk)
+    return MeshForwarder(agent, "me", cast(RemoteCalls, calls), "token", auth_on=auth_on, index_on_disk=index_on_disk)
 
 
 def ask(method: str, follower: Follower, calls: FakeCalls) -> Told | None:
@@ -220,10 +224,9 @@ def test_a_first_refusal_is_passed_on() -> None:
     assert told.status == 503
 
 
-def test_output_that_its_agent_refuses() -> None:
-    """Is the recorded tail, as where that agent is gone."""
-    asking = others(Follower(), FakeCalls(BEGINNING))
-    execution = Execution(
+def ended_on(node_id: str) -> Execution:
+    """An execution that succeeded there."""
+    return Execution(
         id="x",
         uid=1,
         run_id="r",
@@ -234,8 +237,58 @@ def test_output_that_its_agent_refuses() -> None:
         scheduled_wall_us=0,
         due_cluster_us=0,
         start_by_cluster_us=0,
-        node_id="it",
+        node_id=node_id,
         status=Status.SUCCESS,
         output_tail="the end",
     )
+
+
+class Members:
+    """The committed state, with one member besides the agent itself."""
+
+    def member_of(self, node_id: str) -> object:
+        return {"me": 1, "it": 2}.get(node_id)
+
+
+def test_only_a_member_is_asked_for_output() -> None:
+    """A removed machine does not answer, and a restored backup had another node id: `meshcron output` would wait for
+    each of them. What this machine holds itself is shown at once."""
+    follower = Follower()
+    follower.state = Members()
+    asking = others(follower, FakeCalls())
+    assert [asking.ran_here(ended_on(node_id)) for node_id in ("", "me", "it", "removed")] == [True, True, False, True]
+
+
+def test_output_that_its_agent_refuses() -> None:
+    """Is the recorded tail, as where that agent is gone."""
+    asking = others(Follower(), FakeCalls(BEGINNING))
+    execution = ended_on("it")
     assert asyncio.run(asking.output(execution, 0, 100)) == OutputChunk(b"the end", 7, True)
+
+
+class Asks:
+    """Calls of another agent, all answered alike."""
+
+    asked = 0
+
+    async def ask(self, *_: object) -> Answered:
+        self.asked += 1
+        return Answered(201, {}, b"", 0)
+
+
+def test_an_old_leader_gets_no_field_that_it_would_drop() -> None:
+    """The request is refused and names the machine to upgrade. A job without the new fields is passed on."""
+    asks, follower = Asks(), Follower("old")
+    profile = SimpleNamespace(name="web1", protocol=1)
+    follower.ring = SimpleNamespace(beat_of=lambda _: SimpleNamespace(profile=profile))
+    others = MeshForwarder(
+        cast(Agent, follower), "new", cast(RemoteCalls, asks), "", auth_on=True, index_on_disk=lambda: 0
+    )
+
+    def put(body: bytes) -> Told | None:
+        return asyncio.run(others.ask("old", "POST", "/v1/jobs", {}, body))
+
+    with pytest.raises(Conflict, match=r"web1 leads.*upgrade web1") as refused:
+        put(b'{"name": "a", "parameters": ["LEVEL"]}')
+    assert (refused.value.field, asks.asked) == ("parameters", 0)
+    assert put(b'{"name": "a", "parameters": null}') == Told(201, {}, b"")

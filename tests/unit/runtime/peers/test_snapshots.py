@@ -17,7 +17,8 @@ from msgspec.structs import replace
 from meshcron.core.catalog.state import State
 from meshcron.core.events import Event, SnapshotArrived, SnapshotSent
 from meshcron.core.members.members import KnownMembers
-from meshcron.messages import Message, SnapshotChunk, SnapshotWanted
+from meshcron.ledger_messages import SnapshotChunk, SnapshotWanted
+from meshcron.messages import Message
 from meshcron.model import Member
 from meshcron.rows import JobRow, MetaRow
 from meshcron.runtime.peers.mesh import Mesh
@@ -400,7 +401,7 @@ CAST = [
     Member(node_id="me", name="me", number=1),
     Member(node_id="voter", name="voter", number=2),
     Member(node_id="learner", name="learner", number=3, voter=False),
-    Member(node_id="worker", name="worker", number=4, voter=False, eligible=False),
+    Member(node_id="worker", name="worker", number=4, voter=False, can_vote=False),
     Member(node_id="removed", name="removed", number=5),
 ]
 
@@ -410,9 +411,9 @@ def known() -> KnownMembers:
     state = State()
     state.members = {one.number: one for one in CAST}
     state.roster_index = 5
-    settings: Any = SimpleNamespace(node_id="me", endpoint=None)
+    settings: Any = SimpleNamespace(node_id="me", endpoint=None, tags={}, incarnation=1)
     members = KnownMembers(settings, state, cast("Any", SimpleNamespace(leads=False)), cast("Any", None))
-    assert members.may_command("removed")
+    assert members.can_vote("removed")
     del state.members[5]
     state.roster_index = 6
     return members
@@ -422,7 +423,7 @@ def known() -> KnownMembers:
 def mesh(tmp_path: Path) -> Mesh:
     """It knows who of the senders below may hold the log."""
     made = unopened_mesh(tmp_path)
-    made._core = cast("Any", SimpleNamespace(may_command=known().may_command, handle=lambda _: None))
+    made._core = cast("Any", SimpleNamespace(can_vote=known().can_vote, handle=lambda _: None))
     return made
 
 

@@ -17,7 +17,7 @@ from meshcron.runtime.processes.cleanup import (
     MINUTE_US,
     SLICE,
     SWEEP_SECONDS,
-    Housekeeping,
+    Cleanup,
 )
 from meshcron.runtime.processes.folder import Remains
 
@@ -62,7 +62,7 @@ class Disk:
             del self.there[execution_id]
 
 
-def keeper(disk: Disk, **more: Any) -> Housekeeping:
+def keeper(disk: Disk, **more: Any) -> Cleanup:
     usual: dict[str, Any] = {
         "holds_log": lambda: True,
         "recovered_wall_us": lambda: 0,
@@ -70,7 +70,7 @@ def keeper(disk: Disk, **more: Any) -> Housekeeping:
         "total_bytes_max": 10_000,
         "wall_clock_us": lambda: NOW_US,
     }
-    return Housekeeping(disk, disk.records.get, **(usual | more))
+    return Cleanup(disk, disk.records.get, **(usual | more))
 
 
 def sweep(disk: Disk, **more: Any) -> list[str]:
@@ -148,7 +148,7 @@ def test_of_one_minute_no_more_go_than_need_to() -> None:
 
 
 def test_a_slice_is_small() -> None:
-    """PROTOCOL 8: so many executions a turn, and no more."""
+    """No turn takes too long: so many executions a turn, and no more."""
     disk = Disk()
     asked: list[int] = []
     for number in range(3 * SLICE + 1):
@@ -160,7 +160,7 @@ def test_a_slice_is_small() -> None:
         count += 1
         return disk.records.get(execution_id)
 
-    keep = Housekeeping(
+    keep = Cleanup(
         disk, record, holds_log=lambda: True, recovered_wall_us=lambda: 0, orphan_age_us=0, total_bytes_max=1000,
         wall_clock_us=lambda: NOW_US,
     )  # fmt: skip

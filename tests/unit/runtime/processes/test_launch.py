@@ -63,7 +63,7 @@ def test_another_users_job_has_nothing_of_the_job_in_arguments_or_environment() 
     planner = Planner(RunAsPolicy(("bob",)), ROOT, TOOLS)
     plan = planner.plan(launch("echo $LD_PRELOAD", run_as_user="bob", env={"LD_PRELOAD": "x.so"}, cwd=""), FOLDER)
     assert plan.argv[0] == TOOLS.setpriv
-    assert {"--reuid=1001", "--regid=1002", "--init-groups", "--no-new-privs"} < set(plan.argv)
+    assert {"--reuid=1001", "--regid=1002", "--init-groups"} < set(plan.argv)
     assert plan.argv[-4:] == ["/bin/sh", "-c", SWITCHED, FOLDER]
     assert "LD_PRELOAD" not in plan.env
     assert not any("LD_PRELOAD" in word for word in plan.argv)
@@ -91,7 +91,7 @@ def test_root_is_never_allowed_unless_listed() -> None:
         (ROOT, TOOLS, "carol", "may not run jobs as 'carol' (list it"),
         (ROOT, TOOLS, "ghost", "no user 'ghost' on this machine (create it"),
         (ALICE, TOOLS, "bob", "the agent runs as 'alice' and cannot become 'bob' (run it as root)"),
-        (ROOT, Tools("", "", ""), "bob", "setpriv is missing on this machine (install util-linux)"),
+        (ROOT, Tools("", "", ""), "bob", "setpriv of util-linux is missing on this machine (install util-linux)"),
     ],
 )
 def test_a_user_that_cannot_be_had_is_refused_with_the_remedy(own: User, tools: Tools, user: str, words: str) -> None:
@@ -119,7 +119,10 @@ def test_nothing_is_asked_of_another_machine(monkeypatch: pytest.MonkeyPatch) ->
 
 
 def test_limits_only_ever_lower(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The smaller of what is asked and the agent's own hard limit; a niceness below the agent's is not given."""
+    """The smaller of what is asked and the agent's own hard limit; a niceness below the agent's is not given.
+
+    The kernel counts all that runs as a user: here 20 threads, and the job's trampoline."""
+    monkeypatch.setattr("meshcron.runtime.processes.launch.threads_of", lambda _uid: 20)
     planner = Planner(RunAsPolicy(), ALICE, TOOLS)
 
     def wrapping(hard: int, **fields: Any) -> list[str]:
@@ -128,20 +131,19 @@ def test_limits_only_ever_lower(monkeypatch: pytest.MonkeyPatch) -> None:
 
     limits = Limits(memory_bytes=1000, processes=10)
     none = resource.RLIM_INFINITY
-    assert wrapping(none, limits=limits) == [TOOLS.prlimit, "--as=1000", "--nproc=10", "--"]
-    assert wrapping(500, limits=limits) == [TOOLS.prlimit, "--as=500", "--nproc=10", "--"]
-    assert wrapping(5, limits=limits) == [TOOLS.prlimit, "--as=5", "--nproc=5", "--"]
+    assert wrapping(none, limits=limits) == [TOOLS.prlimit, "--nproc=31", "--"]
+    assert wrapping(5, limits=limits) == [TOOLS.prlimit, "--nproc=5", "--"]
     assert wrapping(none, nice=5) == [TOOLS.nice, "-n", "5"]
     assert wrapping(none, nice=-5) == []
-    both = wrapping(none, nice=5, limits=Limits(memory_bytes=7))
-    assert both == [TOOLS.nice, "-n", "5", TOOLS.prlimit, "--as=7", "--"]
+    both = wrapping(none, nice=5, limits=limits)
+    assert both == [TOOLS.nice, "-n", "5", TOOLS.prlimit, "--nproc=31", "--"]
 
 
 @pytest.mark.parametrize(
     ("fields", "field", "words"),
     [
         ({"nice": 3}, "nice", "install coreutils"),
-        ({"limits": Limits(memory_bytes=1)}, "limits", "install util-linux"),
+        ({"limits": Limits(processes=1)}, "limits.processes", "install util-linux"),
     ],
 )
 def test_a_missing_helper_is_named(fields: dict[str, Any], field: str, words: str) -> None:
@@ -150,6 +152,15 @@ def test_a_missing_helper_is_named(fields: dict[str, Any], field: str, words: st
         Planner(RunAsPolicy(), ALICE, Tools("", "", "")).plan(launch(**fields), FOLDER)
     assert refusal.value.field == field
     assert words in str(refusal.value)
+
+
+@pytest.mark.parametrize(("says", "counts"), [("setpriv from util-linux 2.38.1", True), ("BusyBox v1.36.1", False)])
+def test_the_setpriv_of_busybox_counts_as_missing(tmp_path: Path, says: str, counts: bool) -> None:
+    """Alpine: its setpriv knows no --reuid, and its usage text would be the job's output."""
+    program = tmp_path / "setpriv"
+    program.write_text(f"#!/bin/sh\necho {says}\n")
+    program.chmod(0o755)
+    assert Tools.found(str(tmp_path)) == Tools(str(program) if counts else "", "", "")
 
 
 def test_processes_of_root_cannot_be_limited() -> None:

@@ -45,6 +45,7 @@ def test_binary_output_keeps_a_shorter_end() -> None:
     assert tail_text(b"\x80\x80\x80\x80", cut=False) == "\ufffd" * 4
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("punch", [punch_hole, refuse], ids=["punched", "cut"])
 @given(pieces=st.lists(st.integers(1, 3 * CAP), max_size=8), most=st.integers(CAP // 8, CAP))
 def test_what_is_kept_is_true_wherever_it_is_read(

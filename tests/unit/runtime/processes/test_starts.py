@@ -17,8 +17,7 @@ from meshcron.runtime.processes.folder import Folders
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
-from meshcron.runtime.processes.spawner import Outcome, Spawned
-from meshcron.runtime.processes.starts import UNDER_WAY_MAX, Starts
+from meshcron.runtime.processes.starts import UNDER_WAY_MAX, Outcome, Spawned, Starts
 
 PID = 5_000_000
 """Above any pid that the kernel gives."""
@@ -230,14 +229,15 @@ def test_an_unknown_child_may_be_of_a_start_under_way(play: Play) -> None:
     play(story)
 
 
-def test_closing_lets_go_of_what_is_under_way(play: Play) -> None:
-    """It runs on for the next session; nobody is told, no descriptor stays open, nothing more is started."""
+def test_closing_starts_what_waits_and_lets_go_of_it(play: Play) -> None:
+    """It runs on for the next session; nobody is told, no descriptor stays open, nothing is started later."""
 
     async def story(stage: Stage) -> None:
         for number in range(UNDER_WAY_MAX + 1):
             stage.launch(f"{number}")
         await stage.handed_over(UNDER_WAY_MAX)
         stage.starts.close()
+        assert len(stage.kernel.wanted) == UNDER_WAY_MAX + 1
         stage.kernel.wanted.clear()
         await asyncio.sleep(0)
         assert (stage.kernel.wanted, stage.processes, stage.events) == ([], [], [])

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import subprocess
 from pathlib import Path
+from threading import Event, Thread
 
 import pytest
 
@@ -17,6 +18,7 @@ from meshcron.runtime.processes.table import (
     is_trampoline,
     parse_stat,
     process_stat,
+    threads_of,
 )
 
 AGENT = os.getpid()
@@ -109,3 +111,25 @@ def test_who_dies_of_a_signal(pid: int, answer: bool) -> None:
 def test_who_does_not_care_about_a_signal() -> None:
     """A test runner has no handler for USR2 and would die of it."""
     assert hears_by_default(AGENT, 12)
+
+
+def test_what_a_session_leaves_behind_is_found_without_its_leader() -> None:
+    """A trampoline is gone, its program lives. Once another process has the trampoline's number, nothing was left."""
+    program, older = stat(1, -1, 0), stat(2, -1, 0, start=99)
+    assert Table([program, older]).left_behind(TRAMPOLINE, 100) == {program}
+    assert Table([stat(0, -1, 0, start=200), stat(3, 0, 0, start=201)]).left_behind(TRAMPOLINE, 100) == frozenset()
+    assert Table([ProcessStat(2, "S", 0, 0, 0)]).left_behind(0, 0) == frozenset()
+
+
+def test_the_threads_of_a_user_are_counted() -> None:
+    """This process begins fifty threads. Other processes of the user may come and go meanwhile."""
+    before, done = threads_of(os.getuid()), Event()
+    threads = [Thread(target=done.wait) for _ in range(50)]
+    for thread in threads:
+        thread.start()
+    now = threads_of(os.getuid())
+    done.set()
+    for thread in threads:
+        thread.join()
+    assert before + 25 < now < before + 75
+    assert threads_of(4_000_000_000) == 0

@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.runtime.processes.trampoline import Exit, Status, exit_of, job_script, parse_status, read_status
+from meshcron.runtime.processes.trampoline import Exit, StatusFile, exit_of, job_script, parse_status, read_status
 
 DIED_OF_KILL = 9
 EXITED_3 = 3 << 8
@@ -18,20 +18,20 @@ EXITED_3 = 3 << 8
 @pytest.mark.parametrize(
     ("data", "status"),
     [
-        (b"", Status(None, "")),
-        (b"0 a\n", Status(0, "")),
-        (b"Killed\n137 a\n", Status(137, "Killed")),
-        (b"7 before\n3 a\n", Status(3, "")),
-        (b"7 before\nTerminated\n143 a\n", Status(143, "Terminated")),
-        (b"Killed\n137 before\n3 a\n", Status(3, "")),
-        (b"7 before\n", Status(None, "")),
-        (b"7 before\nsetpriv: no\n", Status(None, "setpriv: no")),
-        (b"3 a", Status(None, "3 a")),
-        (b"3 ab\n", Status(None, "")),
-        (b"\xff\xfe\n3 a\n", Status(3, "\ufffd\ufffd")),
+        (b"", StatusFile(None, "")),
+        (b"0 a\n", StatusFile(0, "")),
+        (b"Killed\n137 a\n", StatusFile(137, "Killed")),
+        (b"7 before\n3 a\n", StatusFile(3, "")),
+        (b"7 before\nTerminated\n143 a\n", StatusFile(143, "Terminated")),
+        (b"Killed\n137 before\n3 a\n", StatusFile(3, "")),
+        (b"7 before\n", StatusFile(None, "")),
+        (b"7 before\nsetpriv: no\n", StatusFile(None, "setpriv: no")),
+        (b"3 a", StatusFile(None, "3 a")),
+        (b"3 ab\n", StatusFile(None, "")),
+        (b"\xff\xfe\n3 a\n", StatusFile(3, "\ufffd\ufffd")),
     ],
 )
-def test_only_a_whole_line_with_ones_own_id_is_an_end(data: bytes, status: Status) -> None:
+def test_only_a_whole_line_with_ones_own_id_is_an_end(data: bytes, status: StatusFile) -> None:
     """A folder is used again: what an earlier execution wrote is passed over, a line half written is none."""
     assert parse_status(data, "a") == status
 
@@ -45,33 +45,33 @@ def test_any_bytes_are_read(data: bytes) -> None:
 def test_a_long_file_is_read_from_its_end(tmp_path: Path) -> None:
     """Only the end of a much used file matters; none at all says nothing."""
     path = tmp_path / "status"
-    assert read_status(path, "a") == Status(None, "")
+    assert read_status(path, "a") == StatusFile(None, "")
     path.write_text("".join(f"0 e{number}\n" for number in range(10_000)) + "Killed\n137 a\n")
-    assert read_status(path, "a") == Status(137, "Killed")
+    assert read_status(path, "a") == StatusFile(137, "Killed")
 
 
 @pytest.mark.parametrize(
     ("waited", "status", "reports", "how"),
     [
-        (0, Status(0, ""), True, Exit(0, None)),
-        (EXITED_3, Status(3, ""), True, Exit(3, None)),
-        (None, Status(3, ""), True, Exit(3, None)),
-        (None, Status(137, "Killed"), True, Exit(None, 9)),
-        (None, Status(137, ""), True, Exit(137, None)),
-        (None, Status(137, ""), False, Exit(None, 9)),
-        (None, Status(130, ""), True, Exit(None, 2)),
-        (None, Status(141, ""), True, Exit(None, 13)),
-        (None, Status(200, ""), False, Exit(200, None)),
-        (None, Status(255, "odd"), False, Exit(255, None)),
-        (None, Status(126, "cd: no such folder"), True, Exit(126, None)),
-        (DIED_OF_KILL, Status(None, ""), True, Exit(None, 9)),
-        (DIED_OF_KILL, Status(0, ""), True, Exit(None, 9)),
-        (127 << 8, Status(None, "setpriv: no"), True, Exit(127, None)),
-        (None, Status(None, ""), True, None),
-        (None, Status(None, "half a li"), True, None),
+        (0, StatusFile(0, ""), True, Exit(0, None)),
+        (EXITED_3, StatusFile(3, ""), True, Exit(3, None)),
+        (None, StatusFile(3, ""), True, Exit(3, None)),
+        (None, StatusFile(137, "Killed"), True, Exit(None, 9)),
+        (None, StatusFile(137, ""), True, Exit(137, None)),
+        (None, StatusFile(137, ""), False, Exit(None, 9)),
+        (None, StatusFile(130, ""), True, Exit(None, 2)),
+        (None, StatusFile(141, ""), True, Exit(None, 13)),
+        (None, StatusFile(200, ""), False, Exit(200, None)),
+        (None, StatusFile(255, "odd"), False, Exit(255, None)),
+        (None, StatusFile(126, "cd: no such folder"), True, Exit(126, None)),
+        (DIED_OF_KILL, StatusFile(None, ""), True, Exit(None, 9)),
+        (DIED_OF_KILL, StatusFile(0, ""), True, Exit(None, 9)),
+        (127 << 8, StatusFile(None, "setpriv: no"), True, Exit(127, None)),
+        (None, StatusFile(None, ""), True, None),
+        (None, StatusFile(None, "half a li"), True, None),
     ],
 )
-def test_an_exit_is_told_from_a_death(waited: int | None, status: Status, reports: bool, how: Exit | None) -> None:
+def test_an_exit_is_told_from_a_death(waited: int | None, status: StatusFile, reports: bool, how: Exit | None) -> None:
     """By the trampoline's own end where we saw it, else by its file; without either nobody knows."""
     assert exit_of(waited, status, reports) == how
 

@@ -11,7 +11,7 @@ import pytest
 from meshcron import entries
 from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
-from meshcron.messages import next_generation
+from meshcron.ledger_messages import next_generation
 from meshcron.rows import MarkRow, MetaRow
 from meshcron.runtime.recovery import marker
 from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery, begin_recovery, drawn_identity

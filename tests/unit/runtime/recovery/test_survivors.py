@@ -6,16 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.settings import NOWHERE
-from meshcron.messages import (
-    GateMessage,
-    MemberInfo,
-    Profile,
-    Refused,
-    Wait,
-    Welcome,
-    generation_number,
-    next_generation,
-)
+from meshcron.ledger_messages import generation_number, next_generation
+from meshcron.messages import GateMessage, MemberInfo, Profile, Refused, Wait, Welcome
 from meshcron.runtime.recovery.survivors import Held, held, why_not
 from tests.unit.core.disk import CLUSTER, NODE
 from tests.unit.core.lab import Lab
@@ -26,7 +18,9 @@ OURS = Held("a", CLUSTER, 0, frozenset(FIVE), (4, 120), {one: f"agent-{one}" for
 
 def told(who: str, last: tuple[int, int] = (4, 120), **more: object) -> Welcome:
     """What the gate of one of the five says."""
-    profile = Profile(node_id=who, name=f"agent-{who}", public_key="", endpoint=NOWHERE, tags={}, facts={}, session=1)
+    profile = Profile(
+        node_id=who, name=f"agent-{who}", public_key="", endpoint=NOWHERE, tags={}, facts={}, incarnation=1
+    )
     members = tuple(
         MemberInfo(node_id=one, name=f"agent-{one}", number=at, public_key="", voter=True)
         for at, one in enumerate(FIVE, 1)

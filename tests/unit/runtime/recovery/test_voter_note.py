@@ -33,7 +33,9 @@ def member(node_id: str, *, voter: bool = True, endpoint: Endpoint | None = None
 
 
 def profile(node_id: str) -> Profile:
-    return Profile(node_id=node_id, name=NAMES[node_id], public_key="", endpoint=place(2), tags={}, facts={}, session=1)
+    return Profile(
+        node_id=node_id, name=NAMES[node_id], public_key="", endpoint=place(2), tags={}, facts={}, incarnation=1
+    )
 
 
 def welcome(leader: str, voters: str, cluster: str = "cluster") -> Welcome:
@@ -56,7 +58,7 @@ def welcome(leader: str, voters: str, cluster: str = "cluster") -> Welcome:
         (welcome(B, "ab"), ""),  # it cannot lead for long without us
         (welcome(B, "ac"), ""),
         (welcome(B, "abc", "another"), ""),
-        (Wait(profile(B), "cluster", "others admit it", virgin=False, led=True), ""),
+        (Wait(profile(B), "cluster", "others admit it", unused=False, led=True), ""),
         (Refused("it was removed from this cluster"), ""),
     ],
 )
@@ -79,6 +81,14 @@ def test_the_note_names_the_others_that_vote() -> None:
     assert others_of("cluster", US, [*silent[:2], member(C)], KNOWN) == moved
     assert others_of("new", US, [*silent[:2], member(C)], KNOWN) == Others("new", (("192.0.2.9", 8946),))
     assert others_of("", US, [], KNOWN) == KNOWN
+
+
+def test_the_note_has_every_address_of_a_machine() -> None:
+    """The first one may lead nowhere: a start that has to ask the others tries all of them."""
+    several = replace(member(B), addresses=("172.17.0.1", "192.0.2.9"))
+    assert others_of("cluster", US, [member(US), several], None) == Others(
+        "cluster", (("172.17.0.1", 8946), ("192.0.2.9", 8946))
+    )
 
 
 def test_a_garbled_note_is_none(tmp_path: Path) -> None:

@@ -1,0 +1,110 @@
+"""What comes: the next ticks of all jobs, and the agents that a job would run on."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from itertools import islice
+from typing import ClassVar, NamedTuple
+
+from meshcron.api import fields
+from meshcron.api.board import Board
+from meshcron.api.handler import Handler
+from meshcron.api.timeline import usual_us
+from meshcron.api.times import instant_text
+from meshcron.api.views import Shown
+from meshcron.cluster_views import fitting
+from meshcron.model import HOUR_US, Job, lowest_count
+
+HOURS_DEFAULT = 3
+HOURS_MAX = 7 * 24
+
+TICKS_DEFAULT = 100
+TICKS_MAX = 1000
+"""Ticks in one answer. A job may have one each second."""
+
+NEXT_DEFAULT = 5
+
+SLICE = 10
+"""Jobs whose schedules are looked at in one turn of the loop: up to 3 ms."""
+
+
+class Tick(NamedTuple):
+    """A job is due."""
+
+    at_us: int
+    name: str
+
+
+async def next_ticks(
+    board: Board,
+    now_us: int,
+    until_us: int,
+    most: int,
+    *,
+    same_job_max: int | None = None,
+    wanted: Callable[[Job], bool] = lambda _: True,
+) -> list[Tick]:
+    """The next ticks of all wanted jobs until then, in order. Looks only at the jobs that come first."""
+    comes = [facts for facts in board.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
+    comes.sort(key=lambda facts: facts.next_wall_us or 0)
+    found: list[Tick] = []
+    for at, facts in enumerate(comes):
+        if len(found) >= most and (facts.next_wall_us or 0) >= found[-1].at_us:
+            break
+        if not facts.job.disabled and wanted(facts.job):
+            ticks = islice(board.coming(facts, now_us, until_us), same_job_max or most)
+            found = sorted([*found, *(Tick(at_us, facts.job.name) for at_us in ticks)])[:most]
+        if at % SLICE == 0:
+            await asyncio.sleep(0)
+    return found
+
+
+class Upcoming(Handler):
+    """`GET /v1/upcoming?hours=`: which jobs are due next."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """In order of time, each with how long the job usually takes."""
+        query, board, now_us = self.query, self.context.board, self.context.wall_clock_us()
+        hours = query.whole("hours", 1, HOURS_MAX) or HOURS_DEFAULT
+        page = query.page({"at"})
+        most = min(TICKS_DEFAULT if page.length is None else page.length, TICKS_MAX)
+        ticks = await next_ticks(board, now_us, now_us + hours * HOUR_US, page.start + most)
+        usual_ms: dict[str, int] = {}
+        for name in {tick.name for tick in ticks[page.start :]}:
+            facts = self.context.service.job_facts(name)
+            usual_ms[name] = usual_us(board.runs(facts, now_us)) // 1000 if facts else 0
+            await asyncio.sleep(0)  # the loop also schedules
+        shown: list[Shown] = [
+            {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
+            for tick in ticks[page.start :]
+        ]
+        await self.show_list([shown])
+
+
+class Match(Handler):
+    """`GET /v1/match?tags[KEY]=VALUE`: where a job with these tags would run now."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    def get(self) -> None:
+        """The agents that are alive and have the tags, and how many of them would run it."""
+        tags = fields.tags(dict(self.query.members("tags")), "tags")
+        agents = [member.name for member in fitting(tags, self.context.service.members())]
+        self.show({"agents": agents, "take": min(lowest_count(tags) or len(agents), len(agents))})
+
+
+class NextTicks(Handler):
+    """`GET /v1/jobs/{name}/next?count=`: when a job really runs next."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self, name: str) -> None:
+        """Outside of its blackouts, calendars and pauses."""
+        job = self.context.service.job(fields.name(name, "name")).job
+        facts = self.context.service.job_facts(job.name)
+        count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT
+        ticks = self.context.board.next_ticks(facts, self.context.wall_clock_us(), count) if facts else []
+        await self.show_list([[{"at": instant_text(tick)} for tick in ticks]])

@@ -1,0 +1,280 @@
+"""What jobs did and will do, remembered from one request to the next: a page renews itself every few seconds, and of
+most jobs nothing has changed."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Generic, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.api.seen import seen_of
+from meshcron.api.timeline import BAD, CLOSE_US, Run, runs_of
+from meshcron.errors import MeshcronError
+from meshcron.model import DAY_US, MINUTE_US, Execution, Job
+from meshcron.service import Service
+from meshcron.service_sources import Explained, JobFacts
+
+RUNS_MAX = 200
+"""Executions read of one job at once: its history keeps 100 runs unless somebody wants more."""
+
+JOBS_MAX = 500
+"""Jobs whose runs or ticks are remembered: about 30 kB each."""
+
+LONG_PASTS_MAX = 60
+"""Jobs whose older runs are remembered, too: about 300 kB each, for a run each minute."""
+
+SCHEDULES_MAX = 10_000
+
+TICKS_FEW = 3
+TICKS_MAX = 100
+"""Ticks computed of one job. The first few cost 0.1 ms, each further one up to 0.4 ms: more are needed only where they
+do not lie evenly."""
+
+QUARTER_US = 15 * MINUTE_US
+"""Width of a bar in the line under the menu."""
+
+SETTLED_US = 2 * QUARTER_US
+"""After so long hardly any execution is added to a quarter of an hour."""
+
+EVENLY = re.compile(r"Every (?!.* from )[\w ]+")
+"""What the words of a schedule say whose ticks lie evenly: nothing follows a comma."""
+
+Value = TypeVar("Value")
+
+
+class Ahead(Struct, frozen=True):
+    """A schedule in words, and its coming ticks."""
+
+    words: str
+    ticks: tuple[int, ...]
+    step_us: int = 0
+    """The distance of ticks that lie evenly. Such ticks have no end."""
+    complete: bool = False
+    """There are no ticks but these."""
+
+    @property
+    def is_frequent(self) -> bool:
+        """True for a job that runs every few minutes."""
+        return len(self.ticks) > 1 and self.ticks[1] - self.ticks[0] < CLOSE_US
+
+    def between(self, now_us: int, until_us: int) -> Sequence[int]:
+        """The ticks after now and until then; those that lie evenly are not made before somebody takes them."""
+        if self.step_us:
+            first = self.ticks[0] + max(0, (now_us - self.ticks[0]) // self.step_us + 1) * self.step_us
+            return range(first, until_us, self.step_us)
+        return [tick for tick in self.ticks if now_us < tick < until_us]
+
+    def reaches(self, until_us: int) -> bool:
+        """Whether all ticks until then are known."""
+        return bool(self.step_us) or self.complete or self.ticks[-1] >= until_us
+
+
+class Older(Struct, frozen=True):
+    """What was read of a job's past (past.py)."""
+
+    runs: list[Run]
+    """Newest first. The first of them was among the newest runs of the job."""
+    since_us: int
+    """How far back they reach."""
+
+
+class Memory(Generic[Value]):
+    """Values by name, each with what it was made of; those not used for longest are forgotten."""
+
+    def __init__(self, most: int) -> None:
+        self._most = most
+        self._values: dict[str, tuple[object, Value]] = {}
+
+    def get(self, name: str, made_of: object) -> Value | None:
+        """The value, None where it was made of something else."""
+        found = self._values.pop(name, None)
+        if found is None or found[0] != made_of:
+            return None
+        self._values[name] = found
+        return found[1]
+
+    def put(self, name: str, made_of: object, value: Value) -> Value:
+        """Remembers a value, and answers it."""
+        self._values[name] = (made_of, value)
+        if len(self._values) > self._most:
+            del self._values[next(iter(self._values))]
+        return value
+
+
+class Board:
+    """The jobs of one agent's cluster, as the pages and the API show them."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._runs: Memory[list[Run]] = Memory(JOBS_MAX)
+        self._ahead: Memory[Ahead] = Memory(JOBS_MAX)
+        self.older: Memory[Older] = Memory(LONG_PASTS_MAX)
+        self.pictures: Memory[str] = Memory(LONG_PASTS_MAX)
+        """What the page draws of the day of a job."""
+        self._frequent: dict[tuple[str, str], bool] = {}
+        self._quarters: dict[int, int] = {}
+        self._jobs: tuple[int, Sequence[JobFacts], Sequence[JobFacts]] | None = None
+        """The index of the log that they were looked at, all jobs, and those that need somebody."""
+
+    def jobs(self) -> Sequence[JobFacts]:
+        """Every job, by name."""
+        return self._looked()[0]
+
+    def needing(self) -> Sequence[JobFacts]:
+        """Enabled jobs whose last run failed: somebody has to look at them. The latest failure first."""
+        return self._looked()[1]
+
+    def _looked(self) -> tuple[Sequence[JobFacts], Sequence[JobFacts]]:
+        """All jobs, and those that need somebody. They are looked through once for each entry of the log."""
+        index = self._service.index()
+        if self._jobs is None or self._jobs[0] != index:
+            found = self._service.all_job_facts()
+            needing = [facts for facts in found if needs_somebody(facts)]
+            self._jobs = index, found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)
+        return self._jobs[1:]
+
+    def state(self, facts: JobFacts) -> str:
+        """The state of a job in a word (states.py)."""
+        if self._service.job_status(facts) == "running":
+            return "running"
+        if facts.job.disabled:
+            return "disabled"
+        return facts.last_status or "new"
+
+    def runs(self, facts: JobFacts, now_us: int) -> list[Run]:
+        """The runs of a job, newest first."""
+        name = facts.job.name
+        made_of = (facts.success_count, facts.error_count, facts.last_status, facts.next_wall_us, facts.job)
+        known = None if facts.open_ids else self._runs.get(name, made_of)
+        if known is not None:
+            return known
+        found = runs_of(self.executions(facts, 0), now_us)
+        return self._runs.put(name, made_of, [_as_seen(run, facts) for run in found])
+
+    def executions(self, facts: JobFacts, offset: int) -> list[Execution]:
+        """RUNS_MAX executions of a job, newest first."""
+        return self._service.executions(facts.job.name, newest_first=True, offset=offset, limit=RUNS_MAX)[0]
+
+    def lacks_some(self, facts: JobFacts) -> bool:
+        """Whether older executions of a job are gone from its history."""
+        _, kept = self._service.executions(facts.job.name, newest_first=True, limit=1)
+        return facts.success_count + facts.error_count > kept
+
+    def begun(self, facts: JobFacts, now_us: int) -> list[Run]:
+        """The runs of a job, without one whose time comes in a moment."""
+        return [run for run in self.runs(facts, now_us) if run.has_begun]
+
+    def ahead(self, job: Job, until_us: int) -> Ahead:
+        """What a job's schedule says, with the ticks until then or the next TICKS_MAX."""
+        made_of = (job.schedule, job.timezone, job.crontab_days)
+        known = self._ahead.get(job.name, made_of)
+        if known is None or not known.reaches(until_us):
+            known = self._ahead.put(job.name, made_of, self._explained(job, until_us))
+        return known
+
+    def is_frequent(self, job: Job) -> bool:
+        """Whether a job runs every few minutes. Jobs with the same schedule share the answer."""
+        schedule = (job.schedule, job.timezone)
+        if schedule not in self._frequent:
+            if len(self._frequent) >= SCHEDULES_MAX:
+                self._frequent.clear()
+            self._frequent[schedule] = self._explained(job, 0).is_frequent
+        return self._frequent[schedule]
+
+    def coming(self, facts: JobFacts, now_us: int, until_us: int) -> Sequence[int]:
+        """The ticks of a job after now and until then."""
+        next_us = facts.next_wall_us
+        if facts.job.disabled or not next_us or next_us >= until_us:
+            return []
+        if (real := self._service.coming(facts.job, TICKS_MAX)) is not None:
+            return [tick for tick in real if now_us < tick < until_us]
+        ticks = self.ahead(facts.job, until_us).between(now_us, until_us)
+        if ticks and "@every" in facts.job.schedule:
+            # They are counted from the creation of the job, which a schedule alone does not know.
+            step_us = ticks[1] - ticks[0] if len(ticks) > 1 else until_us
+            ticks = range(next_us, until_us, step_us)
+        return ticks[bisect_left(ticks, next_us) :] or [next_us]
+
+    def next_ticks(self, facts: JobFacts, now_us: int, count: int) -> list[int]:
+        """The next ticks of a job, however far away."""
+        next_us = facts.next_wall_us
+        if facts.job.disabled or not next_us:
+            return []
+        if (real := self._service.coming(facts.job, count)) is not None:
+            return list(real)
+        ahead = self.ahead(facts.job, now_us)
+        step_us = ahead.step_us
+        if step_us:
+            return [next_us + at * step_us for at in range(count)]
+        later = [tick for tick in ahead.ticks if tick > max(now_us, next_us)]
+        if len(later) < count - 1 and not ahead.complete:
+            found = self._explain(facts.job, count)
+            later = [tick for tick in found.next_wall_us if tick > next_us]
+        return [next_us, *later][:count]
+
+    def _explained(self, job: Job, until_us: int) -> Ahead:
+        try:
+            found = self._explain(job, TICKS_FEW)
+            ticks = found.next_wall_us
+            if len(ticks) < TICKS_FEW:
+                return Ahead(found.words, ticks, complete=True)
+            step_us = ticks[1] - ticks[0]
+            if EVENLY.fullmatch(found.words) and ticks[2] - ticks[1] == step_us:
+                return Ahead(found.words, ticks, step_us)
+            if ticks[-1] < until_us:
+                count = min(TICKS_MAX, (until_us - ticks[0]) // step_us + TICKS_FEW)
+                ticks = self._explain(job, count).next_wall_us
+            return Ahead(found.words, ticks)
+        except MeshcronError:  # an older agent took a schedule that this one refuses
+            return Ahead(job.schedule, (), complete=True)
+
+    def _explain(self, job: Job, count: int) -> Explained:
+        return self._service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
+
+    def mended(self, run: Run, name: str) -> Run:
+        """A run with whether a later one of its job went well, or it can wait."""
+        facts = self._service.job_facts(name)
+        if facts is None or run.status not in BAD:
+            return run
+        good = facts.last_success_wall_us > run.finished_us > 0
+        return replace(run, mended=True) if good else _as_seen(run, facts)
+
+    def knows_the_day(self, now_us: int) -> bool:
+        """Whether `quarters` has little to count."""
+        return (now_us - SETTLED_US) // QUARTER_US in self._quarters
+
+    async def count_the_day(self, now_us: int) -> None:
+        """Counts what `quarters` needs, piece by piece: the loop also schedules."""
+        for quarter in range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US):
+            if quarter not in self._quarters:
+                self._quarters[quarter] = self._count(quarter)
+                await asyncio.sleep(0)
+
+    def quarters(self, now_us: int) -> list[int]:
+        """How many executions were due in each quarter of an hour of the last 24, the oldest first."""
+        last = now_us // QUARTER_US
+        first = (now_us - DAY_US) // QUARTER_US + 1
+        for quarter in range(first, last + 1):
+            if quarter not in self._quarters or quarter * QUARTER_US > now_us - SETTLED_US:
+                self._quarters[quarter] = self._count(quarter)
+        self._quarters = {quarter: self._quarters[quarter] for quarter in range(first, last + 1)}
+        return list(self._quarters.values())
+
+    def _count(self, quarter: int) -> int:
+        return self._service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
+
+
+def _as_seen(run: Run, facts: JobFacts) -> Run:
+    """A failed run is as good as mended where somebody said that it can wait."""
+    seen = seen_of(facts) if run.status in BAD else None
+    return replace(run, mended=True) if seen and seen.run_id == run.run_id else run
+
+
+def needs_somebody(facts: JobFacts) -> bool:
+    """Whether the last run of a job failed, and nobody switched the job off or said that this can wait."""
+    return facts.last_status in BAD and not facts.job.disabled and seen_of(facts) is None

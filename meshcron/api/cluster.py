@@ -1,0 +1,145 @@
+"""The members of the cluster and who leads it."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import ClassVar
+from urllib.parse import quote
+
+from meshcron.api import fields, views
+from meshcron.api.handler import Handler
+from meshcron.commands import RemoveMember
+from meshcron.errors import InvalidRequest, NoLeader, NotFound
+
+
+class Members(Handler):
+    """`GET /v1/members`: every member, by name."""
+
+    NEEDS: ClassVar = {"GET": "local"}
+
+    async def get(self) -> None:
+        await self.show_table([views.member(each) for each in self.context.service.members()])
+
+
+class OneMember(Handler):
+    """`DELETE /v1/members/{name}`: it leaves for good; its seat as a voter is given to another one first."""
+
+    NEEDS: ClassVar = {"DELETE": "admin"}
+
+    async def delete(self, name: str) -> None:
+        """202: it has begun, and is over when the member is gone from the list."""
+        member = await self.context.service.remove_member(RemoveMember(name, self.actor), self.key)
+        self.show({"name": member.name, "id": member.node_id, "leaving": True}, HTTPStatus.ACCEPTED)
+
+
+class Leave(Handler):
+    """`POST /v1/leave`: this agent leaves its cluster for good."""
+
+    NEEDS: ClassVar = {"POST": "admin"}
+
+    def asked_as(self) -> tuple[str, str]:
+        """As `DELETE /v1/members/{own node id}`: there `leave` would be the other agent's. Not by name: after a long
+        silence it may be a newcomer's, and ours `name~4`."""
+        return "DELETE", f"/v1/members/{quote(self.context.settings.node_id, safe='')}"
+
+    async def post(self) -> None:
+        """The same, where this agent leads."""
+        command = RemoveMember(self.context.settings.node_id, self.actor)
+        member = await self.context.service.remove_member(command, self.key)
+        self.show({"name": member.name, "id": member.node_id, "leaving": True}, HTTPStatus.ACCEPTED)
+
+
+class Leader(Handler):
+    """`GET /v1/leader`: the member that leads, 503 while none does."""
+
+    NEEDS: ClassVar = {"GET": "local"}
+
+    def get(self) -> None:
+        self.show(views.member(self.context.service.leader()))
+
+
+class IsLeader(Handler):
+    """`GET /v1/isleader`: 200 on the agent that leads, 404 on every other."""
+
+    NEEDS: ClassVar = {"GET": "local"}
+    LOCAL: ClassVar = True
+
+    def get(self) -> None:
+        settings = self.context.settings
+        if not any(one.leader and one.node_id == settings.node_id for one in self.context.service.members()):
+            raise NotFound("leader", settings.agent)
+        self.show({"leader": True})
+
+
+class StatusPage(Handler):
+    """`GET /v1/`: this agent and its place in the cluster."""
+
+    NEEDS: ClassVar = {"GET": "local"}
+    LOCAL: ClassVar = True
+
+    def get(self) -> None:
+        service = self.context.service
+        self.show(views.status(service.agent(), list(service.members())))
+
+
+class Metrics(Handler):
+    """`GET /metrics`: this agent for Prometheus."""
+
+    NEEDS: ClassVar = {"GET": "local"}
+    LOCAL: ClassVar = True
+
+    def get(self) -> None:
+        from meshcron.api.metrics import CONTENT_TYPE_LATEST, exposition  # noqa: PLC0415 - 1 MiB where nobody asks
+
+        service = self.context.service
+        ready = service.why_not_ready() is None
+        wrong = self.context.authenticator.wrong_tokens
+        self.set_header("Content-Type", CONTENT_TYPE_LATEST)
+        self.finish(exposition(service.agent(), service.members(), ready=ready, wrong_tokens=wrong))
+
+
+class Health(Handler):
+    """`GET /health`: the process answers. Tells nothing else, so it needs no token."""
+
+    NEEDS: ClassVar = {"GET": "open"}
+    LOCAL: ClassVar = True
+
+    def get(self) -> None:
+        self.show({"status": "healthy"})
+
+
+class Ready(Handler):
+    """`GET /ready`: 200 while this agent can take writes, else 503 with the reason. Needs no token."""
+
+    NEEDS: ClassVar = {"GET": "open"}
+    LOCAL: ClassVar = True
+
+    def get(self) -> None:
+        reason = self.context.service.why_not_ready()
+        if reason is not None:
+            raise NoLeader(reason)
+        self.show({"status": "ready"})
+
+
+TICKS_DEFAULT = 5
+TICKS_MAX = 100
+"""Ticks of one explanation: each costs up to a few milliseconds (LIMITS 2)."""
+
+
+class Explain(Handler):
+    """`GET /v1/explain?schedule=&timezone=&name=&count=`: in words, and the next ticks."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    def get(self) -> None:
+        query = self.query
+        schedule = query.text("schedule")
+        if not schedule:
+            raise InvalidRequest("schedule", "is missing", "e.g. ?schedule=0+30+*+*+*+*")
+        explained = self.context.service.explain(
+            fields.line()(schedule, "schedule"),
+            fields.timezone(query.text("timezone") or "", "timezone"),
+            fields.line()(query.text("name") or "", "name"),
+            query.whole("count", 1, TICKS_MAX) or TICKS_DEFAULT,
+        )
+        self.show(views.explained(explained))

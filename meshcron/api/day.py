@@ -1,0 +1,132 @@
+"""The day of each job: what ran, and what comes."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from itertools import islice
+from typing import ClassVar
+
+from msgspec import Struct
+
+from meshcron.api.board import QUARTER_US, Board
+from meshcron.api.handler import Handler
+from meshcron.api.past import runs_since
+from meshcron.api.query import Query
+from meshcron.api.timeline import Mark, Run, Window, hours_around, marks, usual_us, within
+from meshcron.api.times import instant_text
+from meshcron.api.views import Shown
+from meshcron.errors import InvalidRequest
+from meshcron.model import DAY_US
+from meshcron.service_sources import JobFacts
+
+DAYS_MAX = 7
+
+JOBS_DEFAULT = 60
+JOBS_MAX = 500
+"""Jobs in one answer. The runs of each are read from the disk: about 1 ms."""
+
+TICKS_MAX = 100
+"""Ticks to come that are told of one job."""
+
+
+class JobDay(Struct, frozen=True):
+    """What a job did and will do within some hours."""
+
+    runs: Sequence[Run]
+    """Newest first. Those that are long past have no parts."""
+    ticks: Sequence[int]
+    usual_us: int
+    kept_from_us: int = 0
+    """The first run of these hours that the history still has, 0 where none is gone."""
+
+
+def jobs_of_day(board: Board, window: Window) -> tuple[list[JobFacts], list[JobFacts]]:
+    """The jobs with anything in these hours: first those that need somebody or run now, then the others, the one that
+    ended last first. What ended in the same quarter of an hour stands by name: so an open page keeps its rows."""
+    needing = board.needing()
+    names = {facts.job.name for facts in needing}
+    first, others = [*needing], list[JobFacts]()
+    for facts in board.jobs():
+        if (facts.open_ids or _is_of_day(facts, window)) and facts.job.name not in names:
+            (first if facts.open_ids else others).append(facts)
+    return first, sorted(others, key=lambda facts: last_end_us(facts) // QUARTER_US, reverse=True)
+
+
+async def day_of(board: Board, facts: JobFacts, window: Window, now_us: int) -> JobDay:
+    """The day of one job."""
+    await asyncio.sleep(0)  # the loop also schedules
+    runs = await runs_since(board, facts, window.from_us, now_us)
+    oldest_us = runs[-1].due_us if runs else 0
+    return JobDay(
+        runs=within(runs, window, now_us),
+        ticks=board.coming(facts, now_us, window.to_us),
+        usual_us=usual_us(runs),
+        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and board.lacks_some(facts) else 0,
+    )
+
+
+def last_end_us(facts: JobFacts) -> int:
+    """When a job ended last, 0 = never."""
+    return max(facts.last_success_wall_us, facts.last_error_wall_us)
+
+
+def _is_of_day(facts: JobFacts, window: Window) -> bool:
+    """Whether a job has anything to show in these hours."""
+    if facts.last_success_wall_us > window.from_us or facts.last_error_wall_us > window.from_us:
+        return True
+    return 0 < (facts.next_wall_us or 0) < window.to_us and not facts.job.disabled
+
+
+class Day(Handler):
+    """`GET /v1/day?from=&to=`: what the picture on the Overview shows."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """A row for each job, the most important ones first."""
+        board, now_us = self.context.board, self.context.wall_clock_us()
+        window, page = _asked(self.query, now_us), self.query.page(())
+        first, others = jobs_of_day(board, window)
+        length = min(JOBS_DEFAULT if page.length is None else page.length, JOBS_MAX)
+        chosen = [*first, *others][page.start : page.start + length]
+        rows = [_row(facts.job.name, await day_of(board, facts, window, now_us), now_us) for facts in chosen]
+        await self.show_list(([row] for row in rows), len(first) + len(others))
+
+
+def _asked(query: Query, now_us: int) -> Window:
+    """The hours that are asked for: without any, those that the page shows. Raises InvalidRequest."""
+    from_us, to_us = query.instant("from") or 0, query.instant("to") or 0
+    if not from_us and not to_us:
+        return hours_around(now_us)
+    from_us = from_us or max(0, to_us - DAY_US)
+    to_us = to_us or from_us + DAY_US
+    if from_us >= to_us:
+        raise InvalidRequest("to", "is not after from", f"a time after {instant_text(from_us)}")
+    if to_us - from_us > DAYS_MAX * DAY_US:
+        last = instant_text(from_us + DAYS_MAX * DAY_US)
+        raise InvalidRequest("to", f"is more than {DAYS_MAX} days after from", f"{last} or earlier")
+    return Window(from_us, to_us)
+
+
+def _row(name: str, day: JobDay, now_us: int) -> Shown:
+    kept: Shown = {"kept_from": instant_text(day.kept_from_us)} if day.kept_from_us else {}
+    return kept | {
+        "job": name,
+        "marks": [_mark(mark) for mark in marks(day.runs, now_us)],
+        "next": [instant_text(tick) for tick in islice(day.ticks, TICKS_MAX)],
+    }
+
+
+def _mark(mark: Mark) -> Shown:
+    """Good runs that lie close together are one mark; any other run stands for itself."""
+    lasted: Shown = {"from": instant_text(mark.from_us), "to": instant_text(mark.to_us)}
+    if mark.run is None:
+        return lasted | {"runs": mark.runs, "status": "success"}
+    run = mark.run
+    return lasted | {
+        "run_id": run.run_id,
+        "due": instant_text(run.due_us),
+        "status": run.status,
+        "mended": run.mended,
+    }

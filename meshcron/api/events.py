@@ -1,0 +1,73 @@
+"""`GET /v1/events`: a stream that says what has changed, so that nobody has to ask every few seconds."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, ClassVar
+
+from tornado.http1connection import HTTP1Connection
+
+from meshcron.api.handler import Admission, Handler
+from meshcron.api.output import EVENTS_HEADER
+from meshcron.api.streams import ApiStream
+from meshcron.errors import NoEvents
+
+if TYPE_CHECKING:
+    from meshcron.api.context import Context
+
+BEGIN = b": each event names what changed\n\n"
+"""Sent at once, so that the client knows that the stream is open."""
+
+UNSENT_BYTES_MAX = 64 * 1024
+"""A client for which more than this waits here does not read: the kernel holds much more before that."""
+
+
+class Events(Handler):
+    """One client that follows the events."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    def initialize(self, context: Context, admission: Admission) -> None:
+        """Takes what all handlers share."""
+        super().initialize(context, admission)
+        self._over = asyncio.Event()
+
+    async def get(self) -> None:
+        """Goes on until the client leaves or the agent stops. Raises NoEvents."""
+        if self.admission.via:  # by a call, which waits for the whole answer
+            here = self.context.settings.agent
+            raise NoEvents("the agent that you asked does not hold the log, and has no events", f"ask {here}")
+        self.set_header("Content-Type", EVENTS_HEADER)
+        if self.request.method == "HEAD":
+            return
+        self.context.changes.add(self)
+        try:
+            self.tell(BEGIN)
+            await self._over.wait()
+        finally:
+            self.context.changes.remove(self)
+
+    @property
+    def token_id(self) -> str:
+        """The id of the client's token, "" where none is needed."""
+        return self.admission.caller.token_id if self.admission.caller else ""
+
+    def tell(self, data: bytes) -> None:
+        """Sends this, or closes the connection of a client that does not read."""
+        connection = self.request.connection
+        assert isinstance(connection, HTTP1Connection)  # ours: what another agent passes on was refused
+        stream = connection.stream
+        if isinstance(stream, ApiStream) and stream.unsent_bytes > UNSENT_BYTES_MAX:
+            stream.close()
+            return
+        self.write(data)
+        self.flush()
+
+    def end(self) -> None:
+        """Nothing more will come."""
+        self._over.set()
+
+    def on_connection_close(self) -> None:
+        """The client has left."""
+        super().on_connection_close()
+        self.end()

@@ -1,0 +1,247 @@
+"""Jobs as files: all jobs in their shortest form, and a set of jobs that is stored together.
+
+A set is checked as a whole before anything is stored. So one wrong job keeps all others from being changed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import ClassVar
+
+from msgspec import Struct
+
+from meshcron.api import fields, forms, views
+from meshcron.api.bodies import JsonObject, kind
+from meshcron.api.handler import Handler
+from meshcron.api.job_writes import NO_JOB
+from meshcron.api.marks import source_of, with_source
+from meshcron.api.views import Shown
+from meshcron.commands import DeleteJob, JobView, PutJob
+from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
+from meshcron.model import Job
+from meshcron.service import Service
+
+SET_MAX = 200
+"""Jobs of one request. `meshcron apply` sends more in several."""
+
+EXPORT_SLICE = 50
+CHECK_SLICE = 25
+"""Jobs that one turn of the loop puts into words, and reads."""
+
+DERIVED = frozenset({"id", "parent_job", "executor_config", "executor"})
+"""Keys of a definition that repeat another key, or hold what no key has (see `compact`)."""
+
+DURATIONS = frozenset({"timeout", "retry_delay", "start_deadline"})
+"""Keys whose values are written as `2h`, where the API says `2h0m0s`."""
+
+_DEFAULTS = views.definition(Job(name="", schedule=""))
+
+
+class Change(Struct, frozen=True):
+    """What becomes of one job of a set."""
+
+    name: str
+    action: str
+    """create, change or same."""
+    fields: Mapping[str, Sequence[object]] = {}
+    """Key -> the value before and after."""
+
+
+def compact(job: Job) -> Shown:
+    """A job as a person would write it: only what differs from the default."""
+    shown = views.definition(job)
+    written: Shown = {key: value for key, value in shown.items() if key not in DERIVED and value != _DEFAULTS[key]}
+    for key in DURATIONS & written.keys():
+        written[key] = re.sub(r"(?<=h)0m$", "", re.sub(r"(?<=[hm])0s$", "", str(written[key])))
+    if job.parent_jobs and job.schedule == forms.WITHOUT_SCHEDULE:
+        del written["schedule"]
+    if job.executor_config:
+        written["executor_config"] = job.executor_config
+    if job.executor != _DEFAULTS["executor"]:
+        written["executor"] = job.executor
+    return written
+
+
+def difference(old: Job | None, new: Job) -> Change:
+    """What storing `new` changes, in the words of the API."""
+    before, after = (compact(old) if old else {}), compact(new)
+    keys = [*before, *(key for key in after if key not in before)]
+    changed = {key: (before.get(key), after.get(key)) for key in keys if before.get(key) != after.get(key)}
+    action = "create" if old is None else "change" if changed else "same"
+    return Change(new.name, action, changed if old else {})
+
+
+class Wanted(Struct, frozen=True):
+    """A job of a set as it is to be: `at` its place in the set, `revision` the one that it replaces."""
+
+    at: int
+    job: Job
+    revision: int
+
+
+class Export(Handler):
+    """`GET /v1/export`: all jobs, each with only what differs from the default."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """Sorted by name. `?name=` picks some, `?source=` those that `apply` made for that source."""
+        source, service = self.query.text("source"), self.context.service
+        names = sorted({fields.name(name, "name") for name in self.query.all("name")}) or service.job_names()
+        slices = (
+            [compact(view.job) for view in service.jobs(names[at : at + EXPORT_SLICE]) if _is_of(view, source)]
+            for at in range(0, len(names), EXPORT_SLICE)
+        )
+        await self.show_list(slices)
+
+
+def _is_of(view: JobView, source: str | None) -> bool:
+    return source is None or source_of(view.job) == source
+
+
+class Apply(Handler):
+    """`POST /v1/apply`: store a set of jobs, or none of them."""
+
+    NEEDS: ClassVar = {"POST": "editor"}
+
+    async def post(self) -> None:
+        """Answers with what was changed. With `dry_run`: with what would be, and everything that is wrong."""
+        body = self.body()
+        bodies = _bodies(body.get("jobs"))
+        source = fields.line()(body.get("source") or "", "source")
+        known = fields.items(body.get("known") or [], "known", fields.name)
+        dry_run = fields.flag(body.get("dry_run") or False, "dry_run")
+        jobs = JobSet(self.context.service, source, {*known, *(one.get("name") for one in bodies)})
+        for at, one in enumerate(bodies):
+            jobs.add(at, one)
+            if at % CHECK_SLICE == CHECK_SLICE - 1:
+                await asyncio.sleep(0)
+        jobs.refuse_circles()
+        if not dry_run:
+            jobs.refuse_errors()
+            for several in jobs.changed():
+                await asyncio.gather(*map(self._store, several))
+            await self._prune(source, fields.items(body.get("prune") or [], "prune", fields.name))
+        changes = [{"name": one.name, "action": one.action, "fields": one.fields} for one in jobs.changes]
+        self.show({"changes": changes, "errors": jobs.errors})
+
+    async def _store(self, wanted: Wanted) -> None:
+        await self.context.service.put_job(PutJob(wanted.job, wanted.revision, actor=self.actor))
+
+    async def _prune(self, source: str, names: Iterable[str]) -> None:
+        """Delete jobs that this source made, those that run after others first. Any other job is left alone."""
+        service = self.context.service
+        left = {name for name in names if (facts := service.job_facts(name)) and source_of(facts.job) == source != ""}
+        while left:
+            dependents = {name: left & set(service.job(name).dependents) for name in left}
+            ready = [name for name in left if not dependents[name]] or list(left)
+            await asyncio.gather(*(service.delete_job(DeleteJob(name, actor=self.actor)) for name in ready))
+            left -= set(ready)
+
+
+class JobSet:
+    """A set of jobs, each read, checked and compared with the stored one."""
+
+    def __init__(self, service: Service, source: str, names: Collection[object]) -> None:
+        """`names`: of the jobs that will be there afterwards, so that others may run after them."""
+        self._service = service
+        self._source = source
+        self._names = names
+        self._jobs: dict[str, Wanted] = {}
+        self.changes: list[Change] = []
+        self.errors: list[Shown] = []
+
+    def add(self, at: int, body: JsonObject) -> None:
+        """Read the job at this place of the set, and note what it changes, or what is wrong with it."""
+        view = self._stored(body.get("name"))
+        try:
+            job = self._checked(body, view)
+        except InvalidRequest as error:
+            self.errors.append(_wrong(at, body, error))
+            return
+        change = difference(view.job if view else None, job)
+        self.changes.append(change)
+        self._jobs[job.name] = Wanted(at, job, view.revision if view else NO_JOB)
+
+    def _checked(self, body: JsonObject, view: JobView | None) -> Job:
+        if unknown := forms.unknown_keys(body):
+            key, _, why = unknown[0].partition(" ")
+            raise InvalidRequest(key, why, "correct or remove it")
+        job = forms.job_form(body, view.job if view else None)
+        if job.name in self._jobs:
+            raise InvalidRequest("name", f"there are two jobs named {job.name!r}", "rename or remove one")
+        self._service.check_job(PutJob(job=job))
+        for parent in job.parent_jobs:
+            if parent not in self._names and self._stored(parent) is None:
+                raise InvalidRequest("parent_jobs", f"there is no job named {parent!r}", "add it, or correct the name")
+        return with_source(job, self._source) if self._source and view is None else job
+
+    def _stored(self, name: object) -> JobView | None:
+        try:
+            return self._service.job(name) if isinstance(name, str) else None
+        except UnknownJob:
+            return None
+
+    def refuse_circles(self) -> None:
+        """Note the jobs that would run after themselves, by way of others."""
+        for name, wanted in self._jobs.items():
+            above, known = list(wanted.job.parent_jobs), set[str]()
+            while above:
+                parent = above.pop()
+                if parent == name:
+                    why = "the job would run after itself, by way of others"
+                    error = InvalidRequest("parent_jobs", why, "remove one link of the circle")
+                    self.errors.append(_wrong(wanted.at, {"name": name}, error))
+                    break
+                if parent not in known:
+                    known.add(parent)
+                    above.extend(self._parents(parent))
+
+    def refuse_errors(self) -> None:
+        """Raise InvalidRequest for the first error."""
+        for error in self.errors:
+            field = f"jobs.{error['index']}.{error['field']}"
+            raise InvalidRequest(field, str(error["message"]), f"{error['hint']}; no job was changed".lstrip("; "))
+
+    def _parents(self, name: str) -> tuple[str, ...]:
+        if name in self._jobs:
+            return self._jobs[name].job.parent_jobs
+        view = self._stored(name)
+        return view.job.parent_jobs if view else ()
+
+    def changed(self) -> list[list[Wanted]]:
+        """The jobs that have to be stored, in groups: the parents of each stand in a group before it."""
+        left = {one.name: self._jobs[one.name] for one in self.changes if one.action != "same"}
+        groups: list[list[Wanted]] = []
+        while left:
+            ready = [one for one in left.values() if not left.keys() & set(one.job.parent_jobs)]
+            assert ready, "a circle was refused"
+            groups.append(ready)
+            for one in ready:
+                del left[one.job.name]
+        return groups
+
+
+def _bodies(value: object) -> list[JsonObject]:
+    if not isinstance(value, list):
+        raise InvalidRequest("jobs", f"must be an array, not {kind(value)}", "[{...}, ...]")
+    if len(value) > SET_MAX:
+        raise TooLarge("jobs", f"holds more than {SET_MAX} jobs", f"send at most {SET_MAX} at once")
+    for at, item in enumerate(value):
+        if not isinstance(item, dict):
+            raise InvalidRequest(f"jobs.{at}", f"must be an object, not {kind(item)}", "{...}")
+    return value
+
+
+def _wrong(at: int, body: JsonObject, error: InvalidRequest) -> Shown:
+    name = body.get("name")
+    shown: Shown = {
+        "index": at,
+        "name": name if isinstance(name, str) else "",
+        "field": error.field,
+        "message": error.why,
+        "hint": error.hint,
+    }
+    return shown | ({"column": error.column} if isinstance(error, InvalidSchedule) and error.column else {})

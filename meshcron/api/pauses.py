@@ -1,0 +1,101 @@
+"""Pauses: of all schedules, of the machines with a tag, of jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import ClassVar
+
+from msgspec.structs import replace
+
+from meshcron.api import fields
+from meshcron.api.auth import Need
+from meshcron.api.bodies import JsonObject
+from meshcron.api.handler import Handler
+from meshcron.api.job_writes import edit, who
+from meshcron.api.times import instant_text
+from meshcron.api.views import Shown
+from meshcron.commands import SetPaused
+from meshcron.errors import InvalidRequest
+from meshcron.model import Job
+from meshcron.pauses import FOR_GOOD_US, Paused, of_job
+
+
+class Unpause(Handler):
+    """`POST /v1/unpause`: jobs run on their schedules again."""
+
+    NEEDS: ClassVar[Mapping[str, Need]] = {"POST": "operator"}
+    PAUSED: ClassVar[bool] = False
+
+    async def post(self) -> None:
+        """Answers with all that is paused then, also where it was so before. Without a body the whole cluster is
+        meant."""
+        body = self.optional_body()
+        until_us = self._until_us(body) if self.PAUSED else 0
+        jobs = fields.items(body.get("jobs") or [], "jobs", fields.name)
+        tag = _tag(body.get("tag") or "", "tag")
+        if jobs and tag:
+            raise InvalidRequest("tag", "stands beside jobs", "send one of the two")
+        for name in jobs:
+            self.context.service.job(name)
+        for name in jobs:
+            end_us = (until_us or FOR_GOOD_US) if self.PAUSED else 0
+            await edit(self, name, paused_until(end_us), one_of_several=True)
+        if not jobs:
+            command = SetPaused(self.PAUSED, self.actor, until_us, tag, who(self) if self.PAUSED else "")
+            await self.context.service.set_paused(command, self.key)
+        self.show(self._all())
+
+    def _until_us(self, body: JsonObject) -> int:
+        """When a pause ends, 0 = nobody has said so. Raises InvalidRequest."""
+        if body.get("until") and body.get("for"):
+            raise InvalidRequest("for", "stands beside until", "send one of the two")
+        now_us = self.context.wall_clock_us()
+        if body.get("for") is not None:
+            length_us = fields.duration(body["for"], "for")
+            if not length_us:
+                raise InvalidRequest("for", "is no time at all", 'such as "2h"')
+            return now_us + length_us
+        until_us = fields.instant(body.get("until") or "", "until")
+        if 0 < until_us <= now_us:
+            raise InvalidRequest("until", "has passed", "a time in the future")
+        return until_us if until_us < FOR_GOOD_US else 0
+
+    def _all(self) -> Shown:
+        service, now_us = self.context.service, self.context.wall_clock_us()
+        whole, tags = service.pauses()
+        jobs = [(facts.job.name, of_job(facts.job)) for facts in self.context.board.jobs()]
+        return {
+            "paused": whole is not None,
+            **_shown(whole or Paused()),
+            "tags": [{"tag": one.tag, **_shown(one)} for one in tags if one.covers(now_us)],
+            "jobs": [{"job": name, **_shown(one)} for name, one in jobs if one and one.covers(now_us)],
+        }
+
+
+class Pause(Unpause):
+    """`GET /v1/pause`: what is paused. POST: no job runs on its schedule from now on; a person may still run one."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
+    PAUSED: ClassVar = True
+
+    def get(self) -> None:
+        """Everything that is paused now."""
+        self.show(self._all())
+
+
+def paused_until(until_us: int) -> Callable[[Job], Job]:
+    """The change of a job that pauses it until then; 0 = it goes on."""
+    return lambda job: replace(job, paused_until=until_us)
+
+
+def _shown(one: Paused) -> Shown:
+    return {"until": instant_text(one.until_wall_us) if one.until_wall_us else None, "by": one.by}
+
+
+def _tag(value: object, path: str) -> str:
+    """A tag of machines as `role=web`; "" = none."""
+    found = fields.line()(value, path)
+    key, equals, tag = found.partition("=")
+    if found and not (key.strip() and equals and tag.strip()):
+        raise InvalidRequest(path, "is not a tag with its value", '"role=web"')
+    return found

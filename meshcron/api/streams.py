@@ -1,0 +1,125 @@
+"""Connections that say why they end. Tornado closes some without a word, and the client waits or sees a reset."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+import ssl
+from collections.abc import Callable
+from contextlib import suppress
+from http import HTTPStatus
+from typing import Any
+
+from tornado.iostream import IOStream, SSLIOStream, UnsatisfiableReadError
+from tornado.web import HTTPError
+
+from meshcron.errors import InvalidRequest
+
+MALFORMED = b"HTTP/1.1 400 Bad Request\r\n\r\n"
+"""All that Tornado says to a malformed request line, header, length or chunk."""
+
+TLS_HANDSHAKE = 0x16
+"""The first byte that a client of https:// sends; no method of HTTP begins with it."""
+
+LINGER_SECONDS = 1.0
+"""How long the rest of a request is read and dropped after the answer: closing a connection with unread data resets it,
+and the client might never see the answer."""
+
+DROPPED_BYTES = 64 * 1024
+"""Most that is read and dropped in one turn of the loop."""
+
+Refusal = Callable[[Exception], bytes]
+"""An error as a whole answer, head and body."""
+
+
+class ApiStream(IOStream):
+    """A connection to the port of http://."""
+
+    def __init__(self, connection: socket.socket, refusal: Refusal, **limits: Any) -> None:
+        super().__init__(connection, **limits)
+        self._refusal = refusal
+        self._fresh = True
+        """Nothing has been received yet."""
+
+    @property
+    def unsent_bytes(self) -> int:
+        """What waits here because the client does not read."""
+        return 0 if self.closed() else len(self._write_buffer)
+
+    def write(self, data: bytes | memoryview) -> asyncio.Future[None]:
+        """Sends bytes. Tornado's empty refusal becomes one with a body."""
+        return super().write(self._refusal(_malformed()) if data == MALFORMED else data)
+
+    def read_from_fd(self, buf: bytearray | memoryview) -> int | None:
+        """Receives bytes. Raises UnsatisfiableReadError where they are the beginning of TLS."""
+        count = super().read_from_fd(buf)
+        if count and self._fresh:
+            self._fresh = False
+            if buf[0] == TLS_HANDSHAKE and not isinstance(self, SSLIOStream):
+                wrong = InvalidRequest("request", "this port speaks http, not https", "http:// in front of the address")
+                raise UnsatisfiableReadError from wrong
+        return count
+
+    def close(self, exc_info: Any = False) -> None:
+        """Ends the connection, and says why where the client can still be told."""
+        if self.closed():
+            return
+        if isinstance(exc_info, UnsatisfiableReadError):
+            too_large = HTTPError(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
+            cause = exc_info.__cause__
+            self._say(self._refusal(cause if isinstance(cause, Exception) else too_large))
+        super().close(exc_info)
+
+    def _say(self, answer: bytes) -> None:
+        """Sends a last answer around Tornado, which has given up on this connection."""
+        with suppress(OSError):
+            self.socket.send(answer)
+        _linger(self.socket)
+
+
+class ApiTlsStream(ApiStream, SSLIOStream):
+    """A connection to the port of https://."""
+
+    def close(self, exc_info: Any = False) -> None:
+        """Ends the connection; a client of http:// is told so in its own protocol."""
+        if not self.closed() and isinstance(exc_info, ssl.SSLError) and exc_info.reason == "HTTP_REQUEST":
+            wrong = InvalidRequest("request", "this port speaks https, not http", "https:// in front of the address")
+            with suppress(OSError):
+                os.write(self.socket.fileno(), self._refusal(wrong))
+            _linger(self.socket)
+        super().close(exc_info)
+
+
+def _malformed() -> InvalidRequest:
+    return InvalidRequest("request", "is not well-formed HTTP/1.1")
+
+
+def _linger(connection: socket.socket) -> None:
+    """Reads and drops what still comes, for a moment, on a second descriptor of the connection."""
+    try:
+        rest = socket.socket(fileno=os.dup(connection.fileno()))
+    except OSError:
+        return
+    loop = asyncio.get_running_loop()
+
+    def end() -> None:
+        timer.cancel()
+        loop.remove_reader(rest)
+        rest.close()
+
+    def drop() -> None:
+        try:
+            over = not rest.recv(DROPPED_BYTES)
+        except BlockingIOError:
+            over = False
+        except OSError:
+            over = True
+        if over:
+            end()
+
+    timer = loop.call_later(LINGER_SECONDS, end)
+    rest.setblocking(False)
+    loop.add_reader(rest, drop)
+    with suppress(OSError):
+        rest.shutdown(socket.SHUT_WR)

@@ -1,0 +1,296 @@
+"""The commands export, apply and edit: jobs as files."""
+
+from __future__ import annotations
+
+import difflib
+import json
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+import click
+
+from meshcron.cli import yaml_text
+from meshcron.cli.client import Client, url_path
+from meshcron.cli.failures import INTERRUPTED, USAGE, Failure, Refusal
+from meshcron.cli.job_files import FileJob, parse, read_jobs
+from meshcron.cli.jobs import Job, get_job, with_nearest
+from meshcron.cli.options import NAME, job_names, prints, talks
+from meshcron.cli.screen import Screen
+
+SOURCE = "files"
+"""The source of jobs whose files name none."""
+
+SENT_BYTES_MAX = 200_000
+SENT_JOBS_MAX = 100
+"""How much of a set one request carries: an agent reads it between its heartbeats."""
+
+ERRORS_MAX = 20
+"""As many errors are shown at once."""
+
+VALUE_CHARS_MAX = 100
+"""The longest value that a difference shows."""
+
+COLOURS = {"create": "green", "change": "yellow", "delete": "red"}
+
+BY_MEANS_OF = """\b
+meshcron export > jobs.yaml
+meshcron apply -f jobs.yaml --dry-run
+meshcron apply -f jobs/ --prune
+"""
+
+
+@click.command()
+@click.argument("names", metavar="[NAME]...", nargs=-1, shell_complete=job_names)
+@click.option("--json", "as_json", is_flag=True, help="Print JSON instead of YAML.")
+@talks
+def export(client: Client, names: tuple[str, ...], as_json: bool) -> None:
+    """Print jobs as a file for "meshcron apply".
+
+    The file holds what you set, and nothing that is at its default. Equal jobs give equal files.
+    """
+    for name in names:
+        get_job(client, name)
+    jobs = client.get(url_path("export"), {"name": names} if names else None)
+    text = json.dumps({"jobs": jobs}, indent=2, ensure_ascii=False) + "\n" if as_json else _yaml(jobs)
+    click.echo(text.encode(), nl=False)
+
+
+def _yaml(jobs: Sequence[Job]) -> str:
+    """A list, with an empty line between two jobs."""
+    if not jobs:
+        return "jobs: []\n"
+    return "jobs:\n" + "\n".join(yaml_text.write([job]) for job in jobs)
+
+
+@click.command(epilog=BY_MEANS_OF)
+@click.argument("more", metavar="[FILE|DIR]...", nargs=-1)
+@click.option("-f", "--file", "files", metavar="FILE|DIR", multiple=True, help="YAML, JSON, TOML; - = standard input.")
+@click.option("--prune", is_flag=True, help="Delete jobs that an earlier apply made and that are in no file.")
+@click.option("--source", default=SOURCE, metavar="NAME", help="Name of these files: --prune leaves others alone.")
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@click.option("--yes", is_flag=True, help="Delete without a question.")
+@prints
+@talks
+def apply(
+    client: Client,
+    screen: Screen,
+    /,
+    more: tuple[str, ...],
+    files: tuple[str, ...],
+    prune: bool,
+    source: str,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """Make the jobs of the cluster equal to those in files.
+
+    If one job is wrong, nothing changes. After an interruption, the same command does the rest.
+    """
+    if not (paths := (*files, *more)):
+        raise click.UsageError("name a file or a folder, such as -f jobs.yaml")
+    known = _named_once(read_jobs(paths))
+    jobs = [known[name] for name in parents_first({name: job.body for name, job in known.items()})]
+    changes = planned(client, jobs, source)
+    gone = _gone(client, jobs, source) if prune else []
+    if gone and not jobs and not yes:
+        said = f"these files hold no job, and --prune would delete all {len(gone)} of this source"
+        raise Failure(f"{said}. If that is right, add --yes", USAGE)
+    plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in gone)]
+    if screen.as_json:
+        screen.data(plan)
+    else:
+        show(screen, plan)
+    if dry_run:
+        return
+    if gone and not yes and sys.stdin.isatty() and not click.confirm(f"delete {len(gone)} jobs?", err=True):
+        raise Failure("nothing was changed", INTERRUPTED)
+    store(client, jobs, changes, source)
+    for at in range(0, len(gone), SENT_JOBS_MAX):
+        body = {"jobs": [], "source": source, "prune": gone[at : at + SENT_JOBS_MAX]}
+        client.call("POST", url_path("apply"), body=body)
+    if not screen.as_json:
+        screen.line(summary(plan))
+
+
+def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:
+    """The jobs by name. Raises Failure where two have one name."""
+    found: dict[str, FileJob] = {}
+    for job in jobs:
+        if before := found.get(job.body["name"]):
+            said = f"{job.place('name')}: the job {job.body['name']!r} stands in {before.place()}, too"
+            raise Failure(f"{said}. Remove one", USAGE)
+        found[job.body["name"]] = job
+    return found
+
+
+def parents_first(bodies: Mapping[str, Job]) -> list[str]:
+    """The names of jobs in an order in which each finds its parents."""
+    left = {name: _parents(body) for name, body in bodies.items()}
+    ordered: list[str] = []
+    while left:
+        ready = [name for name, parents in left.items() if not parents & left.keys()]
+        ready = ready or list(left)  # the agent says what is wrong with a circle
+        ordered += ready
+        for name in ready:
+            del left[name]
+    return ordered
+
+
+def _parents(body: Job) -> set[str]:
+    several, one = body.get("parent_jobs"), body.get("parent_job")
+    return {name for name in [*(several if isinstance(several, list) else []), one] if isinstance(name, str)}
+
+
+def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
+    """As many at once as one request may carry."""
+    chunk: list[FileJob] = []
+    size = 0
+    for job in jobs:
+        own = len(json.dumps(job.body, default=str))
+        if chunk and (size + own > SENT_BYTES_MAX or len(chunk) == SENT_JOBS_MAX):
+            yield chunk
+            chunk, size = [], 0
+        chunk.append(job)
+        size += own
+    if chunk:
+        yield chunk
+
+
+def _sent(chunk: Sequence[FileJob], jobs: Sequence[FileJob], source: str) -> Job:
+    """The body of one request. `known`: parents that another request brings."""
+    wanted = set[str]().union(*(_parents(job.body) for job in chunk))
+    known = sorted(wanted & {job.body["name"] for job in jobs})
+    return {"jobs": [job.body for job in chunk], "source": source, "known": known}
+
+
+def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
+    """What would change. Raises Failure where a job is wrong, after a line for each."""
+    changes: list[Job] = []
+    errors: list[str] = []
+    for chunk in _chunks(jobs):
+        answer = client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source) | {"dry_run": True}).value
+        changes += answer["changes"]
+        errors += [_said(chunk[error["index"]], error) for error in answer["errors"]]
+    if not errors:
+        return changes
+    for error in errors[: ERRORS_MAX - 1] if len(errors) > ERRORS_MAX else errors[:-1]:
+        click.echo(error, err=True)
+    more = f"{len(errors) - ERRORS_MAX} more jobs are wrong, too" if len(errors) > ERRORS_MAX else errors[-1]
+    raise Failure(f"{more}. Nothing was changed", USAGE)
+
+
+def store(client: Client, jobs: Sequence[FileJob], changes: Sequence[Job], source: str) -> None:
+    """Store the jobs that are not there, or that differ."""
+    changed = {change["name"] for change in changes if change["action"] != "same"}
+    for chunk in _chunks([job for job in jobs if job.body["name"] in changed]):
+        client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source))
+
+
+def _said(job: FileJob, error: Job) -> str:
+    said = f"{job.place(error['field'])}: {error['name'] or 'a job'}: {error['field']}: {error['message']}"
+    return said + (f"{'' if said.endswith('?') else '.'} Try: {error['hint']}" if error["hint"] else "")
+
+
+def _gone(client: Client, jobs: Sequence[FileJob], source: str) -> list[str]:
+    """The jobs of this source that stand in no file, those that run after others first."""
+    made = {job["name"]: job for job in client.get(url_path("export"), {"source": source})}
+    names = {job.body["name"] for job in jobs}
+    return [name for name in reversed(parents_first(made)) if name not in names]
+
+
+def show(screen: Screen, plan: Sequence[Job]) -> None:
+    """Print what changes; nothing of jobs that stay as they are."""
+    for change in plan:
+        if change["action"] == "same":
+            continue
+        click.echo(click.style(change["action"], fg=COLOURS[change["action"]]) + f" {change['name']}")
+        for key, (before, after) in change["fields"].items():
+            for line in _difference(key, before, after):
+                screen.line(f"  {line}")
+
+
+def _difference(key: str, before: Any, after: Any) -> Iterator[str]:
+    """The lines that show how a value changes; of a map only the members that do."""
+    if isinstance(before, dict | None) and isinstance(after, dict | None) and (before or after):
+        old, new = before or {}, after or {}
+        for member in sorted(old.keys() | new.keys()):
+            if old.get(member) != new.get(member):
+                yield from _difference(f"{key}.{member}", old.get(member), new.get(member))
+    elif isinstance(before, str) and isinstance(after, str) and "\n" in before + after:
+        yield f"{key}:"
+        lines = list(difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=1))
+        yield from (f"  {line}" for line in lines[2:] if not line.startswith("@@"))
+    else:
+        yield f"{key}: {_short(before)} -> {_short(after)}"
+
+
+def _short(value: Any) -> str:
+    if value is None:
+        return "(not set)"
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 3] + "..."
+
+
+def summary(plan: Sequence[Job]) -> str:
+    """`2 created, 1 unchanged`."""
+    words = {"create": "created", "change": "changed", "delete": "deleted", "same": "unchanged"}
+    counts = {word: sum(change["action"] == action for change in plan) for action, word in words.items()}
+    return ", ".join(f"{count} {word}" for word, count in counts.items() if count) or "no jobs"
+
+
+EDIT_HEAD = """\
+# The job {name}. What you delete here goes back to its default.
+# Leave the file as it is to change nothing.
+"""
+
+
+@click.command()
+@NAME
+@prints
+@talks
+def edit(client: Client, screen: Screen, name: str) -> None:
+    """Change a job in your editor, as YAML.
+
+    $EDITOR names the editor.
+    """
+    try:
+        etag = client.call("GET", url_path("jobs", name)).headers.get("ETag", "")
+    except Refusal as refusal:
+        raise with_nearest(client, name, refusal) from None
+    [job] = client.get(url_path("export"), {"name": [name]})
+    text = EDIT_HEAD.format(name=name) + yaml_text.write(job)
+    while True:
+        edited = click.edit(text, extension=".yaml")
+        if edited is None or edited == text:
+            raise Failure("nothing was changed", INTERRUPTED)
+        text = edited
+        try:
+            answer = _stored(client, name, text, etag)
+        except Failure as failure:
+            _try_again(failure, name, text)
+            continue
+        screen.data(answer) if screen.as_json else screen.line(f'changed "{name}"')
+        return
+
+
+def _stored(client: Client, name: str, text: str, etag: str) -> Any:
+    jobs = parse("your text", text.encode())
+    if len(jobs) != 1 or jobs[0].body["name"] != name:
+        raise Failure(f"the text must hold the job {name} and no other; a job cannot be renamed", USAGE)
+    planned(client, jobs, "")
+    try:
+        return client.call("PUT", url_path("jobs", name), body=jobs[0].body, headers={"If-Match": etag}).value
+    except Refusal as refusal:
+        raise with_nearest(client, name, refusal) from None
+
+
+def _try_again(failure: Failure, name: str, text: str) -> None:
+    """Ask whether to go on editing. Otherwise keep what was typed, and raise Failure."""
+    click.echo(str(failure), err=True)
+    if sys.stdin.isatty() and click.confirm("edit again?", default=True, err=True):
+        return
+    kept = Path(f"{name}.rejected.yaml")
+    kept.write_text(text, encoding="utf-8")
+    raise Failure(f"the job was not changed. Your text is in {kept}", USAGE)

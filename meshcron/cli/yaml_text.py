@@ -1,0 +1,172 @@
+"""YAML as people write it for jobs: read by the rules of YAML 1.2, with the line of each key.
+
+PyYAML follows YAML 1.1, where `yes` is a boolean and `07:00` is a number. So it only splits the text here, and what a
+plain word means is decided below.
+"""
+
+from __future__ import annotations
+
+import re
+from typing import Any
+
+import yaml
+
+VALUES_MAX = 2_000_000
+"""Values in one file. A few aliases can name billions."""
+
+DEPTH_MAX = 32
+
+TEXT_KEYS = frozenset({"env", "tags", "metadata", "executor_config"})
+"""Keys whose members are texts: a version `1.10` must not become the number 1.1."""
+
+QUOTE_IT = "Put the text in quotes"
+
+_HINTS = (
+    (r"alias|alphabetic or numeric", "Put a schedule that begins with * in quotes"),
+    (r"unknown escape", "Put the text in single quotes, where a backslash is a plain character"),
+    (r"mapping values are not allowed", "Put a text with a colon in quotes"),
+    (r"could not find expected ':'", "Indent all keys of a job alike, and put a colon and a space after each key"),
+    (r"did not find expected", "Indent all keys of a job alike"),
+    (r"expected <block end>", "Indent all keys of a job alike"),
+)
+"""What PyYAML says of the usual slips, and the remedy."""
+
+_NULL = re.compile(r"~|null|Null|NULL|")
+_BOOL = {"true": True, "True": True, "TRUE": True, "false": False, "False": False, "FALSE": False}
+_INT = re.compile(r"[-+]?[0-9]{1,30}")
+_FLOAT = re.compile(r"[-+]?(\.[0-9]{1,30}|[0-9]{1,30}(\.[0-9]{0,30})?)([eE][-+]?[0-9]{1,3})?")
+_STRING = "tag:yaml.org,2002:str"
+
+_Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
+_Dumper: Any = getattr(yaml, "CSafeDumper", yaml.SafeDumper)
+
+Lines = dict[str, int]
+
+
+class YamlError(Exception):
+    """What is wrong in a text, in which line, and the remedy."""
+
+    def __init__(self, line: int, why: str, remedy: str = "") -> None:
+        super().__init__(why)
+        self.line = line
+        self.why = why
+        self.remedy = remedy
+
+
+def read(text: str) -> list[tuple[Any, Lines]]:
+    """Each document of a text, with the line of each key by its dotted path. Raises YamlError."""
+    try:
+        nodes = list(yaml.compose_all(text, Loader=_Loader))
+    except yaml.MarkedYAMLError as error:
+        raise _explained(error, text) from None
+    except yaml.YAMLError as error:  # a control character
+        raise YamlError(1, f"is not YAML: {str(error).splitlines()[0]}", "Remove what no editor shows") from None
+    found = []
+    for node in nodes:
+        reader = _Reader()
+        found.append((reader.value(node, "", 0), reader.lines))
+    return found
+
+
+def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
+    """An error of PyYAML with the usual remedy."""
+    said = " ".join(filter(None, (error.context, error.problem)))
+    mark = error.problem_mark or error.context_mark
+    line = mark.line if mark else 0
+    if "cannot start any token" in said:
+        rest = text.splitlines()[line][mark.column :] if mark else ""
+        remedy = "Indent with spaces, not with tabs" if rest.startswith("\t") else QUOTE_IT
+        return YamlError(line + 1, f"is not YAML: no word can begin with {rest[:1]!r}", remedy)
+    remedy = next((remedy for pattern, remedy in _HINTS if re.search(pattern, said)), "")
+    return YamlError(line + 1, f"is not YAML: {error.problem or said}", remedy)
+
+
+def json_lines(text: str) -> Lines:
+    """The line of each key of a text that is JSON, which is YAML but for its tabs."""
+    try:
+        return read(text.replace("\t", " "))[0][1]
+    except (YamlError, IndexError):
+        return {}
+
+
+class _Reader:
+    """Turns the nodes of one document into values."""
+
+    def __init__(self) -> None:
+        self.lines: Lines = {}
+        self._count = 0
+
+    def value(self, node: yaml.Node | None, path: str, depth: int, *, as_text: bool = False) -> Any:
+        if node is None:
+            return None
+        line = node.start_mark.line + 1
+        self.lines.setdefault(path, line)
+        self._count += 1
+        if self._count > VALUES_MAX or depth > DEPTH_MAX:
+            raise YamlError(line, "there are too many values, or they are nested too deeply", "Use fewer aliases")
+        if isinstance(node, yaml.MappingNode):
+            return self._mapping(node, path, depth)
+        if isinstance(node, yaml.SequenceNode):
+            return [self.value(item, f"{path}.{at}".lstrip("."), depth + 1) for at, item in enumerate(node.value)]
+        return _scalar(node, as_text=as_text)
+
+    def _mapping(self, node: yaml.MappingNode, path: str, depth: int) -> dict[str, Any]:
+        found: dict[str, Any] = {}
+        shared: dict[str, Any] = {}
+        as_text = path.rpartition(".")[2] in TEXT_KEYS
+        for key_node, value_node in node.value:
+            line = key_node.start_mark.line + 1
+            if not isinstance(key_node, yaml.ScalarNode):
+                raise YamlError(line, "a key must be a word", QUOTE_IT)
+            key = str(key_node.value)
+            where = f"{path}.{key}".lstrip(".")
+            if key == "<<" and not key_node.style:
+                for one in value_node.value if isinstance(value_node, yaml.SequenceNode) else [value_node]:
+                    shared = self._shared(one, path, depth) | shared
+                continue
+            if key in found:
+                raise YamlError(line, f"the key {key!r} stands there twice", "Name each key once")
+            self.lines[where] = line
+            found[key] = self.value(value_node, where, depth + 1, as_text=as_text)
+        return shared | found
+
+    def _shared(self, node: yaml.Node, path: str, depth: int) -> dict[str, Any]:
+        value = self.value(node, path, depth + 1)
+        if not isinstance(value, dict):
+            raise YamlError(node.start_mark.line + 1, "<< needs an anchor of keys", "Write it as <<: *defaults")
+        return value
+
+
+def _scalar(node: Any, *, as_text: bool) -> Any:
+    text = str(node.value)
+    if node.style or node.tag == _STRING:
+        return text
+    if _NULL.fullmatch(text):
+        return None
+    if as_text:
+        return text
+    if text in _BOOL:
+        return _BOOL[text]
+    if _INT.fullmatch(text):
+        return int(text)
+    return float(text) if _FLOAT.fullmatch(text) else text
+
+
+def _text(dumper: Any, text: str) -> yaml.ScalarNode:
+    """Several lines stand as they are, below a `|`."""
+    style = "|" if "\n" in text else None
+    node: yaml.ScalarNode = dumper.represent_scalar(_STRING, text, style=style)
+    return node
+
+
+class _OurDumper(_Dumper):  # type: ignore[misc] # chosen above
+    """Writes texts of several lines so that people can read them."""
+
+
+_OurDumper.add_representer(str, _text)
+
+
+def write(value: object) -> str:
+    """A value as YAML, the same text for the same value."""
+    text: str = yaml.dump(value, Dumper=_OurDumper, sort_keys=False, allow_unicode=True, width=10**6)
+    return text

@@ -1,0 +1,120 @@
+"""Applies the pauses of the schedules, on the whole cluster and on machines with a tag."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from meshcron import entries
+from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.state import PAUSED, json_text
+from meshcron.errors import Conflict
+from meshcron.model import HOUR_US, Status
+from meshcron.pauses import Paused
+from meshcron.rows import Drop, MetaRow
+
+PAUSES_MAX = 100
+"""How many pauses may follow each other before the ticks of the first are decided, which takes a second or two."""
+
+TAGS_MAX = 1000
+"""Tags whose machines are paused at one time."""
+
+REMEMBERED_US = HOUR_US
+"""How long the pause of a tag is remembered after its end."""
+
+FAR_WALL_US = 1 << 62
+"""An instant later than any tick."""
+
+PROTOCOL = 3
+"""From this protocol on the log says who paused and until when. Before, rows are those of older agents."""
+
+
+class Pauses:
+    """The cluster is paused by a flag, which one entry sets and another one takes away. The pause of a tag is only a
+    time, which is compared when a tick is decided."""
+
+    def __init__(self, fold: Fold) -> None:
+        self._fold = fold
+        self._state = fold.state
+
+    def pause(self, entry: entries.Pause) -> bool:
+        """Pause the schedules, or let them go on. Answers whether the whole cluster is paused."""
+        if entry.tag:
+            self._pause_tag(entry)
+        elif entry.paused:
+            self._pause_all(entry)
+        else:
+            self._resume_all(entry)
+        self._fold.applied.touched |= set(self._state.jobs)
+        return self._state.paused
+
+    def _pause_all(self, entry: entries.Pause) -> None:
+        """Stop armed executions, and leave running ones alone. A second pause changes only the end of the first."""
+        begins = not self._state.paused
+        if begins:
+            self._state.paused = True
+            self._state.pauses = (*self._undecided_pauses(), (entry.wall_us, 0))
+        if self._state.protocol >= PROTOCOL:
+            self._write_part(Paused("", self._state.pauses[-1][0], entry.until_wall_us, entry.by))
+        part = self._state.paused_parts.get("")
+        for execution in list(self._state.open.values()) if begins else ():
+            if execution.status is Status.ARMED and execution.trigger != "manual":
+                self._fold.ask_stop(execution, kill=False, reason=part.words if part else "")
+        self._write_pauses()
+
+    def _resume_all(self, entry: entries.Pause) -> None:
+        part = self._state.paused_parts.get("")
+        if entry.until_wall_us and (part is None or part.until_wall_us != entry.until_wall_us):
+            raise DecideAgain("the pause has another end by now")
+        if self._state.paused:
+            self._state.paused = False
+            *before, (since, _) = self._state.pauses
+            self._state.pauses = (*before, (since, entry.wall_us))
+        if part is not None:
+            self._drop_part("")
+        self._write_pauses()
+
+    def _pause_tag(self, entry: entries.Pause) -> None:
+        """Raises Conflict where too many tags are paused."""
+        known = self._state.paused_parts
+        for tag, part in list(known.items()):
+            if tag and 0 < part.until_wall_us < entry.wall_us - REMEMBERED_US:
+                self._drop_part(tag)
+        old = known.get(entry.tag)
+        old = old if old and old.covers(entry.wall_us) else None
+        if not entry.paused:
+            if old:
+                self._write_part(replace(old, until_wall_us=entry.wall_us))
+        elif old is None and len(known) >= TAGS_MAX:
+            raise Conflict("tag", f"{TAGS_MAX} tags are paused already", "resume some of them")
+        else:
+            since = old.since_wall_us if old else entry.wall_us
+            self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by))
+
+    def clock_stepped(self, now_wall_us: int) -> None:
+        """The same wall time comes again: what was paused then is not now, but for a pause that goes on."""
+        for part in list(self._state.paused_parts.values()):
+            if part.since_wall_us > now_wall_us:
+                self._write_part(replace(part, since_wall_us=now_wall_us))
+        if self._state.pauses:
+            since = min(self._state.pauses[-1][0], now_wall_us)
+            self._state.pauses = ((since, 0),) if self._state.paused else ()
+            self._write_pauses()
+
+    def _undecided_pauses(self) -> tuple[tuple[int, int], ...]:
+        """The pauses that have swallowed ticks which nobody has decided yet."""
+        if not self._state.pauses:
+            return ()
+        first = min((job.next_wall_us for job in self._state.jobs.values() if job.next_wall_us), default=FAR_WALL_US)
+        return tuple(one for one in self._state.pauses if one[1] >= first)[-PAUSES_MAX:]
+
+    def _write_pauses(self) -> None:
+        instants = " ".join(f"{since} {until}" for since, until in self._state.pauses)
+        self._fold.rows.append(MetaRow("pause", f"{int(self._state.paused)} {instants}".rstrip()))
+
+    def _write_part(self, part: Paused) -> None:
+        self._state.paused_parts[part.tag] = part
+        self._fold.rows.append(MetaRow(PAUSED + part.tag, json_text(part)))
+
+    def _drop_part(self, tag: str) -> None:
+        del self._state.paused_parts[tag]
+        self._fold.rows.append(Drop("meta", (PAUSED + tag,)))

@@ -1,0 +1,44 @@
+"""Which jobs use which secrets, and what of a secret goes to the agents that run them. Nothing is opened here."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+import msgspec
+
+from meshcron.errors import Conflict, InvalidRequest
+from meshcron.model import Job, Resource, ResourceKind, SealedSecret, StoredSecret
+
+Resources = Mapping[tuple[ResourceKind, str], Resource]
+
+NAMES_MAX = 20
+"""How many jobs an error names."""
+
+_stored = msgspec.json.Decoder(StoredSecret)
+
+
+def sealed_for(job: Job, resources: Resources) -> tuple[SealedSecret, ...]:
+    """The secrets of a job as its agents get them. One that was deleted meanwhile is empty, and the run fails."""
+    found = []
+    for name, form in sorted((job.secrets or {}).items()):
+        resource = resources.get(("secret", name))
+        stored = _stored.decode(resource.body) if resource else StoredSecret()
+        key = resources.get(("secret", stored.data_key))
+        found.append(SealedSecret(name, form, stored.sealed, stored.data_key, key.body if key else ""))
+    return tuple(found)
+
+
+def check_stored(job: Job, resources: Resources) -> None:
+    """Raises InvalidRequest where a job names a secret that does not exist."""
+    for name in job.secrets or {}:
+        if ("secret", name) not in resources:
+            raise InvalidRequest(f"secrets.{name}", "there is no such secret", f"meshcron secret set {name}")
+
+
+def check_unused(name: str, jobs: Iterable[Job]) -> None:
+    """Raises Conflict where jobs use a secret. Commands that somebody ran by hand do not count."""
+    users = sorted(job.name for job in jobs if name in (job.secrets or {}) and job.listed)
+    if users:
+        more = f" and {len(users) - NAMES_MAX} more" if len(users) > NAMES_MAX else ""
+        why = f"the secret {name!r} is in use by {', '.join(users[:NAMES_MAX])}{more}"
+        raise Conflict("name", why, "take it out of these jobs first")

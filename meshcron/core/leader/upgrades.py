@@ -1,0 +1,96 @@
+"""Raises the protocol of the cluster: when a request needs a later one, or when all members have spoken it for a while.
+
+The second holds only for a protocol that changes what older entries come to, as no request would ever ask for it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from meshcron import entries
+from meshcron.core.catalog.children import CHILDREN_ARE_TOLD
+from meshcron.core.ledger.interface import Ledger
+from meshcron.core.ledger.voters import log_holders
+from meshcron.core.shared import Shared
+from meshcron.core.turn import Turn
+from meshcron.entries import Entry
+from meshcron.errors import Conflict
+from meshcron.model import Instant
+
+
+class Upgrades:
+    """Knows which protocols the members speak."""
+
+    def __init__(self, shared: Shared) -> None:
+        self._settings = shared.settings
+        self._state = shared.state
+        self._ledger: Ledger = shared.ledger
+        self._ring = shared.ring
+
+    def prepare(self, wanted: Sequence[Entry], now: Instant) -> list[Entry]:
+        """The wanted entries. Where they need a later protocol, the entry that raises it comes first. Raises Conflict,
+        which names the machines to upgrade."""
+        needed = max(self._settings.vocabulary.needs(entry) for entry in wanted)
+        if self._has_parents(wanted) and not self._too_old(CHILDREN_ARE_TOLD, now):
+            needed = max(needed, CHILDREN_ARE_TOLD)
+        if needed <= self._state.protocol:
+            return list(wanted)
+        too_old = self._too_old(needed, now)
+        if too_old and (plain := _plain_pause(wanted)):
+            return plain
+        if names := ", ".join(name for name, heard in too_old.items() if heard):
+            why = f"this needs a newer version of meshcron on {names}"
+            raise Conflict("protocol", why, f"upgrade {names} and start it again; nothing was changed")
+        if names := ", ".join(too_old):
+            why = f"this needs a newer version of meshcron everywhere, and {names} cannot be asked"
+            gone = "where a machine is gone for good: meshcron members rm NAME"
+            raise Conflict("protocol", why, f"start {names}, or {gone}; nothing was changed")
+        return [entries.ProtocolVersion(needed), *wanted]
+
+    def _has_parents(self, wanted: Sequence[Entry]) -> bool:
+        """Whether a job is stored that runs after another one. That works in every protocol, but only a later one tells
+        the job of its parent. So the cluster speaks that one as soon as all members can."""
+        if self._settings.vocabulary.protocol < CHILDREN_ARE_TOLD or self._state.protocol >= CHILDREN_ARE_TOLD:
+            return False
+        return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
+
+    def watch(self, turn: Turn) -> None:
+        """Raise the protocol by itself, once every member has been heard for long enough and speaks it. An agent of an
+        older release that joins later is refused, so a member that is away is waited for."""
+        wanted, now_us = self._settings.vocabulary.unasked, turn.now.boot_us
+        if self._state.protocol >= wanted or not self._ledger.can_propose(now_us):
+            return
+        others = [one.node_id for one in self._state.members.values() if one.node_id != self._settings.node_id]
+        if now_us - self._ring.started_boot_us >= self._settings.timing.agreed_us and all(
+            self._ring.stable_us(node_id, now_us) >= self._settings.timing.agreed_us
+            and (beat := self._ring.beat_of(node_id)) is not None
+            and beat.profile.protocol >= wanted
+            for node_id in others
+        ):
+            self._ledger.propose(entries.ProtocolVersion(wanted), turn)
+
+    def _too_old(self, needed: int, now: Instant) -> dict[str, bool]:
+        """The names of the members that do not speak a protocol, or that hold the log and cannot be asked, and whether
+        each is heard."""
+        members = sorted(self._state.members.values(), key=lambda member: member.name)
+        holders = log_holders(members, self._ledger.voters, self._ring.failed)
+        found: dict[str, bool] = {}
+        for member in members:
+            if member.node_id == self._settings.node_id:
+                continue
+            beat = self._ring.beat_of(member.node_id)
+            if beat is not None and self._ring.is_heard(member.node_id, now.boot_us):
+                if beat.profile.protocol < needed:
+                    found[member.name] = True
+            elif member.node_id in holders:
+                found[member.name] = False
+        return found
+
+
+def _plain_pause(wanted: Sequence[Entry]) -> list[Entry]:
+    """A pause of the whole cluster without the name of who asked, as agents of any age understand it. [] = something
+    else is wanted."""
+    plain = [replace(entry, by="") for entry in wanted if isinstance(entry, entries.Pause)]
+    return [*plain] if plain and not any(one.tag or one.until_wall_us for one in plain) else []

@@ -1,0 +1,68 @@
+"""Holds the outcomes of this agent's executions until the leader has acknowledged them."""
+
+from __future__ import annotations
+
+from collections import OrderedDict
+from itertools import islice
+
+from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
+from meshcron.messages import ResultItem
+from meshcron.model import SECOND_US
+
+RESEND_US = SECOND_US
+"""How long an outcome waits for its acknowledgement before it is sent again."""
+
+OUTCOMES_PER_MESSAGE = 200
+"""The most outcomes in one message. The leader commits them in a few milliseconds."""
+
+ANSWER_US = SECOND_US // 10
+"""How long new outcomes wait for the acknowledgement of those that were sent before, so that many leave together. A
+leader acknowledges nothing of an execution that belongs to another agent, so they never wait for longer."""
+
+
+class Outbox:
+    """The outcomes that are durable here, in the order in which they are sent."""
+
+    def __init__(self) -> None:
+        self._waiting: OrderedDict[str, ResultItem] = OrderedDict()
+        """Outcomes to send next, for the first time or again."""
+        self._sent: OrderedDict[str, tuple[int, ResultItem]] = OrderedDict()
+        """Outcomes that were sent and not acknowledged, the oldest first, and when each was sent."""
+        self._last: set[str] = set()
+        """The outcomes of the last message that are not acknowledged yet."""
+        self._last_boot_us = 0
+
+    def __len__(self) -> int:
+        return len(self._waiting) + len(self._sent)
+
+    def put(self, item: ResultItem) -> None:
+        self._waiting[item.execution_id] = item
+
+    def acknowledged(self, execution_id: str) -> None:
+        self._waiting.pop(execution_id, None)
+        self._sent.pop(execution_id, None)
+        self._last.discard(execution_id)
+
+    def next_wakeup(self) -> int | None:
+        """The time of the next message, on the clock that counts suspension."""
+        if self._waiting:
+            return self._last_boot_us + ANSWER_US if self._last else 0
+        if self._sent:
+            return next(iter(self._sent.values()))[0] + RESEND_US
+        return None
+
+    def take(self, now_boot_us: int) -> tuple[ResultItem, ...]:
+        """The outcomes of the next message, or nothing where none may leave now."""
+        while self._sent and next(iter(self._sent.values()))[0] + RESEND_US <= now_boot_us:
+            execution_id, (_, item) = self._sent.popitem(last=False)
+            self._waiting[execution_id] = item
+            self._last.discard(execution_id)
+        if not self._waiting or (self._last and now_boot_us < self._last_boot_us + ANSWER_US):
+            return ()
+        oldest = islice(self._waiting.values(), OUTCOMES_PER_MESSAGE)
+        some = next(pieces(oldest, json_bytes, MESSAGE_ITEMS_BYTES))
+        for item in some:
+            del self._waiting[item.execution_id]
+            self._sent[item.execution_id] = now_boot_us, item
+        self._last, self._last_boot_us = {item.execution_id for item in some}, now_boot_us
+        return tuple(some)

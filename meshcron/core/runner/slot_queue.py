@@ -1,0 +1,83 @@
+"""Keeps the accepted executions in order: first they wait for their due time, then for a free slot."""
+
+from __future__ import annotations
+
+import heapq
+from collections import OrderedDict
+from collections.abc import Iterator, Mapping
+
+from meshcron.core.runner.execution import Seen
+from meshcron.messages import AGENT_WAS_AWAY, Order
+
+GIVEN_UP_PER_TURN = 200
+"""How many executions that have waited for too long end in one turn, so that no turn of the loop takes over 20 ms."""
+
+
+class SlotQueue:
+    """The executions of this agent that wait. All times are in cluster time."""
+
+    def __init__(self, seen: Mapping[str, Seen], incarnation: int) -> None:
+        """`seen`: what this agent knows of each execution. `incarnation`: the number of this start."""
+        self._seen = seen
+        self._incarnation = incarnation
+        self._due: list[tuple[int, str]] = []
+        self._waiting: OrderedDict[str, int] = OrderedDict()
+        """Executions that are due and have no slot yet, in the order of their due times, and since when each has
+        waited."""
+        self._given_up: list[tuple[int, str]] = []
+        """(time, execution id): until when each of them waits."""
+
+    def __len__(self) -> int:
+        """How many executions wait for a slot."""
+        return len(self._waiting)
+
+    def add(self, due_cluster_us: int, execution_id: str) -> None:
+        heapq.heappush(self._due, (due_cluster_us, execution_id))
+
+    def next_cluster_us(self) -> int | None:
+        """When the next execution is due, or has waited for too long."""
+        while self._given_up and self._given_up[0][1] not in self._waiting:
+            heapq.heappop(self._given_up)
+        return min((heap[0][0] for heap in (self._due, self._given_up) if heap), default=None)
+
+    def fall_due(self, cluster_us: int) -> None:
+        """Let the executions that are due wait for a slot."""
+        while self._due and self._due[0][0] <= cluster_us:
+            self._wait(heapq.heappop(self._due)[1], cluster_us)
+
+    def _wait(self, execution_id: str, cluster_us: int) -> None:
+        """An execution is due, and waits for a slot. After a restart it may wait until start_by only; the start that
+        accepted it may let it wait for longer."""
+        seen = self._seen.get(execution_id)
+        if seen is None or seen.state != "accepted" or seen.order is None:
+            return
+        until = seen.order.start_by_cluster_us
+        if seen.incarnation == self._incarnation:
+            until = max(until, seen.order.wait_until_cluster_us)
+        self._waiting[execution_id] = cluster_us
+        heapq.heappush(self._given_up, (until, execution_id))
+
+    def give_up(self, cluster_us: int) -> Iterator[tuple[Seen, str]]:
+        """The executions that have waited for too long, and why, whether or not a slot is free by now."""
+        for _ in range(GIVEN_UP_PER_TURN):
+            if not self.is_late(cluster_us):
+                return
+            until, execution_id = heapq.heappop(self._given_up)
+            seen = self._seen.get(execution_id)
+            if seen is None or execution_id not in self._waiting:
+                continue
+            waited_here = self._waiting.pop(execution_id) <= until and seen.incarnation == self._incarnation
+            if seen.state == "accepted":
+                yield seen, "late: no free slot in time" if waited_here else AGENT_WAS_AWAY
+
+    def is_late(self, cluster_us: int) -> bool:
+        """Whether `give_up` has more to do."""
+        return bool(self._given_up) and self._given_up[0][0] <= cluster_us
+
+    def take(self) -> tuple[Seen, Order] | None:
+        """The next execution to start; None = no other one waits for a slot."""
+        while self._waiting:
+            seen = self._seen.get(self._waiting.popitem(last=False)[0])
+            if seen is not None and seen.state == "accepted" and seen.order is not None:
+                return seen, seen.order
+        return None

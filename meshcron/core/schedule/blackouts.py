@@ -1,0 +1,116 @@
+"""Reads the windows in which a job does not run, such as `Mon-Fri 08:00-18:00`, and finds their ends. Pure."""
+
+from __future__ import annotations
+
+import re
+from dataclasses import dataclass
+from datetime import date
+from functools import lru_cache
+
+from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
+from meshcron.errors import InvalidRequest
+
+SECOND_US = 1_000_000
+
+WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+
+EXAMPLES = "Mon-Fri 08:00-18:00, 22:00-06:00 or 2026-12-24..2027-01-02"
+
+_EPOCH = date(1970, 1, 1).toordinal()
+_THURSDAY = 3
+"""The weekday of 1970-01-01, where Monday is 0."""
+
+_TIMES = re.compile(r"(.*?)\s*\b(\d{1,2}):(\d\d)-(\d{1,2}):(\d\d)", re.ASCII)
+_DATES = re.compile(r"(\d{4}-\d\d-\d\d)(?:(?:\.\.|-|/)(\d{4}-\d\d-\d\d))?", re.ASCII)
+_JOINTS = re.compile(r"\s*(\.\.|[-,/])\s*")
+_DASHES = str.maketrans("\u2013\u2014\u2212", "---")
+
+
+@dataclass(frozen=True, slots=True)
+class Window:
+    """A window on each of its days. One that ends at an earlier time than it begins lasts into the next day."""
+
+    weekdays: frozenset[int]
+    first: int
+    last: int
+    """Days since 1970-01-01, both included."""
+    begin: int
+    end: int
+    """Seconds since midnight, by the wall clock."""
+
+    def end_at(self, reading: int) -> int | None:
+        """The reading at which the window around this one ends; None = this reading is in no window."""
+        day, second = divmod(reading, DAY_S)
+        if self.begin < self.end:
+            return day * DAY_S + self.end if self._is_on(day) and self.begin <= second < self.end else None
+        if self._is_on(day) and second >= self.begin:
+            return (day + 1) * DAY_S + self.end
+        return day * DAY_S + self.end if self._is_on(day - 1) and second < self.end else None
+
+    def _is_on(self, day: int) -> bool:
+        return self.first <= day <= self.last and (day + _THURSDAY) % 7 in self.weekdays
+
+
+def blackout_end(texts: tuple[str, ...], timezone: str, wall_us: int) -> tuple[str, int] | None:
+    """The window of a job that an instant lies in, and the first instant after it; None = it lies in none."""
+    instant, clock = wall_us // SECOND_US, wall_clock(timezone or "UTC")
+    reading = clock.reading(instant)
+    for text in texts:
+        end = read_window(text).end_at(reading)
+        if end is not None:
+            return text, max(clock.near(end).first(end), instant + 1) * SECOND_US
+    return None
+
+
+@lru_cache(maxsize=4096)
+def read_window(text: str) -> Window:
+    """Read a window: days, times, or both. Raises InvalidRequest for the field `blackout`."""
+    words = _JOINTS.sub(r"\1", text.translate(_DASHES).strip())
+    times = _TIMES.fullmatch(words)
+    days = times[1] if times else words
+    begin, end = (_seconds(times[2], times[3], text), _seconds(times[4], times[5], text)) if times else (0, DAY_S)
+    if begin == end or not words:
+        raise _wrong(text, "is no time at all" if words else "is empty")
+    if dates := _DATES.fullmatch(days):
+        first, last = _day(dates[1], text), _day(dates[2] or dates[1], text)
+        if last < first:
+            raise _wrong(text, "ends before it begins")
+        return Window(frozenset(range(7)), first, last, begin, end)
+    return Window(_weekdays(days, text), 0, 1 << 62, begin, end)
+
+
+def _weekdays(words: str, text: str) -> frozenset[int]:
+    if not words:
+        return frozenset(range(7))
+    found: set[int] = set()
+    for part in words.lower().split(","):
+        first, dash, last = part.partition("-")
+        begin = _weekday(first, text)
+        length = (_weekday(last, text) - begin) % 7 if dash else 0
+        found |= {(begin + at) % 7 for at in range(length + 1)}
+    return frozenset(found)
+
+
+def _weekday(word: str, text: str) -> int:
+    found = [at for at, name in enumerate(WEEKDAYS) if len(word) >= 2 and name.startswith(word)]
+    if len(found) != 1:
+        raise _wrong(text, f"has {word[:20]!a} where a day of the week should be" if word else "lacks a day")
+    return found[0]
+
+
+def _seconds(hour: str, minute: str, text: str) -> int:
+    second = int(hour) * 3600 + int(minute) * 60
+    if int(minute) > 59 or second > DAY_S:
+        raise _wrong(text, f"has no such time of day as {hour}:{minute}")
+    return second
+
+
+def _day(word: str, text: str) -> int:
+    try:
+        return date.fromisoformat(word).toordinal() - _EPOCH
+    except ValueError:
+        raise _wrong(text, f"has no such day as {word}") from None
+
+
+def _wrong(text: str, why: str) -> InvalidRequest:
+    return InvalidRequest("blackout", f"{text[:60]!a} {why}", f"such as {EXAMPLES}")

@@ -1,0 +1,374 @@
+"""Reads the fields of a cron expression, and writes the patterns that croniter searches for (schedule.py).
+
+croniter has readings of its own: `7-7` is every minute, `*/1` restricts a day, and `R` is random. It also differs in
+ranges that run backward, in `#` beside another day field, and in `L` beside days. The patterns hold none of these.
+"""
+
+from __future__ import annotations
+
+import re
+from calendar import monthrange
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from datetime import date
+from functools import lru_cache
+from hashlib import blake2b
+from typing import NoReturn
+
+from meshcron.errors import InvalidSchedule
+
+# The greatest length of the shorter months. A day of month above it never comes.
+_LONGEST_MONTH = {2: 29, 4: 30, 6: 30, 9: 30, 11: 30}
+
+
+@dataclass(frozen=True, slots=True)
+class Field:
+    """A field's name and numbers. `names[i]` stands for low + i. `top` is the highest number that may be written: 7
+    means Sunday, as 0 does. `spread_high` is the highest one that a plain `H` becomes: every month has a day 28."""
+
+    noun: str
+    low: int
+    high: int
+    top: int
+    spread_high: int
+    names: tuple[str, ...] = ()
+
+    @property
+    def size(self) -> int:
+        return self.high - self.low + 1
+
+    @property
+    def hint(self) -> str:
+        return f"{self.low}-{self.top}" + (f" or {self.names[0]}-{self.names[-1]}" if self.names else "")
+
+
+_MONTHS = ("JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC")
+_WEEKDAYS = ("SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT")
+
+SECOND = Field("second", 0, 59, 59, 59)
+MINUTE = Field("minute", 0, 59, 59, 59)
+HOUR = Field("hour", 0, 23, 23, 23)
+DAY = Field("day of month", 1, 31, 31, 28)
+MONTH = Field("month", 1, 12, 12, 12, _MONTHS)
+WEEKDAY = Field("day of week", 0, 6, 7, 6, _WEEKDAYS)
+FIELDS = (SECOND, MINUTE, HOUR, DAY, MONTH, WEEKDAY)
+
+
+@dataclass(frozen=True, slots=True)
+class CronPart:
+    """One item of a field's list. `text` is its plain spelling. Read again, it gives the same part.
+
+    `ordinal`: the n of `FRI#n`, or `L` for the last such weekday of the month, or for the last day of the month.
+    """
+
+    text: str
+    values: tuple[int, ...] = ()
+    wildcard: bool = False
+    stepped: bool = False
+    ordinal: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class CronFields:
+    """The six fields of a cron expression, seconds first."""
+
+    second: tuple[CronPart, ...]
+    minute: tuple[CronPart, ...]
+    hour: tuple[CronPart, ...]
+    day: tuple[CronPart, ...]
+    month: tuple[CronPart, ...]
+    weekday: tuple[CronPart, ...]
+    starred: bool = field(default=False, compare=False, kw_only=True)
+    """The text of a day field begins with `*`. The plain spelling may lose that: `*/7` as day of week is `0`."""
+
+    @property
+    def text(self) -> str:
+        """The plain spelling of all six fields, with `H` resolved. It means the same in every job on every agent."""
+        fields = (self.second, self.minute, self.hour, self.day, self.month, self.weekday)
+        return " ".join(",".join(part.text for part in field) for field in fields)
+
+    @property
+    def fixed_time(self) -> bool:
+        """Whether hour and minute have neither a wildcard nor a step. `*/24` counts as no step: it is hour 0."""
+        return not any(part.wildcard or part.stepped for part in self.minute + self.hour)
+
+    @property
+    def crontab_days_differ(self) -> bool:
+        """Whether cron would run this on other days. If a day field begins with `*`, cron wants both day fields to
+        match."""
+        return self.starred and not (self.day[0].wildcard or self.weekday[0].wildcard)
+
+    def has_day(self, date: date) -> bool:
+        """Whether both day fields match a date."""
+        last = monthrange(date.year, date.month)[1]
+        if date.day not in _values(self.day) and not (date.day == last and any(part.ordinal for part in self.day)):
+            return False
+        ordinals = {"", str((date.day + 6) // 7), "L" if date.day + 7 > last else ""}
+        weekday = date.isoweekday() % 7
+        return any(weekday in part.values and part.ordinal in ordinals for part in self.weekday)
+
+    def patterns(self) -> tuple[str, ...]:
+        """The patterns that croniter searches for, seconds last. The earliest match counts. Without any pattern, the
+        schedule never fires.
+
+        There are several patterns where day of month and day of week are both restricted, as a day needs to match only
+        one of them (crontab(5)), and where `L` stands beside other days. `*`, `?` and `*/1` do not restrict a field;
+        `*/2` and `1-31` do, as in Dkron.
+        """
+        by_day, by_weekday = not self.day[0].wildcard, not self.weekday[0].wildcard
+        return self._patterns(by_day=by_day or not by_weekday, by_weekday=by_weekday)
+
+    def wider_patterns(self) -> tuple[str, ...]:
+        """The patterns where a day must match both day fields. They search for the field that leaves fewer days, and
+        `has_day` tells which of those match the other field, too."""
+        by_weekday = any(part.ordinal for part in self.weekday)
+        if not any(_may_fall_on(part, self.day) for part in self.weekday):
+            return ()
+        return self._patterns(by_day=not by_weekday, by_weekday=by_weekday)
+
+    def _patterns(self, *, by_day: bool, by_weekday: bool) -> tuple[str, ...]:
+        days = [(pattern, "*") for pattern in self._day_patterns()] if by_day else []
+        weekdays = [("*", _weekday_pattern(self.weekday))] if by_weekday else []
+        clock = " ".join((_values_pattern(MINUTE, self.minute), _values_pattern(HOUR, self.hour)))
+        month, second = _values_pattern(MONTH, self.month), _values_pattern(SECOND, self.second)
+        return tuple(f"{clock} {day} {month} {weekday} {second}" for day, weekday in days + weekdays)
+
+    def _day_patterns(self) -> list[str]:
+        """The patterns for the day of month: one for plain days, if any month has them, and one for `L`. In one
+        pattern, croniter would count `L` as one more day, and take `2-31,L` for every day."""
+        first = min(_values(self.day), default=DAY.high + 1)
+        comes = any(first <= _LONGEST_MONTH.get(month, DAY.high) for month in _values(self.month))
+        plain = [_values_pattern(DAY, self.day)] if comes else []
+        return plain + ["l"] * any(part.ordinal for part in self.day)
+
+
+def _may_fall_on(weekday: CronPart, days: Sequence[CronPart]) -> bool:
+    """Whether this weekday can fall on one of these days: a second Friday is one of the days 8 to 14."""
+    if not weekday.ordinal:
+        return True
+    first = 22 if weekday.ordinal == "L" else 7 * int(weekday.ordinal) - 6
+    last = 31 if weekday.ordinal == "L" else first + 6
+    return last >= 28 if any(day.ordinal for day in days) else any(first <= day <= last for day in _values(days))
+
+
+def _values(parts: Sequence[CronPart]) -> set[int]:
+    return {value for part in parts for value in part.values}
+
+
+def _values_pattern(field: Field, parts: Sequence[CronPart]) -> str:
+    values = _values(parts)
+    return "*" if len(values) == field.size else ",".join(map(str, sorted(values)))
+
+
+def _weekday_pattern(parts: Sequence[CronPart]) -> str:
+    """The pattern for the day of week. croniter refuses FRI beside MON#1, so all five Fridays are listed."""
+    nth = [part.text for part in parts if part.ordinal]
+    plain = _values([part for part in parts if not part.ordinal])
+    if not nth:
+        return _values_pattern(WEEKDAY, parts)
+    return ",".join(nth + [f"{value}#{count}" for value in sorted(plain) for count in range(1, 6)])
+
+
+_WORD = re.compile(r"[^ \t]+")
+_NUMBER = re.compile(r"[0-9]+")
+_SPREAD = re.compile(r"[Hh~](?:\(([^()-]*)-([^()-]*)\))?")
+_LAST_WEEKDAY = re.compile(r"[Ll]([0-9A-Za-z]+)|([0-9]+|[A-Za-z]{3})[Ll]")
+_NEAREST_WEEKDAY = re.compile(r"[0-9]*[Ww][0-9]*|[Ll][Ww]|[Ww][Ll]")
+
+_SHOWN_CHARACTERS_MAX = 40
+
+# Most schedules have the same few fields. As they are kept, a schedule is read in 15 us instead of 50. The longest take
+# 30 kB.
+_FIELDS_KEPT_MAX = 512
+
+
+@dataclass(frozen=True, slots=True)
+class CronToken:
+    """A piece of the schedule's text, and the column where it begins, counted from 1."""
+
+    text: str
+    column: int
+
+    def split(self, mark: str) -> list[CronToken]:
+        tokens, column = [], self.column
+        for piece in self.text.split(mark):
+            tokens.append(CronToken(piece, column))
+            column += len(piece) + 1
+        return tokens
+
+    def refuse(self, why: str, hint: str = "") -> NoReturn:
+        raise InvalidSchedule(why, hint, self.column)
+
+    @property
+    def shown(self) -> str:
+        long = len(self.text) > _SHOWN_CHARACTERS_MAX
+        return self.text[:_SHOWN_CHARACTERS_MAX] + "..." if long else self.text
+
+
+def read_fields(text: str, column: int = 1, *, name: str = "") -> CronFields:
+    """Read five fields as in crontab(5), or six with seconds first. `column`: where `text` begins in the schedule.
+    `name`: the job's name, for `H`. Raises InvalidSchedule with the column of the first fault."""
+    words = [CronToken(match.group(), column + match.start()) for match in _WORD.finditer(text)]
+    if not 5 <= len(words) <= 6:
+        _refuse_count(words, column + len(text))
+    if len(words) == 5:
+        words.insert(0, CronToken("0", column))
+    starred = any(words[FIELDS.index(field)].text.startswith(("*", "?")) for field in (DAY, WEEKDAY))
+    return CronFields(
+        *(_read_field(field, word, name) for field, word in zip(FIELDS, words, strict=True)), starred=starred
+    )
+
+
+def _refuse_count(words: list[CronToken], end: int) -> NoReturn:
+    hint = "minute hour day-of-month month day-of-week; a sixth field, the seconds, goes first"
+    if len(words) == 7:
+        words[6].refuse("a seventh field, the year, is not known here", hint)
+    at = words[6] if len(words) > 6 else CronToken("", end)
+    at.refuse(f"5 or 6 fields are needed, not {len(words)}", hint)
+
+
+def _read_field(field: Field, word: CronToken, name: str) -> tuple[CronPart, ...]:
+    try:
+        return _read_common(field, word.text)
+    except InvalidSchedule:
+        return _read_list(field, word, name)  # again: the error needs the column, and `H` the name
+
+
+@lru_cache(maxsize=_FIELDS_KEPT_MAX)
+def _read_common(field: Field, text: str) -> tuple[CronPart, ...]:
+    return _read_list(field, CronToken(text, 1), "")
+
+
+def _read_list(field: Field, word: CronToken, name: str) -> tuple[CronPart, ...]:
+    """The items of a field, each once. A wildcard stands alone, as the others add nothing to it."""
+    parts = tuple(dict.fromkeys(_read_part(field, item, name) for item in word.split(",")))
+    return next(((part,) for part in parts if part.wildcard), parts)
+
+
+def _read_part(field: Field, item: CronToken, name: str) -> CronPart:
+    base, *steps = item.split("/")
+    if not base.text:
+        item.refuse(f"an empty item in the field {field.noun}", field.hint)
+    if len(steps) > 1:
+        steps[1].refuse("a second step in one item", "one / an item, such as */5")
+    step = _read_step(field, steps[0]) if steps else 0
+    if base.text in ("*", "?"):
+        return _stretch(field, field.low, field.high, step or 1, star=True)
+    if base.text[0] in "Hh~":
+        return _read_spread(field, base, step, name)
+    special = _read_special(field, base)
+    if special is not None:
+        if steps:
+            steps[0].refuse(f"{base.shown} takes no step")
+        return special
+    if "-" in base.text:
+        return _stretch(field, *_read_range(field, base), step or 1)
+    value = _read_value(field, base)
+    return _stretch(field, value, max(value, field.high) if step else value, step or 1)
+
+
+def _read_step(field: Field, token: CronToken) -> int:
+    if not _NUMBER.fullmatch(token.text):
+        token.refuse(f"the step {token.shown!r} of the field {field.noun} is no number", f"1-{field.size}")
+    step = int(token.text)
+    if step == 0:
+        token.refuse("a step of 0 never moves on", f"1-{field.size}")
+    if step > field.size:
+        token.refuse(f"the step {token.shown} is above {field.size}, the whole field {field.noun}", f"1-{field.size}")
+    return step
+
+
+def _stretch(field: Field, low: int, high: int, step: int, *, star: bool = False) -> CronPart:
+    """The numbers from low to high in steps. Plainly spelt, a single number stands alone, and Sunday is 0."""
+    if field is WEEKDAY and high > field.high and low == field.low:
+        high = field.high
+    numbers = range(low, high + 1, step)
+    if len(numbers) == 1:
+        number = low % 7 if field is WEEKDAY else low
+        return CronPart(str(number), (number,))
+    values = tuple(number % 7 for number in numbers) if field is WEEKDAY else tuple(numbers)
+    text = "*" if star else f"{low}-{high}"
+    return CronPart(text if step == 1 else f"{text}/{step}", values, wildcard=star and step == 1, stepped=step > 1)
+
+
+def _read_range(field: Field, base: CronToken) -> tuple[int, int]:
+    ends = base.split("-")
+    if len(ends) > 2:
+        ends[2].refuse("a second - in one range", field.hint)
+    first, last = ends
+    if field is DAY and last.text in ("L", "l"):
+        return _read_value(field, first), field.high  # up to the last day of each month: later ones never come
+    low, high = _read_value(field, first), _read_value(field, last)
+    if field is WEEKDAY and low > 0 and last.text.upper() == "SUN":
+        high = field.top  # SAT-SUN: a week that ends with Sunday
+    if low > high:
+        rest = f",{field.low}-{high}" if high > field.low else f",{high}"
+        base.refuse(f"the range {base.shown} runs backward", f"write {low}-{field.top}{rest}")
+    return low, high
+
+
+def _read_value(field: Field, token: CronToken) -> int:
+    text = token.text.upper()
+    if text in field.names:
+        return field.low + field.names.index(text)
+    if not _NUMBER.fullmatch(text):
+        if text == "R" or text.startswith("R("):
+            token.refuse("R is random: agents would disagree", "H spreads jobs by their names")
+        token.refuse(f"{token.shown!r} is no {field.noun}", field.hint)
+    value = int(text)
+    if value > field.top:
+        token.refuse(f"{field.noun} {token.shown} is above {field.top}", field.hint)
+    if value < field.low:
+        token.refuse(f"{field.noun} {token.shown} is below {field.low}", field.hint)
+    return value
+
+
+def _read_special(field: Field, base: CronToken) -> CronPart | None:
+    """Read `L` as a day of month, or `FRI#2`, `L5` or `5L` as a day of week; None = the item is none of these."""
+    if field is DAY:
+        if _NEAREST_WEEKDAY.fullmatch(base.text):
+            base.refuse("W, the nearest weekday, is not known here", "1-31, or L for the last day of the month")
+        return CronPart("L", ordinal="L") if base.text in ("L", "l") else None
+    if field is not WEEKDAY:
+        return None
+    if "#" in base.text:
+        return _read_nth(base)
+    if base.text in ("L", "l"):
+        base.refuse("L alone is no day of week", "L5 is the last Friday of the month")
+    last = _LAST_WEEKDAY.fullmatch(base.text)
+    if last is None:
+        return None
+    group = 1 if last.group(1) else 2
+    weekday = _read_value(field, CronToken(last.group(group), base.column + last.start(group))) % 7
+    return CronPart(f"L{weekday}", (weekday,), ordinal="L")
+
+
+def _read_nth(base: CronToken) -> CronPart:
+    day, nth, *more = base.split("#")
+    if more or nth.text not in ("1", "2", "3", "4", "5"):
+        nth.refuse(f"{base.shown!r}: after # comes which one of the month", "1-5, such as FRI#2")
+    weekday = _read_value(WEEKDAY, day) % 7
+    return CronPart(f"{weekday}#{nth.text}", (weekday,), ordinal=nth.text)
+
+
+def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPart:
+    """Read `H` or `H(0-29)`, with or without a step. The job's name decides the number, or where the steps begin."""
+    match = _SPREAD.fullmatch(base.text)
+    if match is None:
+        base.refuse(f"{base.shown!r} is no {field.noun}", "H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H")
+    if not name:
+        base.refuse(f"{base.text[0]} spreads jobs by their names, and there is no name here", "give the job's name")
+    low, high = field.low, field.high if step else field.spread_high
+    if match.group(1) is not None:
+        start = base.column + match.start(1)
+        low, high = _read_range(field, CronToken(base.text[match.start(1) : match.end(2)], start))
+    width = min(step, high - low + 1, field.spread_high) if step else high - low + 1
+    first = low + _hash(name, field) % width
+    whole = step == 1 and match.group(1) is None
+    return _stretch(field, first, high if step else first, step or 1, star=whole)
+
+
+def _hash(name: str, field: Field) -> int:
+    """A number from a job's name and a field's noun. It must be the same in all versions, or jobs would move."""
+    text = f"{name}\0{field.noun}".encode("utf-8", "surrogatepass")
+    return int.from_bytes(blake2b(text, digest_size=8).digest(), "big")

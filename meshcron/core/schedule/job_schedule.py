@@ -1,0 +1,101 @@
+"""The ticks of a job: those of its schedule, only in every second week (`weeks`), or a bit later (`jitter`)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from hashlib import sha256
+
+from meshcron.core.schedule.schedule import Schedule, parse
+from meshcron.core.schedule.schedule_forms import period_words
+from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
+from meshcron.model import SECOND_US, Job
+
+WEEK_DAYS = 7
+_THURSDAY = 3
+"""The weekday of 1970-01-01, where Monday is 0."""
+
+_WEEKS_MAX = 1000
+"""So many weeks that do not count are passed in one search. A schedule with fewer ticks has none."""
+
+
+def job_schedule(job: Job, anchor_us: int) -> Schedule:
+    """The schedule of a job that was created at `anchor_us`. Raises InvalidSchedule."""
+    found = parse(
+        job.schedule, timezone=job.timezone, name=job.name, anchor_us=anchor_us, crontab_days=job.crontab_days
+    )
+    about = found.text, found.timezone, found.kind, found.follows_wall_clock
+    if job.weeks > 1:
+        day = wall_clock(found.timezone).reading(job.starts_at_wall_us // SECOND_US) // DAY_S
+        found = EveryFewWeeks(*about, found, job.weeks, day - (day + _THURSDAY) % WEEK_DAYS)
+    return Later(*about, found, job.jitter, job.name) if job.jitter else found
+
+
+@dataclass(frozen=True, slots=True)
+class EveryFewWeeks(Schedule):
+    """The ticks of every n-th week. `monday`: the first day of a week that counts, in days since 1970-01-01."""
+
+    inner: Schedule
+    weeks: int
+    monday: int
+
+    def next_after(self, wall_us: int) -> int | None:
+        tick = self.inner.next_after(wall_us)
+        for _ in range(_WEEKS_MAX):
+            if tick is None or (since := self._days_since_monday(tick)) < WEEK_DAYS:
+                return tick
+            tick = self.inner.next_after(self._midnight(tick, self.weeks * WEEK_DAYS - since) - 1)
+        return None
+
+    def latest_before(self, wall_us: int, after_us: int) -> int | None:
+        tick = self.inner.latest_before(wall_us, after_us)
+        for _ in range(_WEEKS_MAX):
+            if tick is None or (since := self._days_since_monday(tick)) < WEEK_DAYS:
+                return tick
+            tick = self.inner.latest_before(self._midnight(tick, WEEK_DAYS - since) - 1, after_us)
+        return None
+
+    def describe(self) -> str:
+        return f"{self.inner.describe()}, every {self.weeks} weeks"
+
+    def _days_since_monday(self, tick: int) -> int:
+        """How many days ago the last week that counts began."""
+        day = wall_clock(self.timezone).reading(tick // SECOND_US) // DAY_S
+        return (day - self.monday) % (self.weeks * WEEK_DAYS)
+
+    def _midnight(self, tick: int, days: int) -> int:
+        """The instant at which the day so many days from a tick begins."""
+        clock = wall_clock(self.timezone)
+        reading = (clock.reading(tick // SECOND_US) // DAY_S + days) * DAY_S
+        return clock.near(reading).first(reading) * SECOND_US
+
+
+@dataclass(frozen=True, slots=True)
+class Later(Schedule):
+    """Ticks that come later by up to `jitter_us`, and before the next one. Every agent computes the same delay."""
+
+    inner: Schedule
+    jitter_us: int
+    name: str
+
+    def next_after(self, wall_us: int) -> int | None:
+        last = self.inner.latest_before(wall_us, wall_us - self.jitter_us - 1)
+        if last is not None and (delayed := self._delayed(last)) > wall_us:
+            return delayed
+        tick = self.inner.next_after(wall_us)
+        return None if tick is None else self._delayed(tick)
+
+    def latest_before(self, wall_us: int, after_us: int) -> int | None:
+        tick = self.inner.latest_before(wall_us, after_us - self.jitter_us)
+        if tick is not None and self._delayed(tick) > wall_us:
+            tick = self.inner.latest_before(tick - 1, after_us - self.jitter_us)
+        delayed = None if tick is None else self._delayed(tick)
+        return delayed if delayed is not None and delayed > after_us else None
+
+    def describe(self) -> str:
+        return f"{self.inner.describe()}, up to {period_words(self.jitter_us).removeprefix('Every ')} later"
+
+    def _delayed(self, tick: int) -> int:
+        following = self.inner.next_after(tick)
+        room_us = self.jitter_us if following is None else min(self.jitter_us, following - tick)
+        chance = int.from_bytes(sha256(f"{self.name}|{tick // SECOND_US}".encode()).digest()[:8], "big")
+        return tick + chance % max(room_us // SECOND_US, 1) * SECOND_US

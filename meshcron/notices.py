@@ -1,0 +1,112 @@
+"""Notifications as plain values: what happened, and who is told how."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+from msgspec import Struct
+
+Occasion = Literal["failure", "recovery", "missed", "late", "long", "success", "output", "digest", "test"]
+"""What somebody may want to be told of."""
+
+TOLD_BY_DEFAULT: tuple[Occasion, ...] = ("failure", "recovery", "missed")
+
+
+class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Who is told, and how: the body of a resource of the kind `receiver`."""
+
+    kind: Literal["mail", "webhook", "apprise", "ping"]
+    to: str
+    """A mail address, or a URL."""
+    on: tuple[Occasion, ...] = TOLD_BY_DEFAULT
+    every_job: bool = True
+    """Told of all jobs that name no receiver of their own."""
+    digest: str = ""
+    """When a daily summary is sent, as `07:00`; "" = never."""
+    timezone: str = ""
+    """The zone of `digest`; "" = UTC."""
+    server: str = ""
+    """The mail server, as `smtp://USER@HOST:587`."""
+    sender: str = ""
+    """The address that mail comes from; "" = the user at the mail server, or a name of this machine's."""
+    password: str = ""
+    """The password at the mail server, or the key that signs the body of a webhook. No answer shows it."""
+    template: str = ""
+    """The JSON body of a webhook, with placeholders; "" = our own."""
+
+
+class NotifyRule(Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """Who is told of one job, and of what: the job's field `notify`."""
+
+    on: tuple[Occasion, ...] | None = None
+    """None = what each receiver wants to be told of."""
+    to: tuple[str, ...] | None = None
+    """Names of receivers. None = those that are told of every job."""
+    after: int = 1
+    """After how many failures in a row."""
+
+
+class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
+    """One thing that happened to a job.
+
+    A daily summary has a first notice without a job, whose `count` is the number of runs that ended. One notice follows
+    for each job that failed or was skipped, with `status` and `count`.
+    """
+
+    occasion: Occasion
+    job: str
+    at_wall_us: int
+    run_id: str = ""
+    execution_id: str = ""
+    """The id that people see, of the execution with this end and output."""
+    agent: str = ""
+    status: str = ""
+    reason: str = ""
+    exit_code: int | None = None
+    started_wall_us: int = 0
+    finished_wall_us: int = 0
+    output_tail: str = ""
+    """The last lines of output, shortened."""
+    count: int = 1
+    """How often it happened in a row."""
+    last_success_wall_us: int = 0
+    """When the job last went well; 0 = never, or not known."""
+
+
+class Message(Struct, frozen=True, kw_only=True):
+    """What one receiver is sent at once. A repeated try has the same id, so the receiver can recognize it."""
+
+    id: str
+    receiver: str
+    """The name of the receiver."""
+    to: str = ""
+    """An address instead of the receiver's own: that of the owner of the job."""
+    notices: tuple[Notice, ...]
+    omitted: int = 0
+    """How many older notices were dropped because too many waited."""
+
+
+class Delivery(Struct, frozen=True, kw_only=True):
+    """How the last try to send a message to one address went."""
+
+    receiver: str
+    to: str = ""
+    """As in Message."""
+    said: str = ""
+    """Why the receiver did not take the message; "" = it took it."""
+    at_wall_us: int
+    next_wall_us: int = 0
+    """When the next try is due; 0 = no message waits for one."""
+    waiting: int = 0
+    """How many notices wait."""
+    given_up: int = 0
+    """How many notices were never delivered, since the receiver last took a message."""
+
+
+class Trial(Struct, frozen=True, kw_only=True):
+    """How one agent fared with a test message."""
+
+    agent: str
+    said: str
+    """Why the receiver did not take it; "" = it took it."""
+    took_ms: int = 0

@@ -1,0 +1,170 @@
+"""Hands mail to a mail server (SMTP)."""
+
+from __future__ import annotations
+
+import asyncio
+import smtplib
+import socket
+import ssl
+import threading
+from collections.abc import Callable
+from datetime import UTC, datetime
+from email.errors import MessageError
+from email.headerregistry import Address
+from email.message import EmailMessage
+from email.utils import format_datetime
+
+import structlog
+
+from meshcron.model import SECOND_US
+from meshcron.notices import Message, Receiver
+from meshcron.receivers import MailServer, mail_server
+from meshcron.runtime.notify import Undelivered
+from meshcron.runtime.notify.text import Letter, one_line
+from meshcron.values import is_loopback
+
+SILENCE_SECONDS = 15.0
+"""How long a mail server may say nothing: some wait several seconds before their greeting, which keeps spam away."""
+
+SECONDS_MAX = 60.0
+"""For all of it."""
+
+log = structlog.get_logger("meshcron")
+
+
+async def send_mail(receiver: Receiver, message: Message, letter: Letter, agent: str, wall_us: int) -> None:
+    """Send a message as mail, and return when the mail server has it. Raises Undelivered."""
+    server = mail_server(receiver.server)
+    mail = written(receiver, message, letter, server, agent, wall_us)
+    try:
+        async with asyncio.timeout(SECONDS_MAX):
+            await _in_thread(lambda: _hand_over(mail, server, receiver.password))
+    except TimeoutError:
+        raise Undelivered(f"{_place(server)} did not take the mail within {SECONDS_MAX:g} s") from None
+
+
+def written(
+    receiver: Receiver, message: Message, letter: Letter, server: MailServer, agent: str, wall_us: int
+) -> EmailMessage:
+    """The mail. A repeated try has the same `Message-ID`, whichever agent makes it. Raises Undelivered."""
+    known = receiver.sender or (server.user if "@" in server.user else "")
+    mail = EmailMessage()
+    try:
+        mail["From"] = Address("meshcron", addr_spec=known or f"meshcron@{agent}")
+        mail["To"] = [Address(addr_spec=one.strip()) for one in (message.to or receiver.to).split(",") if one.strip()]
+    except (MessageError, ValueError) as error:
+        raise Undelivered(f"the mail has an address that is not one: {error}") from None
+    mail["Subject"] = letter.title
+    mail["Date"] = format_datetime(datetime.fromtimestamp(wall_us // SECOND_US, UTC))
+    mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"
+    mail["Auto-Submitted"] = "auto-generated"  # nobody's holiday message answers it
+    mail.set_content(letter.text)
+    return mail
+
+
+async def _in_thread(work: Callable[[], None]) -> None:
+    """Do what blocks. The thread ends with the process: an agent that stops does not wait for a silent mail server."""
+    loop = asyncio.get_running_loop()
+    done: asyncio.Future[Exception | None] = loop.create_future()
+
+    def tell(error: Exception | None) -> None:
+        if not done.done():
+            done.set_result(error)
+
+    def run() -> None:
+        error = None
+        try:
+            work()
+        except Exception as found:  # noqa: BLE001 - it is raised again on the loop
+            error = found
+        if not loop.is_closed():
+            loop.call_soon_threadsafe(tell, error)
+
+    threading.Thread(target=run, name="mail", daemon=True).start()
+    if (error := await done) is not None:
+        raise error
+
+
+def _hand_over(mail: EmailMessage, server: MailServer, password: str) -> None:
+    try:
+        with _connected(server, password) as connection:
+            refused = connection.send_message(mail)
+    except (OSError, smtplib.SMTPException) as error:
+        raise Undelivered(_why(error, server)) from None
+    if refused:  # a new try would reach the others twice
+        log.warning("a mail server has refused some addresses", server=_place(server), addresses=sorted(refused))
+
+
+def _connected(server: MailServer, password: str) -> smtplib.SMTP:
+    """A connection with TLS where the server has it, signed in where there is a password."""
+    tls = _tls(checked=bool(password))
+    if server.begins_with_tls:
+        connection: smtplib.SMTP = smtplib.SMTP_SSL(server.host, server.port, timeout=SILENCE_SECONDS, context=tls)
+    else:
+        connection = smtplib.SMTP(server.host, server.port, timeout=SILENCE_SECONDS)
+    try:
+        connection.ehlo_or_helo_if_needed()
+        near = server.host == "localhost" or is_loopback(server.host)
+        if not server.begins_with_tls and not near:
+            if connection.has_extn("starttls"):
+                connection.starttls(context=tls)
+            elif password:
+                _refuse_open_password(server)
+        if password:
+            connection.login(server.user, password)
+    except BaseException:
+        connection.close()
+        raise
+    return connection
+
+
+def _refuse_open_password(server: MailServer) -> None:
+    raise Undelivered(f"{_place(server)} offers no TLS, so others could read the password on its way")
+
+
+def _tls(*, checked: bool) -> ssl.SSLContext:
+    """Mail servers encrypt among themselves without a look at the certificate. A password needs the right server."""
+    context = ssl.create_default_context()
+    if not checked:
+        context.check_hostname = False
+        context.verify_mode = ssl.CERT_NONE
+    return context
+
+
+def _place(server: MailServer) -> str:
+    return f"{server.host}:{server.port}"
+
+
+def _why(error: Exception, server: MailServer) -> str:
+    place = _place(server)
+    match error:
+        case smtplib.SMTPAuthenticationError():
+            return f"{place} does not accept the user and the password: {_said(error.smtp_code, error.smtp_error)}"
+        case smtplib.SMTPRecipientsRefused():
+            address, (code, text) = next(iter(error.recipients.items()))
+            return f"{place} refuses mail to {address}: {_said(code, text)}"
+        case smtplib.SMTPSenderRefused():
+            return f"{place} refuses mail from {error.sender}: {_said(error.smtp_code, error.smtp_error)}"
+        case smtplib.SMTPResponseException():
+            return f"{place} refuses the mail: {_said(error.smtp_code, error.smtp_error)}"
+        case smtplib.SMTPNotSupportedError():
+            return f"{place} cannot do what this mail needs: {one_line(str(error))}"
+        case socket.gaierror():
+            return f"the name {server.host} cannot be looked up: {error.strerror}"
+        case ConnectionRefusedError():
+            return f"no mail server answers at {place}"
+        case _ if isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError):
+            return f"{place} said nothing for {SILENCE_SECONDS:g} s"
+        case ssl.SSLCertVerificationError():
+            return f"the certificate of {place} is not valid: {error.verify_message}"
+        case ssl.SSLError():
+            return f"{place} does not speak TLS: {error.reason}"
+        case OSError() if error.strerror:
+            return f"{place} cannot be reached: {error.strerror}"
+        case _:
+            return f"{place} broke off the connection"
+
+
+def _said(code: int, text: bytes | str) -> str:
+    shown = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
+    return one_line(f"{code} {shown}")

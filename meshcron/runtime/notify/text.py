@@ -1,0 +1,212 @@
+"""A message as a person reads it, also on a phone: what ran where, why it failed, and where to read more."""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping
+from datetime import UTC, datetime, tzinfo
+from types import MappingProxyType
+from urllib.parse import quote
+from zoneinfo import ZoneInfo
+
+from msgspec import Struct
+
+from meshcron.model import SECOND_US
+from meshcron.notices import Message, Notice, Occasion
+
+SAID_OF_ONE: Mapping[Occasion, str] = MappingProxyType(
+    {
+        "failure": "{job} failed",
+        "recovery": "{job} runs well again",
+        "missed": "{job} did not run",
+        "late": "{job} is late",
+        "long": "{job} takes longer than usual",
+        "success": "{job} went well",
+        "output": "{job} wrote something",
+        "digest": "{job} in the summary",
+        "test": "Test",
+    }
+)
+"""What a message says of one job."""
+
+SAID_OF_MANY: Mapping[Occasion, str] = MappingProxyType(
+    {
+        "failure": "jobs failed",
+        "recovery": "jobs run well again",
+        "missed": "jobs did not run",
+        "late": "jobs are late",
+        "long": "jobs take longer than usual",
+        "success": "jobs went well",
+        "output": "jobs wrote something",
+        "digest": "lines of the summary",
+        "test": "tests",
+    }
+)
+"""What it says of several, after their number."""
+
+ENDED: Mapping[str, str] = MappingProxyType(
+    {"timeout": "{job} ran into its timeout", "lost": "{job} was lost", "killed": "{job} was killed"}
+)
+"""How a failure is called that has a status of its own."""
+
+CONTROL = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[@-_])")
+"""What programs send to a terminal: colours, moves of the cursor, a title."""
+
+LINES_OF_MANY = 3
+"""So many lines of output are shown of each job where a message is about several."""
+
+INDENT = "  "
+"""Before each line that a job wrote, so that none looks like a line of ours."""
+
+
+class Letter(Struct, frozen=True):
+    """A message as text."""
+
+    title: str
+    """One line."""
+    text: str
+
+
+class Words:
+    """Turns messages into text. `page()` is the address of the web page, "" = only its own machine reaches it."""
+
+    def __init__(self, page: Callable[[], str]) -> None:
+        self._page = page
+
+    def letter(self, message: Message, timezone: str = "") -> Letter:
+        """The whole message. Its times are in this zone; "" = UTC."""
+        zone = ZoneInfo(timezone) if timezone else UTC
+        notices = message.notices
+        if notices[0].occasion == "test":
+            agent = one_line(notices[0].agent)
+            text = f"{agent} can reach the receiver {message.receiver}. Notifications about jobs arrive here.\n"
+            return Letter(f"Test from {agent}", text)
+        if notices[0].occasion == "digest":
+            return self._summary(notices, zone)
+        blocks = ["\n".join(self._block(notice, zone, is_alone=len(notices) == 1)) for notice in notices]
+        if message.omitted:
+            blocks.append(f"{message.omitted} older notices are left out, because too many waited.")
+        return Letter(title(notices), "\n\n".join(blocks) + "\n")
+
+    def url(self, notice: Notice) -> str:
+        """The page of the run, or else of the job; "" where nobody could open it."""
+        page = self._page()
+        if not page or not notice.job:
+            return ""
+        if not notice.run_id:
+            return f"{page}/ui/jobs/{quote(notice.job, safe='')}"
+        execution = f"?of={quote(notice.execution_id, safe='')}" if notice.execution_id else ""
+        return f"{page}/ui/runs/{quote(notice.run_id, safe='')}{execution}"
+
+    def _summary(self, notices: tuple[Notice, ...], zone: tzinfo) -> Letter:
+        """What happened since the last summary: all runs, then the jobs that did not always go well."""
+        whole, jobs = notices[0], notices[1:]
+        failed = [one for one in jobs if one.status != "skipped"]
+        skipped = [one for one in jobs if one.status == "skipped"]
+        runs = counted(whole.count, "run")
+        lines = [f"{runs} from {stamp(whole.started_wall_us, zone)} to {stamp(whole.finished_wall_us, zone)}."]
+        for heading, some in (("Failed", failed), ("Skipped", skipped)):
+            if some:
+                lines += ["", f"{heading}:", *(f"{INDENT}{_counted_job(one)}" for one in some)]
+        if whole.reason:
+            lines += ["", f"{one_line(whole.reason)}."]
+        page = self._page()
+        lines += ["", f"Read more: {page}/ui/history" if page else "Read more: meshcron history --problems"]
+        well = "all went well" if whole.count else "nothing failed"
+        said = f"{counted(len(failed), 'job')} failed" if failed else well
+        return Letter(f"Summary: {runs}, {said}", "\n".join(lines) + "\n")
+
+    def _block(self, notice: Notice, zone: tzinfo, *, is_alone: bool) -> Iterator[str]:
+        began = notice.started_wall_us or notice.at_wall_us
+        yield f"{headline(notice)}."
+        if notice.reason:
+            yield f"Why: {one_line(notice.reason)}"
+        elif notice.exit_code:
+            yield f"Why: exit code {notice.exit_code}"
+        if notice.started_wall_us and notice.finished_wall_us:
+            yield f"When: {stamp(began, zone)}, for {span(notice.finished_wall_us - began)}"
+        else:
+            yield f"When: {stamp(began, zone)}"
+        if notice.count > 1:
+            yield f"This was the {ordinal(notice.count)} time in a row."
+        if notice.last_success_wall_us:
+            yield f"It last went well on {stamp(notice.last_success_wall_us, zone)}."
+        lines = [plain(line) for line in notice.output_tail.strip("\n").splitlines()]
+        shown = lines if is_alone else lines[-LINES_OF_MANY:]
+        if shown and notice.occasion != "recovery":
+            yield from ("", "Last lines of its output:", *(f"{INDENT}{line}" for line in shown), "")
+        if more := self._more(notice):
+            yield more
+
+    def _more(self, notice: Notice) -> str:
+        if url := self.url(notice):
+            return f"Read more: {url}"
+        if notice.execution_id:
+            return f"Read more: meshcron output {notice.job} {notice.execution_id}"
+        return f"Read more: meshcron history {notice.job}" if notice.job else ""
+
+
+def title(notices: tuple[Notice, ...]) -> str:
+    """One line about all notices: `backup failed on db1`, `3 jobs failed, 1 job runs well again`."""
+    if len(notices) == 1:
+        return headline(notices[0])
+    counted = Counter(notice.occasion for notice in notices)
+    alone = {notice.occasion: notice for notice in notices}
+    return ", ".join(
+        f"{count} {SAID_OF_MANY[occasion]}" if count > 1 else headline(alone[occasion])
+        for occasion, count in counted.items()
+    )
+
+
+def counted(count: int, noun: str) -> str:
+    """`1 job`, `2 jobs`."""
+    return f"{count} {noun}{'' if count == 1 else 's'}"
+
+
+def _counted_job(notice: Notice) -> str:
+    """`backup, 3 times: exit code 1`."""
+    times = f", {notice.count} times" if notice.count > 1 else ""
+    return one_line(f"{notice.job}{times}{f': {notice.reason}' if notice.reason else ''}")
+
+
+def headline(notice: Notice) -> str:
+    """What happened, to which job, and where."""
+    said = SAID_OF_ONE[notice.occasion]
+    if notice.occasion == "failure":
+        said = ENDED.get(notice.status, said)
+    where = f" on {notice.agent}" if notice.agent and notice.occasion != "recovery" else ""
+    return one_line(said.replace("{job}", notice.job) + where)
+
+
+def one_line(text: str) -> str:
+    """A text without line ends and other characters that control something."""
+    return "".join(char if char.isprintable() else " " for char in " ".join(text.split()))
+
+
+def plain(line: str) -> str:
+    """A line of output without colours and other control sequences."""
+    shown = CONTROL.sub("", line).expandtabs()
+    return "".join(char if char.isprintable() else " " if char.isspace() else "" for char in shown).rstrip()
+
+
+def stamp(wall_us: int, zone: tzinfo) -> str:
+    """`Fri 18 Dec, 02:00 CET`."""
+    local = datetime.fromtimestamp(wall_us // SECOND_US, UTC).astimezone(zone)
+    return f"{local:%a} {local.day} {local:%b, %H:%M} {local.tzname()}"
+
+
+def span(us: int) -> str:
+    """A duration to its two largest parts: `12 s`, `3 min 20 s`, `1 h 5 min`."""
+    seconds = max(0, round(us / SECOND_US))
+    minutes, seconds = divmod(seconds, 60)
+    hours, minutes = divmod(minutes, 60)
+    parts = [(hours, "h"), (minutes, "min"), (seconds, "s")]
+    shown = [f"{count} {unit}" for count, unit in parts if count][:2]
+    return " ".join(shown) or "less than 1 s"
+
+
+def ordinal(count: int) -> str:
+    """`2nd`, `3rd`, `11th`."""
+    teens = 10 < count % 100 < 20
+    return f"{count}{'th' if teens else {1: 'st', 2: 'nd', 3: 'rd'}.get(count % 10, 'th')}"

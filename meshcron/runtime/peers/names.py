@@ -1,0 +1,56 @@
+"""The addresses of members that are reached by name (`--advertise web1.lan`): looked up here, by whoever dials."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable
+
+from meshcron.net.address import is_address, is_name, resolve_all
+
+LOOK_UP_SECONDS = 5.0
+"""How often the name of a member that is not connected is looked up again: its address may have changed."""
+
+
+class Names:
+    """What the names of members stand for. A name that is not found any more keeps its last addresses."""
+
+    def __init__(self) -> None:
+        self._addresses: dict[str, tuple[str, ...]] = {}
+        self._new = asyncio.Event()
+
+    def addresses(self, hosts: Iterable[str]) -> tuple[str, ...]:
+        """The addresses of these hosts, as far as they are known. Names that are new are looked up soon."""
+        found: list[str] = []
+        for host in hosts:
+            if is_address(host):
+                found.append(host)
+            elif is_name(host):
+                if host not in self._addresses:
+                    self._new.set()
+                found += self._addresses.get(host, ())
+        return tuple(dict.fromkeys(found))
+
+    async def watch(self, wanted: Callable[[], Iterable[str]], changed: Callable[[], None]) -> None:
+        """For as long as the agent runs: look up the names among the `wanted` hosts, and call `changed` when any has
+        other addresses."""
+        while True:
+            self._new.clear()
+            names = sorted({host for host in wanted() if is_name(host) and not is_address(host)})
+            before = dict(self._addresses)
+            for name in names:
+                self._addresses[name] = await _look_up(name) or before.get(name, ())
+            if self._addresses != before:
+                changed()
+            try:
+                async with asyncio.timeout(LOOK_UP_SECONDS):
+                    await self._new.wait()
+            except TimeoutError:
+                continue
+
+
+async def _look_up(name: str) -> tuple[str, ...]:
+    """The addresses of a name; none where it is unknown."""
+    try:
+        return tuple(await resolve_all(name))
+    except (OSError, UnicodeError):
+        return ()

@@ -1,0 +1,63 @@
+"""Another cluster on the network of an agent that is alone: most likely its key was forgotten, or is a wrong one."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from typing import Protocol
+
+import structlog
+
+from meshcron.core.agent import Agent
+from meshcron.runtime.tasks import next_look
+
+LOOK_SECONDS = 1.0
+"""How often the agent looks whether there is something to say."""
+
+SHOW_KEY = "`meshcron key show --secret` prints the right key there"
+
+log = structlog.get_logger("meshcron")
+
+
+class Strangers(Protocol):
+    """What the mesh knows of agents that are not of this cluster."""
+
+    def strangers(self) -> Sequence[str]: ...
+    def key_is_refused(self) -> bool: ...
+
+
+class OtherClusters:
+    """What a person is told of them."""
+
+    def __init__(self, agent: Agent, network: Strangers, key_from: str) -> None:
+        """`key_from` is the file or the variable from which this agent has its key."""
+        self._agent = agent
+        self._network = network
+        self._key_from = key_from
+
+    def warning(self) -> str:
+        """How to join the other cluster; "" while there is none, and where this agent is not alone: then two clusters
+        are what somebody wants."""
+        is_alone = bool(self._agent.cluster) and len(self._agent.roster()) == 1
+        strangers = self._network.strangers() if is_alone else ()
+        if not strangers:
+            return ""
+        return (
+            f"another cluster is on this network (at {strangers[0]}), and this agent is alone in its own. To join the "
+            f"other one, put its key into {self._key_from} and start this agent again; {SHOW_KEY}"
+        )
+
+    def _is_newcomer(self) -> bool:
+        """Whether this agent never was in a cluster. The members of a cluster change its key one after the other: there
+        a refusal passes."""
+        return not (self._agent.cluster or self._agent.remembers)
+
+    async def watch(self, halt: Callable[[str], None]) -> None:
+        """Say it in the log, once. End a newcomer whose key is refused where it was told to join."""
+        while True:
+            if self._is_newcomer() and self._network.key_is_refused():
+                halt(f"--join: the agent there does not accept the key from {self._key_from}; {SHOW_KEY}")
+                return
+            if warning := self.warning():
+                log.warning(warning)
+                return
+            await next_look(LOOK_SECONDS)

@@ -1,0 +1,73 @@
+"""Sends a test notification from every agent that may lead: each may have another firewall before it."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from http import HTTPStatus
+
+import msgspec
+from msgspec.structs import replace
+
+from meshcron.core.agent import Agent
+from meshcron.errors import NoLeader, OutcomeUnknown
+from meshcron.messages import Call, MemberInfo
+from meshcron.notices import Message, Receiver, Trial
+from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls, unavailable
+
+SECONDS_MAX = 20.0
+"""For one try. The other agent is waited for a little longer, and the command line for 30 s."""
+
+Send = Callable[[Message, Receiver], Awaitable[str]]
+"""Sends a message once. Returns why the receiver did not take it; "" = it took it."""
+
+_asked = msgspec.json.Decoder(tuple[Message, Receiver])
+_answer = msgspec.json.Decoder(Trial)
+
+
+class Trials:
+    """Both ends: asks the other voters, and sends for them."""
+
+    def __init__(self, agent: Agent, node_id: str, calls: RemoteCalls, send: Send) -> None:
+        self._agent = agent
+        self._node_id = node_id
+        self._calls = calls
+        self._send = send
+
+    async def __call__(self, message: Message, receiver: Receiver) -> list[Trial]:
+        """Have every voter send the message, each under an id of its own, and tell what came of it."""
+        voters = sorted((one for one in self._agent.roster() if one.voter), key=lambda one: one.name)
+        return list(await asyncio.gather(*(self._trial(voter, message, receiver) for voter in voters)))
+
+    async def answer(self, sender: str, call: Call) -> Answered:
+        """Send what another agent asks for. Only one that may hold the log knows who is told."""
+        if not self._agent.can_vote(sender):
+            return unavailable(NoLeader("only an agent that holds the log may ask for a notification"))
+        message, receiver = _asked.decode(b"".join(call.payload))
+        trial = await self._try(message.notices[0].agent, message, receiver)
+        return Answered(HTTPStatus.OK, {}, msgspec.json.encode(trial), 0)
+
+    async def _trial(self, voter: MemberInfo, message: Message, receiver: Receiver) -> Trial:
+        notices = tuple(replace(notice, agent=voter.name) for notice in message.notices)
+        theirs = replace(message, id=f"{message.id}-{voter.node_id[:8]}", notices=notices)
+        if voter.node_id == self._node_id:
+            return await self._try(voter.name, theirs, receiver)
+        if voter.node_id in self._agent.ring.failed:
+            return Trial(agent=voter.name, said="this agent is down")
+        try:
+            answer = await self._calls.ask(voter.node_id, TRIAL, "", {}, msgspec.json.encode((theirs, receiver)))
+        except (NoLeader, OutcomeUnknown):
+            return Trial(agent=voter.name, said="this agent did not answer")
+        if answer is None or answer.status != HTTPStatus.OK:
+            return Trial(agent=voter.name, said="this agent could not be asked")
+        return _answer.decode(answer.body)
+
+    async def _try(self, name: str, message: Message, receiver: Receiver) -> Trial:
+        loop = asyncio.get_running_loop()
+        began = loop.time()
+        try:
+            async with asyncio.timeout(SECONDS_MAX):
+                said = await self._send(message, receiver)
+        except TimeoutError:
+            said = f"the receiver did not take the message within {SECONDS_MAX:g} s"
+        return Trial(agent=name, said=said, took_ms=round(1000 * (loop.time() - began)))

@@ -1,0 +1,47 @@
+"""Whether the disk of the data directory has room for the outputs of jobs."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+
+FULL_BYTES = 256 * 1024
+"""With less free space a disk counts as full: file systems need some blocks for themselves."""
+
+LOW_BYTES = 16 * 1024 * 1024
+"""With less free space the operator is warned. An agent that has given back its reserve is below this mark."""
+
+
+class DataDisk:
+    """The disk under a data directory, asked anew each time: that takes some microseconds."""
+
+    def __init__(self, folder: Path) -> None:
+        self._folder = folder
+
+    def is_full(self, uid: int | None = None) -> bool:
+        """Whether a user, or else this process, can write no more. Other faults of a disk are not a lack of room."""
+        try:
+            return self._free_bytes(uid) < FULL_BYTES
+        except OSError:
+            return False
+
+    def warning(self) -> str:
+        """What the operator must know; "" while there is room."""
+        try:
+            free = self._free_bytes(None)
+        except OSError as error:
+            return f"the disk of {self._folder} does not answer ({error.strerror}): look at it"
+        if free >= LOW_BYTES:
+            return ""
+        left = "full" if free < FULL_BYTES else f"almost full ({free / 2**20:.1f} MiB are free)"
+        return f"the disk of {self._folder} is {left}: free some space"
+
+    def _free_bytes(self, uid: int | None) -> int:
+        """What may still be filled; 0 where no file can be made for want of inodes. Raises OSError.
+
+        Some file systems keep a part for root.
+        """
+        disk = os.statvfs(self._folder)
+        as_root = (os.geteuid() if uid is None else uid) == 0
+        blocks, inodes = (disk.f_bfree, disk.f_ffree) if as_root else (disk.f_bavail, disk.f_favail)
+        return 0 if disk.f_files and not inodes else blocks * disk.f_frsize

@@ -1,0 +1,110 @@
+"""Seals the values of secrets, so that no disk holds them in plain text.
+
+A value is sealed with a data key, and the data key with the cluster key. So a new cluster key changes the few data keys
+and no secret. Each is bound to its name: a sealed value that is put under another name cannot be opened.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from typing import TYPE_CHECKING
+
+import msgspec
+from msgspec import Struct
+
+from meshcron.errors import Conflict
+
+if TYPE_CHECKING:
+    from nacl.secret import Aead
+
+LABEL = "secrets"
+"""What the key of a vault is derived from the cluster key for."""
+
+DATA_KEY = ".key-"
+"""How the names of data keys begin. They are stored beside the secrets, and no secret has such a name."""
+
+
+class Locked(Conflict):
+    """A secret is sealed with another cluster key than this machine has, or damaged. Nothing was changed."""
+
+    def __init__(self, why: str) -> None:
+        super().__init__("secrets", why)
+
+
+class DataKey(Struct, frozen=True):
+    """What is stored of a data key: itself, sealed with each cluster key that may open it, by the name of that key."""
+
+    sealed: dict[str, str]
+
+
+class Vault:
+    """Opens what the holders of one cluster key may read."""
+
+    def __init__(self, key: bytes) -> None:
+        """`key`: 32 bytes, derived from the cluster key for LABEL."""
+        self._key = key
+        self.name = hashlib.sha256(key).hexdigest()[:16]
+        """The name of the key. It says nothing about the key."""
+
+    def new_data_key(self) -> tuple[str, str]:
+        """A fresh data key: its name and what is stored of it."""
+        from nacl.utils import random  # noqa: PLC0415 - the library takes 20 ms to load, and few clusters have secrets
+
+        name = DATA_KEY + random(8).hex()
+        return name, _stored({self.name: self.wrapped(name, random(32))})
+
+    def has_key_of(self, data_key: str) -> bool:
+        """Whether this vault opens a stored data key."""
+        return self.name in _sealed(data_key)
+
+    def protected_for(self, name: str, data_key: str, other: Vault) -> str:
+        """A data key as it is stored when the holders of this and of another cluster key may open it, and nobody else.
+        Raises Locked."""
+        plain = self._data_key(name, data_key)
+        return _stored({vault.name: vault.wrapped(name, plain) for vault in (self, other)})
+
+    def wrapped(self, name: str, plain: bytes) -> str:
+        """A data key, sealed with the key of this vault."""
+        return _seal(self._key, name, plain)
+
+    def seal(self, name: str, value: str, key_name: str, data_key: str) -> str:
+        """The value of a secret as it is stored. Raises Locked."""
+        return _seal(self._data_key(key_name, data_key), name, value.encode())
+
+    def open(self, name: str, sealed: str, key_name: str, data_key: str) -> str:
+        """The value of a secret. Raises Locked."""
+        return _open(self._data_key(key_name, data_key), name, sealed).decode()
+
+    def _data_key(self, name: str, data_key: str) -> bytes:
+        sealed = _sealed(data_key).get(self.name)
+        if sealed is None:
+            raise Locked("it was stored with another cluster key")
+        return _open(self._key, name, sealed)
+
+
+def _sealed(data_key: str) -> dict[str, str]:
+    return msgspec.json.decode(data_key, type=DataKey).sealed
+
+
+def _stored(sealed: dict[str, str]) -> str:
+    return msgspec.json.encode(DataKey(sealed)).decode()
+
+
+def _box(key: bytes) -> Aead:
+    from nacl.secret import Aead  # noqa: PLC0415 - as above
+
+    return Aead(key)
+
+
+def _seal(key: bytes, name: str, plain: bytes) -> str:
+    return base64.b64encode(_box(key).encrypt(plain, name.encode())).decode()
+
+
+def _open(key: bytes, name: str, sealed: str) -> bytes:
+    from nacl.exceptions import CryptoError  # noqa: PLC0415 - as above
+
+    try:
+        return bytes(_box(key).decrypt(base64.b64decode(sealed), name.encode()))
+    except (CryptoError, ValueError):
+        raise Locked("what is stored of it is damaged") from None

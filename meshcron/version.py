@@ -1,0 +1,54 @@
+"""The version of the running build. It changes with every commit, also in a checkout that nobody installed again."""
+
+from __future__ import annotations
+
+import functools
+import hashlib
+import subprocess
+from pathlib import Path
+
+RELEASE = "0.1.0"
+"""The newest release. Commits after it count on from there: 0.1.0.post421+g1a2b3c4."""
+
+ROOT = Path(__file__).parent.parent
+GIT_SECONDS_MAX = 5
+"""For one question to git; a checkout on a dead network mount must not hold up an agent."""
+
+
+@functools.cache
+def version() -> str:
+    """The version of this build: asked of git in a checkout, else what was installed."""
+    if (ROOT / ".git").exists():
+        return _of_checkout()
+    from importlib import metadata  # noqa: PLC0415 - takes 0.1 s, which short commands need not pay
+
+    try:
+        return metadata.version("meshcron")
+    except metadata.PackageNotFoundError:  # unpacked from an archive
+        return f"{RELEASE}+{_digest()}"
+
+
+def _of_checkout() -> str:
+    """The number and name of the last commit, and a digest of the sources where they differ from it."""
+    try:
+        number, commit = _git("rev-list", "--count", "HEAD"), _git("rev-parse", "--short=7", "HEAD")
+        edited = _git("status", "--porcelain", "--", "meshcron")
+    except (OSError, subprocess.SubprocessError):  # git is not installed, or there is no commit
+        return f"{RELEASE}+{_digest()}"
+    return f"{RELEASE}.post{number}+g{commit}" + (f".{_digest()}" if edited else "")
+
+
+def _git(*words: str) -> str:
+    """What git prints. It may read a checkout of another user: `sudo pip install .` is one."""
+    command = ["git", "-c", "safe.directory=*", "-C", str(ROOT), *words]
+    done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=GIT_SECONDS_MAX)
+    return done.stdout.strip()
+
+
+def _digest() -> str:
+    """Eight hex digits that change with any source file of the package."""
+    digest = hashlib.sha256()
+    for path in sorted(ROOT.glob("meshcron/**/*.*")):
+        if path.suffix != ".pyc" and path.is_file():
+            digest.update(f"{path.relative_to(ROOT)}\0".encode() + path.read_bytes())
+    return "d" + digest.hexdigest()[:8]

@@ -1,0 +1,262 @@
+"""The form of a job, new or known: what will it do? Whoever types sees when and where it would run."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import suppress
+from types import MappingProxyType
+from typing import ClassVar
+from zoneinfo import ZoneInfo
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.api import fields, forms
+from meshcron.cluster_views import ALIVE, MemberView, fitting
+from meshcron.commands import PutJob, RunJob
+from meshcron.errors import (
+    Conflict,
+    Forbidden,
+    InvalidRequest,
+    MeshcronError,
+    PreconditionFailed,
+    Unauthenticated,
+    UnknownJob,
+)
+from meshcron.model import Job
+from meshcron.service_sources import Explained
+from meshcron.web import form_fields, links, where
+from meshcron.web.form_fields import FormFields
+from meshcron.web.job_fields import (
+    NAMES,
+    ONLY,
+    TIMES_OFF,
+    Texts,
+    body,
+    field_of,
+    merged,
+    prints,
+    shown,
+    times_off,
+    typed,
+    wanted_tags,
+)
+from meshcron.web.markup import join, tag
+from meshcron.web.page import Page
+from meshcron.web.text import Times
+
+NEXT_SHOWN = 5
+
+AGENTS_SHOWN = 30
+"""Agents of which the preview says whether the job runs there."""
+
+OTHERWISE = (Forbidden, Unauthenticated, UnknownJob)
+"""Errors that no change of the form mends."""
+
+NOTHING: Mapping[str, object] = MappingProxyType({})
+
+BOTH = "Somebody else changed this, too. Stored is now: "
+
+
+class Stored(Struct, frozen=True):
+    """What a form starts from: the job that is there, or what a new one is made of."""
+
+    job: Job
+    revision: int = 0
+
+
+class Draft(Struct, frozen=True):
+    """A form as somebody has filled it in, and what he was given."""
+
+    texts: Texts
+    revision: str
+    """The revision of the job that the form was filled with; 0 for a new job."""
+    began_with: str
+    """The prints of its texts."""
+
+
+class Ahead(Struct, frozen=True):
+    """What the job would do."""
+
+    explained: Explained | None
+    times: Times
+    """In the time zone of the job."""
+    place: str
+    agents: list[tuple[MemberView, bool]]
+    """Each with whether the job can run there."""
+    more: int
+
+
+class JobForm(Page):
+    """What both forms share."""
+
+    NEEDS: ClassVar = {"GET": "editor", "POST": "editor"}
+    HERE = "Jobs"
+    _is_saved = False
+
+    def stored(self) -> Stored:
+        """Raises UnknownJob."""
+        raise NotImplementedError
+
+    def get(self, *_: str) -> None:
+        """The form."""
+        draft = _draft(self.stored())
+        if not self.path_args and not draft.texts["schedule"]:
+            draft.texts["timezone"] = self.context.settings.job_timezone
+        self._show(draft)
+
+    async def post(self, *_: str) -> None:
+        """Stores the job, or only says what it would do. An error comes back in the form (write_error)."""
+        form, draft = self.form(), self._sent()
+        if form.get("do") == "check":
+            self._show(draft)
+            return
+        stored = self.stored()
+        if draft.revision != str(stored.revision):
+            raise PreconditionFailed(f"the job is at revision {stored.revision}")
+        name = fields.name(draft.texts["name"], "name")
+        changes = body(draft.texts, stored.job, self._systems())
+        job = forms.job_patch(changes, replace(stored.job, name=name))
+        service = self.context.service
+        await service.put_job(PutJob(job=job, if_revision=stored.revision, actor=self.actor))
+        self._is_saved = True
+        if form.get("do") != "run":
+            self.go(links.job_url(name))
+            return
+        try:
+            started = await service.run_job(RunJob(name=name, actor=self.actor))
+        except MeshcronError as error:
+            raise Conflict("do", f"the job is saved, but it was not started: {error}") from None
+        self.go(links.page_url("runs", started.run_id, job=name))
+
+    def write_error(self, status_code: int, **kwargs: object) -> None:
+        """The form again, with all that was typed and what is wrong."""
+        info = kwargs.get("exc_info")
+        error = info[1] if isinstance(info, tuple) else None
+        if isinstance(error, Unauthenticated) and self.request.method == "POST":
+            self.go(links.page_url("login", next=self.request.uri))  # edit.js brings back what was typed
+            return
+        if isinstance(error, MeshcronError) and not isinstance(error, OTHERWISE) and self._is_unsaved_form():
+            with suppress(MeshcronError):  # it is no form of ours, or its job is gone
+                self.set_status(self.context.refusal(error, self.request.headers).status)
+                self._show_wrong(self._sent(), error)
+                return
+        super().write_error(status_code, **kwargs)
+
+    def _is_unsaved_form(self) -> bool:
+        return self.request.method == "POST" and not self._is_saved
+
+    def _sent(self) -> Draft:
+        form = self.form()
+        name = {"name": self.path_args[0]} if self.path_args else {}
+        return Draft(typed(form | name), form.get("revision", ""), form.get("began_with", ""))
+
+    def _show_wrong(self, draft: Draft, error: MeshcronError) -> None:
+        if isinstance(error, PreconditionFailed):
+            self._show_other(draft)
+        elif isinstance(error, InvalidRequest) and field_of(error) in NAMES:
+            self._show(draft, {field_of(error): error})
+        else:
+            said = str(error)
+            self._show(draft, {}, f"{said[:1].upper()}{said[1:]}. Nothing that you typed is lost.")
+
+    def _show_other(self, draft: Draft) -> None:
+        """Somebody else stored the job meanwhile. That version counts until this form is sent once more."""
+        stored = self.stored()
+        if not stored.revision:
+            taken = join("There is a job of this name already: ", links.job_link(draft.texts["name"]))
+            self._show(draft, {"name": taken})
+            return
+        now = _draft(stored)
+        texts, both = merged(draft.texts, now.texts, draft.began_with)
+        said = "Somebody else saved this job while you wrote. That version counts, and yours is not saved yet. "
+        said += "Below are both changes" + (", and yours where they differ." if both else " together.")
+        self._show(replace(now, texts=texts), {name: BOTH + (now.texts[name] or "nothing") for name in both}, said)
+
+    def _show(self, draft: Draft, wrong: Mapping[str, object] = NOTHING, said: str = "") -> None:
+        texts, wrong = draft.texts, dict(wrong)
+        ahead = self._ahead(texts, wrong)
+        name = self.path_args[0] if self.path_args else ""
+        self.show_page(
+            "edit.html",
+            f"Edit {name}" if name else "New job",
+            name=name,
+            draft=draft,
+            form=FormFields(texts, wrong),
+            place=form_fields.place(wrong.get("schedule"), texts["schedule"]),
+            places=self._places(texts["on"]),
+            said=said,
+            ahead=ahead,
+            calendars=join("Names of ", tag("a", "calendars", href=links.page_url("calendars")), "."),
+        )
+
+    def _ahead(self, texts: Texts, wrong: dict[str, object]) -> Ahead:
+        """What the job would do. What is wrong with its schedule or its tags is noted."""
+        explained, place, members = None, "", self.context.service.members()
+        fit: list[MemberView] = []
+        try:
+            explained = self._explained(texts)
+        except InvalidRequest as error:
+            wrong.setdefault(field_of(error), error)
+        try:
+            tags = fields.tags(wanted_tags(texts, self._systems()), "tags")
+            fit, place = fitting(tags, members), where.found(Job(name="", schedule="", tags=tags), members)
+        except InvalidRequest as error:
+            wrong.setdefault("tags", error)
+        alive = [(one, one in fit) for one in members if one.status == ALIVE]
+        alive.sort(key=lambda pair: not pair[1])
+        zone = ZoneInfo(explained.timezone) if explained and explained.timezone else None
+        times = Times(self.context.wall_clock_us(), zone)
+        return Ahead(explained, times, place, alive[:AGENTS_SHOWN], len(alive) - AGENTS_SHOWN)
+
+    def _explained(self, texts: Texts) -> Explained | None:
+        """What the schedule means, None where there is none. Raises InvalidRequest."""
+        if not texts["schedule"]:
+            return None
+        zone, schedule = fields.timezone(texts["timezone"], "timezone"), fields.line()(texts["schedule"], "schedule")
+        job = self.stored().job
+        days = job.crontab_days or schedule != job.schedule  # as job_fields.body has it
+        service = self.context.service
+        explained = service.explain(schedule, zone, texts["name"], NEXT_SHOWN, crontab_days=days)
+        if not any(texts[key] for key in TIMES_OFF):
+            return explained
+        plain = replace(job, name=texts["name"], schedule=schedule, timezone=zone, crontab_days=days)
+        made = forms.with_fields(plain, {key: value for key, value in times_off(texts).items() if value})
+        return replace(explained, next_wall_us=service.coming_of(made, NEXT_SHOWN))
+
+    def _places(self, chosen: str) -> dict[str, str]:
+        """Where a job can run, as the form names it."""
+        names = {member.name for member in self.context.service.members()}
+        if chosen.startswith(ONLY):
+            names.add(chosen.removeprefix(ONLY))
+        return {"all": "every agent", "one": "one agent"} | {f"{ONLY}{name}": f"only {name}" for name in sorted(names)}
+
+    def _systems(self) -> list[str]:
+        members = self.context.service.members()
+        return [member.facts[where.SYSTEM] for member in members if where.SYSTEM in member.facts]
+
+
+def _draft(stored: Stored) -> Draft:
+    """The form as it is given to somebody."""
+    texts = shown(stored.job)
+    return Draft(texts, str(stored.revision), prints(texts))
+
+
+class NewJob(JobForm):
+    """`/ui/new`; with `?from=NAME` a copy of a job."""
+
+    def stored(self) -> Stored:
+        """A blank job, or the one to copy."""
+        copied = self.query.text("from")
+        if copied:
+            return Stored(replace(self.context.service.job(copied).job, name="", paused_until=0, paused_by=""))
+        return Stored(Job(name="", schedule=""))
+
+
+class EditJob(JobForm):
+    """`/ui/jobs/{name}/edit`."""
+
+    def stored(self) -> Stored:
+        """The job as it is."""
+        view = self.context.service.job(fields.name(self.path_args[0], "name"))
+        return Stored(view.job, view.revision)

@@ -1,0 +1,63 @@
+"""Fields of a form as HTML: each with its label, with what was typed, and with what is wrong or a hint below it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from meshcron.errors import Conflict, InvalidRequest, InvalidSchedule
+from meshcron.web.markup import Markup, join, tag
+
+
+class FormFields:
+    """The fields of one form. `texts`: what stands in them; `wrong`: what is wrong with some of them."""
+
+    def __init__(self, texts: Mapping[str, str], wrong: Mapping[str, object]) -> None:
+        self._texts = texts
+        self._wrong = wrong
+
+    def line(self, name: str, title: str, hint: object = "", **more: object) -> Markup:
+        """A field of one line. `more` are attributes."""
+        given = {"name": name, "value": self._texts[name], "spellcheck": "false"}
+        return self._labelled(name, title, hint, tag("input", **given, **(self._described(name) | more)))
+
+    def area(self, name: str, title: str, hint: object = "", **more: object) -> Markup:
+        """A field of several lines."""
+        given = {"name": name, "spellcheck": "false"}
+        content = f"\n{self._texts[name]}"  # a browser drops the first line end
+        return self._labelled(name, title, hint, tag("textarea", content, **given, **(self._described(name) | more)))
+
+    def choice(self, name: str, title: str, options: Mapping[str, str], hint: object = "") -> Markup:
+        """One of a few values, each with what the page calls it."""
+        shown = [
+            tag("option", said, value=value, selected=value == self._texts[name]) for value, said in options.items()
+        ]
+        return self._labelled(name, title, hint, tag("select", shown, name=name, **self._described(name)))
+
+    def any_wrong(self, *names: str) -> bool:
+        """Whether something is wrong with one of these fields, or with any."""
+        return any(name in self._wrong for name in names or self._wrong)
+
+    def _described(self, name: str) -> dict[str, object]:
+        wrong = name in self._wrong
+        return {"aria_invalid": "true" if wrong else None, "aria_describedby": f"about-{name}", "autofocus": wrong}
+
+    def _labelled(self, name: str, title: str, hint: object, control: Markup) -> Markup:
+        wrong = self._wrong.get(name)
+        about = tag("small", message(wrong) if wrong else hint, id=f"about-{name}", class_="wrong" if wrong else None)
+        return tag("div", tag("label", tag("span", title), control), about)
+
+
+def message(wrong: object) -> Markup:
+    """What is wrong, what to do, and the place in a schedule."""
+    if not isinstance(wrong, InvalidRequest | Conflict):
+        return join(wrong)
+    inner = wrong.field.partition(".")[2]  # such as the name of a variable
+    why = wrong.why if not inner or inner.isdigit() else f"{inner} {wrong.why}"
+    return join(f"{why[:1].upper()}{why[1:]}.", f" Try: {wrong.hint}" if wrong.hint else "")
+
+
+def place(wrong: object, schedule: str) -> Markup:
+    """A schedule with a caret under the character that is wrong."""
+    if not isinstance(wrong, InvalidSchedule) or not wrong.column:
+        return Markup()
+    return tag("pre", f"{schedule}\n{' ' * (wrong.column - 1)}^", class_="caret")

@@ -1,0 +1,102 @@
+"""Who is told when something happens to a job: a part of the settings, and a page for each receiver."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from types import MappingProxyType
+from typing import ClassVar
+
+from msgspec import Struct
+
+from meshcron.api import fields, notify
+from meshcron.errors import InvalidRequest
+from meshcron.notices import Delivery, Occasion, Receiver, Trial
+from meshcron.receivers import shown_address
+from meshcron.service import Service
+from meshcron.web.page import Page
+
+TOLD: Mapping[Occasion, str] = MappingProxyType(
+    {
+        "failure": "failures",
+        "recovery": "recoveries",
+        "missed": "missed runs",
+        "late": "late starts",
+        "long": "long runs",
+        "success": "good runs",
+        "output": "output",
+    }
+)
+"""Occasion -> what the page calls it."""
+
+KINDS = MappingProxyType({"": "As the address says", "ping": "Ping (Healthchecks)", "mail": "Mail to each job's owner"})
+"""Kinds of receivers that the form offers."""
+
+BLANK = MappingProxyType({"receiver": "", "to": "", "kind": "", "server": "", "password": ""})
+"""The fields of the form for a new receiver."""
+
+
+class Shown(Struct, frozen=True):
+    """A receiver as the pages show it."""
+
+    name: str
+    address: str
+    told: str
+    last: Delivery | None
+    waiting: int
+
+
+def listed(service: Service) -> list[Shown]:
+    """All receivers."""
+    deliveries = service.deliveries()
+    return [_shown(name, one, deliveries) for name, one in notify.known(service).items()]
+
+
+def body_of(form: Mapping[str, str]) -> dict[str, object]:
+    """What was typed into the form, as the API takes it. What was left empty is left out."""
+    return {
+        "name": form.get("receiver", ""),
+        **{key: form[key] for key in BLANK if key != "receiver" and form.get(key)},
+    }
+
+
+def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery]) -> Shown:
+    theirs = [one for one in deliveries if one.receiver == name]
+    told = [TOLD[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
+    return Shown(
+        name=name,
+        address=shown_address(receiver) if receiver.to else "the owner of each job",
+        told=", ".join(told) + ("" if receiver.every_job else " (only of jobs that name it)"),
+        last=notify.last_of(theirs),
+        waiting=sum(one.waiting for one in theirs),
+    )
+
+
+class ReceiverPage(Page):
+    """`/ui/receivers/{name}`: sends test messages."""
+
+    NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
+    HERE = "Settings"
+    LOCAL = True
+    """As in the API: the agent that is asked asks the others."""
+
+    def get(self, name: str) -> None:
+        """The receiver."""
+        notify.refuse_without_log(self)
+        self._show(name)
+
+    async def post(self, name: str) -> None:
+        """Sends a test, and shows what came of it. Nothing is sent when the page is loaded again."""
+        form = self.form()
+        try:
+            trials = await notify.try_out(self, name, fields.email(form.get("to", ""), "to"))
+        except InvalidRequest as error:
+            self._show(name, wrong=error)
+        else:
+            self._show(name, trials)
+
+    def _show(self, name: str, trials: Sequence[Trial] = (), wrong: InvalidRequest | None = None) -> None:
+        service = self.context.service
+        receiver = notify.found(service, name)
+        has_no_address = not receiver.to
+        shown = _shown(name, receiver, service.deliveries())
+        self.show_page("receiver.html", name, shown=shown, trials=trials, wrong=wrong, has_no_address=has_no_address)

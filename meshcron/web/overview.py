@@ -1,0 +1,231 @@
+"""The Overview: must I do something? Who needs somebody and why, what runs, what comes, and the day."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Mapping, Sequence
+from typing import ClassVar
+
+from msgspec import Struct, structs
+
+from meshcron.api.ahead import Tick, next_ticks
+from meshcron.api.board import Board
+from meshcron.api.day import day_of, jobs_of_day
+from meshcron.api.job_writes import who
+from meshcron.api.timeline import BAD, PAST_US, Run, hours_around, is_late, usual_us
+from meshcron.cluster_views import ALIVE, FAILED
+from meshcron.commands import SetPaused
+from meshcron.errors import InvalidRequest
+from meshcron.model import DAY_US, MINUTE_US, Execution, Job, Status
+from meshcron.pauses import FOR_GOOD_US
+from meshcron.service_sources import JobFacts
+from meshcron.web import day as pictures
+from meshcron.web import links
+from meshcron.web.markup import Markup
+from meshcron.web.page import STATE_HEADER, Page, part
+from meshcron.web.text import Times, end_of_pause
+
+NEEDS_MAX = 10
+"""Failed jobs told in full; the others are a link."""
+
+OPEN_MAX = 200
+"""Executions looked at for what runs, and for what is late."""
+
+RUNNING_MAX = 8
+MENDED_MAX = 200
+
+NEXT_MAX = 10
+SAME_JOB_MAX = 3
+"""How many of the next ticks may be of the same job."""
+
+ROWS_MAX = 60
+"""Rows of the day."""
+
+
+class Need(Struct, frozen=True):
+    """A failed job, with all one has to know to decide."""
+
+    facts: JobFacts
+    run: Run | None
+
+
+class Running(Struct, frozen=True):
+    """An execution under way."""
+
+    name: str
+    execution: Execution
+    usual_us: int
+
+
+class Row(Struct, frozen=True):
+    """The day of one job."""
+
+    name: str
+    state: str
+    runs: int
+    failed: int
+    picture: Markup
+    lacks_some: bool
+    """Older runs of the day are gone from the history."""
+
+
+class Jobs(Struct, frozen=True, kw_only=True):
+    """What the page tells of the jobs, which is the same for everybody."""
+
+    state: str
+    """The state of the cluster before somebody looked."""
+    job_count: int
+    on_count: int
+    day_count: int
+    needing: Sequence[JobFacts]
+    needs: Sequence[Need]
+    late: Mapping[str, Execution]
+    mended: Sequence[str]
+    running: Sequence[Running]
+    running_count: int
+    coming: Sequence[Tick]
+    frequent: bool
+    day: Markup
+
+
+class Overview(Page):
+    """`GET /ui/`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
+    HERE = "Overview"
+
+    async def get(self) -> None:
+        """Everything on one page."""
+        renews_itself = STATE_HEADER in self.request.headers
+        jobs = await self.context.shared.get("overview", self._jobs, anew=not renews_itself)
+        self.made_of = jobs.state
+        service = self.context.service
+        members = service.members()
+        whole, tags = service.pauses()
+        voters = [member for member in members if member.voter]
+        self.show_page(
+            "overview.html",
+            "Overview",
+            members=members,
+            alive=[member for member in members if member.status == ALIVE],
+            missing=[member for member in members if member.status == FAILED],
+            voters=voters,
+            votes=sum(member.status == ALIVE for member in voters),
+            needed=len(voters) // 2 + 1,
+            why_not=service.why_not_ready(),
+            paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
+            **structs.asdict(jobs),
+        )
+
+    async def _jobs(self) -> Jobs:
+        """Looks at all jobs, piece by piece: the loop also schedules."""
+        service, board, times = self.context.service, self.board, self.times()
+        state, now_us, needing, jobs = self.made_of, times.now_us, board.needing(), board.jobs()
+        running = self._open(Status.RUNNING)
+        late = {service.job_name(one.uid): one for one in self._open(Status.ARMED) if is_late(one, now_us)}
+        await asyncio.sleep(0)
+        day = await self._day(jobs, late.keys(), times)
+        coming, frequent = await _next(board, now_us)
+        needs = [Need(facts, self._failure(facts, now_us)) for facts in needing[:NEEDS_MAX]]
+        await asyncio.sleep(0)
+        mended = await self._mended(now_us)
+        return Jobs(
+            state=state,
+            job_count=len(jobs),
+            on_count=sum(not facts.job.disabled for facts in jobs),
+            day_count=sum(board.quarters(now_us)),
+            needing=needing,
+            needs=needs,
+            late=late,
+            mended=mended,
+            running=[self._running(one, now_us) for one in running[:RUNNING_MAX]],
+            running_count=len(running),
+            coming=coming,
+            frequent=frequent,
+            day=day,
+        )
+
+    async def post(self) -> None:
+        """Pauses all schedules, or ends a pause."""
+        form = self.form()
+        tag, pauses = form.get("tag", ""), form.get("do") == "pause"
+        if not pauses and form.get("do") != "resume":
+            raise InvalidRequest("do", "is not a button of this page")
+        end_us = end_of_pause(form.get("until", ""), self.times()) if pauses else 0
+        end_us = 0 if end_us == FOR_GOOD_US else end_us
+        by = who(self) if pauses else ""
+        await self.context.service.set_paused(SetPaused(pauses, self.actor, end_us, tag, by))
+        self.go(links.HOME)
+
+    def _open(self, status: Status) -> list[Execution]:
+        return self.context.service.history(filters={"status": status}, limit=OPEN_MAX)
+
+    def _failure(self, facts: JobFacts, now_us: int) -> Run | None:
+        """The last run that failed; another one may have begun since."""
+        return next((run for run in self.board.runs(facts, now_us) if run.status in BAD), None)
+
+    def _running(self, one: Execution, now_us: int) -> Running:
+        name = self.context.service.job_name(one.uid)
+        facts = self.context.service.job_facts(name)
+        return Running(name, one, usual_us(self.board.runs(facts, now_us)) if facts else 0)
+
+    async def _mended(self, now_us: int) -> list[str]:
+        """Jobs that failed in these hours, and ran well since."""
+        service, names = self.context.service, set[str]()
+        for status in BAD:
+            filters = {"status": Status(status), "since_wall_us": now_us - PAST_US}
+            names |= {service.job_name(one.uid) for one in service.history(filters=filters, limit=MENDED_MAX)}
+            await asyncio.sleep(0)
+        found = (service.job_facts(name) for name in names)
+        return sorted(facts.job.name for facts in found if facts and facts.last_status == "success")
+
+    async def _day(self, jobs: Sequence[JobFacts], late: Collection[str], times: Times) -> Markup:
+        """A row for each of the most important jobs, and the names of the others where they are few."""
+        rows = await self._rows(late, times)
+        shown = {row.name for row in rows}
+        idle = [facts for facts in jobs if facts.job.name not in shown] if len(jobs) <= ROWS_MAX else []
+        return part(
+            "overview_day.html",
+            times,
+            job_count=len(jobs),
+            members=self.context.service.members(),
+            rows=rows,
+            idle=idle,
+            more=len(jobs) - len(rows) - len(idle),
+            axis=pictures.axis(times),
+            grid=pictures.grid(times),
+        )
+
+    async def _rows(self, late: Collection[str], times: Times) -> list[Row]:
+        """The day: those that need somebody and those that run, then those that ran last, by name."""
+        board, now_us = self.board, times.now_us
+        window = hours_around(now_us)
+        first, others = jobs_of_day(board, window)
+        chosen = others[: max(0, ROWS_MAX - len(first))]
+        rows = []
+        for facts in [*first[:ROWS_MAX], *sorted(chosen, key=lambda facts: facts.job.name)]:
+            found = await day_of(board, facts, window, now_us)
+            bad = sum(run.status in BAD for run in found.runs)
+            made_of = now_us // MINUTE_US, found  # a minute is less than a pixel
+            picture = board.pictures.get(facts.job.name, made_of) or board.pictures.put(
+                facts.job.name,
+                made_of,
+                pictures.row(found.runs, found.ticks, found.usual_us, times, kept_from_us=found.kept_from_us),
+            )
+            state = "late" if facts.job.name in late else board.state(facts)
+            rows.append(Row(facts.job.name, state, len(found.runs), bad, Markup(picture), found.kept_from_us > 0))
+        return rows
+
+
+async def _next(board: Board, now_us: int) -> tuple[list[Tick], bool]:
+    """The next ticks of all jobs but those that run every few minutes, and whether there are such."""
+    frequent = set[str]()
+
+    def is_rare(job: Job) -> bool:
+        if board.is_frequent(job):
+            frequent.add(job.name)
+        return job.name not in frequent
+
+    until_us = now_us + DAY_US
+    found = await next_ticks(board, now_us, until_us, NEXT_MAX, same_job_max=SAME_JOB_MAX, wanted=is_rare)
+    return found, bool(frequent)

@@ -1,0 +1,258 @@
+"""The base of all pages: finished HTML in a common frame, forms with a hidden field, errors as pages.
+
+A page is a class with a template. `get` gathers its facts and calls `show_page`; a form POSTs to the page's own URL,
+and `post` ends with `go`, so that a reload repeats nothing.
+"""
+
+from __future__ import annotations
+
+import hmac
+from collections.abc import Awaitable, Mapping, Sequence
+from http import HTTPStatus
+from types import MappingProxyType
+from typing import ClassVar, NamedTuple
+from urllib.parse import parse_qsl
+
+from meshcron.api.auth import Need
+from meshcron.api.board import Board
+from meshcron.api.handler import Handler
+from meshcron.cluster_views import ALIVE, MemberView
+from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
+from meshcron.forwarding import Told
+from meshcron.model import RANKS, Role
+from meshcron.web import day, links, pictures, states, text
+from meshcron.web.markup import Markup, tag, templates
+from meshcron.web.static_files import static_url
+
+HEADERS = MappingProxyType(
+    {
+        "Content-Type": "text/html; charset=UTF-8",
+        "Content-Security-Policy": "default-src 'self'; base-uri 'none'; form-action 'self'; frame-ancestors 'none'",
+        "Referrer-Policy": "same-origin",
+    }
+)
+"""Only files of our own are loaded, nothing inside a page is run, and no other site shows it in a frame."""
+
+READING = frozenset({"local", "viewer"})
+"""Roles that only look."""
+
+FORM_KEY = "form_key"
+"""Name of the hidden field that a page of another site cannot know."""
+
+STATE_HEADER = "X-Page-State"
+"""With it a page asks whether it is still true (static/frame.js)."""
+
+OTHERS_MAX = 3
+"""Agents whose pages are offered instead of one that is silent."""
+
+FIELDS_MAX = 1000
+"""Fields of one form."""
+
+TITLES = MappingProxyType(
+    {
+        HTTPStatus.FORBIDDEN: "You may not do this.",
+        HTTPStatus.NOT_FOUND: "There is no such page.",
+        HTTPStatus.SERVICE_UNAVAILABLE: "This does not work at the moment.",
+    }
+)
+"""Headline of an error page; others say that it did not work."""
+
+
+class Place(NamedTuple):
+    """An entry of the menu."""
+
+    path: str
+    title: str
+    need: Role = "viewer"
+    """The role that a person needs to see it."""
+
+
+MENU = (
+    Place(links.HOME, "Overview"),
+    Place(links.page_url("jobs"), "Jobs"),
+    Place(links.page_url("history"), "History"),
+    Place(links.page_url("agents"), "Agents"),
+    Place(links.page_url("settings"), "Settings", "admin"),
+)
+"""The pages that one can choose from everywhere."""
+
+
+class Form(dict[str, str]):
+    """The fields of a form by name; of one given twice the last value."""
+
+    def __init__(self, given: Sequence[tuple[str, str]]) -> None:
+        super().__init__(given)
+        self._given = given
+
+    def all(self, name: str) -> list[str]:
+        """Every value of a field, such as of boxes that are ticked."""
+        return [value for key, value in self._given if key == name]
+
+
+class Page(Handler):
+    """A page. `HERE`: the entry of the menu that it belongs to."""
+
+    NEEDS: ClassVar[Mapping[str, Need]] = {"GET": "viewer"}
+    TAKES_FORMS = True
+    HERE: ClassVar[str] = ""
+    made_of = ""
+    """The state of the cluster before the page looked at it. What happens meanwhile makes another page."""
+
+    def set_default_headers(self) -> None:
+        """The headers of every page, also of errors and redirects."""
+        super().set_default_headers()
+        for name, value in HEADERS.items():
+            self.set_header(name, value)
+
+    def prepare(self) -> Awaitable[None] | None:
+        """Answers 204 to a page that asks whether anything has happened since it was made, and nothing has."""
+        passed_on = super().prepare()
+        self.made_of = self._state()
+        if passed_on is None and self.request.headers.get(STATE_HEADER) == self.made_of:
+            self.set_status(HTTPStatus.NO_CONTENT)
+            self.clear_header("Content-Type")
+            self.finish()
+            return None
+        now_us = self.context.wall_clock_us()
+        if passed_on is None and self.admission.caller is not None and not self.board.knows_the_day(now_us):
+            return self.board.count_the_day(now_us)
+        return passed_on
+
+    # What a page uses
+
+    def may(self, role: Role) -> bool:
+        """Whether the caller's role reaches. What he may not do is not shown."""
+        caller = self.admission.caller
+        return caller is not None and caller.may(role)
+
+    def check_role(self, role: Role) -> None:
+        """Raises Forbidden where the caller's role does not reach."""
+        if not self.may(role):
+            raise Forbidden(f"this needs a token with the role {role}")
+
+    def show_page(self, template: str, title: str, **facts: object) -> None:
+        """Answers with a template of this package. In it every expression is escaped (markup.py)."""
+        page = templates().load(template).generate(**self._frame(title), **_tools(self.times()), **facts)
+        self.finish(page)
+
+    def form(self) -> Form:
+        """The form that was sent. Raises Forbidden where it is not ours, InvalidRequest where it is garbled."""
+        try:
+            given = Form(parse_qsl(self.request.body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX))
+        except ValueError:
+            raise InvalidRequest("form", "cannot be read") from None
+        if not hmac.compare_digest(given.get(FORM_KEY, "").encode(), self._form_key().encode()):
+            raise Forbidden("this form is not of your present session. Try: go back, load the page anew, send it again")
+        return given
+
+    def go(self, url: str) -> None:
+        """Ends a form: the browser goes on with GET, and a reload sends nothing twice."""
+        self.redirect(url, status=HTTPStatus.SEE_OTHER)
+
+    def times(self) -> text.Times:
+        """Times as text, as of now."""
+        return text.Times(self.context.wall_clock_us())
+
+    @property
+    def board(self) -> Board:
+        """The jobs, and what the pages remember of them."""
+        return self.context.board
+
+    # The frame
+
+    def _state(self) -> str:
+        """Changes with everything that happens in the cluster, once all of it can be read."""
+        service = self.context.service
+        return f"{service.index_on_disk()} {service.agent().leader}"
+
+    def _form_key(self) -> str:
+        tickets, caller = self.context.authenticator.tickets, self.admission.caller
+        return tickets.form_key(self.get_cookie(tickets.cookie) or (caller.user if caller else ""))
+
+    def _frame(self, title: str) -> dict[str, object]:
+        """The facts of every page."""
+        signed_in, times = self.admission.caller is not None, self.times()
+        needing = self.board.needing() if signed_in else []
+        agent = self.context.service.agent()
+        return {
+            "title": title,
+            "here": self.HERE,
+            "menu": [place for place in MENU if self.may(place.need)],
+            "need_count": len(needing),
+            "agent": agent if signed_in else None,
+            "has_cookie": signed_in and bool(self.get_cookie(self.context.authenticator.tickets.cookie)),
+            "others": self._others() if signed_in else (),
+            "request": self.request,
+            "page_state": (self.made_of or self._state()) if signed_in else "",
+            "has_events": signed_in and not self.admission.via,  # an agent without the log has none
+            "pulse": lambda: day.pulse(self.board.quarters(times.now_us), needing, times),
+            # Without a leader nobody can write: those buttons are gone, too.
+            "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
+            "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),
+            "static": static_url,
+        }
+
+    def _others(self) -> list[MemberView]:
+        """Agents whose pages a browser reaches, for somebody whose agent has died under the open page."""
+        asked = self.admission.via or self.context.settings.node_id
+        members = self.context.service.members()
+        return [one for one in members if one.url and one.status == ALIVE and one.node_id != asked][:OTHERS_MAX]
+
+    # Errors
+
+    def write_error(self, status_code: int, **kwargs: object) -> None:
+        """An error as a page: what is wrong, then what to do. Who is not signed in goes there first."""
+        info = kwargs.get("exc_info")
+        error = info[1] if isinstance(info, tuple) else None
+        if isinstance(error, Unauthenticated) and self.request.method in {"GET", "HEAD"}:
+            self.redirect(links.page_url("login", next=self.request.uri))
+            return
+        refusal = self.context.refusal(error or Exception(), self.request.headers)
+        status = refusal.status if error else status_code
+        self.set_status(status)
+        for name, value in refusal.headers.items():
+            if name != "WWW-Authenticate":  # a browser would ask for a password
+                self.set_header(name, value)
+        headline = TITLES.get(HTTPStatus(status), "That did not work.")
+        self.show_page("error.html", headline, message=refusal.error["message"], hint=refusal.error["hint"])
+
+    def _tell(self, told: Told) -> None:
+        """What another agent answered. An older one knows no pages: it answers in JSON."""
+        if told.headers.get("Content-Type", "").startswith("application/json"):
+            raise Forbidden("the agent that leads does not have this page yet. Try: upgrade meshcron on all machines")
+        super()._tell(told)
+
+
+def part(template: str, times: text.Times, **facts: object) -> Markup:
+    """A part of a page that is the same for everybody: its template knows neither the caller nor what he may do."""
+    return Markup(templates().load(template).generate(**_tools(times), **facts).decode())
+
+
+def _tools(times: text.Times) -> dict[str, object]:
+    """What every template may use."""
+    return {"t": times, "links": links, "pictures": pictures, "states": states, "text": text}
+
+
+class NoSuchPage(Page):
+    """Answers for paths under `/ui/` that have no page."""
+
+    def get(self, *_: str) -> None:
+        """404."""
+        self.set_status(HTTPStatus.NOT_FOUND)
+        message = "check the address, or choose a page from the menu"
+        self.show_page("error.html", TITLES[HTTPStatus.NOT_FOUND], message=message, hint="")
+
+
+class Home(Handler):
+    """`GET /`: a browser finds the page there. Programs are told, as ever, that there is nothing."""
+
+    NEEDS: ClassVar = {"GET": "open"}
+    LOCAL = True
+
+    def get(self) -> Awaitable[None] | None:
+        """Redirects."""
+        if "text/html" not in self.request.headers.get("Accept", ""):
+            self.send_error(HTTPStatus.NOT_FOUND)
+            return None
+        self.redirect(links.HOME)
+        return None

@@ -1,0 +1,111 @@
+"""One run: what did it say? A bar for each agent and attempt, and the output of one of them, live while it runs."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import ClassVar
+
+from msgspec import Struct
+
+from meshcron.api.output import piece
+from meshcron.api.timeline import Run, runs_of, usual_us
+from meshcron.commands import RunJob, StopRun
+from meshcron.errors import InvalidRequest, NoLeader
+from meshcron.model import Execution
+from meshcron.web import ansi, links
+from meshcron.web.markup import Markup
+from meshcron.web.page import Page
+
+OUTPUT_BYTES = 256 * 1024
+"""Bytes of an output on the page: its end. The rest is a download."""
+
+READ_BYTES_MAX = 8 * 1024 * 1024
+"""Read of an output under way, whose length nobody knows, to find its end."""
+
+PIECE_BYTES = 256 * 1024
+
+
+class Shown(Struct, frozen=True):
+    """The end of an output."""
+
+    lines: list[Markup]
+    next_offset: int
+    """Where what comes later begins."""
+    is_cut: bool
+    """True where its beginning is left out."""
+    why_not: str = ""
+    """Why it cannot be read, "" where it can."""
+
+
+class RunPage(Page):
+    """`/ui/runs/{id}?of=EXECUTION`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
+    HERE = "History"
+
+    async def get(self, run_id: str) -> None:
+        """The run, with the output of the execution that says most."""
+        service, board, times = self.context.service, self.board, self.times()
+        executions = service.run(run_id)
+        name = service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
+        if not executions:
+            reasons = service.wait_reasons(name) if service.job_facts(name) else {}
+            self.show_page("waiting.html", name or "Run", name=name, run_id=run_id, waits=reasons.get(run_id, ""))
+            return
+        run = runs_of(sorted(executions, key=lambda one: -one.index), times.now_us)[0]
+        facts = service.job_facts(name)
+        others = board.runs(facts, times.now_us) if facts else []
+        run = next((one for one in others if one.run_id == run_id and one.mended), run)
+        wanted = self.query.text("of") or run.telling.id
+        part = next((one for one in run.parts if one.id == wanted), run.telling)
+        execution = next(one for one in executions if one.public_id == part.id)
+        self.show_page(
+            "run.html",
+            name,
+            name=name,
+            run=run,
+            part=part,
+            execution=execution,
+            goes_on=service.run_goes_on(run_id),
+            usual=usual_us(others),
+            good=_last_good(others, run),
+            output=await self._output(execution),
+        )
+
+    async def post(self, run_id: str) -> None:
+        """The buttons: kill it, or run its job again."""
+        service, form = self.context.service, self.form()
+        match form.get("do"):
+            case "kill":
+                await service.stop_run(StopRun(run_id=run_id, actor=self.actor))
+                self.go(links.run_url(run_id))
+            case "run":
+                name = service.job_name(service.run(run_id)[0].uid)
+                answer = await service.run_job(RunJob(name=name, actor=self.actor))
+                self.go(links.page_url("runs", answer.run_id, job=name))
+            case _:
+                raise InvalidRequest("do", "is not a button of this page")
+
+    async def _output(self, execution: Execution) -> Shown:
+        """The end of an output, from the agent on which it lies."""
+        offset = max(0, execution.output_bytes - OUTPUT_BYTES)
+        content, read, is_cut = b"", 0, offset > 0
+        try:
+            while read < READ_BYTES_MAX:
+                chunk = await piece(self.context, execution, offset, PIECE_BYTES)
+                content, offset, read = content + chunk.data, chunk.next_offset, read + len(chunk.data)
+                if len(content) > OUTPUT_BYTES:
+                    content, is_cut = content[-OUTPUT_BYTES:], True
+                if chunk.ended or not chunk.data:
+                    break
+        except NoLeader as error:
+            return Shown([], 0, False, str(error))
+        if is_cut:
+            content = content.partition(b"\n")[2]
+        text = content.decode("utf-8", "replace")
+        return Shown(list(ansi.coloured(text.removesuffix("\n"))) if text else [], offset, is_cut)
+
+
+def _last_good(runs: Sequence[Run], run: Run) -> Run | None:
+    """The last run before this one that went well. `runs`: newest first."""
+    return next((one for one in runs if one.status == "success" and one.due_us < run.due_us), None)

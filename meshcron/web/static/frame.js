@@ -1,0 +1,106 @@
+// What all pages share: keys, the clock, and parts that renew themselves. Without this file every page still works.
+export const $ = (selector, from = document) => from.querySelector(selector);
+export const $$ = (selector, from = document) => [...from.querySelectorAll(selector)];
+
+const ASK_MS = 2000, RENEW_MS = 15000, STALE_MS = 30000, REST_MS = 1000;
+const SHARE = 30, REST_MAX_MS = 10000; // many open pages leave a busy agent time for its jobs
+
+// ---- Parts of the page are asked for again, and swapped where they differ.
+let heard = Date.now(), renewed = heard, took = 0; // the last answer; the last that was a page, and how long it took
+
+const inUse = part => part.querySelector('details[open], [type=checkbox]:checked') || (part.contains(document.activeElement) && document.activeElement.matches('input, textarea, select')) || !getSelection().isCollapsed;
+
+export async function renew(anyway = true) {
+  const asked = Date.now();
+  let page;
+  try { // a page that is still true is not sent again, but for its "3 min ago"
+    const state = anyway || Date.now() - renewed > RENEW_MS ? '' : document.body.dataset.state;
+    const answer = await fetch(location.href, {headers: {Accept: 'text/html', 'X-Page-State': state}});
+    if (answer.redirected) return location.reload(); // signed out
+    if (!answer.ok) throw new Error(answer.status);
+    heard = Date.now();
+    if (answer.status === 200) {
+      renewed = heard;
+      page = new DOMParser().parseFromString(await answer.text(), 'text/html');
+      document.body.dataset.state = page.body.dataset.state;
+      took = Date.now() - asked;
+    }
+  } catch { /* said below, once it lasts */ }
+  const stale = Date.now() - heard > STALE_MS;
+  document.body.classList.toggle('stale', stale);
+  for (const place of $$('[data-live]')) place.textContent = stale ? `silent since ${new Date(heard).toTimeString().slice(0, 8)}, trying again ` : 'live ';
+  if (!page) return;
+  document.title = page.title;
+  $('link[rel=icon]').href = $('link[rel=icon]', page).href;
+  for (const part of $$('[data-part]')) {
+    const fresh = $(`[data-part="${part.dataset.part}"]`, page);
+    if (!fresh || inUse(part) || fresh.outerHTML === part.outerHTML) continue;
+    const at = [...part.querySelectorAll('a, button')].indexOf(document.activeElement);
+    part.replaceWith(fresh);
+    if (at >= 0) fresh.querySelectorAll('a, button')[at]?.focus();
+  }
+}
+if ($('[data-live]')) {
+  $('.live').hidden = false;
+  for (const place of $$('[data-live]')) place.textContent = 'live ';
+  // The agent says when something has changed. Where it cannot, the page asks every two seconds. A page that nobody sees
+  // does neither: a browser opens only six connections to an agent.
+  let events, timer = 0, whole = false, last = 0;
+  const soon = anyway => {
+    whole ||= anyway;
+    timer ||= setTimeout(() => {
+      renew(whole);
+      [timer, whole, last] = [0, false, Date.now()];
+    }, Math.max(0, last + Math.min(REST_MAX_MS, Math.max(REST_MS, SHARE * took)) - Date.now()));
+  };
+  const watch = () => {
+    events?.close();
+    events = null;
+    if (document.hidden || !('events' in document.body.dataset)) return;
+    events = new EventSource('/v1/events');
+    for (const kind of ['job', 'run', 'leader']) events.addEventListener(kind, () => soon(false));
+    events.addEventListener('member', () => soon(true)); // the log, which the state of a page names, does not tell this
+    events.addEventListener('open', () => soon(false)); // what happened before
+  };
+  const isTold = () => events?.readyState === EventSource.OPEN && Date.now() - heard < RENEW_MS;
+  watch();
+  setInterval(() => document.hidden || isTold() || soon(false), ASK_MS);
+  document.addEventListener('visibilitychange', () => { watch(); document.hidden || soon(true); });
+}
+
+if ($('[data-soon]')) setTimeout(() => location.reload(), 700); // a run that is about to start
+
+// ---- The clock of the agent, which may differ from the browser's.
+const clock = $('[data-clock]');
+if (clock) {
+  const [h, m, s] = clock.textContent.split(':').map(Number), began = performance.now(), two = n => String(n).padStart(2, '0');
+  setInterval(() => {
+    const now = (h * 3600 + m * 60 + s + Math.floor((performance.now() - began) / 1000)) % 86400;
+    clock.textContent = [now / 3600, now % 3600 / 60, now % 60].map(n => two(Math.floor(n))).join(':');
+  }, 1000);
+}
+
+// ---- A second click on a button does not send its form twice; a menu closes by a click beside it.
+document.addEventListener('submit', event => {
+  if (event.target.method !== 'post') return;
+  if (event.target.dataset.sent) event.preventDefault();
+  event.target.dataset.sent = 1;
+  setTimeout(() => delete event.target.dataset.sent, 3000);
+});
+document.addEventListener('click', event => {
+  for (const menu of $$('.menu[open]')) if (!menu.contains(event.target)) menu.open = false;
+});
+
+// ---- Keys: "/" finds, "j" and "k" move through rows, Escape leaves a field.
+document.addEventListener('keydown', event => {
+  if (event.target.matches('input, textarea, select') || event.ctrlKey || event.metaKey || event.altKey) {
+    if (event.key === 'Escape') event.target.blur();
+    return;
+  }
+  if (event.key === '/' && $('[type=search]')) { $('[type=search]').focus(); event.preventDefault(); }
+  const step = {j: 1, ArrowDown: 1, k: -1, ArrowUp: -1}[event.key], links = $$('[data-rows] .name a');
+  if (step && links.length && (event.key.length === 1 || links.includes(document.activeElement))) {
+    links[Math.max(0, Math.min(links.length - 1, links.indexOf(document.activeElement) + step))].focus();
+    event.preventDefault();
+  }
+});

@@ -1,0 +1,69 @@
+"""The style sheet, scripts and icons of the page. Their URL holds a digest of all of them, so browsers keep them."""
+
+from __future__ import annotations
+
+import hashlib
+from functools import cache
+from http import HTTPStatus
+from importlib.resources import files
+from types import MappingProxyType
+from typing import ClassVar
+
+from msgspec import Struct
+from tornado.web import HTTPError
+
+from meshcron.api.handler import Handler
+
+TYPES = MappingProxyType(
+    {"css": "text/css; charset=UTF-8", "js": "text/javascript; charset=UTF-8", "svg": "image/svg+xml"}
+)
+"""File name extension -> media type."""
+
+KEPT = "private, max-age=31536000, immutable"
+"""A changed file has another URL."""
+
+VERSION_DIGITS = 12
+
+
+class StaticFiles(Struct, frozen=True):
+    """Every file by its name, and the digest of all."""
+
+    contents: dict[str, bytes]
+    version: str
+
+
+@cache
+def static_files() -> StaticFiles:
+    """Read once: they are small."""
+    folder = files("meshcron.web").joinpath("static")
+    contents = {file.name: file.read_bytes() for file in folder.iterdir() if file.name.rpartition(".")[2] in TYPES}
+    digest = hashlib.sha256()
+    for name in sorted(contents):
+        digest.update(name.encode() + contents[name])
+    return StaticFiles(contents, digest.hexdigest()[:VERSION_DIGITS])
+
+
+def static_url(name: str) -> str:
+    """Where a file is."""
+    found = static_files()
+    assert name in found.contents, name
+    return f"/ui/static/{found.version}/{name}"
+
+
+class StaticFile(Handler):
+    """`GET /ui/static/{version}/{name}`. An agent of another version may have made the page: it gets our file, and the
+    browser does not keep that."""
+
+    NEEDS: ClassVar = {"GET": "open"}
+    LOCAL = True
+
+    def get(self, version: str, name: str) -> None:
+        """The file."""
+        found = static_files()
+        content = found.contents.get(name)
+        if content is None:
+            raise HTTPError(HTTPStatus.NOT_FOUND)
+        self.set_header("Content-Type", TYPES[name.rpartition(".")[2]])
+        if version == found.version:
+            self.set_header("Cache-Control", KEPT)
+        self.finish(content)

@@ -1,0 +1,91 @@
+"""40 agents on one machine: what they cost while nothing is due, and whether one leader stays while others load it."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+import agents
+from agents import Cluster, wait_until
+from bench import Bench
+from instant import reign
+from machine import cpu_ns
+from table import Figure
+
+AGENTS = 40
+PROCESSORS = 0.5
+"""What all of them may take together while nothing is due."""
+
+AT_ONCE = 2
+"""How many agents start together: as many as there are processors."""
+
+FORM_SECONDS = 300.0
+SETTLE_SECONDS = 20.0
+IDLE_SECONDS = 30.0
+BUSY_SECONDS = 60.0
+HOGS = 4
+"""Processes that only loop: two for each of two processors. They end by themselves should nobody end them."""
+
+HOG = f"import time\nend = time.monotonic() + {2 * BUSY_SECONDS}\nwhile time.monotonic() < end: pass"
+
+
+@contextmanager
+def busy_machine() -> Iterator[None]:
+    """Somebody else uses the processors."""
+    hogs = [subprocess.Popen([sys.executable, "-c", HOG]) for _ in range(HOGS)]
+    try:
+        yield
+    finally:
+        for hog in hogs:
+            hog.kill()
+            hog.wait()
+
+
+def formed(cluster: Cluster) -> bool:
+    """Whether the first agent tells of all, alive, and of a leader."""
+    members = cluster.entrance.call("GET", "/v1/members")
+    alive = [one for one in members if one["statusText"] == "alive"]
+    return len(alive) == AGENTS and any(one["leader"] for one in alive)
+
+
+def processors(cluster: Cluster, seconds: float) -> float:
+    """How many processors the agents keep busy together."""
+    pids = [agent.pid for agent in cluster.agents]
+    before, began = sum(map(cpu_ns, pids)), time.perf_counter()
+    time.sleep(seconds)
+    return (sum(map(cpu_ns, pids)) - before) / 1e9 / (time.perf_counter() - began)
+
+
+def measure(bench: Bench) -> Iterator[Figure]:
+    cluster = agents.made(bench.folder / "crowd", AGENTS, bench.bytecode)
+    try:
+        began = time.perf_counter()
+        for at in range(0, AGENTS, AT_ONCE):
+            some = cluster.agents[at : at + AT_ONCE]
+            for agent in some:
+                agent.spawn()
+            for agent in some:
+                agent.wait()
+        wait_until(f"{AGENTS} members", lambda: formed(cluster), FORM_SECONDS, poll_seconds=1)
+        print(f"{AGENTS} agents formed after {time.perf_counter() - began:.0f} s", file=sys.stderr)
+        time.sleep(SETTLE_SECONDS)
+        idle = processors(cluster, IDLE_SECONDS)
+        leader, term = reign(cluster.entrance)
+        with busy_machine():
+            time.sleep(BUSY_SECONDS)
+            after = reign(cluster.entrance)
+    finally:
+        cluster.stop()
+    yield Figure(
+        f"{AGENTS} agents, idle", f"{idle:.2f} processors", f"<= {PROCESSORS:g} together", met=idle <= PROCESSORS
+    )
+    terms = int(str(after[1])) - int(str(term))
+    yield Figure(
+        f"{AGENTS} agents on a busy machine",
+        f"{terms} elections in {BUSY_SECONDS:g} s",
+        "none, the same leader",
+        met=after == (leader, term),
+    )

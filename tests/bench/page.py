@@ -1,0 +1,108 @@
+"""The web page of a large cluster: 5,000 jobs with a million executions of one day.
+
+How long the Overview takes, how long it holds up the event loop at a time (as others see it: the slowest answer of
+`/health` meanwhile), and whether ticks wait while 50 people have it open.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
+from threading import Event
+
+from agents import Agent
+from bench import Bench
+from readers import JOB, SETTLE_SECONDS, watched
+from stored_jobs import fill
+from table import Figure, milliseconds
+
+JOBS = 5_000
+RUNS = 200
+"""Executions of each job in the last day."""
+READERS = 50
+LOOKS = 20
+PAGE = "/ui/"
+PAGE_MAX_S = 1.0
+PIECE_MAX_S = 0.05
+DELAY_MAX_S = 0.05
+
+
+def seconds_of(agent: Agent, path: str) -> float:
+    """How long an answer takes, to its last byte."""
+    began = time.perf_counter()
+    agent.read(path)
+    return time.perf_counter() - began
+
+
+def slowest(agent: Agent, until: Event) -> float:
+    """The slowest of many small answers, one after the other."""
+    worst = 0.0
+    while not until.is_set():
+        worst = max(worst, seconds_of(agent, "/health"))
+    return worst
+
+
+def looked_at(agent: Agent, looks: int) -> tuple[list[float], float]:
+    """The times of the Overview, and the slowest small answer beside it."""
+    done = Event()
+    with ThreadPoolExecutor(1) as other:
+        small = other.submit(slowest, agent, done)
+        try:
+            times = []
+            for _ in range(looks):
+                times.append(seconds_of(agent, PAGE))
+                time.sleep(0.1)
+        finally:
+            done.set()
+        return times, small.result()
+
+
+def open_page(agent: Agent, path: str, at: float, until: float) -> None:
+    """As a browser shows it while jobs run each second (web/static/frame.js). It says of which state its page is. After
+    each new page it rests for 30 times as long as that took, between one second and ten."""
+    time.sleep(max(0.0, at - time.time()))
+    state = ""
+    while time.time() < until:
+        began = time.perf_counter()
+        page = agent.read(path, X_Page_State=state).decode()
+        rest = min(10.0, max(1.0, 30 * (time.perf_counter() - began)))
+        if page:  # nothing: the page is still true
+            state = page.partition('data-state="')[2].partition('"')[0]
+        time.sleep(rest)
+
+
+def measure(bench: Bench) -> Iterator[Figure]:
+    """An agent that was given all of it before it starts."""
+    with bench.running("page") as cluster:
+        folders = [agent.folder for agent in cluster.agents]
+    for folder in folders:
+        fill(folder, JOBS, RUNS)
+    with bench.running("page") as cluster:
+        agent = cluster.entrance
+        first = seconds_of(agent, PAGE)
+        times, small = looked_at(agent, LOOKS)
+        name = f"Overview of {JOBS:,} jobs, {JOBS * RUNS:,} executions"
+        yield Figure(
+            f"{name}: first, slowest of {LOOKS}",
+            milliseconds([first, max(times)]),
+            f"<= {PAGE_MAX_S:g} s",
+            met=max(first, *times) <= PAGE_MAX_S,
+        )
+        yield Figure(
+            "- the slowest small answer beside it",
+            milliseconds([small]),
+            f"<= {PIECE_MAX_S * 1e3:g} ms",
+            met=small <= PIECE_MAX_S,
+        )
+        agent.call("POST", "/v1/jobs", bench.job(JOB))
+        time.sleep(SETTLE_SECONDS)
+        quiet, idle = watched(agent, PAGE, 0)
+        late, share = watched(agent, PAGE, READERS, open_page)
+        yield Figure(
+            f"- {READERS} open pages: the latest tick",
+            f"{milliseconds([max(late)])}, {share:.0%} of a processor",
+            f"max <= {DELAY_MAX_S * 1e3:g} ms more",
+            f"none {milliseconds([max(quiet)])}, {idle:.0%}",
+            max(late) - max(quiet) <= DELAY_MAX_S,
+        )

@@ -1,0 +1,97 @@
+"""Chromium at the web page of a real agent."""
+
+from __future__ import annotations
+
+import json
+import shutil
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, sync_playwright
+
+from tests.integration.agent.real_agent import RealAgent, meshcron
+
+WAIT_MS = 20_000
+"""For a page or a part of it; the machine of a test may be busy."""
+
+
+LONG_NAME = "a-name-with-more-letters-than-a-column-has-room-for"
+
+
+@pytest.fixture(scope="session")
+def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
+    """One agent, with a job that went well, one that failed and wrote HTML, one that takes long, and one with a long
+    name and schedule."""
+    running = RealAgent(tmp_path_factory.mktemp("page") / "one")
+    running.folder.mkdir()
+    running.start()
+    evil = "<script>alert(1)</script><img src=x onerror=alert(2)>"
+    running.add("good", "echo done", schedule="0 3 * * *")
+    running.add("bad", f"echo copying; echo '{evil}'; exit 3", displayname=evil, owner=evil)
+    running.add("long", "for n in $(seq 600); do printf '\\033[32mstep\\033[0m %s\\n' $n; sleep 0.2; done")
+    running.add(LONG_NAME, "true", "*/5 9-17 * * mon-fri", timezone="Europe/Berlin")
+    running.call("POST", "/v1/notify", {"name": "ops", "to": "ops@example.org", "server": "smtp://127.0.0.1:9"})
+    running.call("POST", "/v1/notify", {"name": "owner", "kind": "mail", "digest": ""})
+    for name in ("good", "bad", LONG_NAME):
+        running.call("POST", f"/v1/jobs/{name}/run?wait=20")
+    yield running
+    running.stop()
+
+
+@pytest.fixture(scope="session")
+def chromium() -> Iterator[Browser]:
+    """The system's own."""
+    program = shutil.which("chromium") or shutil.which("chromium-browser")
+    assert program, "needs chromium. Try: apt-get install chromium"
+    with sync_playwright() as playwright:
+        browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"])
+        yield browser
+        browser.close()
+
+
+def link(folder: Path) -> str:
+    """What `meshcron ui` opens."""
+    made = meshcron("ui", "--json", "--data-dir", folder)
+    assert made.returncode == 0, made.stderr
+    return str(json.loads(made.stdout)["url"])
+
+
+@contextmanager
+def overview(chromium: Browser, agent: RealAgent, *, with_script: bool = True) -> Iterator[Page]:
+    """The Overview, as `meshcron ui` opens it. Nothing may go wrong in it unseen: no error of a script, no violation of
+    the policy, no request to another host, no dialog that a job's text opened."""
+    context = chromium.new_context(java_script_enabled=with_script)
+    opened, wrong = context.new_page(), list[str]()
+    opened.set_default_timeout(WAIT_MS)
+
+    def note_message(message: ConsoleMessage) -> None:
+        refused_form = "status of 400" in message.text and message.location["url"] == opened.url
+        is_down = "ERR_CONNECTION_REFUSED" in message.text or "ERR_INCOMPLETE_CHUNKED" in message.text  # its agent
+        if message.type == "error" and not refused_form and not is_down:
+            wrong.append(message.text)
+
+    def note_request(request: Request) -> None:
+        if not request.url.startswith(agent.url):
+            wrong.append(request.url)
+
+    def close_dialog(dialog: Dialog) -> None:
+        wrong.append(dialog.message)
+        dialog.dismiss()
+
+    opened.on("pageerror", lambda error: wrong.append(str(error)))
+    opened.on("console", note_message)
+    opened.on("request", note_request)
+    opened.on("dialog", close_dialog)
+    opened.goto(link(agent.folder))
+    yield opened
+    context.close()
+    assert wrong == []
+
+
+@pytest.fixture(params=[True, False], ids=["script", "no script"])
+def page(request: pytest.FixtureRequest, agent: RealAgent, chromium: Browser) -> Iterator[Page]:
+    """The Overview, with and without JavaScript."""
+    with overview(chromium, agent, with_script=request.param) as opened:
+        yield opened

@@ -1,0 +1,77 @@
+"""A past for an agent that has just been made: rows of its database are written while it is down."""
+
+from __future__ import annotations
+
+import sys
+import time
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
+from pathlib import Path
+from threading import Event
+
+from msgspec.structs import replace
+
+from meshcron.rows import ExecutionRow, JobStateRow, Loaded
+from meshcron.store.directory import machine_id
+from meshcron.store.store import Store
+from meshcron.store.writer import Writer
+
+RUNS_MAX = 1000
+"""More than a job of a test has."""
+
+
+def write(folder: Path, rows: Sequence[ExecutionRow | JobStateRow]) -> None:
+    """Adds rows, or replaces those with the same key."""
+    with _opened(folder) as (store, _):
+        _write(store, rows)
+
+
+def make_older(folder: Path, name: str, by_us: int) -> None:
+    """All that a job did happened so much earlier."""
+    with _opened(folder) as (store, loaded):
+        uid = next(job.uid for job in loaded.jobs if job.name == name)
+        state = next(one for one in loaded.job_states if one.uid == uid)
+        moved: list[ExecutionRow | JobStateRow] = [
+            ExecutionRow(
+                replace(
+                    one,
+                    scheduled_wall_us=one.scheduled_wall_us - by_us,
+                    started_wall_us=one.started_wall_us - by_us,
+                    finished_wall_us=one.finished_wall_us - by_us,
+                )
+            )
+            for one in store.tables.executions(uid, newest_first=False, offset=0, limit=RUNS_MAX)
+        ]
+        good_us, bad_us = state.last_success_wall_us, state.last_error_wall_us
+        moved.append(
+            replace(
+                state,
+                last_success_wall_us=good_us and good_us - by_us,
+                last_error_wall_us=bad_us and bad_us - by_us,
+            )
+        )
+        _write(store, moved)
+
+
+@contextmanager
+def _opened(folder: Path) -> Iterator[tuple[Store, Loaded]]:
+    store = Store(folder, machine_id())
+    loaded = store.open(lambda: store.identity)
+    yield store, loaded
+    store.close()
+
+
+def _write(store: Store, rows: Sequence[ExecutionRow | JobStateRow]) -> None:
+    durable = Event()
+    writer = Writer(
+        store,
+        on_persisted=lambda _: durable.set(),
+        on_failure=lambda error: sys.exit(str(error)),
+        on_low_disk=lambda: None,
+        hop=lambda callback, *arguments: callback(*arguments),
+        clock=time.monotonic,
+    )
+    writer.start()
+    writer.submit(1, rows)
+    durable.wait()
+    writer.close()

@@ -1,0 +1,180 @@
+"""What a person does at the web page."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import Browser, Page, expect
+
+from tests.browser.conftest import WAIT_MS, link
+from tests.integration.agent.real_agent import RealAgent
+
+pytestmark = pytest.mark.browser
+
+PAGES = (
+    *("/ui/", "/ui/jobs", "/ui/jobs/bad", "/ui/jobs/bad/edit", "/ui/new", "/ui/history", "/ui/agents", "/ui/login"),
+    *("/ui/settings", "/ui/receivers/ops", "/ui/receivers/owner", "/ui/calendars", "/ui/nothing"),
+)
+
+
+def renewed(page: Page, text: str) -> None:
+    """Waits until a text is there. Without JavaScript a page renews itself in a way that only a browser window has."""
+    for _ in range(40):
+        if page.get_by_text(text).count():
+            return
+        page.wait_for_timeout(500)
+        if page.locator("noscript").count():
+            page.reload()
+    raise AssertionError(f"{text!r} never came: {page.locator('main').inner_text()}")
+
+
+def test_from_the_failure_to_its_log(page: Page) -> None:
+    """Woken at night: the headline, the reason, the log, and once more."""
+    expect(page.get_by_role("heading", level=1)).to_have_text("1 job needs you. All else is fine.")
+    expect(page.locator(".need pre")).to_have_text("<script>alert(1)</script><img src=x onerror=alert(2)>")
+    page.get_by_role("link", name="Read the log").click()
+    expect(page.locator(".log li.last")).to_contain_text("<script>alert(1)</script>")
+    before = page.url
+    page.get_by_role("button", name="Run again").click()
+    expect(page).not_to_have_url(before)
+    renewed(page, "exit code 3")
+
+
+def test_run_watch_and_kill(page: Page) -> None:
+    """A job is started by hand, watched while it writes, and killed."""
+    page.get_by_role("link", name="Jobs", exact=True).click()
+    page.get_by_role("link", name="long").click()
+    page.get_by_role("button", name="Run now").click()
+    renewed(page, "step")
+    expect(page.locator(".log .f2").first).to_have_text("step")
+    if page.evaluate("document.querySelectorAll('.tools [hidden]').length === 0"):
+        page.locator("#L20").wait_for(timeout=WAIT_MS)  # without a click or a reload
+    page.get_by_role("button", name="Kill").click()
+    renewed(page, "It was killed")
+
+
+def test_switch_off_and_on(page: Page) -> None:
+    """Two jobs are ticked and switched off, then one of them is on again."""
+    page.get_by_role("link", name="Jobs", exact=True).click()
+    for name in ("good", "long"):
+        page.get_by_role("checkbox", name=name).check()
+    page.get_by_role("button", name="Switch off").click()
+    off = page.locator(".filters a", has_text="Off")
+    expect(off).to_have_text("Off 2")
+    off.click()
+    page.get_by_role("link", name="good").click()
+    page.get_by_role("button", name="Switch on").click()
+    expect(page.get_by_role("button", name="Switch off")).to_be_visible()
+    page.goto(re.sub("/ui/.*", "/ui/jobs/long", page.url))
+    page.get_by_role("button", name="Switch on").click()
+    expect(page.get_by_role("button", name="Switch off")).to_be_visible()
+
+
+def test_make_a_job_and_change_it(page: Page) -> None:
+    """A job is typed in, runs, and gets another schedule. A wrong one is explained, and nothing typed is lost."""
+    page.get_by_role("link", name="New job").click()
+    look = page.get_by_role("button", name="What will it do?")
+    with_script = look.is_hidden()  # then nobody has to ask
+    name = f"typed-{'with' if with_script else 'without'}-script"
+    page.get_by_label("Name", exact=True).fill(name)
+    page.get_by_label("Command").fill("echo typed here")
+    page.get_by_label("Schedule").fill("30 2 * * *")
+    if not with_script:
+        look.click()
+    expect(page.locator("#preview")).to_contain_text("At 02:30")
+    page.get_by_role("button", name="Save and run once").click()
+    page.wait_for_url("**/ui/runs/**")
+    renewed(page, "typed here")
+    page.get_by_role("link", name=name).click()
+    page.get_by_role("link", name="Edit").click()
+    page.get_by_label("Schedule").fill("30 25 * * *")
+    if with_script:
+        expect(page.locator("#about-schedule")).to_contain_text("25")
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.locator(".caret")).to_have_text("30 25 * * *\n   ^")
+    expect(page.get_by_label("Command")).to_have_value("echo typed here")
+    page.get_by_label("Schedule").fill("30 5 * * *")
+    page.get_by_role("button", name="Save", exact=True).click()
+    expect(page.get_by_role("heading", level=1)).to_have_text(name)
+    expect(page.locator("dl")).to_contain_text("30 5 * * *")
+
+
+@pytest.mark.parametrize("page", [True], indirect=True, ids=["script"])
+def test_signed_out_over_a_form(page: Page, agent: RealAgent) -> None:
+    """Somebody types for long, and has to sign in again: his text is still there."""
+    page.get_by_role("link", name="New job").click()
+    page.get_by_label("Name", exact=True).fill("long-text")
+    page.get_by_label("Command").fill("one\ntwo")
+    page.context.clear_cookies()
+    page.get_by_label("Or a token").fill(agent.token)  # the page finds out by itself
+    page.get_by_role("button", name="Sign in").click()
+    expect(page.get_by_label("Name", exact=True)).to_have_value("long-text")
+    expect(page.get_by_label("Command")).to_have_value("one\ntwo")
+
+
+def test_token_signs_somebody_in(page: Page) -> None:
+    """A token is made for a colleague, who signs in with it and sees what he may do."""
+    page.get_by_role("link", name="Settings").click()
+    name = "with-script" if page.locator(".live").is_visible() else "without-script"
+    page.get_by_label("For whom or what").fill(name)
+    page.get_by_label("Role").select_option("operator")
+    page.get_by_role("button", name="Make a token").click()
+    secret = page.locator(".banner .type").inner_text()
+    page.goto(re.sub("/ui/.*", "/ui/login", page.url))
+    page.get_by_label("Or a token").fill(secret)
+    page.get_by_role("button", name="Sign in").click()
+    expect(page.get_by_role("link", name="Agents")).to_be_visible()
+    expect(page.get_by_role("link", name="Settings")).to_have_count(0)
+
+
+def test_add_a_receiver_and_test_it(page: Page) -> None:
+    """Somebody wants a mail when a job fails. The mail server is wrong, and the page says so."""
+    page.get_by_role("link", name="Settings").click()
+    name = "with-script" if page.locator(".live").is_visible() else "without-script"
+    page.get_by_label("Name", exact=True).fill(name)
+    page.get_by_label("Mail address or URL").fill("me")
+    page.get_by_label("Mail server").fill("127.0.0.1:9")
+    page.get_by_role("button", name="Add").click()
+    expect(page.locator("#about-to")).to_contain_text("is not an address")
+    page.get_by_label("Mail address or URL").fill("me@example.org")
+    page.get_by_role("button", name="Add").click()
+    page.get_by_role("button", name=f"Send a test to {name}").click()
+    expect(page.locator("tbody")).to_contain_text("no mail server answers at 127.0.0.1:9")
+    page.get_by_role("link", name="Settings", exact=True).first.click()
+    page.get_by_role("button", name=f"Remove {name}").click()
+    page.get_by_role("button", name="Remove").click()
+    expect(page.get_by_role("link", name=name)).to_have_count(0)
+
+
+def test_sign_out(page: Page) -> None:
+    """Somebody leaves a machine that is not his: whoever comes next has to sign in."""
+    overview = page.url
+    page.get_by_role("link", name="Jobs", exact=True).click()
+    page.get_by_role("button", name="Sign out").click()
+    expect(page.get_by_role("button", name="Sign in")).to_be_visible()
+    page.goto(overview)
+    expect(page.get_by_role("button", name="Sign in")).to_be_visible()
+
+
+@pytest.mark.parametrize("scheme", ["light", "dark"])
+@pytest.mark.parametrize("width", [1280, 390])
+def test_everybody_can_read_it(agent: RealAgent, chromium: Browser, scheme: str, width: int) -> None:
+    """axe finds nothing wrong on any page: contrast, names of fields and buttons, order. Nothing is cut off."""
+    context = chromium.new_context(
+        bypass_csp=True,  # axe is a script inside the page
+        color_scheme="dark" if scheme == "dark" else "light",
+        viewport={"width": width, "height": 900},
+    )
+    page = context.new_page()
+    page.set_default_timeout(WAIT_MS)
+    page.goto(link(agent.folder))
+    run = page.get_by_role("link", name="Read the log").get_attribute("href")
+    assert run
+    for path in (*PAGES, run):
+        page.goto(agent.url + path)
+        found = Axe().run(page).response["violations"]
+        assert [(one["id"], one["nodes"][0]["html"]) for one in found] == [], path
+        assert page.evaluate("document.documentElement.scrollWidth") == width, path
+    context.close()

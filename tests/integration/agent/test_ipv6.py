@@ -1,0 +1,22 @@
+"""An agent on a machine where people use IPv6."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from tests.integration.agent.real_agent import RealAgent, meshcron
+
+
+def test_everything_listens_on_ipv6(tmp_path: Path) -> None:
+    """The command line finds the agent, whose address is one of IPv6."""
+    agent = RealAgent(tmp_path / "one", "--bind", "::1", "--http", "[::1]:0")
+    agent.start()
+    try:
+        assert agent.url.startswith("http://[::1]:")
+        done = meshcron("status", MESHCRON_DATA_DIR=str(agent.folder))
+        assert done.returncode == 0, done.stderr
+        assert "ready" in done.stdout
+        members = meshcron("members", MESHCRON_DATA_DIR=str(agent.folder))
+        assert "::1" in members.stdout
+    finally:
+        agent.kill()

@@ -1,0 +1,90 @@
+"""A real agent tells what its jobs did and will do, all at once."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.integration.agent.real_agent import RealAgent
+
+
+@pytest.fixture(scope="module")
+def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
+    """With a job that went well, one that failed, and one that never ran."""
+    real = RealAgent(tmp_path_factory.mktemp("agent") / "data", "--tag", "role=db")
+    real.start()
+    real.add("good", schedule="0 * * * *")
+    real.add("bad", "exit 3", schedule="@every 2h")
+    real.add("other", schedule="0 0 1 1 *")
+    for name in ("good", "bad"):
+        real.call("POST", f"/v1/jobs/{name}/run?wait=20")
+    yield real
+    assert real.stop() == 0
+
+
+def test_what_comes(agent: RealAgent) -> None:
+    """The next ticks of all jobs are those that each job has."""
+    found = agent.call("GET", "/v1/upcoming?hours=4")
+    assert found == sorted(found, key=lambda one: one["at"])
+    assert [one["job"] for one in found].count("good") == 4
+    for name in ("good", "bad"):
+        first = next(one for one in found if one["job"] == name)
+        assert first["at"] == agent.call("GET", f"/v1/jobs/{name}")["next"]
+        assert (first["usual_ms"] > 0) is (name == "good")
+    assert datetime.fromisoformat(found[-1]["at"]) < datetime.now(UTC) + timedelta(hours=4)
+
+
+def test_where_a_job_would_run(agent: RealAgent) -> None:
+    """By the tags and the facts of the machine."""
+    assert agent.call("GET", "/v1/match?tags[role]=db:1&tags[meshcron.os]=linux") == {"agents": ["one"], "take": 1}
+    assert agent.call("GET", "/v1/match?tags[role]=web") == {"agents": [], "take": 0}
+
+
+def test_what_ran(agent: RealAgent) -> None:
+    """A row for each job, the failed one first."""
+    bad, good = agent.call("GET", "/v1/day")
+    assert [row["job"] for row in (bad, good)] == ["bad", "good"]
+    (mark,) = bad["marks"]
+    assert (mark["status"], mark["mended"]) == ("failed", False)
+    assert agent.call("GET", f"/v1/runs/{mark['run_id']}")[0]["exit_code"] == 3
+    (mark,) = good["marks"]
+    assert (mark["status"], mark["runs"]) == ("success", 1)
+    assert good["next"][0] == agent.call("GET", "/v1/jobs/good")["next"]
+
+
+def test_how_many_went_well(agent: RealAgent) -> None:
+    """Each execution is in one number."""
+    found = agent.call("GET", "/v1/history/counts?step=1h")
+    assert sum(one["success"] for one in found) == 1
+    assert sum(one["failed"] for one in found) == 1
+    assert {one[key] for one in found for key in ("mended", "skipped")} == {0}
+
+
+def test_the_last_runs_in_the_list(agent: RealAgent) -> None:
+    """With the schedule in words."""
+    bad, good, other = agent.call("GET", "/v1/jobs?recent=5")
+    assert [run["status"] for run in bad["recent"] + good["recent"]] == ["failed", "success"]
+    assert good["usual_ms"] == good["recent"][0]["duration_ms"] > 0
+    assert (other["recent"], other["usual_ms"]) == ([], 0)
+    assert good["words"] == agent.call("GET", "/v1/explain?schedule=0+*+*+*+*")["words"]
+
+
+def test_a_handful_of_numbers(agent: RealAgent) -> None:
+    """Of the same jobs and runs."""
+    found = agent.call("GET", "/v1/stats")
+    assert found["jobs"] == {"total": 3, "disabled": 0, "failed": 1}
+    assert found["members"] == {"total": 1, "alive": 1, "voters": 1}
+    first = min(agent.call("GET", "/v1/jobs"), key=lambda job: job["next"])
+    assert found["next"] == {"job": first["name"], "at": first["next"]}
+
+
+def test_a_failure_that_can_wait(agent: RealAgent) -> None:
+    """Until the job fails again. The last test here: it runs the job once more."""
+    run_id = agent.call("GET", "/v1/jobs?recent=1")[0]["recent"][0]["run_id"]
+    assert agent.call("POST", "/v1/jobs/bad/seen", {"run_id": run_id})["seen"]["run_id"] == run_id
+    assert agent.call("GET", "/v1/stats")["jobs"]["failed"] == 0
+    agent.call("POST", "/v1/jobs/bad/run?wait=20")
+    assert agent.call("GET", "/v1/stats")["jobs"]["failed"] == 1
+    assert "seen" not in agent.call("GET", "/v1/jobs/bad")

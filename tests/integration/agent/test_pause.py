@@ -1,0 +1,69 @@
+"""A pause of a real agent under jobs each second: each tick has its record with the reason, and nothing runs."""
+
+from __future__ import annotations
+
+import time
+from collections import Counter
+from collections.abc import Iterator
+from datetime import datetime
+from pathlib import Path
+
+import pytest
+
+from tests.integration.agent.real_agent import RealAgent, wait_for
+
+JOBS = ("a", "b", "c", "d", "e")
+
+
+@pytest.fixture
+def agent(tmp_path: Path) -> Iterator[RealAgent]:
+    """An agent with a job each second, five times."""
+    found = RealAgent(tmp_path / "data")
+    found.start()
+    for name in JOBS:
+        found.add(name, schedule="* * * * * *")
+    yield found
+    found.stop()
+
+
+def second(text: str) -> int:
+    """A time of the API in whole seconds."""
+    return int(datetime.fromisoformat(text).timestamp())
+
+
+def ticks(agent: RealAgent, name: str) -> dict[int, str]:
+    """Why each tick did not run, "" where it did. No tick has two records."""
+    found: Counter[tuple[int, str]] = Counter()
+    for one in agent.executions(name):
+        first = second(one["scheduled_at"])
+        last = second(one["scheduled_until"]) if one["status"] == "skipped" and one["count"] > 1 else first
+        assert one["count"] == last - first + 1
+        found.update((tick, one["reason"]) for tick in range(first, last + 1))
+    assert set(found.values()) == {1}
+    assert len({tick for tick, _ in found}) == len(found)
+    return dict(found.keys())
+
+
+def pause_for(agent: RealAgent, seconds: int) -> None:
+    """The pause ends by itself, and nothing is made up."""
+    wait_for(lambda: all(agent.executions(name) for name in JOBS), "every job has run")
+    agent.call("POST", "/v1/pause", {"for": seconds})
+    begun = time.time()
+    wait_for(lambda: not agent.call("GET", "/v1/pause")["paused"], "the end of the pause", seconds=seconds + 10)
+    assert time.time() - begun > seconds - 0.1
+    time.sleep(2)
+    inside = range(int(begun) + 1, int(begun + seconds) - 1)
+    for name in JOBS:
+        found = ticks(agent, name)
+        assert all(found[tick].startswith("paused until ") for tick in inside)
+        assert found[max(found)] == ""
+        assert sorted(found) == list(range(min(found), max(found) + 1)), "a tick has no record"
+
+
+def test_a_pause_of_some_seconds(agent: RealAgent) -> None:
+    pause_for(agent, 6)
+
+
+@pytest.mark.named
+def test_a_pause_of_ten_minutes(agent: RealAgent) -> None:
+    pause_for(agent, 600)

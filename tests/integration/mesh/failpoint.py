@@ -1,0 +1,78 @@
+"""An agent that kills itself, as kill -9 would, at the very moment it reaches a step of a launch for the n-th time.
+`MESHCRON_FAIL=step:n python -m tests.integration.mesh.failpoint up ...` is its command line."""
+
+from __future__ import annotations
+
+import os
+import signal
+from collections.abc import Callable, Mapping
+
+import structlog
+
+from meshcron import entries
+from meshcron.cli import main
+from meshcron.core.agent import Agent
+from meshcron.core.effects import Effect, Publish, Send
+from meshcron.core.events import Event, MessageReceived
+from meshcron.ledger_messages import Append
+from meshcron.messages import ResultAck, Run, RunAck, StartedReport
+from meshcron.model import Instant
+from meshcron.runtime.driver import Driver
+
+log = structlog.get_logger("meshcron")
+
+
+def _shows_intents(step: Event | Effect) -> bool:
+    if not isinstance(step, Send) or not isinstance(step.message, Append):
+        return False
+    return any(isinstance(entries.decode(body), entries.Intents) for body in step.message.payload)
+
+
+STEPS: Mapping[str, Callable[[Event | Effect], bool]] = {
+    "intent": _shows_intents,
+    "run": lambda step: isinstance(step, Publish | Send) and isinstance(step.message, Run),
+    "run_ack": lambda step: isinstance(step, MessageReceived) and isinstance(step.message, RunAck),
+    "started": lambda step: isinstance(step, MessageReceived) and isinstance(step.message, StartedReport),
+    "result_ack": lambda step: isinstance(step, Send) and isinstance(step.message, ResultAck),
+}
+"""All are a leader's. `intent`: a decision to launch is about to leave it: no majority has it. `run`: it is committed,
+no order was given. `run_ack`: orders were given, and the leader has heard no answer. `started`: a process runs.
+`result_ack`: an outcome is committed, and its agent does not know."""
+
+
+def killer(text: str) -> Callable[[Event | Effect], None]:
+    """Is told of each event and effect, and kills the agent at the step that `text` names (`STEP:N`)."""
+    step, _, times = text.partition(":")
+    reached, left = STEPS[step], int(times)
+
+    def passing(what: Event | Effect) -> None:
+        nonlocal left
+        if reached(what):
+            left -= 1
+            if left == 0:
+                log.warning("killed by a test", step=step)
+                os.kill(os.getpid(), signal.SIGKILL)
+
+    return passing
+
+
+def install(passing: Callable[[Event | Effect], None]) -> None:
+    """Tell it of each event right before the agent handles it, and of each effect right before it is performed."""
+    handle, do = Agent.handle, Driver._do
+
+    def handle_after(agent: Agent, event: Event, now: Instant) -> list[Effect]:
+        passing(event)
+        return handle(agent, event, now)
+
+    def do_after(driver: Driver, effect: Effect) -> None:
+        passing(effect)
+        do(driver, effect)
+
+    Agent.handle = handle_after
+    Driver._do = do_after
+
+
+if __name__ == "__main__":
+    if text := os.environ.get("MESHCRON_FAIL"):  # else it was killed already, and starts again
+        install(killer(text))
+    main()

@@ -1,0 +1,80 @@
+"""Real agents, each at an address of its own on loopback, that know only one of the others."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
+
+NEW_LEADER_SECONDS = 0.6
+"""From `kill -9` of the leader until another one takes writes."""
+
+ROUNDS = 3
+"""Other tests may load the machine: the quickest of so many counts."""
+
+
+@pytest.fixture
+def own(folder: Path) -> Iterator[RealCluster]:
+    """Three agents that do not run yet."""
+    real = RealCluster(folder, ["one", "two", "three"])
+    try:
+        yield real
+    finally:
+        real.close()
+
+
+def keep_ports(agent: MeshAgent) -> None:
+    """It listens on the same ports after each start, as with the default configuration."""
+    for flag in ("gate", "mesh", "pub"):
+        agent.flags = (*agent.flags, f"--{flag}-port", str(agent.record[f"{flag}_port"]))
+
+
+def start_joined(cluster: RealCluster, *flags: str) -> None:
+    """The first agent alone, then the others at once, without mDNS and with `--join` of the first."""
+    for number, agent in enumerate(cluster.agents, 11):
+        agent.flags = (*agent.flags, "--no-mdns", "--bind", f"127.0.0.{number}", *flags)
+    first, *others = cluster.agents
+    first.start()
+    keep_ports(first)
+    for agent in others:
+        agent.flags = (*agent.flags, "--join", f"127.0.0.11:{first.record['gate_port']}")
+        agent.spawn()
+    for agent in others:
+        agent.wait()
+        keep_ports(agent)
+    cluster.heal(3, FORM_SECONDS)
+
+
+@pytest.mark.slow
+def test_two_agents_that_know_only_the_first_elect_a_leader(own: RealCluster) -> None:
+    """Three agents with --no-mdns, the second and third with `--join FIRST`: each lists all others as alive. After
+    `kill -9` of the leader another one leads as quickly as with mDNS. The first agent, which has no --join, comes back
+    on other ports: it remembers where the others were."""
+    start_joined(own)
+    took = []
+    for _ in range(ROUNDS):
+        leader, began = own.leader, time.monotonic()
+        leader.kill()
+        left = [agent for agent in own.agents if agent is not leader]
+        wait_for(lambda left=left, old=leader: any(one.leader_name not in ("", old.name) for one in left), "a leader")  # type: ignore[misc]
+        took.append(time.monotonic() - began)
+        own.heal()
+    print(f"another leader after {', '.join(f'{one:.2f}' for one in took)} s")
+    assert min(took) <= NEW_LEADER_SECONDS
+    first = own.agents[0]
+    first.kill()
+    first.start("--gate-port", "0", "--mesh-port", "0", "--pub-port", "0")
+    own.heal()
+
+
+@pytest.mark.slow
+def test_an_agent_that_advertises_a_name_is_reached(own: RealCluster) -> None:
+    """`advertise = "web1.lan"`: the others look the name up, and all are alive."""
+    for agent in own.agents:
+        agent.flags = (*agent.flags, "--advertise", "localhost")
+    own.start(voters=3)

@@ -1,0 +1,57 @@
+"""Jobs with one lock on different machines, as real agents run them."""
+
+from __future__ import annotations
+
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.mesh.real_cluster import RealCluster
+
+COMMAND = "echo begin $MESHCRON_EXECUTION >> {file}; sleep 0.4; echo end $MESHCRON_EXECUTION >> {file}"
+"""Whoever gets in between the two lines of a run overlaps it."""
+
+
+def test_jobs_with_one_lock_take_turns_while_leaders_are_killed(cluster: RealCluster) -> None:
+    """Both want to run each second, on another agent each. A killed leader leaves its processes running."""
+    file = cluster.folder / "turns"
+    file.touch()
+    names = {f"turn-{agent.name}": agent.name for agent in cluster.agents[:2]}
+    for name, agent in names.items():
+        command = COMMAND.format(file=file)
+        cluster.leader.add(name, command, "* * * * * *", tags={"meshcron.host": agent}, lock="turns")
+
+    def runs() -> int:
+        return len(file.read_text().splitlines()) // 2
+
+    for _ in range(2):
+        wanted = runs() + 6
+        wait_for(lambda wanted=wanted: runs() >= wanted, "runs that take turns")
+        cluster.leader.kill()
+        wanted = runs() + 2
+        cluster.heal()
+        wait_for(lambda wanted=wanted: runs() >= wanted, "runs after a leader was killed")
+    for name in names:
+        ended = [one for one in cluster.leader.executions(name) if one["status"] == "success"]
+        assert len(ended) > 3, f"{name} had no turn"
+        cluster.leader.call("DELETE", f"/v1/jobs/{name}")
+    wait_for(lambda: len(file.read_text().splitlines()) % 2 == 0, "the end of the last run")
+    lines = [line.split() for line in file.read_text().splitlines()]
+    for (begin, one), (end, other) in zip(lines[::2], lines[1::2], strict=True):
+        assert (begin, end, one) == ("begin", "end", other), f"{one} and {other} overlap"
+
+
+def test_a_run_by_hand_says_for_whom_it_waits(cluster: RealCluster) -> None:
+    """Asked at any agent, and in the record when it is too late."""
+    first, second = (agent.name for agent in cluster.agents[:2])
+    more = {"lock": "held", "start_deadline": "2s"}
+    cluster.leader.add("holder", "sleep 6", "@manually", tags={"meshcron.host": first}, **more)
+    cluster.leader.add("waiter", "true", "@manually", tags={"meshcron.host": second}, **more)
+    for agent in cluster.agents:
+        wait_for(lambda agent=agent: agent.client("GET", "/v1/jobs/waiter").status == 200, "the job everywhere")
+    cluster.agents[0].call("POST", "/v1/jobs/holder/run")
+    answer = cluster.agents[1].call("POST", "/v1/jobs/waiter/run")
+    assert answer["wait_reason"] == f"lock held is held by holder on {first}"
+    found = wait_for(lambda: cluster.leader.executions("waiter"), "the record of the run")
+    assert [(one["status"], one["reason"]) for one in found] == [
+        ("skipped", f"lock held was held by holder on {first}")
+    ]
+    for name in ("waiter", "holder"):
+        cluster.leader.call("DELETE", f"/v1/jobs/{name}")

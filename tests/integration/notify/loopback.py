@@ -1,0 +1,144 @@
+"""Receivers of notifications for tests: a mail server and a web server on loopback, which keep what they get."""
+
+from __future__ import annotations
+
+import ssl
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from email import message_from_bytes, policy
+from email.message import EmailMessage
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from typing import Any, NamedTuple, Self
+
+from aiosmtpd.controller import Controller
+from aiosmtpd.smtp import AuthResult, Envelope, LoginPassword, Session
+
+WAIT_SECONDS = 20.0
+"""A message arrives within milliseconds; the machine of a test may be busy."""
+
+
+class Mailbox:
+    """A mail server. With `password` it wants that one of the user `ops`."""
+
+    def __init__(self, *, password: str = "", tls: ssl.SSLContext | None = None, starttls: bool = False) -> None:
+        self.mails: list[EmailMessage] = []
+        self.refuses: dict[str, str] = {}
+        """Address -> what the server says about it."""
+        self._password = password.encode()
+        auth: dict[str, Any] = {}
+        if password:
+            auth = {"authenticator": self._authenticate, "auth_required": True, "auth_require_tls": False}
+        given = {"tls_context": tls, "require_starttls": True} if starttls else {"ssl_context": tls}
+        self._controller = Controller(self, hostname="127.0.0.1", port=free_port(), **given, **auth)
+
+    def __enter__(self) -> Self:
+        self._controller.start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._controller.stop()
+
+    @property
+    def port(self) -> int:
+        return int(self._controller.port)
+
+    def wait(self, count: int) -> list[EmailMessage]:
+        """The mails, once there are so many."""
+        wait_until(lambda: len(self.mails) >= count)
+        return self.mails
+
+    def _authenticate(self, server: object, session: object, envelope: object, kind: str, data: object) -> AuthResult:
+        assert isinstance(data, LoginPassword)
+        return AuthResult(success=(data.login, data.password) == (b"ops", self._password), handled=False)
+
+    async def handle_RCPT(  # noqa: N802 - the name of aiosmtpd
+        self, server: object, session: Session, envelope: Envelope, address: str, options: list[str]
+    ) -> str:
+        if address in self.refuses:
+            return self.refuses[address]
+        envelope.rcpt_tos.append(address)
+        return "250 OK"
+
+    async def handle_DATA(self, server: object, session: Session, envelope: Envelope) -> str:  # noqa: N802
+        assert isinstance(envelope.content, bytes)
+        mail = message_from_bytes(envelope.content.replace(b"\r\n", b"\n"), policy=policy.default)
+        mail["X-Recipients"] = ", ".join(envelope.rcpt_tos)
+        self.mails.append(mail)
+        return "250 OK"
+
+
+class Request(NamedTuple):
+    """What a web server got."""
+
+    method: str
+    path: str
+    headers: dict[str, str]
+    """Names in lower case."""
+    body: bytes
+
+
+class Hook:
+    """A web server. `answer` makes its answer to a request: status, headers, body."""
+
+    def __init__(self, answer: Callable[[Request], tuple[int, dict[str, str], bytes]] | None = None) -> None:
+        self.requests: list[Request] = []
+        self.answer = answer or (lambda request: (200, {}, b"thanks"))
+        hook = self
+
+        class Handler(BaseHTTPRequestHandler):
+            def do_POST(self) -> None:
+                length = int(self.headers.get("Content-Length", 0))
+                headers = {name.lower(): value for name, value in self.headers.items()}
+                request = Request(self.command, self.path, headers, self.rfile.read(length))
+                hook.requests.append(request)
+                status, own, body = hook.answer(request)
+                self.send_response(status)
+                for name, value in {"Content-Length": str(len(body)), **own}.items():
+                    self.send_header(name, value)
+                self.end_headers()
+                with suppress(ConnectionError):  # the other end has read enough
+                    self.wfile.write(body)
+
+            do_GET = do_POST
+
+            def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the name of http.server
+                pass
+
+        self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
+        self._server.daemon_threads = True
+
+    def __enter__(self) -> Self:
+        threading.Thread(target=self._server.serve_forever, daemon=True).start()
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self._server.shutdown()
+        self._server.server_close()
+
+    @property
+    def url(self) -> str:
+        return f"http://127.0.0.1:{self._server.server_port}"
+
+    def wait(self, count: int) -> list[Request]:
+        """The requests, once there are so many."""
+        wait_until(lambda: len(self.requests) >= count)
+        return self.requests
+
+
+def free_port() -> int:
+    """A port that nobody has at the moment."""
+    import socket
+
+    with socket.socket() as one:
+        one.bind(("127.0.0.1", 0))
+        return int(one.getsockname()[1])
+
+
+def wait_until(is_true: Callable[[], bool]) -> None:
+    """Fails when it is not true in time."""
+    deadline = time.monotonic() + WAIT_SECONDS
+    while not is_true():
+        assert time.monotonic() < deadline, f"waited {WAIT_SECONDS:g} s in vain"
+        time.sleep(0.01)

@@ -1,0 +1,110 @@
+"""Notifications of real agents, to a mail server and a web server on loopback."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator
+
+import pytest
+
+from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
+from tests.integration.mesh.real_cluster import RealCluster
+from tests.integration.notify.loopback import Hook, Mailbox
+
+pytestmark = pytest.mark.slow
+
+OPS = "ops@example.org"
+NIGHT = "night@example.org"
+
+
+@pytest.fixture(scope="module")
+def box() -> Iterator[Mailbox]:
+    with Mailbox() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def hook() -> Iterator[Hook]:
+    with Hook() as running:
+        yield running
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory, box: Mailbox, hook: Hook) -> Iterator[RealCluster]:
+    """Three voters, which tell `ops` by mail and `chat` by a webhook."""
+    real = RealCluster(tmp_path_factory.mktemp("notify"), ["one", "two", "three"])
+    for agent in real.agents:
+        agent.flags = (*agent.flags, "--notify-local", "127.0.0.1")
+    try:
+        real.start(voters=3)
+        told(real.leader, box, hook)
+        yield real
+    finally:
+        real.close()
+
+
+def told(agent: RealAgent, box: Mailbox, hook: Hook) -> None:
+    """Add both receivers, as an operator does."""
+    for words in (["ops", OPS, "--server", f"smtp://127.0.0.1:{box.port}"], ["chat", hook.url]):
+        done = meshcron("notify", "add", *words, "--data-dir", agent.folder)
+        assert done.returncode == 0, done.stderr
+
+
+def test_every_agent_that_may_lead_sends_a_test(cluster: RealCluster, box: Mailbox) -> None:
+    """Whichever agent is asked."""
+    before = len(box.mails)
+    done = meshcron("notify", "test", "ops", "--data-dir", cluster.followers[0].folder)
+    assert done.returncode == 0, done.stderr
+    assert [line.partition(":")[0] for line in done.stdout.splitlines()] == ["one", "three", "two"]
+    mails = box.mails[before:]
+    assert {mail["Subject"] for mail in mails} == {"Test from one", "Test from two", "Test from three"}
+    assert len({mail["Message-ID"] for mail in mails}) == 3
+
+
+def test_a_failure_and_its_recovery_are_told_once(cluster: RealCluster, box: Mailbox, hook: Hook) -> None:
+    """A backup fails in the night: one mail and one webhook. It runs well again: one more of each."""
+    mails, requests = len(box.mails), len(hook.requests)
+    repaired = cluster.folder / "repaired"
+    command = f"echo copying; test -e {repaired} || {{ echo no space left; exit 11; }}"
+    cluster.leader.add("backup", command, tags={"role": "db"})
+    cluster.leader.call("POST", "/v1/jobs/backup/run?wait=20")
+    box.wait(mails + 1)
+    hook.wait(requests + 1)
+    repaired.touch()
+    cluster.leader.call("POST", "/v1/jobs/backup/run?wait=20")
+    box.wait(mails + 2)
+    hook.wait(requests + 2)
+    cluster.leader.call("POST", "/v1/jobs/backup/run?wait=20")  # a message about this one would be a third
+    failed, recovered = box.mails[mails:]
+    assert (failed["Subject"], recovered["Subject"]) == ("backup failed on three", "backup runs well again")
+    assert "Why: exit code 11\n" in failed.get_content()
+    assert "  no space left\n" in failed.get_content()
+    bodies = [json.loads(request.body) for request in hook.requests[requests:]]
+    assert [body["notices"][0]["occasion"] for body in bodies] == ["failure", "recovery"]
+    [ops] = [one for one in cluster.leader.call("GET", "/v1/notify") if one["name"] == "ops"]
+    assert (ops["last"]["status"], ops["waiting"]) == ("ok", 0)
+
+
+def test_a_failure_is_told_although_the_leader_dies(cluster: RealCluster, box: Mailbox) -> None:
+    """The mail server is down when the job fails, and the leader is killed. The next leader sends the mail."""
+    mails = len(box.mails)
+    old = cluster.leader
+    box.refuses[NIGHT] = "451 try again later"
+    server = f"smtp://127.0.0.1:{box.port}"
+    old.call("POST", "/v1/notify", {"name": "night", "to": NIGHT, "server": server, "every_job": False})
+    old.add("late", "exit 1", tags={"role": "db"}, notify={"to": ["night"]})
+    old.call("POST", "/v1/jobs/late/run?wait=20")
+    wait_for(lambda: "451 try again later" in told_of(old, "night"), "the first try")
+    status = meshcron("status", "--data-dir", old.folder)
+    assert "nothing reaches the receiver 'night'" in status.stdout + status.stderr
+    old.kill()
+    del box.refuses[NIGHT]
+    box.wait(mails + 1)
+    cluster.heal()
+    assert [mail["Subject"] for mail in box.mails[mails:]] == ["late failed on three"]
+
+
+def told_of(agent: RealAgent, receiver: str) -> str:
+    """Why the last message to a receiver failed."""
+    last = agent.call("GET", f"/v1/notify/{receiver}")["last"]
+    return str(last["error"]) if last else ""

@@ -1,0 +1,117 @@
+"""Mail to a real mail server on loopback."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+import ssl
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.notices import Receiver
+from tests.integration.cli.test_tls import certificate
+from tests.integration.notify.loopback import Mailbox, free_port
+from tests.integration.notify.messages import FAILED, send
+
+OPS = "ops@example.org"
+
+
+def by(box: Mailbox, **more: Any) -> Receiver:
+    return Receiver(kind="mail", to=OPS, **{"server": f"smtp://127.0.0.1:{box.port}", **more})
+
+
+def test_a_failure_arrives_as_a_mail_that_a_phone_shows() -> None:
+    """Plain text, with the reason, the last lines and a link. Nobody's holiday message answers it."""
+    with Mailbox() as box:
+        assert send(by(box)) == ""
+        [mail] = box.mails
+    assert mail["Subject"] == "backup failed on db1"
+    assert (mail["From"], mail["To"], mail["Message-ID"]) == ("meshcron <meshcron@one>", OPS, "<m1@meshcron>")
+    assert mail["Date"] == "Tue, 01 Jan 2030 00:00:00 +0000"
+    assert mail["Auto-Submitted"] == "auto-generated"
+    assert mail.get_content_type() == "text/plain"
+    assert mail.get_content() == (
+        "backup failed on db1.\n"
+        "Why: exit code 2\n"
+        "When: Tue 1 Jan, 00:00 UTC, for 1 min 20 s\n"
+        "It last went well on Mon 31 Dec, 00:00 UTC.\n"
+        "\n"
+        "Last lines of its output:\n"
+        "  connecting\n"
+        "  pg_dump: Verbindung verweigert: Münster\n"
+        "\n"
+        "Read more: http://one.lan:8080/ui/runs/r1?of=x1\n"
+    )
+
+
+def test_a_repeated_try_has_the_same_id() -> None:
+    """Also from an agent of another name."""
+    with Mailbox() as box:
+        receiver = by(box, sender="cron@example.org")
+        assert (send(receiver), send(receiver)) == ("", "")
+    assert [mail["Message-ID"] for mail in box.mails] == ["<m1@example.org>"] * 2
+
+
+def test_the_owner_of_a_job_gets_it_instead() -> None:
+    """Several addresses are separated by commas. One that the server refuses keeps nothing from the others."""
+    with Mailbox() as box:
+        box.refuses["gone@example.org"] = "550 no such user"
+        assert send(by(box), to="ann@example.org, gone@example.org,bob@example.org") == ""
+    assert [mail["X-Recipients"] for mail in box.mails] == ["ann@example.org, bob@example.org"]
+
+
+def test_a_password_opens_the_server() -> None:
+    """A wrong one is told as such, and is not in the answer."""
+    with Mailbox(password="right") as box:
+        server = f"smtp://ops@127.0.0.1:{box.port}"
+        assert send(by(box, server=server, password="right")) == ""
+        said = send(by(box, server=server, password="wrong"))
+    assert said.startswith(f"127.0.0.1:{box.port} does not accept the user and the password: 535 ")
+    assert "wrong" not in said
+    assert len(box.mails) == 1
+
+
+@pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
+@pytest.mark.parametrize("starttls", [True, False])
+def test_a_password_travels_only_in_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, starttls: bool) -> None:
+    """And only to a server with a valid certificate. Without a password any certificate does."""
+    made, key = certificate(tmp_path)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(made, key)
+    really = socket.getaddrinfo
+    names = {"web1.lan": "127.0.0.1"}
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **most: really(names.get(host, host), *more, **most))
+    with Mailbox(password="right", tls=context, starttls=starttls) as box, Mailbox(password="right") as plain:
+        scheme = "smtp" if starttls else "smtps"
+        receiver = by(box, server=f"{scheme}://ops@web1.lan:{box.port}", password="right")
+        assert send(receiver) == f"the certificate of web1.lan:{box.port} is not valid: self-signed certificate"
+        monkeypatch.setenv("SSL_CERT_FILE", str(made))
+        assert send(receiver) == ""
+        said = send(by(plain, server=f"smtp://ops@web1.lan:{plain.port}", password="right"))
+    assert said == f"web1.lan:{plain.port} offers no TLS, so others could read the password on its way"
+    assert (len(box.mails), len(plain.mails)) == (1, 0)
+
+
+def test_each_failure_names_its_cause() -> None:
+    """No server, nobody there, no name."""
+    port = free_port()
+    assert (
+        send(Receiver(kind="mail", to=OPS, server=f"127.0.0.1:{port}")) == f"no mail server answers at 127.0.0.1:{port}"
+    )
+    with Mailbox() as box:
+        box.refuses[OPS] = "550 no such user"
+        assert send(by(box)) == f"127.0.0.1:{box.port} refuses mail to {OPS}: 550 no such user"
+        assert send(by(box), to="nobody").startswith("the mail has an address that is not one")
+
+
+def test_what_a_job_is_called_and_writes_stays_text() -> None:
+    """No line of it becomes a header."""
+    notice = replace(FAILED, agent="x\r\nBcc: all@example.org", output_tail="\x1b[31mred\n.\nQUIT\n")
+    with Mailbox() as box:
+        assert send(by(box), notices=(notice,)) == ""
+    assert box.mails[0]["Subject"] == "backup failed on x Bcc: all@example.org"
+    assert box.mails[0]["X-Recipients"] == OPS
+    assert "\n  red\n  .\n  QUIT\n" in box.mails[0].get_content()

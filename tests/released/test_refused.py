@@ -1,0 +1,28 @@
+"""An agent of the release that comes too late: the cluster speaks a protocol that it does not know."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
+from tests.released.test_cluster import OldAgent
+
+
+@pytest.mark.slow
+def test_an_old_agent_is_told_to_upgrade(tmp_path: Path, old_build: dict[str, str]) -> None:
+    """Its own log names the remedy, and it is no member."""
+    real = RealCluster(tmp_path / "new", ["one"])
+    real.agents[0].module = "tests.soon_raised"
+    old = OldAgent(tmp_path / "old", real.key_file, old_build)
+    try:
+        real.start(voters=1)
+        wait_for(lambda: real.leader.mesh["protocol"] == 3, "protocol 3", FORM_SECONDS)
+        old.spawn()
+        wait_for(lambda: "this agent only 1; upgrade meshcron on its machine" in old.log, "a refusal")
+        assert [one["Name"] for one in real.leader.members] == ["one"]
+    finally:
+        old.kill()
+        real.close()

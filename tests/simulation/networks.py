@@ -1,0 +1,49 @@
+"""The networks of a seed: most have one LAN, some have more than that, or no mDNS."""
+
+from __future__ import annotations
+
+from tests.simulation.cluster import Cluster, Host, own_dice
+from tests.simulation.network import LAN, Card, containers
+
+SEVERAL_CARDS_CHANCE = 0.4
+NO_MDNS_CHANCE = 0.25
+NAMED = 2
+"""Without mDNS so many machines are named to all others with `--join`."""
+
+
+class Networks:
+    """What the machines of one seed are plugged into."""
+
+    def __init__(self, world: Cluster) -> None:
+        self._world = world
+        self._dice = own_dice(world.seed, "networks")
+        self._several = self._dice.random() < SEVERAL_CARDS_CHANCE
+        self._mdns = self._dice.random() >= NO_MDNS_CHANCE
+        world.wire = self.wire
+
+    def wire(self, host: Host) -> None:
+        """A new machine gets its cards. On the LAN all of them meet; of the other addresses some lead to the machine
+        itself, some nowhere, and some to another machine."""
+        host.cards = self._cards(host, f"host{host.number}")
+        if not self._mdns:
+            host.has_mdns, host.keeps_ports = False, True
+            host.joins = tuple(f"join{number}.lan" for number in range(NAMED))
+            self._name(host)
+
+    def _cards(self, host: Host, address: str) -> tuple[Card, ...]:
+        cards = [Card(LAN, address)]
+        if self._several:
+            others = [containers(host.number), Card(f"office {host.number % 2}", f"10.0.0.{host.number // 4}")]
+            cards += [card for card in others if self._dice.random() < 0.6]
+            self._dice.shuffle(cards)
+        return tuple(cards)
+
+    def _name(self, host: Host) -> None:
+        """The DNS of the LAN."""
+        self._world.dns[f"join{host.number}.lan"] = next(card.address for card in host.cards if card.network == LAN)
+
+    def move(self, host: Host) -> None:
+        """DHCP gives a machine another address."""
+        self._world.happened["moved"] += host.is_up
+        host.plug(*self._cards(host, f"host{host.number}-{self._world.now_us}"))
+        self._name(host)

@@ -1,0 +1,189 @@
+"""A machine that was away runs what it missed. Each is a short story, in the protocol that brought this."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron import messages
+from meshcron.core.timing import LAN, Timing
+from meshcron.model import HOUR_US, SECOND_US, Execution, Status
+from tests.simulation.cluster import SHORT, Cluster, Host
+from tests.simulation.test_scripts import armed_at, at_end, changed, led, put, runs_of, voters_are
+
+HOUR_S = 3600
+
+CALM = Timing(**{name: 600 * getattr(LAN, name) for name in LAN.__struct_fields__ if name != "agreed_us"})
+"""Agents that seldom speak, so that a night passes soon: what takes a second takes ten minutes."""
+
+TEN_MINUTES_US = 600 * SECOND_US
+
+
+@pytest.fixture
+def calm() -> Iterator[None]:
+    """They look at their clocks every ten minutes, too."""
+    with (
+        changed("meshcron.core.agent.WAKE_MAX_US", TEN_MINUTES_US),
+        changed("meshcron.core.leader.leader.WATCH_US", TEN_MINUTES_US),
+        changed("meshcron.core.joining.admission.LOOK_US", TEN_MINUTES_US),
+    ):
+        yield
+
+
+def office(seed: int) -> tuple[Cluster, Host]:
+    """Three servers and a laptop, which have spoken the protocol for a while."""
+    world = Cluster(seed, CALM)
+    world.lasts_us = SECOND_US
+    for _ in range(3):
+        world.add({"role": "server"}).start()
+    laptop = world.add({"role": "laptop"}, can_vote=False)
+    laptop.start()
+    wait(world, lambda: all(host.is_up and host.agent.protocol == 3 for host in world.hosts))
+    return world, laptop
+
+
+def wait(world: Cluster, condition: Callable[[], bool]) -> None:
+    """Let the time pass until something holds, within a day."""
+    for _ in range(24 * 6):
+        if condition():
+            return
+        world.run_for(600)
+    raise AssertionError(f"it never comes\n{world.describe()}")
+
+
+def run_to(world: Cluster, clock: str) -> None:
+    """Let the time pass until a clock on the wall shows this."""
+    host = led(world)
+    now_us = host.agent.clock.wall_us(host.now())
+    now = datetime.fromtimestamp(now_us / SECOND_US, UTC)
+    hour, minute = map(int, clock.split(":"))
+    seconds = ((hour - now.hour) * 60 + minute - now.minute) * 60 - now.second
+    world.run_for(seconds % (24 * HOUR_S))
+
+
+def told(runs: list[Execution]) -> list[tuple[str, Status, str, str]]:
+    """For each record the hour of its tick and of its start, its status and its reason."""
+    return [
+        (f"{hour_of(one.scheduled_wall_us)} {hour_of(one.started_wall_us)}", one.status, one.trigger, one.reason)
+        for one in runs
+    ]
+
+
+def hour_of(wall_us: int) -> str:
+    return f"{datetime.fromtimestamp(wall_us / SECOND_US, UTC):%H}" if wall_us else "-"
+
+
+@pytest.mark.usefixtures("calm")
+@pytest.mark.parametrize("leader_changes", [pytest.param(False, marks=pytest.mark.slow), True])
+def test_a_laptop_that_was_off_makes_its_backup_in_the_morning(leader_changes: bool) -> None:
+    """Off from 22:00 to 09:00. The backup of 02:00 may be twelve hours late, and runs once. Another job has the usual
+    deadline, and its record names it."""
+    world, laptop = office(1)
+    here = {"role": "laptop"}
+    backup = put(world, "backup", "0 2 * * *", tags=here, start_deadline_us=12 * HOUR_US)
+    usual = put(world, "usual", "0 2 * * *", tags=here)
+    run_to(world, "22:00")
+    laptop.crash()
+    run_to(world, "02:30")
+    down = "agent down: it starts when the agent is back"
+    assert told(runs_of(world, backup)) == [("02 -", Status.ARMED, "catch_up", down)]
+    if leader_changes:
+        old = led(world)
+        old.crash()
+        wait(world, lambda: world.leader() not in (None, old))
+        old.start()
+    run_to(world, "09:00")
+    late = "agent down for longer than start_deadline (1 h)"
+    assert told(runs_of(world, usual)) == [("02 -", Status.SKIPPED, "catch_up", late)]
+    laptop.start()
+    run_to(world, "09:30")
+    assert told(runs_of(world, backup)) == [("02 09", Status.SUCCESS, "catch_up", "")]
+    assert sum(world.starts.values()) == 1
+
+
+def raised(seed: int) -> tuple[Cluster, Host]:
+    """The same office at its usual speed, soon after the last upgrade."""
+    world = Cluster(seed, replace(SHORT, agreed_us=3 * SECOND_US))
+    world.lasts_us = SECOND_US // 2
+    for _ in range(3):
+        world.add({"role": "server"}).start()
+    laptop = world.add({"role": "laptop"}, can_vote=False)
+    laptop.start()
+    voters_are(world, 3)
+    assert world.run_until(lambda: led(world).agent.protocol == 3, 20)
+    return world, laptop
+
+
+def outcomes(runs: list[Execution]) -> list[tuple[int, Status, str]]:
+    """Attempt, status and reason of each record."""
+    return [(one.attempt, one.status, one.reason) for one in runs]
+
+
+def test_an_order_that_was_taken_and_never_started_is_made_up_for() -> None:
+    """The laptop has taken the order, and is switched off before it is due. It is back after start_by: its next attempt
+    runs, once."""
+    world, laptop = raised(2)
+    uid = put(world, "daily", "1 8 * * *", tags={"role": "laptop"})
+    assert world.run_until(lambda: bool(armed_at(laptop)), 300)
+    laptop.crash()
+    world.run_for(150)
+    assert outcomes(runs_of(world, uid)) == [(1, Status.LOST, "its agent is gone")]
+    laptop.start()
+    world.run_for(10)
+    away = "late: the agent was away; was lost: its agent is gone"
+    assert sorted(outcomes(runs_of(world, uid))) == [(1, Status.SKIPPED, away), (2, Status.SUCCESS, "")]
+    at_end(world)
+
+
+def test_an_order_that_never_arrived_is_made_up_for() -> None:
+    """The laptop is switched off in the moment in which its order is sent. Nobody knows that it never started, until
+    the laptop is back and is asked."""
+    world, laptop = raised(5)
+    uid = put(world, "daily", "1 8 * * *", tags={"role": "laptop"})
+    world.hold = lambda _source, to, message: to is laptop and isinstance(message, messages.Run)
+    assert world.run_until(lambda: bool(runs_of(world, uid)), 300)
+    laptop.crash()
+    world.hold, world.hung = None, []
+    world.run_for(150)
+    assert outcomes(runs_of(world, uid)) == [(1, Status.LOST, "its agent is gone")]
+    laptop.start()
+    world.run_for(10)
+    away = "late: the agent was away; was lost: its agent is gone"
+    assert sorted(outcomes(runs_of(world, uid))) == [(1, Status.SKIPPED, away), (2, Status.SUCCESS, "")]
+    at_end(world)
+
+
+def test_only_the_latest_tick_waits() -> None:
+    """A job of every second, on all machines. The laptop is off for a while: each tick has its record, and one of those
+    that were missed runs. The others never wait for it, though the job forbids overlap."""
+    world, laptop = raised(3)
+    uid = put(world, "often", "*/5 * * * * *", concurrency="forbid")
+    world.run_for(10)
+    laptop.crash()
+    world.run_for(61)
+    theirs = [one for one in runs_of(world, uid) if one.node_id != laptop.node_id and one.status.final]
+    assert {one.status for one in theirs} == {Status.SUCCESS}
+    laptop.start()
+    world.run_for(10)
+    made_up = [one for one in runs_of(world, uid) if one.trigger == "catch_up" and one.status is Status.SUCCESS]
+    assert [one.node_id for one in made_up] == [laptop.node_id]
+    at_end(world)
+
+
+def test_with_catch_up_all_each_tick_runs() -> None:
+    """They start one after the other."""
+    world, laptop = raised(4)
+    uid = put(world, "each", "*/5 * * * * *", tags={"role": "laptop"}, catch_up="all")
+    world.run_for(7)
+    laptop.crash()
+    world.run_for(60)
+    waiting = [one for one in runs_of(world, uid) if one.reason.startswith("agent down")]
+    assert len(waiting) >= 10
+    laptop.start()
+    world.run_for(10)
+    ran = {one.id: one.status for one in runs_of(world, uid)}
+    assert {ran[one.id] for one in waiting} == {Status.SUCCESS}
+    at_end(world)

@@ -1,0 +1,89 @@
+"""Large clusters: what an idle member says, and what a busy machine does to a crowd. Each test is a short story."""
+
+from __future__ import annotations
+
+from collections import Counter
+
+import pytest
+
+from meshcron import messages
+from meshcron.core import effects
+from meshcron.core.agent import Agent
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.test_scripts import grown, led
+from tests.simulation.test_upgrades import Older, install
+
+SECONDS = 8
+
+
+class Ears:
+    """Counts what the agents of a cluster send."""
+
+    def __init__(self, world: Cluster) -> None:
+        self.heartbeats: Counter[str] = Counter()
+        self.knocks = 0
+        publish, knock = world.publish, world.knock
+
+        def published(source: Host, topic: str, message: messages.Message) -> None:
+            self.heartbeats[source.name] += isinstance(message, messages.Heartbeat)
+            publish(source, topic, message)
+
+        def knocked(source: Host, effect: effects.Knock) -> None:
+            self.knocks += 1
+            knock(source, effect)
+
+        world.publish, world.knock = published, knocked  # type: ignore[method-assign]
+
+
+def a_second(ears: Ears, hosts: list[Host]) -> set[int]:
+    """Heartbeats a second, rounded, of each of these agents."""
+    return {round(ears.heartbeats[host.name] / SECONDS) for host in hosts}
+
+
+@pytest.mark.parametrize(("build", "rarely"), [(Agent, 1), (Older, 4)])
+def test_only_the_leader_of_many_sends_heartbeats_often(build: type[Agent], rarely: int) -> None:
+    """Twelve idle agents: the leader sends four heartbeats a second, the others one. Beside an agent of the first
+    release all send four, because that agent suspects whoever is silent for a second."""
+    world = grown(91, 12)
+    others = [host for host in world.hosts if host is not led(world)]
+    install(others[0], build)
+    world.run_for(4)
+    ears = Ears(world)
+    world.run_for(SECONDS)
+    assert a_second(ears, [led(world)]) == {4}
+    assert a_second(ears, others[1:]) == {rarely}
+    assert not led(world).agent.ring.failed
+
+
+def test_a_member_that_sends_heartbeats_rarely_fails_soon_after_its_machine_dies() -> None:
+    """Its power goes, and no connection closes."""
+    world = grown(92, 12)
+    leader = led(world)
+    dead = next(host for host in world.hosts if host.node_id not in leader.agent.known.log_holders())
+    world.run_for(2)
+    world.split([dead], [host for host in world.hosts if host is not dead])
+    assert world.run_until(lambda: dead.node_id in leader.agent.ring.failed, 3)
+
+
+@pytest.mark.slow
+def test_a_busy_machine_keeps_its_leader() -> None:
+    """Twelve agents on a machine that something else loads: every message takes up to a second. There are a few
+    elections until the voters wait for long enough, then none."""
+    world = grown(93, 12)
+    world.weather.delay_us = (200_000, 1_000_000)
+    world.run_for(20)
+    leader = led(world, 20)
+    term = leader.agent.ledger.term
+    world.run_for(60)
+    assert (led(world), leader.agent.ledger.term) == (leader, term)
+
+
+def test_nobody_looks_for_members_that_are_only_late() -> None:
+    """All messages take two seconds, so for a moment nobody hears anybody. A knock costs both sides milliseconds: many
+    of them would keep a busy machine busy."""
+    world = grown(94, 12)
+    world.run_for(20)
+    ears = Ears(world)
+    world.weather.delay_us = (2_000_000, 2_000_001)
+    world.run_for(5)
+    assert ears.knocks == 0

@@ -1,0 +1,60 @@
+"""Jobs that share a lock, on several machines, while leaders die. The simulator watches that no two of them overlap."""
+
+from __future__ import annotations
+
+from meshcron import commands
+from meshcron.model import SECOND_US, Status
+from tests.simulation.test_scripts import START_BY_S, at_end, grown, led, put, runs_of, voters_are
+
+
+def test_two_jobs_with_one_lock_are_run_in_the_same_instant() -> None:
+    """Both decisions stand in the log before either is applied: the second finds the lock taken, and waits."""
+    world = grown(71)
+    world.lasts_us = 2 * SECOND_US
+    places = {"backup": "0", "report": "1"}
+    uids = [put(world, name, "@every 1h", tags={"at": at}, lock="db") for name, at in places.items()]
+    calls = [world.ask(commands.RunJob(name)) for name in places]
+    world.run_for(1)
+    assert all(isinstance(world.answers[call], commands.JobAnswer) for call in calls)
+    assert len(world.starts) == 1
+    world.run_for(4)
+    assert [one.status for uid in uids for one in runs_of(world, uid)] == [Status.SUCCESS, Status.SUCCESS]
+    at_end(world)
+
+
+def test_leaders_die_while_jobs_wait_for_a_lock() -> None:
+    """Each new leader finds in the log who holds the lock and who waits. Every tick runs, one after the other."""
+    world = grown(72)
+    world.lasts_us = 1_500_000
+    uids = [put(world, f"job{at}", "*/10 * * * * *", tags={"at": str(at)}, lock="db") for at in range(3)]
+    for _ in range(8):
+        world.run_for(3.7)
+        old = led(world)
+        old.crash()
+        world.run_for(1.3)
+        old.start()
+    at_end(world)
+    waited = [id_ for id_, late_us in world.late_us.items() if late_us > SECOND_US]
+    ended = [one.status for uid in uids for one in runs_of(world, uid)]
+    assert len(waited) > 5, "nobody waited"
+    assert ended.count(Status.SUCCESS) > 10
+
+
+def test_a_lost_holder_frees_its_lock() -> None:
+    """Its agent is cut off while it runs. Others go on when the record says lost, which means that it may still run."""
+    world = grown(73)
+    worker = world.add({"role": "db"}, can_vote=False)
+    worker.start()
+    voters_are(world, 3)
+    put(world, "backup", "@every 1h", tags={"role": "db"}, lock="db")
+    uid = put(world, "report", "@every 1h", tags={"at": "0"}, lock="db")
+    world.lasts_us = 200 * SECOND_US
+    world.ask(commands.RunJob("backup"))
+    assert world.run_until(lambda: bool(worker.processes), 5)
+    world.split([worker], [host for host in world.hosts if host is not worker])
+    world.ask(commands.RunJob("report"))
+    world.run_for(2)
+    assert runs_of(world, uid) == []
+    assert world.run_until(lambda: bool(runs_of(world, uid)), START_BY_S), "the lock of a lost run is not free"
+    assert worker.processes
+    at_end(world)

@@ -1,0 +1,153 @@
+"""Records stay complete when machines die, restart or run late. Each test is a short story."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable
+
+import pytest
+
+from meshcron.core.agent import Agent
+from meshcron.core.members.descriptions import KEY
+from meshcron.core.turn import Turn
+from meshcron.entries import ProtocolVersion
+from meshcron.model import SECOND_US, Status
+from tests.simulation.cluster import Cluster, Host
+from tests.simulation.network import LAN, Card
+from tests.simulation.test_scripts import at_end, follower, grown, led, put, runs_of, voters_are
+
+
+def restart_all_but(world: Cluster, dead: Host) -> None:
+    """One machine dies for good, and after some seconds the others lose their power for a moment."""
+    dead.crash()
+    world.run_for(5)
+    others = [host for host in world.hosts if host is not dead]
+    for host in others:
+        host.crash()
+    for host in others:
+        host.start()
+
+
+@pytest.mark.parametrize("tags", [None, {"at": "2"}], ids=["on all agents", "by tag"])
+def test_the_ticks_of_a_dead_agent_are_recorded_after_the_others_were_restarted(tags: dict[str, str] | None) -> None:
+    """Three agents. One is killed, then the other two are restarted. No running agent has heard the dead one since its
+    own start, and each tick is still recorded for it as `skipped: agent down`."""
+    world = grown(81)
+    dead = world.hosts[2]
+    uid = put(world, "tick", tags=tags, concurrency="allow")
+    world.run_for(3)
+    restart_all_but(world, dead)
+    world.run_for(13)
+    before = {one.id for one in runs_of(world, uid)}
+    world.run_for(6)
+    reasons = [one.reason for one in runs_of(world, uid) if one.id not in before and one.node_id == dead.node_id]
+    assert len(reasons) >= 5
+    assert set(reasons) == {"agent down"}
+    dead.start()
+    at_end(world)
+
+
+class SpeaksTwo(Agent):
+    """Raises the protocol of its cluster to 2 as soon as it leads, as a request with a new field does."""
+
+    def _finish(self, turn: Turn) -> None:
+        if self.leading and self.state.protocol < 2 and self.ledger.can_propose(turn.now.boot_us):
+            self.ledger.propose(ProtocolVersion(2), turn)
+        super()._finish(turn)
+
+
+def test_a_leader_that_never_heard_a_dead_member_knows_its_tags_by_the_log() -> None:
+    """As above, and those that are left joined after the member had died: no disk has a copy of what it said."""
+    world = Cluster(82)
+    for at in range(3):
+        world.add({"role": "web", "at": str(at)}).build = SpeaksTwo
+    for host in world.hosts:
+        host.start()
+    voters_are(world, 3)
+    dead = world.hosts[2]
+    uid = put(world, "tick", tags={"at": "2"}, concurrency="allow")
+    world.run_for(3)
+    dead.crash()
+    world.run_for(5)
+    for host in world.hosts[:2]:
+        host.crash()
+        del host.disk.tables["meta"][KEY + dead.node_id]
+    for host in world.hosts[:2]:
+        host.start()
+    world.run_for(19)
+    reasons = [one.reason for one in runs_of(world, uid)][-5:]
+    assert reasons == ["agent down"] * 5
+    dead.start()
+    at_end(world)
+
+
+@pytest.mark.parametrize("ahead_s", [300, -300])
+def test_a_machine_with_a_wrong_clock_records_right_times(ahead_s: int) -> None:
+    """One clock of three is five minutes ahead, or behind. Jobs start on time there, and their records say so."""
+    world = grown(83)
+    wrong = follower(world)
+    wrong.turn_clock(ahead_s * SECOND_US)
+    world.run_for(6)
+    uid = put(world, "tick", tags={"at": str(wrong.number)}, concurrency="allow")
+    world.lasts_us = SECOND_US // 2
+    world.run_for(8)
+    ended = [one for one in runs_of(world, uid) if one.status is Status.SUCCESS]
+    assert len(ended) >= 5
+    for one in ended:
+        assert abs(one.started_wall_us - one.scheduled_wall_us) < SECOND_US
+        assert 0 < one.finished_wall_us - one.started_wall_us < 2 * SECOND_US
+    at_end(world)
+
+
+def power_cut(world: Cluster) -> None:
+    """All machines lose their power, and come back one after the other with new addresses from DHCP."""
+    for host in world.hosts:
+        host.crash()
+    for at, host in enumerate(world.hosts):
+        host.cards = (Card(LAN, f"192.168.7.{at + 1}"),)
+        host.start()
+        world.run_for(1)
+
+
+def rolling_restart(world: Cluster) -> None:
+    """One machine after the other is restarted."""
+    for host in world.hosts:
+        host.crash()
+        world.run_for(2)
+        host.start()
+        world.run_for(4)
+
+
+def sleeping_laptop(world: Cluster) -> None:
+    """The machine that leads sleeps for a minute."""
+    led(world).pause(60 * SECOND_US)
+    world.run_for(65)
+
+
+def new_addresses(world: Cluster) -> None:
+    """DHCP gives all machines other addresses while they run."""
+    for at, host in enumerate(world.hosts):
+        host.plug(Card(LAN, f"192.168.9.{at + 1}"))
+    world.run_for(10)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("trouble", [power_cut, rolling_restart, sleeping_laptop, new_addresses])
+def test_every_tick_has_one_record_for_each_of_five_machines(trouble: Callable[[Cluster], None]) -> None:
+    """A job runs each second on all five machines. Whatever happens to them, each tick has exactly one record for each
+    machine, or stands in one common record of missed ticks. The world checks that nothing starts twice."""
+    world = grown(84, hosts=5)
+    uid = put(world, "tick", concurrency="allow")
+    world.lasts_us = SECOND_US // 2
+    world.run_for(5)
+    trouble(world)
+    world.run_for(15)
+    at_end(world)
+    everyone = sorted(host.node_id for host in world.hosts)
+    settled_us = max(one.scheduled_wall_us for one in runs_of(world, uid)) - 8 * SECOND_US
+    recorded: dict[int, list[str]] = defaultdict(list)
+    for one in runs_of(world, uid):
+        if one.node_id and one.scheduled_wall_us < settled_us:
+            recorded[one.scheduled_wall_us].append(one.node_id)
+    assert len(recorded) > 15
+    assert {tick: sorted(nodes) for tick, nodes in recorded.items() if sorted(nodes) != everyone} == {}

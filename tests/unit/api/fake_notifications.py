@@ -1,0 +1,25 @@
+"""The part of the fake cluster that sends notifications."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from meshcron.notices import Delivery, Message, Receiver, Trial
+
+
+class FakeNotifications:
+    """Sends nothing, and remembers what it was asked to try."""
+
+    def __init__(self) -> None:
+        self.delivered: list[Delivery] = []
+        """How the last tries went."""
+        self.tried: list[tuple[Message, Receiver]] = []
+        self.trials: list[Trial] = []
+        """What comes of every test message."""
+
+    def deliveries(self) -> list[Delivery]:
+        return self.delivered
+
+    async def try_receiver(self, message: Message, receiver: Receiver) -> Sequence[Trial]:
+        self.tried.append((message, receiver))
+        return self.trials

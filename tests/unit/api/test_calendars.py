@@ -1,0 +1,28 @@
+"""Calendars over HTTP."""
+
+from __future__ import annotations
+
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import FakeCluster
+
+
+def test_a_calendar_and_who_skips_it(admin: Client, cluster: FakeCluster) -> None:
+    cluster.add_job("backup", skip=("holidays",))
+    text = "\ufeff2026-12-25 Christmas\r\n\r\n2026-12-28..2027-01-02\r\n"
+    stored = admin("PUT", "/v1/calendars/holidays", {"text": text})
+    assert stored.status == 201
+    assert stored.json["days"][0] == {"from": "2026-12-25", "to": "2026-12-25", "name": "Christmas"}
+    assert stored.json["jobs"] == ["backup"]
+    assert admin("GET", "/v1/calendars").json == [stored.json]
+    assert admin("DELETE", "/v1/calendars/holidays").status == 200
+    assert admin("GET", "/v1/calendars/holidays").status == 404
+
+
+def test_what_is_no_calendar(admin: Client, cluster: FakeCluster) -> None:
+    """The error names the line. One that is too large is refused as such."""
+    refused = admin("PUT", "/v1/calendars/holidays", {"text": "2026-12-25\nsoon"})
+    assert (refused.status, refused.json["error"]["field"]) == (400, "text")
+    assert "line 2" in refused.json["error"]["message"]
+    days = "".join(f"{year}-01-{day:02d} {'x' * 60}\n" for year in range(2000, 2100) for day in range(1, 29, 2))
+    assert admin("PUT", "/v1/calendars/holidays", {"text": days}).status == 413
+    assert not cluster.resources

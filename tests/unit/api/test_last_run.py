@@ -1,0 +1,106 @@
+"""How the newest run of a job went on all its agents."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from meshcron.api.last_run import LastRun, summary
+from meshcron.model import SECOND_US, Execution, Status
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import NOW_US, FakeCluster
+
+AGENTS = {"one": "node-1", "two": "node-2", "six": "node-3"}
+
+
+def run(cluster: FakeCluster, name: str, run_id: str, **outcomes: Status) -> None:
+    """A run of a job, its agents in the order in which they ended; and the job's counters after it."""
+    for agent, status in outcomes.items():
+        ended = cluster.add_execution(name, status, run_id=run_id, agent=agent, node_id=AGENTS[agent])
+        view = cluster.views[name]
+        if status is Status.SUCCESS:
+            counted = {
+                "success_count": view.success_count + 1,
+                "last_success_wall_us": ended.finished_wall_us,
+            }
+        elif status.final:
+            counted = {"error_count": view.error_count + 1, "last_error_wall_us": ended.finished_wall_us}
+        else:
+            continue
+        cluster.views[name] = msgspec.structs.replace(view, last_status=str(status), **counted)
+
+
+def test_one_of_three_machines_failed(admin: Client, cluster: FakeCluster) -> None:
+    """It failed at once, the others succeeded later. `status` keeps its meaning; `last_run` tells, and a filter finds
+    the job, until a run goes well everywhere."""
+    cluster.add_job("bk")
+    cluster.add_job("well")
+    run(cluster, "well", "r0", one=Status.SUCCESS)
+    run(cluster, "bk", "r1", one=Status.FAILED, two=Status.SUCCESS, six=Status.SUCCESS)
+    shown = admin("GET", "/v1/jobs/bk").json
+    assert shown["status"] == "success"
+    assert shown["last_run"] == {"status": "failed", "agents": ["one"], "others": 2}
+    assert [job["last_run"]["status"] for job in admin("GET", "/v1/jobs").json] == ["failed", "success"]
+    assert [job["name"] for job in admin("GET", "/v1/jobs?state=failed").json] == ["bk"]
+    assert [job["name"] for job in admin("GET", "/v1/jobs?state=success").json] == ["well"]
+    assert admin("GET", "/v1/jobs?status=failed").json == []
+    run(cluster, "bk", "r2", one=Status.SUCCESS, two=Status.SUCCESS)
+    assert admin("GET", "/v1/jobs/bk").json["last_run"]["status"] == "success"
+    assert admin("GET", "/v1/jobs?state=nonsense").status == 400
+
+
+def test_a_run_that_goes_on_is_not_the_last_one(admin: Client, cluster: FakeCluster) -> None:
+    """What is known is how the run before it went."""
+    cluster.add_job("bk")
+    run(cluster, "bk", "r1", one=Status.FAILED, two=Status.SUCCESS)
+    run(cluster, "bk", "r2", one=Status.SUCCESS, two=Status.RUNNING)
+    assert admin("GET", "/v1/jobs/bk").json["last_run"] == {"status": "failed", "agents": ["one"], "others": 1}
+
+
+def test_the_disk_is_read_once_for_each_run(
+    admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """A page of jobs is asked for again and again. A job that never failed is not looked up at all."""
+    for name in ("bk", "well"):
+        cluster.add_job(name)
+    run(cluster, "well", "r0", one=Status.SUCCESS)
+    run(cluster, "bk", "r1", one=Status.FAILED, two=Status.SUCCESS)
+    looks: list[str] = []
+    real = cluster.run_executions
+
+    def watched(run_id: str) -> list[Execution]:
+        looks.append(run_id)
+        return real(run_id)
+
+    monkeypatch.setattr(cluster, "run_executions", watched)
+    for _ in range(3):
+        assert len(admin("GET", "/v1/jobs").json) == 2
+    assert looks == ["r1"]
+
+
+def test_a_failure_that_was_made_up_for(cluster: FakeCluster) -> None:
+    """A later attempt decides, on the same agent or on another one; without it the failure stays."""
+    cluster.add_job("bk")
+    first = [
+        cluster.add_execution("bk", Status.FAILED, agent="one", node_id="1"),
+        cluster.add_execution("bk", Status.FAILED, agent="two", node_id="2"),
+    ]
+    again = cluster.add_execution("bk", Status.SUCCESS, agent="two", node_id="2", attempt=2)
+    elsewhere = cluster.add_execution("bk", Status.SUCCESS, agent="six", node_id="3", attempt=2)
+    given_up = cluster.add_execution("bk", Status.SKIPPED, agent="one", node_id="1", attempt=2)
+    assert summary([*first, again, given_up]) == LastRun("failed", ("one",), 1)
+    assert summary([*first, again, elsewhere]) == LastRun("success", ("six", "two"), 0)
+    assert summary([]) == LastRun()
+
+
+def test_the_tick_that_is_about_to_run_is_the_next_one(admin: Client, cluster: FakeCluster) -> None:
+    """A tick is decided three seconds ahead. Until it starts it is `next`, not the tick behind it."""
+    view = cluster.add_job("soon")
+    later = admin("GET", "/v1/jobs/soon").json["next"]
+    cluster.views["soon"] = msgspec.structs.replace(view, open_runs=1)
+    armed = cluster.add_execution("soon", Status.ARMED, scheduled_wall_us=NOW_US + SECOND_US, started_wall_us=0)
+    assert admin("GET", "/v1/jobs/soon").json["next"] == "2030-01-01T00:00:01Z"
+    cluster.wall_us += SECOND_US
+    assert admin("GET", "/v1/jobs/soon").json["next"] == later  # its agent has died, and the tick stays armed
+    cluster.end(armed.id)
+    assert admin("GET", "/v1/jobs/soon").json["next"] == later

@@ -1,0 +1,87 @@
+"""The day of a job that runs each minute: far more runs than are read at once."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.api.board import RUNS_MAX
+from meshcron.model import HOUR_US, MINUTE_US, SECOND_US, Status
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import NOW_US, FakeCluster
+
+NOON_US = NOW_US + 12 * HOUR_US
+
+
+@pytest.fixture(autouse=True)
+def minutely(cluster: FakeCluster) -> None:
+    """It is noon. A job ran well in each minute of the last 20 hours, but at 03:00."""
+    cluster.wall_us = NOON_US
+    cluster.add_job("minutely")
+    for minute in range(20 * 60, 0, -1):
+        run(cluster, NOON_US - minute * MINUTE_US, Status.FAILED if minute == 9 * 60 else Status.SUCCESS)
+
+
+def run(cluster: FakeCluster, due_us: int, status: Status = Status.SUCCESS, **more: Any) -> None:
+    times = {"scheduled_wall_us": due_us, "started_wall_us": due_us, "finished_wall_us": due_us + SECOND_US}
+    cluster.add_execution("minutely", status, **times, **more)
+    cluster.note_end("minutely", str(status), due_us + SECOND_US)
+    view = cluster.views["minutely"]
+    cluster.views["minutely"] = replace(view, success_count=view.success_count + 1)
+
+
+def marks(admin: Client) -> list[tuple[str, str, int]]:
+    """From when to when, and how many runs."""
+    (row,) = admin("GET", "/v1/day").json
+    assert "kept_from" not in row
+    return [(mark["from"][11:19], mark["to"][11:19], mark.get("runs", mark["status"])) for mark in row["marks"]]
+
+
+def test_whole_day(admin: Client, cluster: FakeCluster) -> None:
+    """All of the last 18 hours is there, and what comes later, too."""
+    assert marks(admin) == [
+        ("18:00:00", "02:59:01", 540),
+        ("03:00:00", "03:00:01", "failed"),
+        ("03:01:00", "11:59:01", 539),
+    ]
+    run(cluster, NOON_US)
+    cluster.wall_us += SECOND_US
+    assert marks(admin)[-1] == ("03:01:00", "12:00:01", 540)
+
+
+def test_short_history(admin: Client, cluster: FakeCluster) -> None:
+    """The history keeps a hundred runs: the answer says since when, and the page does not look as if nothing ran."""
+    del cluster.rows[:-100]
+    (row,) = admin("GET", "/v1/day").json
+    assert (row["kept_from"], row["marks"][0]["runs"]) == ("2030-01-01T10:20:00Z", 100)
+    (row,) = admin("GET", "/v1/day?from=2030-01-01T11:00:00Z").json
+    assert "kept_from" not in row
+
+
+def test_long_past_is_read_once_in_a_while(admin: Client, cluster: FakeCluster) -> None:
+    """The page asks after each run. Older runs are read again once a hundred newer ones have come."""
+    reads = list[int]()
+    read = cluster.executions
+
+    def executions(uid: int, *, newest_first: bool, offset: int, limit: int) -> list[Any]:
+        reads.append(offset)
+        return read(uid, newest_first=newest_first, offset=offset, limit=limit)
+
+    cluster.executions = executions  # type: ignore[method-assign]
+    marks(admin)
+    assert reads == [0, *range(0, 6 * RUNS_MAX, RUNS_MAX)]
+    reads.clear()
+    for minute in range(RUNS_MAX // 2 - 1):
+        run(cluster, NOON_US + minute * MINUTE_US)
+        marks(admin)
+    assert set(reads) == {0}
+
+
+def test_retry_after_many_runs(admin: Client, cluster: FakeCluster) -> None:
+    """A run fails, and its second attempt goes well hours later: it is one run, which ended well."""
+    first = next(row for row in cluster.rows if row.status is Status.FAILED)
+    run(cluster, first.scheduled_wall_us, run_id=first.run_id, attempt=2)
+    for _ in range(2):  # the second time some of it is remembered
+        assert [runs for _, _, runs in marks(admin)] == [1080]

@@ -1,0 +1,50 @@
+"""Calendars are stored, shown and removed."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.unit.cli.conftest import Reply
+
+HOLIDAYS = {
+    "name": "holidays",
+    "days": [
+        {"from": "2026-12-25", "to": "2026-12-25", "name": "Christmas"},
+        {"from": "2026-12-28", "to": "2027-01-02", "name": ""},
+    ],
+    "jobs": ["backup"],
+}
+
+
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "cp1252"])
+def test_a_file_as_people_save_it(cli: Any, agent: Any, tmp_path: Path, encoding: str) -> None:
+    """By any editor: the agent gets text."""
+    file = tmp_path / "days.txt"
+    file.write_bytes("2026-12-25 No\u00ebl\r\n".encode(encoding))
+    agent.will_answer("PUT", "/v1/calendars/holidays", Reply(201, HOLIDAYS))
+    result = cli("calendar", "set", "holidays", str(file))
+    assert result.stdout == '"holidays" has 2 entries, to 2027-01-02\n'
+    assert agent.requests[-1].body == {"text": "2026-12-25 No\u00ebl\r\n"}
+
+
+def test_a_file_that_is_not_there(cli: Any, agent: Any) -> None:
+    result = cli("calendar", "set", "holidays", "/no/such/file")
+    assert result.exit_code == 2
+    assert "cannot read /no/such/file" in result.stderr
+    assert not agent.requests
+
+
+def test_looking(cli: Any, agent: Any) -> None:
+    """What `show` prints can be set again."""
+    agent.will_answer("GET", "/v1/calendars", Reply(200, [HOLIDAYS]))
+    agent.will_answer("GET", "/v1/calendars/holidays", Reply(200, HOLIDAYS))
+    assert "2027-01-02  backup" in cli("calendar", "ls").stdout
+    assert cli("calendar", "show", "holidays").stdout == "2026-12-25 Christmas\n2026-12-28..2027-01-02\n"
+
+
+def test_removing(cli: Any, agent: Any) -> None:
+    agent.will_answer("DELETE", "/v1/calendars/holidays", Reply(200, HOLIDAYS))
+    assert cli("calendar", "rm", "holidays").stdout == 'removed the calendar "holidays"\n'

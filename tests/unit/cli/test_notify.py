@@ -1,0 +1,86 @@
+"""notify add, ls, test, rm."""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from tests.unit.cli.conftest import Reply, refused
+
+
+def receiver(name: str, **more: Any) -> dict[str, Any]:
+    """As the API shows it."""
+    shown = {"name": name, "kind": "mail", "to": "ops@example.org", "on": ["failure"], "every_job": True, "digest": ""}
+    return {**shown, "last": None, **more}
+
+
+def test_an_address_is_enough(cli: Any, agent: Any) -> None:
+    """Everything else has a default, at the agent. The next step is a test."""
+    agent.will_answer("POST", "/v1/notify", Reply(201, receiver("ops")))
+    result = cli("notify", "add", "ops", "ops@example.org")
+    assert (result.exit_code, result.stdout) == (0, "ops is told of failure\n")
+    assert result.stderr == "Try: meshcron notify test ops\n"
+    assert agent.requests[-1].body == {"name": "ops", "to": "ops@example.org", "every_job": True}
+
+
+def test_secrets_come_from_files(cli: Any, agent: Any, tmp_path: Path) -> None:
+    """Arguments can be seen by everybody on the machine. An editor's line end is no part of a password."""
+    password, template = tmp_path / "password", tmp_path / "template"
+    password.write_bytes(b"\xef\xbb\xbfsecret\r\n")
+    template.write_text('{"content": "{text}"}')
+    agent.will_answer("PUT", "/v1/notify/chat", Reply(200, receiver("chat", on=[], digest="07:00")))
+    result = cli(
+        *("notify", "add", "chat", "https://example.org/x", "--replace", "--only-named", "--digest", "07:00"),
+        *("--on", "failure", "--on", "long", "--password-file", str(password), "--template", str(template)),
+    )
+    assert result.stdout == "chat is told of nothing but the summary\n"
+    assert agent.requests[-1].body == {
+        "name": "chat",
+        "to": "https://example.org/x",
+        "every_job": False,
+        "on": ["failure", "long"],
+        "digest": "07:00",
+        "password": "secret",
+        "template": '{"content": "{text}"}',
+    }
+    missing = cli("notify", "add", "chat", "https://example.org/x", "--template", str(tmp_path / "none"))
+    assert (missing.exit_code, "cannot be read (No such file or directory)" in missing.stderr) == (2, True)
+
+
+def test_the_list_says_who_is_not_reached(cli: Any, agent: Any) -> None:
+    """With the reason beside it."""
+    failed = {"at": "2030-01-01T00:00:00Z", "status": "failed", "error": "no mail server answers at localhost:25"}
+    agent.will_answer(
+        "GET", "/v1/notify", Reply(200, [receiver("ops", last=failed), receiver("own", to="", every_job=False)])
+    )
+    lines = cli("notify", "ls", "--utc").stdout.splitlines()
+    assert lines[0].split() == ["NAME", "KIND", "TO", "TOLD", "OF", "STATE", "LAST"]
+    assert "failed: no mail server answers at localhost:25  2030-01-01 00:00:00" in lines[1]
+    assert "the owner of each job  failure (only of jobs that name it)  -" in lines[2]
+    agent.will_answer("GET", "/v1/notify", Reply(200, []))
+    assert "meshcron notify add me me@example.org" in cli("notify", "ls").stderr
+
+
+def test_a_test_shows_each_agent(cli: Any, agent: Any) -> None:
+    """One that does not get through makes the command fail."""
+    good = {"agent": "one", "status": "ok", "error": "", "ms": 84}
+    bad = {"agent": "two", "status": "failed", "error": "it is down", "ms": 3}
+    agent.will_answer("POST", "/v1/notify/ops/test", Reply(200, {"status": "failed", "agents": [good, bad]}))
+    result = cli("notify", "test", "ops", "--to", "me@example.org")
+    assert (result.exit_code, result.stdout) == (1, "one: ok, in 84 ms\ntwo: failed: it is down\n")
+    assert agent.requests[-1].body == {"to": "me@example.org"}
+    agent.will_answer("POST", "/v1/notify/ops/test", refused(404, "not_found", "no receiver named 'ops'"))
+    result = cli("notify", "test", "ops")
+    assert (result.exit_code, result.stderr) == (3, 'meshcron: no receiver "ops"; "meshcron notify ls" lists them\n')
+
+
+def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> None:
+    """Code 3, and the missing ones are named."""
+    agent.will_answer("DELETE", "/v1/notify/x", refused(404, "not_found", "no receiver named 'x'"))
+    agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
+    result = cli("notify", "rm", "x", "ops")
+    assert (result.exit_code, result.stdout) == (3, "ops is told no more\n")
+    assert result.stderr == 'meshcron: no receiver "x"; "meshcron notify ls" lists them\n'
+    agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
+    assert json.loads(cli("notify", "rm", "ops", "--json").stdout) == [receiver("ops")]

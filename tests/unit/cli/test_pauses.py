@@ -1,0 +1,87 @@
+"""The commands that pause and resume, against a small agent."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+
+import pytest
+
+from tests.unit.cli.conftest import Reply, make_job
+
+NOTHING = {"paused": False, "until": None, "by": "", "tags": [], "jobs": []}
+FAR = "2999-01-01T14:00:00Z"
+
+
+def body(agent: Any) -> Any:
+    """What was sent last."""
+    return agent.requests[-1].body
+
+
+def test_all_schedules_are_paused_and_resumed(cli: Any, agent: Any) -> None:
+    """For a night of maintenance: nobody has to remember which jobs were enabled. An older agent does it, too."""
+    agent.will_answer("POST", "/v1/pause", Reply(200, {"paused": True}))
+    agent.will_answer("POST", "/v1/unpause", Reply(200, {"paused": False}))
+    assert cli("pause").stdout == 'all schedules are paused; "meshcron resume" ends that\n'
+    assert json.loads(cli("resume", "--json").stdout) == {"paused": False}
+
+
+def test_for_a_time(cli: Any, agent: Any) -> None:
+    agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
+    agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING | {"paused": True, "until": FAR, "by": "anna"}))
+    said = cli("pause", "--for", "2h", "--utc").stdout
+    assert said.startswith("all schedules are paused until 2999-01-01 14:00:00Z")
+    assert body(agent) == {"for": 7200.0}
+
+
+def test_machines_with_a_tag(cli: Any, agent: Any) -> None:
+    """What else is paused is named, so that nobody forgets it."""
+    one = {"tag": "role=web", "until": None, "by": "anna"}
+    agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING), Reply(200, NOTHING))
+    agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING | {"tags": [one]}))
+    agent.will_answer("POST", "/v1/unpause", Reply(200, NOTHING | {"jobs": [{"job": "a", "until": None, "by": ""}]}))
+    said = cli("pause", "--tag", "role=web").stdout
+    assert said == 'machines with role=web are paused; "meshcron resume --tag role=web" ends that\n'
+    assert body(agent) == {"tag": "role=web"}
+    result = cli("unpause", "--tag", "role=web")
+    assert result.stdout == "machines with role=web run on their schedules again\n"
+    assert result.stderr == 'still paused: "a" is paused\n'
+
+
+def test_jobs(cli: Any, agent: Any) -> None:
+    agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
+    found = [{"job": name, "until": None, "by": "anna"} for name in ("a b", "c")]
+    agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING | {"jobs": found}))
+    assert cli("pause", "a b", "c").stdout == '"a b", "c" are paused; "meshcron resume \'a b\' c" ends that\n'
+    assert body(agent) == {"jobs": ["a b", "c"]}
+
+
+def test_an_older_agent_pauses_nothing_by_mistake(cli: Any, agent: Any) -> None:
+    """It would not read the body, and pause the whole cluster."""
+    refused = {"code": "method_not_allowed", "message": "this path has no such method", "hint": "see Allow"}
+    agent.will_answer("GET", "/v1/pause", Reply(405, {"error": refused}))
+    result = cli("pause", "backup")
+    assert result.exit_code == 2
+    assert "this agent can only pause the whole cluster" in result.stderr
+    assert all(request.method == "GET" for request in agent.requests)
+
+
+@pytest.mark.parametrize(
+    "words",
+    [("--for", "0s"), ("--for", "soon"), ("--for", "1h", "--until", "20:00"), ("a", "--tag", "role=web"), ("",)],
+)
+def test_wrong_words(cli: Any, agent: Any, words: tuple[str, ...]) -> None:
+    assert cli("pause", *words).exit_code == 2
+    assert not agent.requests
+
+
+def test_a_paused_job_says_so(cli: Any, agent: Any) -> None:
+    """A pause that is over does not."""
+    agent.jobs["a"] = make_job("a", status="success", paused_until=FAR)
+    agent.jobs["b"] = make_job("b", status="success", paused_until="2020-01-01T00:00:00Z")
+    agent.jobs["c"] = make_job("c", status="success", paused_until="9999-12-31T23:59:59Z")
+    lines = cli("ls", "--utc").stdout.splitlines()
+    assert ["paused until 2999-01-01 14:00:00Z" in line for line in lines] == [False, True, False, False]
+    assert ["paused" in line for line in lines] == [False, True, False, True]
+    assert "paused_until" not in cli("show", "b").stdout
+    assert "somebody resumes it" in cli("show", "c").stdout

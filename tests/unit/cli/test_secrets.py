@@ -1,0 +1,70 @@
+"""secret set, ls and rm; key rotate."""
+
+from __future__ import annotations
+
+import base64
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from meshcron.net.keys import ClusterKey
+from meshcron.vault import LABEL
+from tests.unit.cli.conftest import Reply, refused
+
+STORED = {"name": "PASSWORD", "changed_at": "2026-01-31T12:00:00Z", "changed_by": "me", "jobs": ["backup"]}
+PATH = "/v1/secrets/PASSWORD"
+
+
+@pytest.mark.parametrize(
+    ("typed", "value"),
+    [
+        (b"hunter2\n", "hunter2"),
+        (b"hunter2", "hunter2"),
+        (b"\xef\xbb\xbfhunter2\r\n", "hunter2"),
+        (b"-----BEGIN\nabc\n", "-----BEGIN\nabc\n"),
+    ],
+)
+def test_a_value_from_standard_input(cli: Any, agent: Any, typed: bytes, value: str) -> None:
+    """The end of its only line belongs to `echo`; a text of several lines stays as it is."""
+    agent.will_answer("PUT", PATH, Reply(201, STORED))
+    result = cli("secret", "set", "PASSWORD", input=typed)
+    assert result.exit_code == 0, result.output
+    assert agent.requests[0].body == {"value": value}
+    assert "hunter2" not in result.output
+
+
+def test_a_value_is_never_an_argument(cli: Any, agent: Any) -> None:
+    """`ps` would show it to everybody."""
+    assert cli("secret", "set", "PASSWORD", "hunter2").exit_code == 2
+    assert cli("secret", "set", "PASSWORD", input=b"\xff\x00\xff").exit_code == 2
+    assert not agent.requests
+
+
+def test_list_and_remove(cli: Any, agent: Any) -> None:
+    """The list names the jobs; a secret in use is refused by the agent."""
+    agent.will_answer("GET", "/v1/secrets", Reply(200, [STORED]))
+    words = cli("secret", "ls").stdout.splitlines()[1].split()
+    assert (words[0], words[-1]) == ("PASSWORD", "backup")
+    agent.will_answer("DELETE", PATH, refused(409, "conflict", "in use by backup"), Reply(200, STORED))
+    assert [cli("secret", "rm", "PASSWORD").exit_code for _ in range(2)] == [2, 0]
+
+
+def test_a_job_gets_secrets(cli: Any, agent: Any) -> None:
+    """By name, as a variable or as a file."""
+    result = cli("add", "a", "@daily", "--all", "--secret", "PASSWORD", "--secret", "TLS:file", "--", "true")
+    assert result.exit_code == 0, result.output
+    assert agent.jobs["a"]["secrets"] == {"PASSWORD": "variable", "TLS": "file"}
+    assert cli("add", "b", "@daily", "--all", "--secret", "PASSWORD:disk", "--", "true").exit_code == 2
+
+
+def test_another_cluster_key(cli: Any, agent: Any, tmp_path: Path) -> None:
+    """The agent gets what is derived from the key, not the key."""
+    key = ClusterKey(bytes(number * number % 251 for number in range(32)))
+    file = tmp_path / "new.key"
+    file.write_text(key.text)
+    agent.will_answer("POST", "/v1/secrets-key", Reply(200, {"keys": 1, "others": 1}))
+    result = cli("key", "rotate", "--file", str(file))
+    assert agent.requests[0].body == {"key": base64.b64encode(key.derive(LABEL)).decode()}
+    assert key.fingerprint in result.stdout
+    assert "set them again" in result.stderr

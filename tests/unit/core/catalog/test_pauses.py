@@ -1,0 +1,75 @@
+"""What the entries of a pause make of the state: who paused what, until when, and what ends it."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron import entries
+from meshcron.core.catalog.fold import DecideAgain
+from meshcron.model import Status
+from meshcron.pauses import Paused
+from tests.unit.core.book import Book
+from tests.unit.core.disk import second
+
+HOUR = 3600
+
+
+@pytest.fixture
+def book() -> Book:
+    found = Book()
+    found.apply(entries.ProtocolVersion(3))
+    return found
+
+
+def test_the_last_word_about_the_end_of_a_pause_counts(book: Book) -> None:
+    """An end that the leader proposed before somebody asked for a later one changes nothing."""
+    book.apply(entries.Pause(True, second(1), until_wall_us=second(10), by="anna"))
+    book.apply(entries.Pause(True, second(5), until_wall_us=second(20), by="ben"))
+    assert book.state.paused_parts == {"": Paused("", second(1), second(20), "ben")}
+    old = book.apply(entries.Pause(False, second(10) - 1, until_wall_us=second(10)))
+    assert isinstance(old.outcome, DecideAgain)
+    assert book.state.paused
+    book.apply(entries.Pause(False, second(20) - 1, until_wall_us=second(20)))
+    assert not book.state.paused
+    assert not book.state.paused_parts
+
+
+def test_an_older_protocol_keeps_its_rows(book: Book) -> None:
+    """Agents that speak protocol 2 know of no author."""
+    old = Book()
+    old.apply(entries.Pause(True, second(1)))
+    assert not old.state.paused_parts
+
+
+def test_the_pause_of_a_tag_ends_at_a_time(book: Book) -> None:
+    """It is remembered for an hour, for ticks that nobody has decided yet."""
+    book.apply(entries.Pause(True, second(1), tag="role=web"))
+    assert not book.state.paused
+    book.apply(entries.Pause(False, second(9), tag="role=web"))
+    book.apply(entries.Pause(True, second(20), tag="role=db"))
+    assert book.state.paused_parts["role=web"] == Paused("role=web", second(1), second(9))
+    book.apply(entries.Pause(True, second(20 + HOUR), tag="role=db", until_wall_us=second(2 * HOUR)))
+    assert book.state.paused_parts == {"role=db": Paused("role=db", second(20), second(2 * HOUR))}
+
+
+def test_ticks_are_added_to_the_record_before_them(book: Book) -> None:
+    """One record, and the job counts one."""
+    book.put()
+    book.index = 100
+    for tick, joins in ((1, None), (2, entries.Joined(101, second(1), 1))):
+        book.apply(
+            entries.Skip(
+                uid=book.uid(),
+                revision=book.state.jobs[book.uid()].revision,
+                epoch=0,
+                from_wall_us=second(tick),
+                to_wall_us=second(tick),
+                count=1,
+                reason="paused",
+                next_wall_us=second(tick + 1),
+                joins=joins,
+            )
+        )
+    (record,) = book.disk.executions()
+    assert (record.count, record.scheduled_wall_us, record.until_wall_us) == (2, second(1), second(2))
+    assert record.status is Status.SKIPPED

@@ -1,0 +1,68 @@
+"""Jobs and their secrets; seen from outside the whole agent."""
+
+from __future__ import annotations
+
+import msgspec
+import pytest
+
+from meshcron import commands
+from meshcron.errors import Conflict, InvalidRequest
+from meshcron.model import Resource, SealedSecret, StoredSecret
+from tests.unit.core.lab import Lab
+
+KEY = ".key-1"
+
+
+def store(lab: Lab, name: str, sealed: str) -> None:
+    body = msgspec.json.encode(StoredSecret(sealed, KEY)).decode()
+    assert isinstance(lab.ask(commands.PutResource(Resource("secret", name, body))), Resource)
+
+
+@pytest.fixture
+def lab() -> Lab:
+    """A leading agent with two secrets, and a job that uses both."""
+    lab = Lab().start()
+    lab.ask(commands.PutResource(Resource("secret", KEY, "the data key")))
+    store(lab, "PASSWORD", "sealed")
+    store(lab, "TLS", "sealed, too")
+    lab.put(schedule="@manually", secrets={"TLS": "file", "PASSWORD": "variable"})
+    return lab
+
+
+def last_secrets(lab: Lab) -> tuple[SealedSecret, ...]:
+    """What the last process got."""
+    lab.run()
+    return list(lab.launches.values())[-1].secrets
+
+
+def test_a_process_gets_the_secrets_of_its_job(lab: Lab) -> None:
+    """Sealed, with the data key. A new value reaches the next run."""
+    assert last_secrets(lab) == (
+        SealedSecret("PASSWORD", "variable", "sealed", KEY, "the data key"),
+        SealedSecret("TLS", "file", "sealed, too", KEY, "the data key"),
+    )
+    store(lab, "PASSWORD", "sealed anew")
+    assert [each.sealed for each in last_secrets(lab)] == ["sealed anew", "sealed, too"]
+    lab.put("other", "@manually")
+    lab.run("other")
+    assert list(lab.launches.values())[-1].secrets == ()
+
+
+def test_a_job_names_a_secret_that_does_not_exist(lab: Lab) -> None:
+    """It is refused, with the command that makes the secret, and the old job stays."""
+    refused = lab.ask(commands.PutJob(msgspec.structs.replace(lab.view().job, secrets={"PASWORD": "variable"})))
+    assert isinstance(refused, InvalidRequest)
+    assert (refused.field, refused.hint) == ("secrets.PASWORD", "meshcron secret set PASWORD")
+    assert lab.view().job.secrets == {"TLS": "file", "PASSWORD": "variable"}
+
+
+def test_a_secret_in_use_stays(lab: Lab) -> None:
+    """The error names the jobs. Commands that were run by hand do not count, and theirs run without it is an error."""
+    refused = lab.ask(commands.DeleteResource("secret", "PASSWORD"))
+    assert isinstance(refused, Conflict)
+    assert "in use by job" in refused.why
+    lab.put("exec-1", "@manually", secrets={"PASSWORD": "variable"}, listed=False)
+    lab.put(schedule="@manually")
+    assert isinstance(lab.ask(commands.DeleteResource("secret", "PASSWORD")), Resource)
+    lab.run("exec-1")
+    assert [each.sealed for each in list(lab.launches.values())[-1].secrets] == [""]

@@ -1,0 +1,97 @@
+"""Where members are: what is told of them adds up, and the newest start counts."""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from meshcron.core.members.places import PLACES_MAX, Places, seen_at
+from meshcron.messages import ADDRESSES_MAX, Endpoint, Hello, MemberInfo, Profile
+
+AT_PORTS = (8946, 8947, 8948)
+AT = Endpoint("192.0.2.1", *AT_PORTS)
+INFO = MemberInfo(node_id="b", name="two", number=2, public_key="", voter=True)
+
+
+def profile(*addresses: str, incarnation: int = 3, endpoint: Endpoint = AT) -> Profile:
+    return Profile(
+        node_id="b",
+        name="two",
+        public_key="",
+        endpoint=endpoint,
+        tags={},
+        facts={},
+        incarnation=incarnation,
+        addresses=addresses,
+    )
+
+
+def told(*addresses: str, incarnation: int = 3, endpoint: Endpoint = AT) -> MemberInfo:
+    return replace(INFO, endpoint=endpoint, addresses=addresses, incarnation=incarnation)
+
+
+def hosts(places: Places) -> tuple[str, ...]:
+    return places.fill(INFO).addresses
+
+
+def test_what_others_tell_is_tried_too() -> None:
+    """A member names two addresses, and the leader reaches it at a third. Told again, nothing changes."""
+    places = Places()
+    places.learn(profile("192.0.2.1", "172.17.0.1"))
+    places.take(told("198.51.100.7", "192.0.2.1"))
+    changes = places.changes
+    places.take(told("192.0.2.1", "198.51.100.7"))
+    assert places.changes == changes
+    assert set(hosts(places)) == {"192.0.2.1", "172.17.0.1", "198.51.100.7"}
+
+
+def test_the_newest_start_counts() -> None:
+    """The agent was started again on other ports: an old word about it changes nothing, whoever says it."""
+    places, moved = Places(), Endpoint("192.0.2.9", 1, 2, 3)
+    places.learn(profile("192.0.2.1"))
+    places.take(told("192.0.2.9", incarnation=4, endpoint=moved))
+    places.learn(profile("192.0.2.1"))
+    places.take(told("192.0.2.1"))
+    found = places.fill(INFO)
+    assert (found.endpoint, found.addresses, found.incarnation) == (moved, ("192.0.2.9",), 4)
+
+
+def test_an_agent_of_the_first_release_tells_only_what_is_new() -> None:
+    """It does not say of which start it speaks."""
+    places = Places()
+    places.take(told(incarnation=0))
+    assert hosts(places) == ("192.0.2.1",)
+    places.take(told(incarnation=0, endpoint=replace(AT, host="192.0.2.8")))
+    assert hosts(places) == ("192.0.2.1",)
+
+
+def test_an_agent_that_names_loopback_is_listed_where_others_see_it() -> None:
+    """Its machine had no address when it started. Its knock came from one."""
+    places = Places()
+    hello = seen_at(Hello(profile(endpoint=replace(AT, host="127.0.0.1")), "", 0), "2001:db8::5")
+    places.learn(hello.profile)
+    found = places.fill(INFO)
+    assert found.endpoint == replace(AT, host="2001:db8::5")
+    assert found.addresses == ("2001:db8::5", "127.0.0.1")
+
+
+def test_what_is_told_is_bounded() -> None:
+    """Too many addresses, too long ones, no port, and more agents than any cluster has."""
+    places = Places()
+    places.learn(profile(*(f"192.0.2.{last}" for last in range(50))))
+    assert len(hosts(places)) == ADDRESSES_MAX
+    places.learn(profile("x" * 300, incarnation=4, endpoint=replace(AT, host="x" * 300)))
+    places.learn(profile("192.0.2.99", incarnation=4, endpoint=replace(AT, mesh_port=0)))
+    assert "192.0.2.99" not in hosts(places)
+    for number in range(PLACES_MAX):
+        places.learn(replace(profile(), node_id=f"n{number}"))
+    assert places.fill(INFO).endpoint is None
+
+
+def test_a_copy_of_a_data_directory_does_not_hide_its_agent() -> None:
+    """The copy started last, on another machine, and was refused. The agent itself is tried where it was all the time,
+    and is told of by the leader."""
+    places = Places()
+    places.take(told("198.51.100.7", incarnation=4, endpoint=Endpoint("198.51.100.7", *AT_PORTS)))
+    places.learn(profile("192.0.2.1"))
+    places.take(told("192.0.2.8"))
+    assert hosts(places) == ("198.51.100.7", "192.0.2.1", "192.0.2.8")

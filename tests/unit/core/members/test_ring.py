@@ -1,0 +1,57 @@
+"""The ring: how long a member may be silent before it is suspected."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.core.members.ring import Ring
+from meshcron.core.timing import LAN, MS
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Endpoint, Heartbeat, Profile
+
+
+def beat(pause_us: int) -> Heartbeat:
+    profile = Profile(
+        node_id="b",
+        name="two",
+        public_key="",
+        endpoint=Endpoint("192.0.2.1", 1, 2, 3),
+        tags={},
+        facts={},
+        incarnation=1,
+    )
+    return Heartbeat(
+        profile=profile,
+        fence=Fence(),
+        leader="",
+        cluster_us=0,
+        wall_us=0,
+        running=0,
+        applied_index=0,
+        roster_index=0,
+        pause_us=pause_us,
+    )
+
+
+@pytest.mark.parametrize(
+    ("pause_ms", "heard_for_ms"),
+    [(0, 1000), (250, 1000), (1000, 1750), (3_600_000, 1750), (-5, 1000)],
+    ids=["first release", "four a second", "one a second", "too long", "nonsense"],
+)
+def test_a_heartbeat_may_be_late_by_as_much_however_often_it_comes(pause_ms: int, heard_for_ms: int) -> None:
+    """750 ms late are forgiven. Nobody can ask for more than a second between two heartbeats."""
+    ring = Ring("a", LAN)
+    ring.start(0)
+    ring.heartbeat(beat(pause_ms * MS), 0)
+    assert ring.is_heard("b", heard_for_ms * MS)
+    assert not ring.is_heard("b", heard_for_ms * MS + 1)
+
+
+@pytest.mark.parametrize(("pause_ms", "late_ms"), [(0, 1400), (250, 1400), (1000, 650)])
+def test_an_announced_pause_is_no_silence(pause_ms: int, late_ms: int) -> None:
+    """A member that beats once a second may vote as well as one that beats four times."""
+    ring = Ring("a", LAN)
+    ring.start(0)
+    ring.heartbeat(beat(pause_ms * MS), 0)
+    assert ring.late_us("b", 1400 * MS) == late_ms * MS
+    assert ring.late_us("b", 100 * MS) == (0 if pause_ms > 250 else 100 * MS)

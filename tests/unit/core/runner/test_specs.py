@@ -1,0 +1,41 @@
+"""What of a job's definition reaches a process."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.core.runner.specs import spec_of
+from meshcron.model import Job, Limits, size_bytes
+
+
+@pytest.mark.parametrize(
+    ("text", "size"),
+    [
+        ("50MB", 50_000_000),
+        ("512MiB", 512 * 2**20),
+        ("1.5g", 1_500_000_000),
+        (" 64 kb ", 64_000),
+        ("1048576", 2**20),
+        ("100B", 100),
+        ("2T", 2 * 10**12),
+        ("inf", 0),
+        ("", 0),
+        ("-5MB", 0),
+        ("5 apples", 0),
+    ],
+)
+def test_sizes(text: str, size: int) -> None:
+    """As people write them; what is not a size sets no limit."""
+    assert size_bytes(text) == size
+
+
+def test_the_memory_limit_of_dkron_is_obeyed() -> None:
+    """A job from Dkron has `mem_limit` in its executor_config. The order to any agent carries it as `limits`."""
+    job = Job(name="x", schedule="@hourly", executor_config={"mem_limit": "50MB"}, limits=Limits(processes=3))
+    assert spec_of(job, 1, 1).limits == Limits(memory_bytes=50_000_000, processes=3)
+
+
+def test_limits_memory_counts_before_that_of_dkron() -> None:
+    """A job has both: its own field is the one that people see."""
+    job = Job(name="x", schedule="@hourly", executor_config={"mem_limit": "50MB"}, limits=Limits(memory_bytes=7))
+    assert spec_of(job, 1, 1).limits == Limits(memory_bytes=7)

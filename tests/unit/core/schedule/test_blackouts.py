@@ -1,0 +1,97 @@
+"""Windows in which a job does not run: what people write, and where each ends."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+from zoneinfo import ZoneInfo
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from meshcron.core.schedule.blackouts import WEEKDAYS, blackout_end, read_window
+from meshcron.errors import InvalidRequest
+
+SECOND_US = 1_000_000
+
+
+def at(text: str, zone: str = "UTC") -> int:
+    """A local time in microseconds since 1970."""
+    return int(datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)).timestamp()) * SECOND_US
+
+
+def end(window: str, when: str, zone: str = "UTC") -> str:
+    """When the window around an instant ends, by the same clock; "" = it is in none."""
+    found = blackout_end((window,), zone, at(when, zone))
+    return "" if found is None else f"{datetime.fromtimestamp(found[1] // SECOND_US, ZoneInfo(zone)):%a %d %H:%M}"
+
+
+@pytest.mark.parametrize(
+    ("window", "when", "ends"),
+    [
+        ("Mon-Fri 08:00-18:00", "2026-12-21T08:00", "Mon 21 18:00"),
+        ("Mon-Fri 08:00-18:00", "2026-12-21T07:59:59", ""),
+        ("Mon-Fri 08:00-18:00", "2026-12-21T18:00", ""),
+        ("Mon-Fri 08:00-18:00", "2026-12-20T12:00", ""),
+        ("monday \u2013 friday  8:00 \u2013 18:00", "2026-12-21T12:00", "Mon 21 18:00"),
+        ("22:00-06:00", "2026-12-21T23:00", "Tue 22 06:00"),
+        ("22:00-06:00", "2026-12-21T05:59", "Mon 21 06:00"),
+        ("Fri 22:00-06:00", "2026-12-26T03:00", "Sat 26 06:00"),
+        ("Fri 22:00-06:00", "2026-12-25T03:00", ""),
+        ("Sat,Sun", "2026-12-26T03:00", "Sun 27 00:00"),
+        ("Fri-Mon", "2026-12-28T03:00", "Tue 29 00:00"),
+        ("2026-12-24..2027-01-02", "2027-01-02T23:59", "Sun 03 00:00"),
+        ("2026-12-24 - 2027-01-02", "2027-01-03T00:00", ""),
+        ("2026-12-24", "2026-12-24T12:00", "Fri 25 00:00"),
+        ("2026-12-24 12:00-24:00", "2026-12-24T12:00", "Fri 25 00:00"),
+    ],
+)
+def test_windows(window: str, when: str, ends: str) -> None:
+    assert end(window, when) == ends
+
+
+def test_clocks_that_change() -> None:
+    """An end that the clock skips is where the clock goes on. One that comes twice counts at its first time."""
+    assert end("01:00-02:30", "2026-03-29T01:30", "Europe/Berlin") == "Sun 29 03:00"
+    found = blackout_end(("01:00-02:30",), "Europe/Berlin", at("2026-10-25T01:30", "Europe/Berlin"))
+    assert found == ("01:00-02:30", at("2026-10-25T00:30"))
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        *("", "noon", "Mon-", "M 08:00-09:00", "08:00-08:00", "25:00-26:00", "08:60-09:00", "2026-13-01", "8-18"),
+        *("2027-01-02..2026-12-24", "Mon-Fri 08:00", "08:00", "x" * 1000),
+    ],
+)
+def test_what_is_no_window(text: str) -> None:
+    """The error names the field and shows what to write."""
+    with pytest.raises(InvalidRequest, match="08:00-18:00") as error:
+        read_window(text)
+    assert error.value.field == "blackout"
+
+
+@given(
+    days=st.lists(st.integers(0, 6), min_size=1, unique=True),
+    begin=st.integers(0, 95),
+    length=st.integers(1, 95),
+    minute=st.integers(0, 14 * 1440),
+)
+def test_as_if_counted_minute_by_minute(days: list[int], begin: int, length: int, minute: int) -> None:
+    """A window of quarters of an hour: the same answer as by walking through each of its minutes."""
+    clocks = [f"{at * 15 // 60 % 24:02d}:{at * 15 % 60:02d}" for at in (begin, begin + length)]
+    window = f"{','.join(WEEKDAYS[day][:3] for day in days)} {clocks[0]}-{clocks[1]}"
+    monday = datetime(2026, 12, 21, tzinfo=UTC)
+
+    def covers(moment: datetime) -> bool:
+        since = (moment - monday) // timedelta(minutes=1)
+        starts = [day * 1440 + week * 10080 + begin * 15 for day in days for week in (-1, 0, 1, 2)]
+        return any(start <= since < start + length * 15 for start in starts)
+
+    moment = monday + timedelta(minutes=minute)
+    found = blackout_end((window,), "UTC", int(moment.timestamp()) * SECOND_US)
+    assert (found is not None) == covers(moment)
+    if found is not None:
+        last = datetime.fromtimestamp(found[1] // SECOND_US, UTC) - timedelta(minutes=1)
+        assert covers(last)
+        assert last >= moment

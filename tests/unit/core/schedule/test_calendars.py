@@ -1,0 +1,119 @@
+"""Calendars as people save them: lists of dates, and iCalendar."""
+
+from __future__ import annotations
+
+import json
+from datetime import date, timedelta
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from meshcron.core.schedule.calendars import calendar_body, holiday_end, read_body
+from meshcron.errors import InvalidRequest
+
+ICS = """BEGIN:VCALENDAR
+VERSION:2.0
+BEGIN:VEVENT
+DTSTART;VALUE=DATE:20261225
+DTEND;VALUE=DATE:20261227
+SUMMARY:Christmas\\, both
+  days
+END:VEVENT
+BEGIN:VEVENT
+DTSTART;TZID="Europe/Berlin":20261231T120000
+DTEND;TZID="Europe/Berlin":20261231T180000
+SUMMARY:Inventory
+BEGIN:VALARM
+TRIGGER:-PT15M
+END:VALARM
+END:VEVENT
+BEGIN:VEVENT
+DTSTART;VALUE=DATE:20260101
+STATUS:CANCELLED
+END:VEVENT
+BEGIN:VEVENT
+DTSTART;VALUE=DATE:20241128
+RRULE:FREQ=YEARLY;BYMONTH=11;BYDAY=4TH;COUNT=3
+SUMMARY:Thanksgiving
+END:VEVENT
+END:VCALENDAR
+"""
+
+
+def days(text: str) -> list[list[str]]:
+    found: list[list[str]] = json.loads(calendar_body(text))
+    return found
+
+
+@pytest.mark.parametrize(
+    ("text", "found"),
+    [
+        ("2026-12-25", ["2026-12-25", "2026-12-25", ""]),
+        ("2026-12-25  Christmas Day", ["2026-12-25", "2026-12-25", "Christmas Day"]),
+        ("2026-12-25,Christmas Day", ["2026-12-25", "2026-12-25", "Christmas Day"]),
+        ('"2026-12-25","Christmas Day"', ["2026-12-25", "2026-12-25", "Christmas Day"]),
+        ("2026-12-25 # Christmas", ["2026-12-25", "2026-12-25", "Christmas"]),
+        ("2026-12-24..2027-01-02", ["2026-12-24", "2027-01-02", ""]),
+        ("2026-12-24 - 2027-01-02 we are closed", ["2026-12-24", "2027-01-02", "we are closed"]),
+        ("24.12.2026", ["2026-12-24", "2026-12-24", ""]),
+        ("20261224", ["2026-12-24", "2026-12-24", ""]),
+        ("2026/12/24", ["2026-12-24", "2026-12-24", ""]),
+    ],
+)
+def test_lines(text: str, found: list[str]) -> None:
+    assert days(text) == [found]
+
+
+def test_icalendar() -> None:
+    """The end of an event is not part of it; with CR and a byte order mark it means the same."""
+    found = [
+        ["2024-11-28", "2024-11-28", "Thanksgiving"],
+        ["2025-11-27", "2025-11-27", "Thanksgiving"],
+        ["2026-11-26", "2026-11-26", "Thanksgiving"],
+        ["2026-12-25", "2026-12-26", "Christmas, both days"],
+        ["2026-12-31", "2026-12-31", "Inventory"],
+    ]
+    assert days(ICS) == found
+    assert days("\ufeff" + ICS.replace("\n", "\r\n")) == found
+
+
+@pytest.mark.parametrize(
+    ("text", "said"),
+    [
+        ("", "names no day"),
+        ("# nothing\n\n", "names no day"),
+        ("2026-12-25\nsoon", "line 2: 'soon' is not a date"),
+        ("2026-02-30", "line 1: there is no day 2026-02-30"),
+        ("2027-01-02..2026-12-24", "ends before it begins"),
+        ("03/04/2026", "may mean two days"),
+        (ICS.replace("FREQ=YEARLY", "FREQ=WEEKLY"), "repeats in a way"),
+        (ICS.replace("20261225", "20261325"), "has a day that is none"),
+    ],
+)
+def test_what_is_no_calendar(text: str, said: str) -> None:
+    with pytest.raises(InvalidRequest, match=said):
+        calendar_body(text)
+
+
+@given(
+    st.lists(st.tuples(st.integers(0, 400), st.integers(0, 20)), min_size=1, max_size=30),
+    st.sampled_from(["\n", "\r\n", "\n\n# a comment\n"]),
+    st.booleans(),
+)
+def test_each_day_is_found(ranges: list[tuple[int, int]], line_end: str, mark: bool) -> None:
+    """In any order, also where days stand there twice."""
+    begin = date(2026, 1, 1)
+    lines = [f"{begin + timedelta(at)}..{begin + timedelta(at + more)}" for at, more in ranges]
+    calendar = read_body(calendar_body("\ufeff" * mark + line_end.join(lines) + line_end))
+    wanted = {at + day for at, more in ranges for day in range(more + 1)}
+    first = begin.toordinal() - date(1970, 1, 1).toordinal()
+    assert {day for day in range(-5, 430) if calendar.find(first + day)} == wanted
+
+
+def test_the_day_is_that_of_the_zone() -> None:
+    """In Auckland it is the 25th already."""
+    body = calendar_body("2026-12-25 Christmas")
+    noon_us = 1_798_113_600_000_000  # 2026-12-24 12:00 UTC
+    assert holiday_end(body, "UTC", noon_us) is None
+    assert holiday_end(body, "Pacific/Auckland", noon_us) == ("Christmas", noon_us + 23 * 3600 * 1_000_000)

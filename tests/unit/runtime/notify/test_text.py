@@ -1,0 +1,129 @@
+"""Messages as text."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.model import DAY_US, SECOND_US
+from meshcron.notices import Message, Notice, Occasion
+from meshcron.runtime.notify.text import Words, headline, ordinal, plain, span
+
+NOW_US = 1_893_456_000 * SECOND_US
+"""2030-01-01T00:00:00Z."""
+
+FAILED = Notice(occasion="failure", job="backup", at_wall_us=NOW_US, agent="db1")
+
+
+def letter(*notices: Notice, page: str = "", timezone: str = "") -> tuple[str, str]:
+    found = Words(lambda: page).letter(Message(id="m", receiver="ops", notices=notices), timezone)
+    return found.title, found.text
+
+
+def test_several_notices_are_one_message() -> None:
+    """The title counts them. Each has its reason and its last lines, without a click."""
+    output = "1\n2\n3\n4\n"
+    title, text = letter(
+        replace(FAILED, reason="no space", output_tail=output, execution_id="x1"),
+        Notice(occasion="recovery", job="mail", at_wall_us=NOW_US),
+        replace(FAILED, job="sync", count=3),
+        timezone="Europe/Berlin",
+    )
+    assert title == "2 jobs failed, mail runs well again"
+    assert text == (
+        "backup failed on db1.\n"
+        "Why: no space\n"
+        "When: Tue 1 Jan, 01:00 CET\n"
+        "\n"
+        "Last lines of its output:\n"
+        "  2\n"
+        "  3\n"
+        "  4\n"
+        "\n"
+        "Read more: meshcron output backup x1\n"
+        "\n"
+        "mail runs well again.\n"
+        "When: Tue 1 Jan, 01:00 CET\n"
+        "Read more: meshcron history mail\n"
+        "\n"
+        "sync failed on db1.\n"
+        "When: Tue 1 Jan, 01:00 CET\n"
+        "This was the 3rd time in a row.\n"
+        "Read more: meshcron history sync\n"
+    )
+
+
+def test_a_summary_names_what_did_not_go_well() -> None:
+    """First the number of all runs. The reason stands beside each job."""
+    day = Notice(
+        occasion="digest", job="", at_wall_us=NOW_US, count=82, started_wall_us=NOW_US - DAY_US, finished_wall_us=NOW_US
+    )
+    assert letter(day)[0] == "Summary: 82 runs, all went well"
+    failed = replace(day, job="backup", status="failed", count=3, reason="no space")
+    title, text = letter(day, failed, replace(failed, job="sync", status="skipped", count=1, reason="agent down"))
+    assert title == "Summary: 82 runs, 1 job failed"
+    assert text == (
+        "82 runs from Mon 31 Dec, 00:00 UTC to Tue 1 Jan, 00:00 UTC.\n"
+        "\n"
+        "Failed:\n"
+        "  backup, 3 times: no space\n"
+        "\n"
+        "Skipped:\n"
+        "  sync: agent down\n"
+        "\n"
+        "Read more: meshcron history --problems\n"
+    )
+
+
+@pytest.mark.parametrize(
+    ("occasion", "status", "said"),
+    [
+        ("failure", "timeout", "backup ran into its timeout on db1"),
+        ("failure", "lost", "backup was lost on db1"),
+        ("missed", "skipped", "backup did not run on db1"),
+        ("long", "running", "backup takes longer than usual on db1"),
+    ],
+)
+def test_the_headline_says_what_happened(occasion: Occasion, status: str, said: str) -> None:
+    """In the words of the pages."""
+    assert headline(replace(FAILED, occasion=occasion, status=status)) == said
+
+
+def test_a_test_says_who_sends_it() -> None:
+    """Each agent that may lead sends one."""
+    assert letter(Notice(occasion="test", job="", at_wall_us=NOW_US, agent="db1")) == (
+        "Test from db1",
+        "db1 can reach the receiver ops. Notifications about jobs arrive here.\n",
+    )
+
+
+def test_a_link_leads_to_the_run_or_the_job() -> None:
+    """Names are quoted."""
+    words = Words(lambda: "http://one.lan:8080")
+    assert words.url(replace(FAILED, job="a/b ü")) == "http://one.lan:8080/ui/jobs/a%2Fb%20%C3%BC"
+    assert words.url(replace(FAILED, run_id="r", execution_id="x")) == "http://one.lan:8080/ui/runs/r?of=x"
+
+
+def test_output_is_shown_without_control_sequences() -> None:
+    """Colours, a title for the terminal, and tabs."""
+    assert plain("\x1b]0;title\x07\x1b[1;31mred\x1b[0m\tand\x08 more\r") == "red     and more"
+
+
+def test_spans_and_ordinals() -> None:
+    """As people write them."""
+    assert [span(seconds * SECOND_US) for seconds in (0, 12, 60, 80, 3900)] == [
+        "less than 1 s",
+        "12 s",
+        "1 min",
+        "1 min 20 s",
+        "1 h 5 min",
+    ]
+    assert [ordinal(count) for count in (2, 3, 4, 11, 12, 21, 113)] == [
+        "2nd",
+        "3rd",
+        "4th",
+        "11th",
+        "12th",
+        "21st",
+        "113th",
+    ]

@@ -1,0 +1,46 @@
+"""Heartbeats of the mesh: what the core says, and how the machine is doing."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any, cast
+
+from meshcron.core.heartbeats import HEARTBEATS
+from meshcron.ledger_messages import Fence
+from meshcron.messages import Endpoint, Heartbeat, Message, Profile, ResultAck
+from tests.unit.runtime.mesh_stage import CONDITION, unopened_mesh
+
+BEAT = Heartbeat(
+    profile=Profile(
+        node_id="me", name="one", public_key="", endpoint=Endpoint("", 0, 0, 0), tags={}, facts={}, incarnation=1
+    ),
+    fence=Fence(),
+    leader="",
+    cluster_us=0,
+    wall_us=0,
+    running=0,
+    applied_index=0,
+    roster_index=0,
+)
+
+
+class Network:
+    """In place of the sockets."""
+
+    def __init__(self) -> None:
+        self.published: list[Message] = []
+
+    def publish(self, _: str, message: Message) -> None:
+        self.published.append(message)
+
+
+def test_a_heartbeat_tells_how_the_machine_is_doing(tmp_path: Path) -> None:
+    """The core does not know that. Other messages leave as they are."""
+    mesh, network = unopened_mesh(tmp_path), Network()
+    mesh._transport = cast("Any", network)
+    for message in (BEAT, ResultAck(("x",), 1)):
+        mesh.publish(HEARTBEATS, message)
+    beat, other = network.published
+    assert isinstance(beat, Heartbeat)
+    assert (beat.condition, beat.profile) == (CONDITION, BEAT.profile)
+    assert other == ResultAck(("x",), 1)

@@ -1,0 +1,44 @@
+"""Members that are reached by name."""
+
+from __future__ import annotations
+
+import asyncio
+import socket
+
+import pytest
+
+from meshcron.runtime.peers import names as module
+from meshcron.runtime.peers.names import Names
+
+HOSTS = ("web1.lan", "192.0.2.7", "no such name")
+
+
+def test_a_name_is_looked_up_again_when_its_address_has_changed(monkeypatch: pytest.MonkeyPatch) -> None:
+    """`advertise = "web1.lan"`: whoever dials looks the name up, also after DHCP gave that machine another address.
+    While the DNS does not answer the last address counts."""
+    monkeypatch.setattr(module, "LOOK_UP_SECONDS", 0.001)
+    answers = [["192.0.2.1"], [], ["192.0.2.2", "2001:db8::2"]]
+    found: list[tuple[str, ...]] = []
+
+    async def look_up(host: str, *_: object, **__: object) -> list[tuple[object, ...]]:
+        assert host == "web1.lan"
+        if not (addresses := answers.pop(0) if len(answers) > 1 else answers[0]):
+            raise socket.gaierror
+        return [(socket.AF_INET6 if ":" in one else socket.AF_INET, 1, 6, "", (one, 0)) for one in addresses]
+
+    async def until_moved() -> None:
+        monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", look_up)
+        names, moved = Names(), asyncio.Event()
+        assert names.addresses(HOSTS) == ("192.0.2.7",)
+
+        def changed() -> None:
+            found.append(names.addresses(HOSTS))
+            if len(found) == 2:
+                moved.set()
+
+        watching = asyncio.gather(names.watch(lambda: HOSTS, changed))
+        await asyncio.wait_for(moved.wait(), 10)
+        watching.cancel()
+
+    asyncio.run(until_moved())
+    assert found == [("192.0.2.1", "192.0.2.7"), ("192.0.2.2", "2001:db8::2", "192.0.2.7")]

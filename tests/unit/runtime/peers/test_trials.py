@@ -1,0 +1,92 @@
+"""Test notifications, sent by every agent that may lead."""
+
+from __future__ import annotations
+
+import asyncio
+from types import SimpleNamespace
+from typing import Any, cast
+
+import msgspec
+import pytest
+
+from meshcron.core.agent import Agent
+from meshcron.errors import OutcomeUnknown
+from meshcron.messages import Call, MemberInfo
+from meshcron.notices import Message, Notice, Receiver, Trial
+from meshcron.runtime.peers import trials
+from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls
+from meshcron.runtime.peers.trials import Trials
+
+RECEIVER = Receiver(kind="webhook", to="https://example.org/")
+MESSAGE = Message(id="m", receiver="ops", notices=(Notice(occasion="test", job="", at_wall_us=1, agent="one"),))
+
+
+def member(name: str, *, voter: bool = True) -> MemberInfo:
+    return MemberInfo(node_id=f"{name}-node-id", name=name, number=1, public_key="", voter=voter)
+
+
+class Others:
+    """The other agents: `two` sends, `three` is silent."""
+
+    def __init__(self) -> None:
+        self.sent: list[tuple[str, str]] = []
+        """By this agent: the id of each message, and who it says has sent it."""
+        members = (member("two"), member("one"), member("three"), member("down"), member("worker", voter=False))
+        self.agent = SimpleNamespace(
+            roster=lambda: members,
+            ring=SimpleNamespace(failed={"down-node-id"}),
+            can_vote=lambda node_id: node_id != "worker-node-id",
+        )
+        self.trials = Trials(cast(Agent, self.agent), "one-node-id", cast(RemoteCalls, self), self.send)
+
+    async def send(self, message: Message, receiver: Receiver) -> str:
+        assert receiver == RECEIVER
+        self.sent.append((message.id, message.notices[0].agent))
+        return ""
+
+    async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes) -> Answered:
+        if to == "three-node-id":
+            raise OutcomeUnknown("silent")
+        call = Call(call_id="c", method=method, path=path, headers=headers, incarnation=1, payload=(body,))
+        return await self.trials.answer("one-node-id", call)
+
+
+def test_each_voter_sends_a_message_of_its_own() -> None:
+    """A receiver drops what has an id that it knows."""
+    others = Others()
+    found = asyncio.run(others.trials(MESSAGE, RECEIVER))
+    assert [(one.agent, one.said) for one in found] == [
+        ("down", "this agent is down"),
+        ("one", ""),
+        ("three", "this agent did not answer"),
+        ("two", ""),
+    ]
+    assert sorted(others.sent) == [("m-one-node", "one"), ("m-two-node", "two")]
+
+
+def test_a_silent_receiver_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The command line would give up before there is an answer."""
+
+    async def story(others: Others) -> list[Trial]:
+        async def never(message: Message, receiver: Receiver) -> str:
+            await asyncio.Event().wait()
+            return ""
+
+        others.trials._send = never
+        return await others.trials(MESSAGE, RECEIVER)
+
+    monkeypatch.setattr(trials, "SECONDS_MAX", 0.01)
+    found = {one.agent: one.said for one in asyncio.run(story(Others()))}
+    assert found["one"] == found["two"] == "the receiver did not take the message within 0.01 s"
+
+
+def test_a_worker_commands_no_messages() -> None:
+    """It holds no log, so it knows no receiver. It cannot name one of its own either."""
+    others = Others()
+    call = Call(call_id="c", method=TRIAL, path="", payload=(msgspec.json.encode((MESSAGE, RECEIVER)),), **blank())
+    answer = asyncio.run(others.trials.answer("worker-node-id", call))
+    assert (answer.status, others.sent) == (503, [])
+
+
+def blank() -> dict[str, Any]:
+    return {"headers": {}, "incarnation": 1}

@@ -1,0 +1,73 @@
+"""The secrets of a job are opened when its process starts, and go with it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from meshcron.errors import InvalidRequest
+from meshcron.model import Launch, Limits, SealedSecret, SecretForm
+from meshcron.runtime.processes import secrets
+from meshcron.vault import Vault
+
+VAULT = Vault(b"k" * 32)
+KEY_NAME, KEY = VAULT.new_data_key()
+PEM = "-----BEGIN\nMIIEvgIBADANBg\nabc\n"
+
+
+def sealed(name: str, form: SecretForm, value: str) -> SealedSecret:
+    return SealedSecret(name, form, VAULT.seal(name, value, KEY_NAME, KEY), KEY_NAME, KEY)
+
+
+def launch(*given: SealedSecret) -> Launch:
+    return Launch(
+        execution_id="x1",
+        command="true",
+        shell=True,
+        env={},
+        cwd="",
+        run_as_user="",
+        payload="",
+        nice=0,
+        limits=Limits(),
+        secrets=given,
+    )
+
+
+@pytest.fixture(autouse=True)
+def memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The folder that is kept in memory."""
+    monkeypatch.setattr(secrets, "MEMORY", str(tmp_path))
+    return tmp_path
+
+
+def test_a_variable_and_a_file(memory: Path) -> None:
+    """The file is for its user alone, and goes with the run. A representation shows no value."""
+    found = secrets.open_secrets(launch(sealed("PASSWORD", "variable", "hunter2"), sealed("TLS", "file", PEM)), VAULT)
+    path = memory / "meshcron-x1" / "TLS"
+    assert found.env == {"PASSWORD": "hunter2", "TLS": str(path)}
+    assert found.masked == {b"hunter2", PEM.strip().encode(), b"-----BEGIN", b"MIIEvgIBADANBg"}
+    assert "hunter2" not in repr(found)
+    secrets.write_files("x1", found.files, 0, None)
+    assert (path.read_text(), path.stat().st_mode & 0o777, path.parent.stat().st_mode & 0o777) == (PEM, 0o600, 0o700)
+    secrets.remove_files("x1")
+    secrets.remove_files("x1")
+    assert not path.parent.exists()
+
+
+def test_somebody_has_put_a_folder_there(memory: Path) -> None:
+    """Nothing is written into it."""
+    (memory / "meshcron-x1").symlink_to(memory)
+    with pytest.raises(FileExistsError):
+        secrets.write_files("x1", {f"{memory}/meshcron-x1/TLS": b"x"}, 0, None)
+
+
+def test_a_secret_that_cannot_be_opened() -> None:
+    """The process does not start, and the reason names the remedy."""
+    given = launch(sealed("PASSWORD", "variable", "hunter2"))
+    with pytest.raises(InvalidRequest, match=r"another cluster key \(meshcron secret set PASSWORD\)"):
+        secrets.open_secrets(given, Vault(b"x" * 32))
+    with pytest.raises(InvalidRequest, match="was deleted"):
+        secrets.open_secrets(launch(SealedSecret("PASSWORD", "variable", "", "", "")), VAULT)
+    assert secrets.open_secrets(launch(), VAULT) is secrets.NONE

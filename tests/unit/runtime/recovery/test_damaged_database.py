@@ -1,0 +1,69 @@
+"""A start with a damaged database: when the agent may join anew, and why it ends otherwise."""
+
+from __future__ import annotations
+
+import asyncio
+from pathlib import Path
+from typing import Any
+
+import msgspec
+import pytest
+
+from meshcron.errors import DamagedStore
+from meshcron.net.keys import ClusterKey
+from meshcron.runtime.credentials import new_identity, new_key
+from meshcron.runtime.recovery import voter_note
+from meshcron.runtime.recovery.damaged_database import why_it_may_go
+from meshcron.runtime.recovery.voter_note import OTHERS_FILE, Others
+from meshcron.store.directory import machine_id
+from meshcron.store.errors import SALVAGE_HINT
+from meshcron.store.store import Store
+from meshcron.values import Address
+
+KNOWN = Others("cluster", (("192.0.2.2", 8946),))
+DAMAGE = DamagedStore(f"page 3 is bad. {SALVAGE_HINT}")
+ALONE = f"{DAMAGE} It cannot join anew by itself: "
+
+
+def decided(folder: Path, others: Others | None, key: ClusterKey | None) -> str:
+    """What a start decides that finds this note, is told to join 192.0.2.7, and does not listen to mDNS."""
+    store = Store(folder, machine_id())
+    try:
+        store.open(new_identity)
+        if others is not None:
+            (folder / OTHERS_FILE).write_bytes(msgspec.json.encode(others))
+        return asyncio.run(why_it_may_go(DAMAGE, store, key, [Address("192.0.2.7", 1)], None))
+    except DamagedStore as error:
+        return str(error)
+    finally:
+        store.close()
+
+
+@pytest.mark.parametrize(
+    ("others", "has_key", "leader", "answer", "asks"),
+    [
+        (None, True, "two", str(DAMAGE), False),  # nobody else voted
+        (KNOWN, False, "two", f"{ALONE}it does not have the cluster key.", False),
+        (KNOWN, True, "", f"{ALONE}nobody says that others lead its cluster.", True),
+        (KNOWN, True, "two", "page 3 is bad; two leads its cluster, which goes on without it", True),
+    ],
+)
+def test_a_damaged_database_goes_only_where_others_lead(
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    others: Others | None,
+    has_key: bool,
+    leader: str,
+    answer: str,
+    asks: bool,
+) -> None:
+    """The agent asks only if others voted and it has the key. It asks them, and those that it was told to join."""
+    asked: list[object] = []
+
+    async def leader_without(known: Others, _us: Any, _key: Any, join: object, interfaces: object) -> str:
+        asked.append((known, join, interfaces))
+        return leader
+
+    monkeypatch.setattr(voter_note, "leader_without", leader_without)
+    assert decided(tmp_path, others, new_key() if has_key else None) == answer
+    assert asked == ([(KNOWN, [("192.0.2.7", 1)], None)] if asks else [])

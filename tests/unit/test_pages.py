@@ -1,0 +1,58 @@
+"""The pages of the documentation: their links lead somewhere, and a design page stays short."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+PAGES = [
+    *ROOT.glob("*.md"),
+    *(ROOT / "docs").glob("*.md"),
+    *(ROOT / "meshcron").rglob("*.md"),
+    ROOT / "tests" / "README.md",
+]
+LINK = re.compile(r"\]\((?!\w+:)([^)\s#]*)#?([^)\s]*)\)")
+"""A link to a file, to a heading, or both. Addresses such as https://... are left out."""
+
+CITATION = re.compile(r"\b(API|CLI|SCHEDULES|SECURITY)\.md,\s+([A-Z][^.:;)`]+|point \d+)")
+"""What a comment or docstring names of a page, as in "API.md, Who may"."""
+
+DESIGN_LINES_MAX = 200
+
+
+def anchors(page: Path) -> set[str]:
+    """The headings of a page as GitHub names them in links."""
+    text = re.sub(r"^```.*?^```", "", page.read_text(encoding="utf-8"), flags=re.MULTILINE | re.DOTALL)
+    headings = re.findall(r"^#+ (.*)", text, re.MULTILINE)
+    return {re.sub(r"[^\w\- ]", "", heading).lower().replace(" ", "-") for heading in headings}
+
+
+def test_each_link_leads_to_a_file_and_a_heading() -> None:
+    """A renamed heading or a moved page breaks no link unnoticed."""
+    broken = []
+    for page in PAGES:
+        for file, heading in LINK.findall(page.read_text(encoding="utf-8")):
+            target = page.parent / file if file else page
+            if not target.exists() or (heading and heading not in anchors(target)):
+                broken.append(f"{page.relative_to(ROOT)}: {file}#{heading}")
+    assert broken == []
+
+
+def test_each_section_that_the_code_names_is_there() -> None:
+    """A reader of "API.md, Who may" finds that heading."""
+    missing = []
+    for file in [*(ROOT / "meshcron").rglob("*.py"), *(ROOT / "tests").rglob("*.py")]:
+        for page, named in CITATION.findall(file.read_text(encoding="utf-8")):
+            words = re.sub(r"\W+", "-", named).lower()
+            if file != Path(__file__) and not any(
+                f"{words}-".startswith(f"{heading}-") for heading in anchors(ROOT / "docs" / f"{page}.md")
+            ):
+                missing.append(f"{file.relative_to(ROOT)}: {page}.md, {named}")
+    assert missing == []
+
+
+def test_a_design_page_is_read_in_one_go() -> None:
+    """Longer pages are cut up."""
+    long = {page for page in PAGES if len(page.read_text(encoding="utf-8").splitlines()) > DESIGN_LINES_MAX}
+    assert not [page for page in long if page.name == "DESIGN.md"]

@@ -1,0 +1,58 @@
+"""The version of a build: another one after each commit and each edit."""
+
+from __future__ import annotations
+
+import re
+import shutil
+import subprocess
+import sys
+import tomllib
+from pathlib import Path
+
+import meshcron
+from meshcron.version import RELEASE
+
+SOURCES = Path(meshcron.__file__).parent
+
+
+def version_in(folder: Path) -> str:
+    """What a fresh process says that runs the package of a folder."""
+    command = [sys.executable, "-S", "-c", "from meshcron.version import version; print(version())"]
+    return subprocess.run(command, cwd=folder, capture_output=True, text=True, check=True).stdout.strip()
+
+
+def commit(folder: Path) -> None:
+    """Commit all that is there, by nobody."""
+    git = ["git", "-C", str(folder), "-c", "user.name=n", "-c", "user.email=n@example.org"]
+    subprocess.run([*git, "add", "--all"], check=True)
+    subprocess.run([*git, "commit", "--quiet", "--allow-empty", "--message", "next"], check=True)
+
+
+def test_a_checkout_has_another_version_after_each_commit_and_edit(tmp_path: Path) -> None:
+    """Agents of equal version compare their rows, so two builds must not have one version."""
+    (tmp_path / "meshcron").mkdir()
+    for name in ("__init__.py", "version.py"):
+        shutil.copy(SOURCES / name, tmp_path / "meshcron")
+    unpacked = version_in(tmp_path)
+    assert re.fullmatch(re.escape(RELEASE) + r"\+d[0-9a-f]{8}", unpacked)
+
+    subprocess.run(["git", "init", "--quiet", str(tmp_path)], check=True)
+    (tmp_path / ".gitignore").write_text("__pycache__\n")
+    commit(tmp_path)
+    first = version_in(tmp_path)
+    commit(tmp_path)
+    second = version_in(tmp_path)
+    assert re.fullmatch(re.escape(RELEASE) + r"\.post1\+g[0-9a-f]{7}", first)
+    assert second.startswith(f"{RELEASE}.post2+g")
+
+    (tmp_path / "meshcron" / "new.py").write_text("")
+    edited = version_in(tmp_path)
+    assert edited.startswith(f"{second}.d")
+    (tmp_path / "meshcron" / "new.py").write_text("1")
+    assert version_in(tmp_path) not in {edited, second}
+
+
+def test_pip_installs_that_version() -> None:
+    """`pip install --upgrade git+file://...` keeps the old code where the version is the same."""
+    project = tomllib.loads((SOURCES.parent / "pyproject.toml").read_text())
+    assert project["tool"]["setuptools"]["dynamic"]["version"] == {"attr": "meshcron.version.version"}

@@ -1,0 +1,30 @@
+"""Calendars on the web page."""
+
+from __future__ import annotations
+
+from tests.unit.api.api_fake import FakeCluster
+from tests.unit.web.conftest import Browser
+
+
+def text_of(browser: Browser) -> str:
+    return browser.get("/ui/calendars").body.decode()
+
+
+def test_a_calendar_is_set_and_removed(admin: Browser, cluster: FakeCluster) -> None:
+    """It shows the next days, and the jobs that skip them. One that a job needs has no button to remove it."""
+    assert "There is none yet" in text_of(admin)
+    days = "2099-01-01 New <Year>\n2020-01-01"
+    assert admin.send("/ui/calendars", name="holidays", text=days, do="set").status == 303
+    assert "2099-01-01 New &lt;Year&gt;" in text_of(admin)
+    assert "2020-01-01" not in text_of(admin)
+    assert "Remove holidays" in text_of(admin)
+    cluster.add_job("backup", skip=("holidays",))
+    assert 'href="/ui/jobs/backup"' in text_of(admin)
+    assert "Remove holidays" not in text_of(admin)
+
+
+def test_a_slip_keeps_what_was_typed(admin: Browser, cluster: FakeCluster) -> None:
+    page = admin.send("/ui/calendars", name="holidays", text="someday", do="set")
+    assert page.status == 400
+    assert b"someday" in page.body
+    assert not cluster.resources

@@ -1,0 +1,58 @@
+"""The page says what is paused, and offers to pause and to resume."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.model import HOUR_US, SECOND_US
+from meshcron.pauses import FOR_GOOD_US, Paused
+from meshcron.web.text import Times
+from tests.unit.api.api_fake import NOW_US, FakeCluster
+from tests.unit.web.conftest import Browser
+from tests.unit.web.test_pages import page, words
+
+LATER = f"{Times(NOW_US).local(NOW_US + 3 * HOUR_US):%Y-%m-%dT%H:%M}"
+"""As a browser sends a field of the type datetime-local."""
+
+
+def test_a_job(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.add_job("backup")
+    assert "Pause until" in words(page(admin, "/ui/jobs/backup"))
+    admin.send("/ui/jobs/backup", do="pause", until=LATER)
+    assert abs(cluster.views["backup"].job.paused_until - NOW_US - 3 * HOUR_US) <= 60 * SECOND_US
+    said = words(page(admin, "/ui/jobs/backup"))
+    assert "It is paused until" in said
+    assert "by admin, and runs only when asked to." in said
+    admin.send("/ui/jobs/backup", do="resume")
+    assert not cluster.views["backup"].job.paused_until
+    admin.send("/ui/jobs/backup", do="pause", until="")
+    assert cluster.views["backup"].job.paused_until == FOR_GOOD_US
+
+
+@pytest.mark.parametrize("until", ["soon", "2000-01-01T00:00", "9999-99-99T00:00"])
+def test_no_such_time(admin: Browser, cluster: FakeCluster, until: str) -> None:
+    """The page says so, and nothing is paused."""
+    cluster.add_job("backup")
+    assert admin.send("/ui/jobs/backup", do="pause", until=until).status == 400
+    assert admin.send("/ui/", do="pause", until=until).status == 400
+    assert not cluster.commands
+
+
+def test_all_schedules(admin: Browser, cluster: FakeCluster) -> None:
+    """With the pauses of tags, each with its button."""
+    cluster.add_job("backup")
+    admin.send("/ui/", do="pause", until="")
+    cluster.paused_parts["role=web"] = Paused("role=web", NOW_US, NOW_US + HOUR_US, "anna")
+    said = words(page(admin, "/ui/"))
+    assert "All schedules are paused by admin. Resume" in said
+    assert "Machines with role=web are paused until" in said
+    admin.send("/ui/", do="resume", tag="role=web")
+    admin.send("/ui/", do="resume", tag="")
+    assert not cluster.paused_parts
+    assert "paused" not in words(page(admin, "/ui/"))
+
+
+def test_what_a_job_leaves_out(admin: Browser, cluster: FakeCluster) -> None:
+    cluster.add_job("backup", blackout=("Mon-Fri 08:00-18:00",), skip=("holidays",), weeks=2, jitter=600 * SECOND_US)
+    said = words(page(admin, "/ui/jobs/backup"))
+    assert "Not in Mon-Fri 08:00-18:00, holidays Weeks one in 2 Starts up to 10 min later" in said
