@@ -79,7 +79,7 @@ class OneRun(Handler):
     async def get(self, run_id: str) -> None:
         """Answers as the lists of executions do; a header says whether that is all."""
         service = self.context.service
-        over = await _is_over(self, run_id, DISK_SECONDS)
+        over = await is_over(self, run_id, DISK_SECONDS)
         found = service.run(run_id)
         self.set_header(OVER, "true" if over else "false")
         page, limit = self.query.page(execution_list.NATURAL), self.query.whole("output_size_limit")
@@ -130,7 +130,7 @@ async def _wait(handler: Handler, run_id: str, seconds: float) -> bool:
     """Waits for the end of a run, looking less and less often. False: it goes on, or nobody waits any more."""
     deadline = handler.context.monotonic() + seconds
     pause = LOOK_SECONDS_MIN
-    while not await _is_over(handler, run_id, deadline - handler.context.monotonic()):
+    while not await is_over(handler, run_id, deadline - handler.context.monotonic()):
         left = deadline - handler.context.monotonic()
         if left <= 0 or await handler.pause(min(pause, left)):
             return False
@@ -138,7 +138,7 @@ async def _wait(handler: Handler, run_id: str, seconds: float) -> bool:
     return True
 
 
-async def _is_over(handler: Handler, run_id: str, seconds: float) -> bool:
+async def is_over(handler: Handler, run_id: str, seconds: float) -> bool:
     """Whether nothing more of a run will come. True only once its executions are shown as they ended: what is known
     of them in memory may be a write ahead of the disk, and an attempt missing there would be missed by who asked.
     `seconds`: how long it waits for that."""

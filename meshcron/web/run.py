@@ -8,6 +8,7 @@ from typing import ClassVar
 from msgspec import Struct
 
 from meshcron.api.output import piece
+from meshcron.api.runs import is_over
 from meshcron.api.timeline import Run, runs_of, usual_us
 from meshcron.commands import RunJob, StopRun
 from meshcron.errors import InvalidRequest, NoLeader
@@ -23,6 +24,9 @@ READ_BYTES_MAX = 8 * 1024 * 1024
 """Read of an output under way, whose length nobody knows, to find its end."""
 
 PIECE_BYTES = 256 * 1024
+
+DISK_SECONDS = 2.0
+"""How long the page waits for the disk to show the end of a run. After that it renews itself."""
 
 
 class Shown(Struct, frozen=True):
@@ -45,6 +49,7 @@ class RunPage(Page):
 
     async def get(self, run_id: str) -> None:
         """The run, with the output of the execution that says most."""
+        over = await is_over(self, run_id, DISK_SECONDS)
         service, board, times = self.context.service, self.board, self.times()
         executions = service.run(run_id)
         name = service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
@@ -67,6 +72,7 @@ class RunPage(Page):
             part=part,
             execution=execution,
             goes_on=service.run_goes_on(run_id),
+            over=over,
             usual=usual_us(others),
             good=_last_good(others, run),
             output=await self._output(execution),

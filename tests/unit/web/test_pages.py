@@ -227,6 +227,16 @@ def test_run_that_goes_on_is_killed(admin: Browser, cluster: FakeCluster) -> Non
     assert "It was killed" in words(page(admin, f"/ui/runs/{run.run_id}"))
 
 
+def test_run_whose_end_is_not_on_the_disk_yet(admin: Browser, cluster: FakeCluster, monkeypatch) -> None:
+    """The end is known in memory, and the disk still says "starts". Without JavaScript the page must renew itself."""
+    monkeypatch.setattr("meshcron.web.run.DISK_SECONDS", 0)
+    cluster.add_job("a")
+    run = cluster.add_execution("a", Status.FAILED)
+    assert 'http-equiv="refresh"' not in page(admin, f"/ui/runs/{run.run_id}")
+    cluster.disk_lags = 1
+    assert 'http-equiv="refresh"' in page(admin, f"/ui/runs/{run.run_id}")
+
+
 def test_output_that_cannot_be_read(admin: Browser, cluster: FakeCluster) -> None:
     """The agent that runs it does not answer: the page says so, and shows the rest."""
     cluster.add_job("a")
