@@ -182,6 +182,12 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     jitter: int = 0
     """How much later its ticks may come, in microseconds."""
 
+    @property
+    def action(self) -> str:
+        """What the job does, for people: its command, or the method and URL of its request."""
+        config = self.executor_config or {}
+        return self.command or f"{(config.get('method') or 'GET').upper()} {config.get('url', '')}"
+
 
 class StoredSecret(Struct, frozen=True):
     """The body of a resource of the kind `secret`. The value is sealed (vault.py)."""
@@ -221,6 +227,8 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
     nice: int = 0
     limits: Limits = Limits()
     secrets: tuple[SealedSecret, ...] = ()
+    executor: str = "shell"
+    """With `http` the payload is the request."""
 
 
 class Launch(Struct, frozen=True, kw_only=True):
@@ -238,6 +246,7 @@ class Launch(Struct, frozen=True, kw_only=True):
     nice: int
     limits: Limits
     secrets: tuple[SealedSecret, ...] = ()
+    executor: str = "shell"
 
 
 class Ending(Struct, frozen=True, kw_only=True):

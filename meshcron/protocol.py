@@ -109,7 +109,7 @@ KINDS: dict[type[Struct], int] = {
 JOB_FIELDS: dict[str, int] = {
     **dict.fromkeys(("crontab_days", "parameters"), 2),
     **dict.fromkeys(("listed", "lock", "secrets", "notify", "paused_until", "paused_by"), 3),
-    **dict.fromkeys(("blackout", "skip", "weeks", "jitter"), 3),
+    **dict.fromkeys(("blackout", "skip", "weeks", "jitter", "executor"), 3),
 }
 """Fields of a job that came after the first protocol, and with which. JSON has the same names."""
 

@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 
 from meshcron import values
-from meshcron.api import fields, notify_rule, views
+from meshcron.api import fields, http_jobs, notify_rule, views
 from meshcron.api.bodies import JsonObject, merge_patch, printable
 from meshcron.api.fields import Check
 from meshcron.api.marks import keep_marks
@@ -54,7 +54,7 @@ RUN_ENV_BYTES_MAX = 16 * 1024
 WITHOUT_SCHEDULE = "@manually"
 """The schedule of a job that is given none because it runs after its parents."""
 
-EXECUTORS = ("shell",)
+EXECUTORS = ("shell", "http")
 """Executors this version can run."""
 
 Changes = dict[str, Any]
@@ -264,7 +264,7 @@ def with_fields(job: Job, body: JsonObject) -> Job:
 
 def without_effect(job: Job) -> list[str]:
     """Warnings for what `executor_config` holds and nothing obeys."""
-    known = sorted((*_CONFIG, MEM_LIMIT))
+    known = sorted((*_CONFIG, MEM_LIMIT, *(http_jobs.KEYS if job.executor == "http" else ())))
     config = job.executor_config or {}
     told = [
         f"executor_config.{printable(key)} has no effect; known keys: {', '.join(known)}"
@@ -375,7 +375,7 @@ def _read_config(changes: Changes, config: JsonObject, stored: Job | None) -> No
     for key, value in config.items():
         path = f"executor_config.{key}"
         if key not in _CONFIG:
-            own[key] = fields.scalar(value, path)
+            own[key] = fields.scalar(http_jobs.as_text(key, value), path)
             continue
         field, check = _CONFIG[key]
         word = value if isinstance(value, dict) else fields.scalar(value, path)
@@ -449,7 +449,9 @@ def _whole_job(job: Job, name: str | None) -> Job:
         if not job.parent_jobs:
             raise InvalidRequest("schedule", "is missing", 'e.g. "0 30 * * * *", "@every 10s", or a parent_job')
         job = msgspec.structs.replace(job, schedule=WITHOUT_SCHEDULE)
-    if not job.command.strip():
+    if job.executor == "http":
+        job = http_jobs.checked(job)
+    elif not job.command.strip():
         raise InvalidRequest("command", "is missing", 'e.g. "command": "/usr/bin/date"')
     if both := sorted((job.secrets or {}).keys() & (job.env or {}).keys()):
         raise InvalidRequest(f"env.{both[0]}", "has the name of a secret of the job", "take one of the two out")
@@ -465,6 +467,7 @@ def _check_size(job: Job) -> None:
     size = len(msgspec.json.encode(job))
     if size <= JOB_BYTES_MAX:
         return
-    sizes = {key: len(views.encode(value)) for key, value in views.definition(job).items() if key != "executor_config"}
+    sizes = {key: len(views.encode(value)) for key, value in views.definition(job).items()}
+    sizes["executor_config"] = len(views.encode(job.executor_config))  # without what repeats other keys
     largest = max(sizes, key=lambda key: sizes[key])
     raise TooLarge(largest, f"makes the job {size} bytes", f"a whole job takes at most {JOB_BYTES_MAX}")

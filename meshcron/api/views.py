@@ -130,7 +130,7 @@ def definition(job: Job) -> Shown:
 
 def executor_config(job: Job) -> dict[str, str]:
     """The later dialect's place for what a process needs; texts only, nothing that is at its default but `shell`."""
-    config = {"command": job.command, "shell": "true" if job.shell else "false"}
+    config = {"command": job.command, "shell": "true" if job.shell else "false"} if job.executor == "shell" else {}
     if job.env and not any("," in key + value for key, value in job.env.items()):
         config["env"] = ",".join(f"{key}={value}" for key, value in job.env.items())
     if job.cwd:

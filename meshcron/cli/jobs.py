@@ -213,7 +213,11 @@ def show(client: Client, screen: Screen, name: str) -> None:
     job["paused_until"] = paused.partition(" until ")[2] or (paused and "somebody resumes it")
     with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": ""}
     job["status"] = state(job | with_own_lines)
-    screen.fields([("name", job["name"]), ("where", where(job)), *_details(screen, job), ("runs", runs)])
+    request = []
+    if job.get("executor") == "http":
+        request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
+        job["shell"] = False
+    screen.fields([("name", job["name"]), ("where", where(job)), *request, *_details(screen, job), ("runs", runs)])
 
 
 def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:

@@ -40,12 +40,18 @@ def spec_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...]
         env=job.env,
         cwd=job.cwd,
         run_as_user=job.run_as_user,
-        payload=job.payload,
+        payload=_request(job) if job.executor == "http" else job.payload,
         success_exit_codes=job.success_exit_codes,
         nice=job.nice,
         limits=limits_of(job),
         secrets=secrets,
+        executor=job.executor,
     )
+
+
+def _request(job: Job) -> str:
+    """The standard input of runtime/processes/http_request.py."""
+    return msgspec.json.encode({**(job.executor_config or {}), "has_timeout": "yes" if job.timeout_us else ""}).decode()
 
 
 def spec_digest(spec: Spec) -> str:
@@ -77,6 +83,7 @@ def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
         nice=spec.nice,
         limits=spec.limits,
         secrets=spec.secrets,
+        executor=spec.executor,
     )
 
 

@@ -14,6 +14,7 @@ import resource
 import shlex
 import shutil
 import subprocess
+import sys
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -33,6 +34,9 @@ USER_PATH = "/usr/local/bin:/usr/bin:/bin"
 
 WORD_BYTES_MAX = 128 * 1024 - 1
 """The longest single argument or environment string Linux takes (MAX_ARG_STRLEN, 32 pages, with its NUL)."""
+
+HTTP_REQUEST = (sys.executable, "-I", "-S", str(Path(__file__).with_name("http_request.py")))
+"""The command of a job with the executor `http`."""
 
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\Z")
 
@@ -240,6 +244,8 @@ class Planner:
             return False
 
     def _words(self, launch: Launch, env: Mapping[str, str], folder: str) -> list[str]:
+        if launch.executor == "http":
+            return list(HTTP_REQUEST)
         if launch.shell:
             return [SHELL, "-c", launch.command]
         try:

@@ -1,0 +1,140 @@
+"""Sends the request of a job with the executor `http`, and prints the answer.
+
+This is a program of its own, so timeout, kill, output and at-most-once hold as for any command. It reads the job's
+`executor_config` as JSON from standard input: headers hold tokens, and every user can read a list of arguments. It
+imports nothing of ours, so that it starts fast. api/http_jobs.py has checked the values.
+"""
+
+import base64
+import json
+import os
+import re
+import ssl
+import string
+import sys
+from collections.abc import Mapping
+from http.client import HTTPException, HTTPResponse, InvalidURL
+from urllib.parse import quote, unquote, urljoin, urlsplit
+from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request, UnknownHandler
+
+SILENT_SECONDS = 30
+"""How long a server may be silent where the job has no timeout."""
+
+REDIRECTS = frozenset({301, 302, 303, 307, 308})
+REPEATING = frozenset({307, 308})
+"""Redirects that keep method and body. All others continue with GET."""
+
+REDIRECTS_MAX = 10
+
+SEARCHED_BYTES = 1024 * 1024
+"""How much of an answer is searched for `expectBody`."""
+
+VARIABLE = re.compile(r"\$\{(\w+)\}")
+
+
+def filled(text: str) -> str:
+    """The text with the value of each `${NAME}` that the environment has. So a secret gets into a header."""
+    return VARIABLE.sub(lambda found: os.environ.get(found[1], found[0]), text)
+
+
+def request_of(method: str, url: str, headers: Mapping[str, str], body: bytes | None) -> Request:
+    """A request as urllib takes it: the path in ASCII, and the user and password of the URL as a header."""
+    parts = urlsplit(url)
+    account, _, host = parts.netloc.rpartition("@")
+    own = {"User-Agent": "meshcron"}
+    if account:
+        own["Authorization"] = "Basic " + base64.b64encode(unquote(account).encode()).decode()
+    path, query = (quote(text, safe=string.punctuation) for text in (parts.path, parts.query))
+    plain = parts._replace(netloc=host.encode("idna").decode(), path=path, query=query).geturl()
+    return Request(plain, body, {**own, **headers}, method=method)  # noqa: S310 - the opener knows only HTTP
+
+
+def opener_of(config: Mapping[str, str]) -> OpenerDirector:
+    """What sends requests. It obeys `https_proxy` in the job's environment, and follows no redirect."""
+    tls = ssl.create_default_context(cafile=filled(config.get("tlsRootCAsFile", "")) or None)
+    if config.get("tlsNoVerifyPeer", "").lower() in {"true", "1", "t"}:
+        tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
+    if certificate := config.get("tlsCertificateFile"):
+        tls.load_cert_chain(filled(certificate), filled(config.get("tlsCertificateKeyFile", "")) or None)
+    opener = OpenerDirector()
+    for handler in (ProxyHandler(), HTTPHandler(), HTTPSHandler(context=tls), UnknownHandler()):
+        opener.add_handler(handler)
+    return opener
+
+
+def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int]) -> HTTPResponse:
+    """The answer at the end of all redirects. A redirect that the job expects is not followed."""
+    method, url = (config.get("method") or "GET").upper(), filled(config["url"])
+    lines = (filled(line).partition(":") for line in json.loads(config.get("headers") or "[]"))
+    headers = {name.strip(): value.strip().encode().decode("latin-1") for name, _, value in lines}
+    body = filled(config.get("body", "")).encode() or None
+    seconds = None if config.get("has_timeout") else SILENT_SECONDS
+    for _ in range(REDIRECTS_MAX + 1):
+        answer: HTTPResponse = opener.open(request_of(method, url, headers, body), timeout=seconds)
+        if answer.status not in REDIRECTS or answer.status in codes or "Location" not in answer.headers:
+            return answer
+        answer.close()
+        before, url = urlsplit(url), urljoin(url, answer.headers["Location"])
+        if urlsplit(url)[:2] not in {before[:2], ("https", before.netloc)}:  # tokens are for one server
+            headers = {name: value for name, value in headers.items() if name.lower() == "content-type"}
+        if answer.status not in REPEATING and method != "HEAD":
+            method, body = "GET", None
+    raise HTTPException(f"more than {REDIRECTS_MAX} redirects")
+
+
+def show(answer: HTTPResponse) -> str:
+    """Print status and body as they come. Returns the beginning of the body."""
+    out, kept, last = sys.stdout.buffer, bytearray(), b"\n"
+    out.write(f"HTTP {answer.status} {answer.reason}\n".encode())
+    while piece := answer.read1(SEARCHED_BYTES):
+        out.write(piece)
+        out.flush()
+        kept += piece[: SEARCHED_BYTES - len(kept)]
+        last = piece
+    if not last.endswith(b"\n"):
+        out.write(b"\n")
+    if answer.length:
+        raise HTTPException(f"the answer broke off {answer.length} bytes before its end")
+    try:
+        return kept.decode(answer.headers.get_content_charset("utf-8"), "replace")
+    except LookupError:
+        return kept.decode("utf-8", "replace")
+
+
+def why_failed(config: Mapping[str, str]) -> str | None:
+    """Send the request. Returns what is wrong, None after a success. It names no path and no header."""
+    codes = [int(code) for code in re.findall(r"\d+", config.get("expectCode", ""))]
+    host = urlsplit(config["url"]).netloc.rpartition("@")[2]
+    try:
+        opener = opener_of(config)
+    except OSError as error:
+        files = ", ".join(value for key, value in config.items() if key.endswith("File") and value)
+        return f"Cannot read the certificates in {files}: {error}"
+    try:
+        with send(opener, config, codes) as answer:
+            text = show(answer)
+    except (OSError, HTTPException, ValueError) as error:
+        return f"The request to {host} failed: {cause(getattr(error, 'reason', error))}"
+    if answer.status not in (codes or range(200, 300)):
+        return f"{host} answered {answer.status}, and the job expects {config.get('expectCode') or '200 to 299'}"
+    expected = config.get("expectBody", "")
+    if expected not in text and not re.search(expected, text):
+        return f"The answer of {host} does not contain {expected!r}"
+    return None
+
+
+def cause(error: object) -> str:
+    """An error of the connection in words, with the remedy where there is one."""
+    if isinstance(error, ssl.SSLCertVerificationError):
+        return f"its certificate is not trusted ({error.verify_message}). Try: tlsRootCAsFile"
+    if isinstance(error, TimeoutError):
+        return "the server did not answer in time. Try: give the job a timeout"
+    if isinstance(error, ValueError | InvalidURL):
+        return "the URL or a header is not valid. Check the values of the variables in them"
+    return str(getattr(error, "strerror", None) or error)
+
+
+if __name__ == "__main__":
+    wrong = why_failed(json.load(sys.stdin.buffer))
+    sys.stdout.flush()
+    sys.exit(wrong)
