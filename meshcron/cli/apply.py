@@ -11,7 +11,7 @@ from typing import Any
 
 import click
 
-from meshcron.cli import yaml_text
+from meshcron import yaml_text
 from meshcron.cli.client import Client, url_path
 from meshcron.cli.failures import INTERRUPTED, USAGE, Failure, Refusal
 from meshcron.cli.job_files import FileJob, parse, read_jobs

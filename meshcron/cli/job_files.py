@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
-from meshcron.cli import yaml_text
+from meshcron import yaml_text
 from meshcron.cli.failures import USAGE, Failure
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 
@@ -81,12 +81,20 @@ def _is_job_file(file: Path, folder: Path) -> bool:
     return file.suffix.lower() in SUFFIXES and not hidden and file.is_file()
 
 
+def decoded(file: str, data: bytes) -> str:
+    """The text of a file. Raises Wrong with the first line that is not UTF-8."""
+    try:
+        return saved_text(data)
+    except ValueError as error:
+        before, wrong, _ = data.decode(errors="replace").partition("\ufffd")
+        line = before.count("\n") + 1 if wrong else 1
+        why = str(error).partition(" at byte")[0]
+        raise Wrong(f"{file}:{line}", why, f"{SAVE_AS_UTF_8[0].upper()}{SAVE_AS_UTF_8[1:]}") from None
+
+
 def parse(file: str, data: bytes) -> list[FileJob]:
     """The jobs in the bytes of a file. The end of its name says what it is; without one it is YAML. Raises Wrong."""
-    try:
-        text = saved_text(data)
-    except ValueError as error:
-        raise Wrong(file, str(error), f"{SAVE_AS_UTF_8[0].upper()}{SAVE_AS_UTF_8[1:]}") from None
+    text = re.sub(r"\r\n?", "\n", decoded(file, data))
     read: Callable[[str, str], list[FileJob]] = {".json": _json, ".toml": _toml}.get(Path(file).suffix.lower(), _yaml)
     jobs = read(file, text)
     for job in jobs:
@@ -109,7 +117,10 @@ def _json(file: str, text: str) -> list[FileJob]:
     try:
         value = json.loads(text, object_pairs_hook=_unique)
     except json.JSONDecodeError as error:
-        raise Wrong(f"{file}:{error.lineno}", f"is not JSON: {error.msg} at column {error.colno}") from None
+        why = f"is not JSON: {error.msg} at column {error.colno}"
+        raise Wrong(
+            f"{file}:{error.lineno}", why, "Use double quotes, no comments, and no comma before } or ]"
+        ) from None
     except ValueError as error:
         raise Wrong(file, str(error), "Name each key once") from None
     except RecursionError:
@@ -128,9 +139,11 @@ def _unique(pairs: list[tuple[str, Any]]) -> Body:
 def _toml(file: str, text: str) -> list[FileJob]:
     try:
         value = tomllib.loads(text)
-    except tomllib.TOMLDecodeError as error:
+    except (ValueError, RecursionError) as error:
         line = re.search(r"line (\d+)", str(error))
-        raise Wrong(f"{file}:{line[1]}" if line else file, f"is not TOML: {error}") from None
+        raise Wrong(
+            f"{file}:{line[1]}" if line else file, f"is not TOML: {error}", 'Write each line as key = "text"'
+        ) from None
     return _jobs(file, _plain(value) or None, _toml_lines(text))
 
 
@@ -147,12 +160,12 @@ def _toml_lines(text: str) -> dict[str, int]:
     """The lines of the tables `[[jobs]]` or `[jobs.NAME]`, and of the keys in them."""
     lines: dict[str, int] = {}
     table, count = "", 0
-    for number, line in enumerate(text.splitlines(), 1):
+    for number, line in enumerate(text.split("\n"), 1):
         if found := _TOML_TABLE.fullmatch(line):
             name = (found[1] or "").strip("\"'")
             if name and line.lstrip().startswith("[["):
                 continue
-            if name.partition(".")[0] in {"env", "tags", "metadata", "limits", "history"} and count:
+            if name and count:
                 table = f"jobs.{count - 1}.{name}"
             else:
                 table = f"jobs.{name or count}"

@@ -21,6 +21,7 @@ ROOMS: dict[str, set[str]] = {
     "__main__": {"cli"},
     "files": set(),
     "version": set(),
+    "yaml_text": set(),
     "vault": {"errors"},
     "values": {"durations", "errors"},
     "config": {"values", "errors", "files"},
@@ -63,9 +64,21 @@ ROOMS: dict[str, set[str]] = {
     "forwarding": {"cluster_views", "model", "service", "service_sources"},
     "api": INNER
     | {"cluster_views", "files", "forwarding", "receivers", "values", "service", "service_sources", "vault", "api"},
-    "web": INNER | {"cluster_views", "forwarding", "receivers", "service", "service_sources", "api", "web"},
+    "web": INNER
+    | {"cluster_views", "forwarding", "receivers", "service", "service_sources", "api", "web", "yaml_text"},
     "cli": INNER
-    | {"files", "version", "values", "config", "main", "cli", "core.schedule.schedule", "net.keys", "vault"},
+    | {
+        "files",
+        "version",
+        "values",
+        "config",
+        "main",
+        "cli",
+        "core.schedule.schedule",
+        "net.keys",
+        "vault",
+        "yaml_text",
+    },
 }
 """What the modules of a room may import of ours. `main` is not here: it alone sees all."""
 
@@ -121,7 +134,7 @@ LIBRARIES: dict[str, str] = {
     "psutil": r"net/interfaces\.py|runtime/.*",
     "sqlite3": r"store/.*",
     "tornado": r"api/.*|web/.*|runtime/.*|main\.py|cli/root\.py",
-    "yaml": r"cli/yaml_text\.py",
+    "yaml": r"yaml_text\.py",
     "zeroconf": r"net/discovery\.py",
     "zmq": r"net/.*|cli/root\.py",
 }

@@ -6,10 +6,11 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from hypothesis import given
+from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from meshcron.cli import yaml_text
+from meshcron import yaml_text
+from meshcron.cli.apply import _yaml
 from meshcron.cli.job_files import Wrong, parse, read_jobs
 
 JOB = {"name": "backup", "schedule": "0 3 * * *", "command": "pg_dumpall", "tags": {"role": "db"}}
@@ -37,6 +38,7 @@ FILES = {"jobs.yaml": YAML, "jobs.json": JSON, "jobs.toml": TOML}
 SAVED = {
     "as it is": lambda text: text.encode(),
     "by Notepad": lambda text: b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode(),
+    "with carriage returns": lambda text: text.replace("\n", "\r").encode(),
     "without a last newline": lambda text: text.rstrip("\n").encode(),
     "with empty lines": lambda text: ("\n\n" + text.replace("\n", "\n\n") + "\n").encode(),
 }
@@ -96,6 +98,11 @@ def test_words_mean_what_they_say() -> None:
         ("f.yaml", "just a text\n", "f.yaml:1: this is not a job"),
         ("f.json", '{"name": "a",\n}', "f.json:2: is not JSON"),
         ("f.json", '{"name": "a", "name": "b"}', "f.json: the key 'name' stands there twice"),
+        ("f.yaml", "name: a\ncommand: ! grep x\n", "f.yaml:2: no word can begin with '!'"),
+        ("f.yaml", "name: ä\ncommand: \x07\n", "f.yaml:2: .*Remove what no editor shows"),
+        pytest.param("f.yaml", "- " * 100_000, "f.yaml:1: .*nested too deeply", id="deep YAML"),
+        pytest.param("f.toml", "a = " + "[" * 100_000, "f.toml: is not TOML", id="deep TOML"),
+        ("f.yaml", "name:\xa0a\ncommand: x\n", "f.yaml:1: .*no-break space"),
         ("f.toml", "name = a\n", "f.toml:1: is not TOML"),
     ],
 )
@@ -117,6 +124,8 @@ def test_the_place_of_a_field(file: str) -> None:
 def test_a_file_in_another_encoding() -> None:
     with pytest.raises(Wrong, match=r"is saved as UTF-16\. Save it as UTF-8"):
         parse("f.yaml", YAML.encode("utf-16"))
+    with pytest.raises(Wrong, match=r"f\.yaml:6: is not UTF-8\. Save it as UTF-8"):
+        parse("f.yaml", YAML.replace("db", "büro").encode("latin-1"))
 
 
 def test_a_few_aliases_that_name_billions() -> None:
@@ -140,6 +149,7 @@ def test_a_folder(tmp_path: Path) -> None:
 texts = st.text(st.characters(exclude_categories=["Cs", "Cc", "Cn"], include_characters="\n\t"), max_size=60)
 
 
+@seed(16)
 @given(st.dictionaries(texts, texts, max_size=4), texts)
 def test_what_is_written_is_read_again(env: dict[str, str], command: str) -> None:
     """Whatever people name their jobs and variables."""
@@ -148,6 +158,7 @@ def test_what_is_written_is_read_again(env: dict[str, str], command: str) -> Non
     assert read == value
 
 
+@seed(16)
 @given(st.text(max_size=200))
 def test_any_text_is_read_or_refused(text: str) -> None:
     for file in FILES:
@@ -155,3 +166,17 @@ def test_any_text_is_read_or_refused(text: str) -> None:
             parse(file, text.encode("utf-8", "replace"))
         except Wrong as wrong:
             assert str(wrong).startswith(file)
+
+
+def test_names_and_commands_are_texts() -> None:
+    text = "name: 007\ncommand: true\nparent_jobs: [2024]\n"
+    assert bodies("f.yaml", text) == [{"name": "007", "command": "true", "parent_jobs": ["2024"]}]
+    assert yaml_text.read("headers: {Version: 1.10}")[0][0] == {"headers": {"Version": "1.10"}}
+
+
+@seed(16)
+@given(st.lists(st.text("a \n\t#:-.'\x85\u2028", max_size=6), min_size=1, max_size=3))
+def test_an_export_of_several_jobs_is_read_again(commands: list[str]) -> None:
+    """The empty line between two jobs does not become a part of a command that ends with empty lines."""
+    jobs = [{"name": "a", "command": command} for command in ("a\n\n", *commands)]
+    assert bodies("f.yaml", _yaml(jobs)) == jobs

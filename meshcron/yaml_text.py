@@ -14,14 +14,21 @@ import yaml
 VALUES_MAX = 2_000_000
 """Values in one file. A few aliases can name billions."""
 
+VALUES_PER_CHAR = 50
+"""Jobs that share their keys stay far below this. So a small file is refused quickly."""
+
 DEPTH_MAX = 32
 
-TEXT_KEYS = frozenset({"env", "tags", "metadata", "executor_config"})
+TEXT_KEYS = frozenset({"env", "tags", "metadata", "executor_config", "headers"})
 """Keys whose members are texts: a version `1.10` must not become the number 1.1."""
+
+TEXTS = frozenset("name displayname command payload owner run_as_user cwd lock parent_job parent_jobs skip to".split())
+"""Keys that hold a text or a list of texts: `command: true` names a program."""
 
 QUOTE_IT = "Put the text in quotes"
 
 _HINTS = (
+    (r"tab character", "Indent with spaces, not with tabs"),
     (r"alias|alphabetic or numeric", "Put a schedule that begins with * in quotes"),
     (r"unknown escape", "Put the text in single quotes, where a backslash is a plain character"),
     (r"mapping values are not allowed", "Put a text with a colon in quotes"),
@@ -53,19 +60,34 @@ class YamlError(Exception):
         self.remedy = remedy
 
 
-def read(text: str) -> list[tuple[Any, Lines]]:
+def read(text: str, values_max: int = VALUES_MAX) -> list[tuple[Any, Lines]]:
     """Each document of a text, with the line of each key by its dotted path. Raises YamlError."""
     try:
+        _look_ahead(text, values_max)
         nodes = list(yaml.compose_all(text, Loader=_Loader))
     except yaml.MarkedYAMLError as error:
         raise _explained(error, text) from None
     except yaml.YAMLError as error:  # a control character
-        raise YamlError(1, f"is not YAML: {str(error).splitlines()[0]}", "Remove what no editor shows") from None
+        found_at = yaml.reader.Reader.NON_PRINTABLE.search(text)
+        line = text.count("\n", 0, found_at.start() if found_at else 0) + 1
+        raise YamlError(line, f"is not YAML: {str(error).splitlines()[0]}", "Remove what no editor shows") from None
     found = []
     for node in nodes:
-        reader = _Reader()
+        reader = _Reader(min(values_max, VALUES_PER_CHAR * len(text)))
         found.append((reader.value(node, "", 0), reader.lines))
     return found
+
+
+def _look_ahead(text: str, values_max: int) -> None:
+    """Refuse what PyYAML mishandles: deep nesting overflows its stack, and it drops the `!` before a command."""
+    depth = 0
+    for count, event in enumerate(yaml.parse(text, Loader=_Loader)):
+        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
+        line = event.start_mark.line + 1 if event.start_mark else 1
+        if depth > DEPTH_MAX or count > values_max:
+            raise YamlError(line, "there are too many values, or they are nested too deeply", "Write less")
+        if (getattr(event, "tag", None) or "").startswith("!"):
+            raise YamlError(line, "no word can begin with '!'", QUOTE_IT)
 
 
 def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
@@ -73,11 +95,14 @@ def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
     said = " ".join(filter(None, (error.context, error.problem)))
     mark = error.problem_mark or error.context_mark
     line = mark.line if mark else 0
+    for at in (line, error.context_mark.line if error.context_mark else line - 1):
+        if "\xa0" in "".join(text.splitlines()[at : at + 1]):
+            return YamlError(at + 1, "is not YAML: the line holds a no-break space", "Type a plain space")
     if "cannot start any token" in said:
-        rest = text.splitlines()[line][mark.column :] if mark else ""
+        rest = "".join(text.splitlines()[line : line + 1])[mark.column :] if mark else ""
         remedy = "Indent with spaces, not with tabs" if rest.startswith("\t") else QUOTE_IT
         return YamlError(line + 1, f"is not YAML: no word can begin with {rest[:1]!r}", remedy)
-    remedy = next((remedy for pattern, remedy in _HINTS if re.search(pattern, said)), "")
+    remedy = next((remedy for pattern, remedy in _HINTS if re.search(pattern, said)), "Check quotes and indentation")
     return YamlError(line + 1, f"is not YAML: {error.problem or said}", remedy)
 
 
@@ -92,22 +117,25 @@ def json_lines(text: str) -> Lines:
 class _Reader:
     """Turns the nodes of one document into values."""
 
-    def __init__(self) -> None:
+    def __init__(self, values_max: int) -> None:
         self.lines: Lines = {}
-        self._count = 0
+        self._left = values_max
 
     def value(self, node: yaml.Node | None, path: str, depth: int, *, as_text: bool = False) -> Any:
         if node is None:
             return None
         line = node.start_mark.line + 1
         self.lines.setdefault(path, line)
-        self._count += 1
-        if self._count > VALUES_MAX or depth > DEPTH_MAX:
+        self._left -= 1
+        if self._left < 0 or depth > DEPTH_MAX:
             raise YamlError(line, "there are too many values, or they are nested too deeply", "Use fewer aliases")
         if isinstance(node, yaml.MappingNode):
             return self._mapping(node, path, depth)
         if isinstance(node, yaml.SequenceNode):
-            return [self.value(item, f"{path}.{at}".lstrip("."), depth + 1) for at, item in enumerate(node.value)]
+            return [
+                self.value(item, f"{path}.{at}".lstrip("."), depth + 1, as_text=as_text)
+                for at, item in enumerate(node.value)
+            ]
         return _scalar(node, as_text=as_text)
 
     def _mapping(self, node: yaml.MappingNode, path: str, depth: int) -> dict[str, Any]:
@@ -127,7 +155,7 @@ class _Reader:
             if key in found:
                 raise YamlError(line, f"the key {key!r} stands there twice", "Name each key once")
             self.lines[where] = line
-            found[key] = self.value(value_node, where, depth + 1, as_text=as_text)
+            found[key] = self.value(value_node, where, depth + 1, as_text=as_text or key in TEXTS)
         return shared | found
 
     def _shared(self, node: yaml.Node, path: str, depth: int) -> dict[str, Any]:
@@ -153,8 +181,8 @@ def _scalar(node: Any, *, as_text: bool) -> Any:
 
 
 def _text(dumper: Any, text: str) -> yaml.ScalarNode:
-    """Several lines stand as they are, below a `|`."""
-    style = "|" if "\n" in text else None
+    """Several lines stand as they are, below a `|`. Empty lines at the end need quotes: they would end the document."""
+    style = '"' if re.search(r"(^|\n)\n\Z|[\x85\u2028\u2029]", text) else "|" if "\n" in text else None
     node: yaml.ScalarNode = dumper.represent_scalar(_STRING, text, style=style)
     return node
 
