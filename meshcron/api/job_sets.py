@@ -11,16 +11,17 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import ClassVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.api import fields, forms, views
 from meshcron.api.bodies import JsonObject, kind
 from meshcron.api.handler import Handler
-from meshcron.api.job_writes import NO_JOB
+from meshcron.api.job_writes import NO_JOB, signed
 from meshcron.api.marks import source_of, with_source
 from meshcron.api.views import Shown
 from meshcron.commands import DeleteJob, JobView, PutJob
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
-from meshcron.model import Job
+from meshcron.model import Job, ResourceKind
 from meshcron.service import Service
 
 SET_MAX = 200
@@ -30,10 +31,10 @@ EXPORT_SLICE = 50
 CHECK_SLICE = 25
 """Jobs that one turn of the loop puts into words, and reads."""
 
-DERIVED = frozenset({"id", "parent_job", "executor_config", "executor"})
-"""Keys of a definition that repeat another key, or hold what no key has (see `compact`)."""
+DERIVED = frozenset({"id", "parent_job", "executor_config", "executor", "paused_by"})
+"""Keys of a definition that repeat another key, that the agent sets, or that hold what no key has (see `compact`)."""
 
-DURATIONS = frozenset({"timeout", "retry_delay", "start_deadline"})
+DURATIONS = frozenset({"timeout", "retry_delay", "start_deadline", "jitter"})
 """Keys whose values are written as `2h`, where the API says `2h0m0s`."""
 
 _DEFAULTS = views.definition(Job(name="", schedule=""))
@@ -61,7 +62,29 @@ def compact(job: Job) -> Shown:
         written["executor_config"] = job.executor_config
     if job.executor != _DEFAULTS["executor"]:
         written["executor"] = job.executor
-    return written
+    return {key: _sorted(value) for key, value in written.items()}
+
+
+def _sorted(value: object) -> object:
+    """Equal maps give equal files, in whichever order somebody wrote their members."""
+    return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, dict) else value
+
+
+def as_stored(job: Job, service: Service) -> Job:
+    """A job as the leader stores it: without `crontab_days` where that changes nothing. Raises InvalidSchedule."""
+    if not job.crontab_days:
+        return job
+    words = {
+        service.explain(job.schedule, job.timezone, job.name, 0, crontab_days=days).words for days in (False, True)
+    }
+    return replace(job, crontab_days=len(words) > 1)
+
+
+def refuse_unknown_keys(body: JsonObject) -> None:
+    """Raises InvalidRequest: in a file, an unknown key is a typo."""
+    if unknown := forms.unknown_keys(body):
+        key, verb, why = unknown[0].partition(" is not ")
+        raise InvalidRequest(key, (verb + why).strip(), "correct or remove it")
 
 
 def difference(old: Job | None, new: Job) -> Change:
@@ -113,27 +136,31 @@ class Apply(Handler):
         source = fields.line()(body.get("source") or "", "source")
         known = fields.items(body.get("known") or [], "known", fields.name)
         dry_run = fields.flag(body.get("dry_run") or False, "dry_run")
-        jobs = JobSet(self.context.service, source, {*known, *(one.get("name") for one in bodies)})
+        prune = fields.items(body.get("prune") or [], "prune", fields.name)
+        service, names = self.context.service, {name for one in bodies if isinstance(name := one.get("name"), str)}
+        jobs = JobSet(service, source, {*known, *names})
         for at, one in enumerate(bodies):
             jobs.add(at, one)
             if at % CHECK_SLICE == CHECK_SLICE - 1:
                 await asyncio.sleep(0)
         jobs.refuse_circles()
+        gone = {view.job.name for view in service.jobs(prune) if source and _is_of(view, source)} - names
+        jobs.refuse_orphans(gone)
         if not dry_run:
             jobs.refuse_errors()
             for several in jobs.changed():
                 await asyncio.gather(*map(self._store, several))
-            await self._prune(source, fields.items(body.get("prune") or [], "prune", fields.name))
+            await self._prune(gone)
         changes = [{"name": one.name, "action": one.action, "fields": one.fields} for one in jobs.changes]
         self.show({"changes": changes, "errors": jobs.errors})
 
     async def _store(self, wanted: Wanted) -> None:
-        await self.context.service.put_job(PutJob(wanted.job, wanted.revision, actor=self.actor))
+        job = wanted.job if wanted.job.paused_by else signed(self, wanted.job, None)
+        await self.context.service.put_job(PutJob(job, wanted.revision, actor=self.actor))
 
-    async def _prune(self, source: str, names: Iterable[str]) -> None:
-        """Delete jobs that this source made, those that run after others first. Any other job is left alone."""
+    async def _prune(self, left: set[str]) -> None:
+        """Delete jobs, those that run after others first."""
         service = self.context.service
-        left = {name for name in names if (facts := service.job_facts(name)) and source_of(facts.job) == source != ""}
         while left:
             dependents = {name: left & set(service.job(name).dependents) for name in left}
             ready = [name for name in left if not dependents[name]] or list(left)
@@ -166,17 +193,31 @@ class JobSet:
         self._jobs[job.name] = Wanted(at, job, view.revision if view else NO_JOB)
 
     def _checked(self, body: JsonObject, view: JobView | None) -> Job:
-        if unknown := forms.unknown_keys(body):
-            key, _, why = unknown[0].partition(" ")
-            raise InvalidRequest(key, why, "correct or remove it")
+        refuse_unknown_keys(body)
         job = forms.job_form(body, view.job if view else None)
         if job.name in self._jobs:
             raise InvalidRequest("name", f"there are two jobs named {job.name!r}", "rename or remove one")
         self._service.check_job(PutJob(job=job))
+        self._check_resources(job)
+        if view is None and self._service.pauses()[0]:
+            raise InvalidRequest("name", "the whole cluster is paused, and takes no new jobs", "meshcron resume")
+        if view and not view.job.crontab_days:
+            job = as_stored(job, self._service)
         for parent in job.parent_jobs:
             if parent not in self._names and self._stored(parent) is None:
                 raise InvalidRequest("parent_jobs", f"there is no job named {parent!r}", "add it, or correct the name")
         return with_source(job, self._source) if self._source and view is None else job
+
+    def _check_resources(self, job: Job) -> None:
+        """The leader checks these, too, but only after it has stored the jobs before this one."""
+        named: tuple[tuple[str, ResourceKind, Iterable[str], str], ...] = (
+            ("secrets", "secret", job.secrets or (), "meshcron secret set {}"),
+            ("skip", "calendar", job.skip, "meshcron calendar set {} FILE"),
+            ("notify.to", "receiver", (job.notify and job.notify.to) or (), "meshcron notify add {} ADDRESS"),
+        )
+        for field, what, names, hint in named:
+            if names and (missing := sorted(set(names) - {one.name for one in self._service.resources(what)})):
+                raise InvalidRequest(field, f"there is no {what} named {missing[0]!r}", hint.format(missing[0]))
 
     def _stored(self, name: object) -> JobView | None:
         try:
@@ -187,17 +228,25 @@ class JobSet:
     def refuse_circles(self) -> None:
         """Note the jobs that would run after themselves, by way of others."""
         for name, wanted in self._jobs.items():
-            above, known = list(wanted.job.parent_jobs), set[str]()
-            while above:
-                parent = above.pop()
-                if parent == name:
-                    why = "the job would run after itself, by way of others"
-                    error = InvalidRequest("parent_jobs", why, "remove one link of the circle")
-                    self.errors.append(_wrong(wanted.at, {"name": name}, error))
-                    break
-                if parent not in known:
-                    known.add(parent)
-                    above.extend(self._parents(parent))
+            if name in self._ancestors(name):
+                why = "the job would run after itself, by way of others"
+                error = InvalidRequest("parent_jobs", why, "remove one link of the circle")
+                self.errors.append(_wrong(wanted.at, {"name": name}, error))
+
+    def _ancestors(self, name: str) -> set[str]:
+        above, found = list(self._parents(name)), set[str]()
+        while above:
+            if (parent := above.pop()) not in found:
+                found.add(parent)
+                above.extend(self._parents(parent))
+        return found
+
+    def refuse_orphans(self, gone: set[str]) -> None:
+        """Raise InvalidRequest where a job that stays would run after one that is to be deleted."""
+        children = {child for name in gone for child in self._service.job(name).dependents}
+        for child in sorted((children | self._jobs.keys()) - gone):
+            if lost := gone.intersection(self._parents(child)):
+                raise InvalidRequest("prune", f"{child!r} runs after {min(lost)!r}", "change or delete that job first")
 
     def refuse_errors(self) -> None:
         """Raise InvalidRequest for the first error."""
@@ -208,15 +257,16 @@ class JobSet:
     def _parents(self, name: str) -> tuple[str, ...]:
         if name in self._jobs:
             return self._jobs[name].job.parent_jobs
-        view = self._stored(name)
+        view = None if name in self._names else self._stored(name)  # another request brings its new parents
         return view.job.parent_jobs if view else ()
 
     def changed(self) -> list[list[Wanted]]:
         """The jobs that have to be stored, in groups: the parents of each stand in a group before it."""
         left = {one.name: self._jobs[one.name] for one in self.changes if one.action != "same"}
+        above = {name: self._ancestors(name) for name in left}
         groups: list[list[Wanted]] = []
         while left:
-            ready = [one for one in left.values() if not left.keys() & set(one.job.parent_jobs)]
+            ready = [one for name, one in left.items() if above[name].isdisjoint(left)]
             assert ready, "a circle was refused"
             groups.append(ready)
             for one in ready:

@@ -6,6 +6,7 @@ import difflib
 import json
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
 from pathlib import Path
 from typing import Any
 
@@ -25,6 +26,10 @@ SOURCE = "files"
 SENT_BYTES_MAX = 200_000
 SENT_JOBS_MAX = 100
 """How much of a set one request carries: an agent reads it between its heartbeats."""
+
+VALUE_BYTES = 10
+PARENT_BYTES = SENT_BYTES_MAX // SENT_JOBS_MAX
+"""What each value and each parent count besides their text: the API also limits their number."""
 
 ERRORS_MAX = 20
 """As many errors are shown at once."""
@@ -91,9 +96,11 @@ def apply(
     if not (paths := (*files, *more)):
         raise click.UsageError("name a file or a folder, such as -f jobs.yaml")
     known = _named_once(read_jobs(paths))
-    jobs = [known[name] for name in parents_first({name: job.body for name, job in known.items()})]
+    if not source:
+        raise click.UsageError("--source needs a name")
+    gone = _gone(client, list(known.values()), source) if prune else []
+    jobs = _in_order(client, known, set(gone))
     changes = planned(client, jobs, source)
-    gone = _gone(client, jobs, source) if prune else []
     if gone and not jobs and not yes:
         said = f"these files hold no job, and --prune would delete all {len(gone)} of this source"
         raise Failure(f"{said}. If that is right, add --yes", USAGE)
@@ -103,6 +110,7 @@ def apply(
     else:
         show(screen, plan)
     if dry_run:
+        screen.aside(f"nothing was changed. Without --dry-run: {summary(plan)}")
         return
     if gone and not yes and sys.stdin.isatty() and not click.confirm(f"delete {len(gone)} jobs?", err=True):
         raise Failure("nothing was changed", INTERRUPTED)
@@ -123,6 +131,26 @@ def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:
             raise Failure(f"{said}. Remove one", USAGE)
         found[job.body["name"]] = job
     return found
+
+
+def _in_order(client: Client, known: Mapping[str, FileJob], gone: set[str]) -> list[FileJob]:
+    """The jobs, parents first. Raises Failure for a circle or a lost parent: no single request shows all jobs."""
+    parents = {name: _parents(job.body) for name, job in known.items()}
+    if gone or any(parents.values()):
+        parents = {job["name"]: _parents(job) for job in client.get(url_path("export"))} | parents
+    for name, above in parents.items():
+        if name not in gone and above & gone:
+            place = f"{known[name].place('parent_jobs')}: " if name in known else ""
+            said = f"{place}{name} runs after {min(above & gone)}, which --prune would delete"
+            raise Failure(f"{said}. Change or delete {name} first. Nothing was changed", USAGE)
+    try:
+        ordered = TopologicalSorter({name: sorted(above) for name, above in parents.items()}).static_order()
+        return [known[name] for name in ordered if name in known]
+    except CycleError as error:
+        name = next(name for name in error.args[1] if name in known)
+        said = f"{known[name].place('parent_jobs')}: {name}: parent_jobs: the job would run after itself"
+        circle = _short(" -> ".join(error.args[1]))
+        raise Failure(f"{said}. Remove one link of {circle}. Nothing was changed", USAGE) from None
 
 
 def parents_first(bodies: Mapping[str, Job]) -> list[str]:
@@ -148,7 +176,8 @@ def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
     chunk: list[FileJob] = []
     size = 0
     for job in jobs:
-        own = len(json.dumps(job.body, default=str))
+        text = json.dumps(job.body, default=str)
+        own = len(text) + VALUE_BYTES * text.count(",") + PARENT_BYTES * len(_parents(job.body))
         if chunk and (size + own > SENT_BYTES_MAX or len(chunk) == SENT_JOBS_MAX):
             yield chunk
             chunk, size = [], 0
@@ -177,7 +206,7 @@ def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
         return changes
     for error in errors[: ERRORS_MAX - 1] if len(errors) > ERRORS_MAX else errors[:-1]:
         click.echo(error, err=True)
-    more = f"{len(errors) - ERRORS_MAX} more jobs are wrong, too" if len(errors) > ERRORS_MAX else errors[-1]
+    more = f"{len(errors) - ERRORS_MAX + 1} more jobs are wrong, too" if len(errors) > ERRORS_MAX else errors[-1]
     raise Failure(f"{more}. Nothing was changed", USAGE)
 
 
@@ -260,12 +289,11 @@ def edit(client: Client, screen: Screen, name: str) -> None:
     except Refusal as refusal:
         raise with_nearest(client, name, refusal) from None
     [job] = client.get(url_path("export"), {"name": [name]})
-    text = EDIT_HEAD.format(name=name) + yaml_text.write(job)
+    text = first = EDIT_HEAD.format(name=name) + yaml_text.write(job)
     while True:
-        edited = click.edit(text, extension=".yaml")
-        if edited is None or edited == text:
+        text = click.edit(text, extension=".yaml", require_save=False) or first
+        if text == first:
             raise Failure("nothing was changed", INTERRUPTED)
-        text = edited
         try:
             answer = _stored(client, name, text, etag)
         except Failure as failure:

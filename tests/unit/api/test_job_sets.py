@@ -4,11 +4,62 @@ from __future__ import annotations
 
 from typing import Any
 
+import pytest
+
+from meshcron.core.schedule.schedule import crontab_days_matter, explain, parse
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 
 BACKUP: dict[str, Any] = {"name": "backup", "schedule": "0 3 * * *", "command": "x", "timeout": "2h"}
 CHECK: dict[str, Any] = {"name": "check", "command": "y", "parent_jobs": ["backup"]}
+
+EVERY_FIELD: dict[str, Any] = {
+    "name": "full",
+    "displayname": "Größe: 1",
+    "schedule": "0 3 */2 * 1",
+    "timezone": "Asia/Tokyo",
+    "owner": "no",
+    "command": " a\n\tb \r\n",
+    "owner_email": "a@example.org",
+    "run_as_user": "1000",
+    "disabled": True,
+    "notify": {"on": [], "to": ["ops"], "after": 2},
+    "tags": {"z": "1:2", "a": "b"},
+    "metadata": {"<<": "~"},
+    "retries": 2,
+    "retry_delay": "1.5s",
+    "retry_backoff": 1.25,
+    "retry_on": "other",
+    "parent_jobs": ["backup"],
+    "when": "always",
+    "processors": {"log": {"forward": "true"}},
+    "concurrency": "queue",
+    "lock": "007",
+    "on_lost": "rerun",
+    "catch_up": "all",
+    "start_deadline": "1h0m10s",
+    "timeout": "10h",
+    "cwd": "/srv",
+    "env": {"V": "1.10", "A": "", "B": "a,b\n"},
+    "shell": False,
+    "payload": "a\n\n",
+    "success_exit_codes": [3, 0],
+    "nice": 5,
+    "limits": {"memory": "1GiB", "processes": 9},
+    "history": {"runs": 5},
+    "ephemeral": True,
+    "crontab_days": True,
+    "parameters": ["V"],
+    "secrets": {"KEY": "file"},
+    "paused_until": "2090-01-01T00:00:00Z",
+    "blackout": ["Mon-Fri 08:00-18:00"],
+    "skip": ["holidays"],
+    "weeks": 2,
+    "jitter": "5m",
+    "starts_at": "2089-01-01T00:00:00.123456+02:00",
+    "expires_at": "2091-01-01T00:00:00Z",
+    "executor_config": {"mem_limit": "50MB"},
+}
 
 
 def applied(client: Client, *jobs: dict[str, Any], **more: Any) -> dict[str, str]:
@@ -90,3 +141,35 @@ def test_a_viewer_reads_and_changes_nothing(port: int) -> None:
 def test_a_set_that_is_too_large(admin: Client) -> None:
     answer = admin("POST", "/v1/apply", {"jobs": [{"name": f"a{n}"} for n in range(201)]})
     assert (answer.status, answer.json["error"]["field"]) == (413, "jobs")
+
+
+@pytest.mark.parametrize(
+    ("wrong", "field"),
+    [
+        ({"secrets": ["A"]}, "secrets"),
+        ({"skip": "a"}, "skip"),
+        ({"notify": {"to": ["a"]}}, "notify.to"),
+        ({"name": []}, "name"),
+    ],
+)
+def test_a_job_names_what_is_not_there(admin: Client, cluster: FakeCluster, wrong: dict[str, Any], field: str) -> None:
+    answer = admin("POST", "/v1/apply", {"jobs": [BACKUP, CHECK | wrong]})
+    assert (answer.json["error"]["field"], cluster.commands) == (f"jobs.1.{field}", [])
+
+
+def test_what_the_leader_would_refuse_half_way(admin: Client) -> None:
+    """To delete a parent, and to add a job to a paused cluster."""
+    applied(admin, BACKUP, CHECK)
+    changed = CHECK | {"command": "z"}
+    assert admin("POST", "/v1/apply", {"jobs": [changed], "source": "files", "prune": ["backup"]}).status == 400
+    assert admin("POST", "/v1/pause").status == 200
+    assert admin("POST", "/v1/apply", {"jobs": [changed, BACKUP | {"name": "new"}]}).status == 400
+    assert admin("GET", "/v1/export").json == [BACKUP, CHECK]
+
+
+@pytest.mark.parametrize("day", ["*", "*/1", "*/2", "*/31", "1-31", "1-7", "L"])
+@pytest.mark.parametrize("weekday", ["*", "*/2", "*/7", "0-6", "mon", "fri#2"])
+def test_the_words_of_a_schedule_tell_whether_crontab_days_matter(day: str, weekday: str) -> None:
+    """`as_stored` relies on this."""
+    plain, as_cron = (parse(f"0 3 {day} * {weekday}", crontab_days=days) for days in (False, True))
+    assert (explain(plain, 0, 0).words != explain(as_cron, 0, 0).words) == crontab_days_matter(as_cron)

@@ -1,0 +1,93 @@
+"""export and apply, typed at real agents."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from meshcron.api.job_sets import DERIVED
+from meshcron.api.views import definition
+from meshcron.model import Job
+from tests.integration.agent.real_agent import RealAgent, environment, wait_for
+from tests.unit.api.test_job_sets import EVERY_FIELD
+
+pytestmark = pytest.mark.slow
+
+
+def cli(agent: RealAgent, *words: str, given: str = "", code: int = 0) -> str:
+    """The output of a command, or its errors where it is to fail."""
+    command = [sys.executable, "-m", "meshcron", *words]
+    env = environment(MESHCRON_DATA_DIR=str(agent.folder))
+    done = subprocess.run(
+        command, input=given, env=env, capture_output=True, encoding="utf-8", check=False, timeout=300
+    )
+    assert done.returncode == code, done.stderr
+    return done.stderr if code else done.stdout
+
+
+def many(count: int) -> list[dict[str, Any]]:
+    return [{"name": f"j{number:04}", "schedule": "@manually", "command": "true"} for number in range(count)]
+
+
+def add_resources(agent: RealAgent) -> None:
+    cli(agent, "secret", "set", "KEY", given="not a real key")
+    cli(agent, "calendar", "set", "holidays", "-", given="2090-01-01\n")
+    agent.call("POST", "/v1/notify", {"name": "ops", "to": "ops@example.org", "server": "smtp://127.0.0.1:9"})
+
+
+def test_every_field_moves_to_an_empty_cluster(agent: RealAgent, tmp_path: Path) -> None:
+    """The same bytes come back. Until the other cluster has what the jobs name, it takes none of them."""
+    add_resources(agent)
+    plain = {"name": "backup", "schedule": "0 3 * * *", "command": "true", "crontab_days": True}
+    for summary in ("2 created\n", "2 unchanged\n"):
+        assert cli(agent, "apply", "-", given=json.dumps([EVERY_FIELD, plain])).endswith(summary)
+    assert set(agent.call("GET", "/v1/export?name=full")[0]) >= definition(Job(name="", schedule="")).keys() - DERIVED
+    saved = cli(agent, "export")
+    other = RealAgent(tmp_path / "other")
+    other.start()
+    try:
+        assert "Try: meshcron secret set KEY" in cli(other, "apply", "-", given=saved, code=2)
+        assert other.jobs() == []
+        add_resources(other)
+        cli(other, "apply", "-", given=saved)
+        assert cli(other, "export") == saved
+    finally:
+        other.stop()
+
+
+def test_five_thousand_jobs_with_an_interruption(agent: RealAgent, tmp_path: Path) -> None:
+    """A wrong last job stops all. After kill -9 the same command does the rest. --prune spares a job made by hand."""
+    jobs, file = many(5000), tmp_path / "jobs.json"
+    cli(agent, "apply", "-", given=json.dumps([*jobs, {"name": "wrong"}]), code=2)
+    assert agent.jobs() == []
+    file.write_text(json.dumps(jobs))
+    words = [sys.executable, "-m", "meshcron", "apply", str(file), "--data-dir", str(agent.folder)]
+    with subprocess.Popen(words, env=environment(), stdout=subprocess.DEVNULL) as first:
+        wait_for(lambda: agent.client("GET", "/v1/jobs/j0200").status == 200, "the first jobs", 120)
+        first.kill()
+    agent.add("by-hand")
+    assert cli(agent, "apply", str(file)).endswith(" unchanged\n")
+    assert json.loads(cli(agent, "export", "--json"))["jobs"][1:] == jobs
+    told = cli(agent, "apply", "-", "--prune", given=json.dumps(jobs[:1]))
+    assert sorted(told.splitlines()[:-1]) == [f"delete {job['name']}" for job in jobs[1:]]
+    assert agent.jobs() == ["by-hand", "j0000"]
+
+
+def test_parents_in_other_requests(agent: RealAgent) -> None:
+    """A chain is longer than one request. It may turn around; it may not close, or lose its head."""
+    jobs = many(120)
+
+    def chain(order: list[dict[str, Any]]) -> list[dict[str, Any]]:
+        return [job | {"parent_jobs": [order[at - 1]["name"]]} for at, job in enumerate(order)]
+
+    assert "would run after itself" in cli(agent, "apply", "-", given=json.dumps(chain(jobs)), code=2)
+    assert agent.jobs() == []
+    cli(agent, "apply", "-", given=json.dumps([jobs[0], *chain(jobs)[1:]]))
+    turned = chain(jobs[::-1])[1:]
+    assert "j0118 runs after j0119, which" in cli(agent, "apply", "-", "--prune", given=json.dumps(turned), code=2)
+    assert cli(agent, "apply", "-", given=json.dumps([jobs[-1], *turned])).endswith("120 changed\n")
