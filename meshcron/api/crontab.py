@@ -1,11 +1,16 @@
-"""Reads a crontab to the letter as cron does (crontab(5), and the source of Debian's cron 3.0)."""
+"""Reads a crontab as Debian's cron 3.0pl1-162 does, also where crontab(5) is silent."""
 
 from __future__ import annotations
 
 import re
+from datetime import UTC, datetime, timedelta
+from functools import lru_cache
+from itertools import pairwise
 from typing import Literal, NamedTuple
+from zoneinfo import ZoneInfo
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 DAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat", "sun")
@@ -19,6 +24,11 @@ class Range(NamedTuple):
     high: int
     words: tuple[str, ...] = ()
 
+    @property
+    def size(self) -> int:
+        """How many different values the field has: the weekdays 0 and 7 are the same."""
+        return len(set(self.words)) or self.high - self.low + 1
+
 
 FIELDS = (
     Range("minute", 0, 59),
@@ -30,24 +40,29 @@ FIELDS = (
 
 KEYWORDS = frozenset("@reboot @yearly @annually @monthly @weekly @daily @midnight @hourly".split())
 
-_SETTING = re.compile(
-    r"""\s*(?:"(?P<double>[^"]*)"|'(?P<single>[^']*)'|(?P<bare>[^\s='"]+))\s*=\s*(?P<value>.*?)\s*""", re.DOTALL
-)
-_QUOTED = re.compile(r"""(["'])(.*)\1""", re.DOTALL)
-_COMMENTED = re.compile(r"#+\s*((?:@[a-z]+|(?:[-*/,0-9A-Za-z]+\s+){4}[-*/,0-9A-Za-z]+)\s+\S.*)")
-_EVERY = re.compile(r"\*(?:/([0-9]{1,9}))?")
-_SAFE = re.compile(r"[0-9]+(-[0-9]+(/[0-9]+)?)?(,[0-9]+(-[0-9]+(/[0-9]+)?)?)*")
-_PERCENT = re.compile(r"\\%|%")
+COMMAND_BYTES_MAX = 998
+"""The longest command that Debian's cron takes."""
+
+TAKEN_OVER = "# taken over by meshcron: "
+"""`meshcron import crontab --take-over` puts this before a line."""
+
+BYTE_ORDER_MARK = "\ufeff"
+
+_SETTING = re.compile(r"""("[^"=]*"|'[^'=]*'|[^\s='"][^\s=]*)\s*=\s*(.*)""", re.ASCII)
+_VALUE = re.compile(r""""[^"]*"|'[^']*'|[^'"].*""")
+_BLANKS = re.compile(r"[ \t]+")
+_ITEM = re.compile(r"(?:\*|(?P<first>[0-9A-Za-z]*)(?:-(?P<last>[0-9A-Za-z]*))?)(?:/(?P<step>[0-9A-Za-z]*))?")
+_COMMAND = re.compile(r"((?:[^\\%]|\\.?)*+)%?(.*)")
 
 
 class Line(Struct, frozen=True):
     """One line of a crontab that says something."""
 
     number: int
-    kind: Literal["job", "setting", "error", "off"]
-    """off: a job that somebody has commented out."""
+    kind: Literal["job", "setting", "error", "off", "taken", "idle"]
+    """off: a job that somebody has commented out. taken: meshcron did that. idle: cron takes it and starts nothing."""
     why: str = ""
-    """What is wrong with an error."""
+    """What is wrong with an error or an idle line."""
     schedule: str = ""
     """In five fields that mean the same to meshcron, or a keyword such as @daily."""
     user: str = ""
@@ -63,75 +78,135 @@ class _Wrong(Exception):
     """A line that cron does not take."""
 
 
-def read(text: str, *, system: bool) -> list[Line]:
+class _Idle(Exception):
+    """A line that cron takes, and that never starts anything."""
+
+
+class Field(NamedTuple):
+    """One of the five fields, as cron has read it."""
+
+    values: set[int]
+    text: str
+    """A spelling that meshcron reads the same way. It begins with `*` if the original does."""
+
+
+def read(text: str, *, system: bool, debian: bool = True) -> list[Line]:
     """The lines of a crontab. `system`: as /etc/crontab, where a user stands before each command."""
     env: dict[str, str] = {}
     lines: list[Line] = []
-    for number, raw in enumerate(text.split("\n"), 1):
+    for number, raw in enumerate(text.removeprefix(BYTE_ORDER_MARK).split("\n"), 1):
         line = raw.strip(" \t\r")
-        if line.startswith("#"):
-            if found := _COMMENTED.fullmatch(line):
-                lines.append(_job(number, found[1], env, system=system, kind="off"))
+        if "\r" in line:
+            lines.append(Line(number, "error", "a carriage return stands in the line: save the file with LF line ends"))
+        elif line.startswith("#"):
+            job = _job(number, line.removeprefix(TAKEN_OVER).lstrip("# \t"), env, system=system, debian=debian)
+            if job.kind == "job":
+                lines.append(replace(job, kind="taken" if line.startswith(TAKEN_OVER) else "off"))
         elif setting := _SETTING.fullmatch(line):
-            name = setting["double"] or setting["single"] or setting["bare"] or ""
-            quoted = _QUOTED.fullmatch(setting["value"])
-            env = env | {name: quoted[2] if quoted else setting["value"]}
-            lines.append(Line(number, "setting"))
+            name, value = _unquoted(setting[1]), setting[2]
+            if _VALUE.fullmatch(value) or not (value or debian):
+                env = env | {name: _unquoted(_unquoted(value).rstrip(" \t"))}  # cron takes off two pairs of quotes
+                lines.append(Line(number, "setting"))
+            else:
+                why = "must end with its closing quote" if value else f'is missing: write {name}=""'
+                lines.append(Line(number, "error", f"the value of {name} {why}"))
         elif line:
-            lines.append(_job(number, line, env, system=system, kind="job"))
-    return [line for line in lines if line.kind != "off" or not line.why]
+            lines.append(_job(number, line, env, system=system, debian=debian))
+    return lines
 
 
-def _job(number: int, line: str, env: dict[str, str], *, system: bool, kind: Literal["job", "off"]) -> Line:
+def _unquoted(text: str) -> str:
+    return text[1:-1] if len(text) > 1 and text[0] == text[-1] and text[0] in "'\"" else text
+
+
+def _job(number: int, line: str, env: dict[str, str], *, system: bool, debian: bool) -> Line:
     try:
-        schedule, user, command = _parts(line, system=system)
-    except _Wrong as error:
-        return Line(number, "error" if kind == "job" else kind, why=str(error))
-    command, stdin = _split(command)
-    return Line(number, kind, schedule=schedule, user=user, command=command, stdin=stdin, env=env)
+        schedule, user, rest = _parts(line, system=system, debian=debian)
+    except (_Wrong, _Idle) as error:
+        return Line(number, "error" if isinstance(error, _Wrong) else "idle", str(error))
+    command, stdin = _split(rest)
+    if not command:
+        return Line(number, "idle", "the line has no command")
+    return Line(number, "job", "", schedule, user, command, stdin, env)
 
 
-def _parts(line: str, *, system: bool) -> tuple[str, str, str]:
-    """The schedule, the user and the command of a line."""
-    schedule, rest = _schedule(line)
-    user, command = "", rest
-    if system:
-        user, command = (*rest.split(None, 1), "", "")[:2]
-    if not command.strip():
-        raise _Wrong("there is no command" + (" behind the user" if system else ""))
-    return schedule, user, command.strip(" \t")
+def _parts(line: str, *, system: bool, debian: bool) -> tuple[str, str, str]:
+    """The schedule, the user and the rest of a line."""
+    count = 1 if line.startswith("@") else len(FIELDS)
+    words = _BLANKS.split(line, count + system)
+    rest = "".join(words[count + system :])
+    if len(words) < count:
+        raise _Wrong("a job needs five fields: minute, hour, day, month, weekday")
+    if system and not rest:
+        raise _Wrong("a system crontab needs a user and a command behind the schedule")
+    if rest.startswith("*") and not system:
+        raise _Wrong("the command begins with *: a schedule has only five fields")
+    if debian and len(rest.encode(errors="replace")) > COMMAND_BYTES_MAX:
+        raise _Wrong(f"the command is longer than {COMMAND_BYTES_MAX} bytes: put it into a script")
+    return _schedule(words[:count]), words[count] if system else "", rest
 
 
-def _schedule(line: str) -> tuple[str, str]:
-    """The schedule at the beginning of a line, and the rest."""
-    if line.startswith("@"):
-        word, *rest = line.split(None, 1)
-        if word.lower() not in KEYWORDS:
-            raise _Wrong(f"{word} is not a schedule")
-        return word.lower(), rest[0] if rest else ""
-    words = line.split(None, len(FIELDS))
-    if len(words) < len(FIELDS):
-        raise _Wrong("there are fewer than five fields")
-    fields = [field_text(word, each) for word, each in zip(words, FIELDS, strict=False)]
-    return " ".join(fields), words[len(FIELDS)] if len(words) > len(FIELDS) else ""
+def _schedule(words: list[str]) -> str:
+    """A schedule that has the same ticks in meshcron, with `crontab_days`."""
+    if words[0].startswith("@"):
+        if words[0] not in KEYWORDS:
+            raise _Wrong(f"{words[0]} is not a schedule: use one of {', '.join(sorted(KEYWORDS))}")
+        return words[0]
+    found = list(map(read_field, words, FIELDS))
+    minute, hour, day, month, weekday = (each.text for each in found)
+    if "*" not in minute + hour:  # a fixed time when the clocks change; to meshcron it is one only without steps
+        minute, hour = (_written(each.values) if "/" in each.text else each.text for each in found[:2])
+    if "*" not in day + weekday and (day or weekday):  # either day field is enough, so an empty one says nothing
+        day, weekday = day or "*", weekday or "*"
+    if not all(texts := (minute, hour, day, month, weekday)):
+        raise _Idle(f"cron never runs this line: the range {words[texts.index('')]} runs backward")
+    return " ".join(texts)
 
 
-def field_text(text: str, field: Range) -> str:
-    """A field as meshcron reads it the same way: as it stands, or written out where the two would differ."""
-    values = field_values(text, field)
-    top = 6 if field.words is DAYS else field.high
-    if every := _EVERY.fullmatch(text):
-        if int(every[1] or 1) <= field.high:
-            return text
-    elif _SAFE.fullmatch(text) and all(int(number) <= top for number in re.findall("[0-9]+", text)):
-        return text
-    return "*" if len(values) == top - field.low + 1 else _written(sorted(values))
+def read_field(text: str, field: Range) -> Field:
+    """Read a field. Raises an error where cron refuses it."""
+    values: set[int] = set()
+    spelt: list[str] = []
+    for word in text.split(","):
+        item = _ITEM.match(word)
+        assert item is not None  # nothing matches, too
+        numbers = _range(item, field)
+        own = {number % 7 if field.words is DAYS else number for number in numbers}
+        values |= own
+        if word.startswith("*") and text.startswith("*"):
+            spelt.append(item[0] if numbers.step <= field.size else f"*/{field.size}")
+        elif own:
+            spelt.append(_written(own) if word.startswith("*") or numbers.step > field.size else item[0])
+        if item[0] != word:
+            break  # cron passes over the rest of the field, such as the #2 of fri#2
+    return Field(values, ",".join(spelt))
 
 
-def _written(values: list[int]) -> str:
-    """`1-5,7` for numbers in order."""
+def _range(item: re.Match[str], field: Range) -> range:
+    """The numbers of one item of a list. A range that runs backward has none."""
+    wrong = f"{item.string!r} cannot be the {field.name}"
+
+    def number(word: str, of: Range) -> int:
+        if word.lower() in of.words:
+            return of.low + of.words.index(word.lower())
+        if not re.fullmatch("[0-9]{1,9}", word) or not of.low <= int(word) <= of.high:
+            names = f" or {of.words[0]}-{of.words[of.size - 1]}" if of.words else ""
+            raise _Wrong(f"{wrong}: use " + (f"{of.low}-{of.high}{names}" if of is field else "a step of 1 or more"))
+        return int(word)
+
+    first, last = field.low, field.high
+    if item["first"] is not None:
+        first = number(item["first"], field)
+        last = first if item["last"] is None else number(item["last"], field)
+        if item["last"] is None and item["step"] is not None:
+            raise _Wrong(f"{wrong}: a step needs a range, such as {first}-{field.high}/{item['step']}")
+    return range(first, last + 1, 1 if item["step"] is None else number(item["step"], Range("step", 1, 10**9)))
+
+
+def _written(values: set[int]) -> str:
+    """Numbers as `1-5,7`."""
     runs: list[list[int]] = []
-    for value in values:
+    for value in sorted(values):
         if runs and value == runs[-1][-1] + 1:
             runs[-1].append(value)
         else:
@@ -139,66 +214,52 @@ def _written(values: list[int]) -> str:
     return ",".join(f"{run[0]}-{run[-1]}" if len(run) > 2 else ",".join(map(str, run)) for run in runs)
 
 
-def field_values(text: str, field: Range) -> set[int]:
-    """The numbers that a field stands for. Raises an error where cron refuses it."""
-    values: set[int] = set()
-    at = 0
-    while True:
-        found, at = _range(text, at, field)
-        values |= found
-        if at >= len(text) or text[at] != ",":
-            break  # cron passes over what else stands in the field, such as the /10 of 5/10
-        at += 1
-    return {value % 7 for value in values} if field.words is DAYS else values
-
-
-def _range(text: str, at: int, field: Range) -> tuple[set[int], int]:
-    if text[at : at + 1] == "*":
-        first, last, at = field.low, field.high, at + 1
-    else:
-        first, at = _number(text, at, field)
-        if text[at : at + 1] != "-":
-            return {first}, at
-        last, at = _number(text, at + 1, field)
-        if first > last:
-            raise _Wrong(f"{text!r} cannot be the {field.name}: the range runs backward")
-    step = 1
-    if text[at : at + 1] == "/":
-        step, at = _number(text, at + 1, Range(field.name, 1, 10**9))
-    return set(range(first, last + 1, step)), at
-
-
-def _number(text: str, at: int, field: Range) -> tuple[int, int]:
-    """A number, or a word of three letters."""
-    found = re.compile("[0-9A-Za-z]*").match(text, at)
-    assert found is not None  # nothing matches, too
-    word = found[0].lower()
-    if word in field.words:
-        return field.low + field.words.index(word), found.end()
-    if not word.isdigit() or not field.low <= int(word) <= field.high:
-        raise _Wrong(f"{text!r} cannot be the {field.name}")
-    return int(word), found.end()
-
-
 def _split(text: str) -> tuple[str, str]:
-    r"""A command, and what it gets as input: a % begins the input, then a line; \% is a plain %."""
-    parts = [""]
-    at = 0
-    for found in _PERCENT.finditer(text):
-        parts[-1] += text[at : found.start()]
-        at = found.end()
-        if found[0] == "%":
-            parts.append("")
-        else:
-            parts[-1] += "%"
-    parts[-1] += text[at:]
-    stdin = "\n".join(parts[1:])
-    return parts[0].rstrip(), stdin if not stdin or stdin.endswith("\n") else f"{stdin}\n"
+    r"""A command and its input. The first % begins the input, each other % a new line. \% is a plain %. In the command,
+    \\ is one backslash."""
+    found = _COMMAND.fullmatch(text)
+    assert found is not None  # every line matches
+    stdin = re.sub(r"(?<!\\)%", "\n", found[2]).replace(r"\%", "%")
+    return re.sub(r"\\([\\%])", r"\1", found[1]).rstrip(" \t"), stdin and stdin.removesuffix("\n") + "\n"
 
 
 def ignored_because(text: str, lines: list[Line]) -> str:
     """Why Debian's cron ignores a whole crontab; "" = it does not."""
-    if text and not text.endswith("\n"):
+    *whole, last = (line.lstrip(" \t") for line in text.split("\n"))
+    if text.startswith(BYTE_ORDER_MARK):
+        return "it begins with a byte order mark"
+    if last and not last.startswith("#"):
         return "its last line has no line end"
+    if "\r" in whole:
+        return "an empty line has a Windows line end"
     wrong = next((line for line in lines if line.kind == "error"), None)
     return f"line {wrong.number} is wrong" if wrong else ""
+
+
+def clock_change_differs(schedule: str, zone: str, year: int) -> str:
+    """How the runs of a schedule from `read` differ from cron's when the clocks change; "" = they do not."""
+    if schedule.startswith("@") or not (skipped := _skipped_minutes(zone or "UTC", year)):
+        return ""
+    minute, hour = map(read_field, schedule.split()[:2], FIELDS)
+    due = {60 * each + other for each in hour.values for other in minute.values}
+    if "*" not in minute.text + hour.text:
+        if len(due & skipped) > 1:
+            return "when the clocks go forward, cron makes up for each skipped time; meshcron runs the job once"
+    elif not re.search(r"\*(?!/60)", minute.text) and not re.search(r"\*(?!/24)", hour.text):
+        return "cron may skip or repeat this time when the clocks change; meshcron runs the job once"
+    return ""
+
+
+@lru_cache(maxsize=64)
+def _skipped_minutes(zone: str, year: int) -> frozenset[int]:
+    """The minutes of the day that the clocks of a zone skip in a year, and the first minute behind them."""
+    step = timedelta(minutes=30)  # clocks change on the half hour at most
+    start, info = datetime(year, 1, 1, tzinfo=UTC), ZoneInfo(zone)
+    found: set[int] = set()
+    for day in (start + timedelta(days=count) for count in range(366)):
+        if day.astimezone(info).utcoffset() == (day + timedelta(days=1)).astimezone(info).utcoffset():
+            continue
+        for before, after in pairwise((day + step * count).astimezone(info) for count in range(49)):
+            if (gap := (after - before - step) // timedelta(minutes=1)) > 0:  # the difference of two clock readings
+                found |= {(60 * after.hour + after.minute - back) % (24 * 60) for back in range(gap + 1)}
+    return frozenset(found)

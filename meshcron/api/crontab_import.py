@@ -2,21 +2,24 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 import shlex
-from collections.abc import Callable
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC, datetime
 from typing import ClassVar, NamedTuple
 
 from meshcron.api import crontab, fields, forms
 from meshcron.api.bodies import JsonObject
+from meshcron.api.context import Context
 from meshcron.api.crontab import Line
 from meshcron.api.handler import Handler
 from meshcron.api.job_writes import NO_JOB
 from meshcron.api.marks import with_source
-from meshcron.api.views import Shown
 from meshcron.commands import PutJob
 from meshcron.errors import InvalidRequest
-from meshcron.model import Job
+from meshcron.model import SECOND_US, Job
 
 SOURCE = "crontab"
 """The source that imported jobs remember."""
@@ -26,12 +29,13 @@ HOST = "meshcron.host"
 
 LINES_MAX = 5000
 
-NAME_LETTERS = 40
+NAME_BYTES = 40
+"""How much of the program's name, and of the agent's, goes into the name of a job."""
 
-SYSTEM_SCRIPTS = re.compile(r"\brun-parts\b|/usr/sbin/anacron\b|\be2scrub")
+SYSTEM_SCRIPTS = re.compile(r"\brun-parts\s+(?:-\S+\s+)*/etc/cron\.|/usr/sbin/anacron\b|\be2scrub")
 """Jobs of the system itself, in the crontabs that Debian brings."""
 
-OBEYED = frozenset({"SHELL", "MAILTO", "CRON_TZ", "LOGNAME", "USER", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
+OBEYED = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
 """Settings that become something else than a variable of the job."""
 
 _UNUSABLE = re.compile(r"[^\w-]+")
@@ -53,7 +57,7 @@ class Origin(NamedTuple):
     debian: bool
     """Whether Debian's cron reads it. Others obey CRON_TZ, and only leave out a line that is wrong."""
     own_user: str
-    """The user that the agent runs as."""
+    """The user that the agent runs as; "" = the cluster has no such agent."""
     run_as: tuple[str, ...]
     """Other users that jobs may run as there."""
 
@@ -63,30 +67,143 @@ class Planned(NamedTuple):
 
     number: int
     kind: str
-    """job, same (it is there), setting, off (commented out), left (a job of the system) or error."""
+    """job, same (it is there), setting, off (commented out), left (to cron) or error."""
     body: JsonObject
     remarks: tuple[str, ...]
+    job: Job | None = None
+    """The job to store."""
+    words: str = ""
 
 
-def planned(text: str, origin: Origin, stored: Callable[[str], Job | None]) -> list[Planned]:
-    """What becomes of each line. `stored` finds the job of a name."""
-    lines = crontab.read(text, system=not origin.user)
-    ignored = crontab.ignored_because(text, lines) if origin.debian else ""
-    taken: set[str] = set()
-    found: list[Planned] = []
-    for line in lines:
-        if line.kind != "job":
-            remark = line.why
-            found.append(Planned(line.number, line.kind, {}, (remark,) if remark else ()))
-        elif not origin.user and SYSTEM_SCRIPTS.search(line.command):
-            found.append(Planned(line.number, "left", {}, ("a job of the system itself: leave it to cron",)))
-        else:
-            body, remarks = _job(line, origin)
-            body["name"], is_there = _free_name(line, origin, body, taken, stored)
-            if ignored:
-                remarks.insert(0, f"it does not run today: cron ignores this file, because {ignored}")
-            found.append(Planned(line.number, "same" if is_there else "job", body, tuple(remarks)))
-    return found
+class ImportPlan:
+    """What becomes of one crontab. The API and the page share this."""
+
+    def __init__(self, context: Context, body: JsonObject) -> None:
+        """`body`: as `POST /v1/import` takes it. Raises InvalidRequest."""
+        text = body.get("crontab")
+        if not isinstance(text, str):
+            raise InvalidRequest("crontab", "is missing", "the text of the crontab")
+        if text.count("\n") > LINES_MAX:
+            raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "send it in pieces")
+        self._context = context
+        self._text = text.encode(errors="replace").decode()
+        self._origin = _origin(context, body)
+        self._ignored = fields.line()(body.get("ignored") or "", "ignored")
+        self._take_over = fields.flag(body.get("take_over") or False, "take_over")
+        taken = body.get("taken") or []
+        if not isinstance(taken, list):
+            raise InvalidRequest("taken", "must be an array", '["backup-db1"]')
+        self._taken = {fields.name(name, "taken") for name in taken}
+        self._stored: dict[tuple[str, str], list[Job]] = {}
+        for job in (facts.job for facts in context.service.all_job_facts()):
+            if (job.tags or {}).get(HOST) == self._origin.agent:
+                self._stored.setdefault((job.schedule, job.command), []).append(job)
+
+    async def lines(self) -> list[Planned]:
+        """What becomes of each line."""
+        lines = crontab.read(self._text, system=not self._origin.user, debian=self._origin.debian)
+        ignored = self._ignored or (self._origin.debian and crontab.ignored_because(self._text, lines))
+        of_file = []
+        if ignored:
+            of_file.append(f"does not run today, but will in meshcron: cron ignores this file, because {ignored}")
+        elif "\r\n" in self._text:
+            of_file.append("cron takes a Windows line end for a part of the command; meshcron drops it")
+        found: list[Planned] = []
+        for line in lines:
+            try:
+                found.append(self._line(line, of_file))
+            except InvalidRequest as error:  # such as a job for 31 February, which cron takes and never runs
+                found.append(Planned(line.number, "error", {}, (f"meshcron does not take this job: {error}",)))
+            await asyncio.sleep(0)
+        return found
+
+    async def store(self, lines: Iterable[Planned], actor: str) -> None:
+        """Store the new jobs, disabled."""
+        for each in lines:
+            if each.job:
+                await self._context.service.put_job(PutJob(job=each.job, if_revision=NO_JOB, actor=actor))
+
+    def _line(self, line: Line, of_file: list[str]) -> Planned:
+        origin, service = self._origin, self._context.service
+        if line.kind not in {"job", "taken"}:
+            why = "commented out: remove the # to import it" if line.kind == "off" else line.why
+            return Planned(line.number, "left" if line.kind == "idle" else line.kind, {}, (why,) if why else ())
+        if not origin.user and SYSTEM_SCRIPTS.search(line.command):
+            return Planned(line.number, "left", {}, ("a job of the system itself: leave it to cron",))
+        body, remarks = _job(line, origin)
+        if origin.user and re.match(r"(root|www-data|nobody)\s", line.command):
+            remarks.append("the command begins with a user: for a system crontab say --system, or name no user")
+        same = self._same(body)
+        if line.kind == "taken":
+            self._taken |= {same.name} if same else set()
+            off = f", but the job is disabled. Try: meshcron enable {same.name}" if same and same.disabled else ""
+            return Planned(line.number, "off", {}, (f"meshcron has taken it over{off}",))
+        hindrance = _hindrance(origin.user or line.user, origin)
+        if hindrance and self._take_over:
+            return Planned(line.number, "left", {}, (f"stays with cron: {hindrance}",))
+        body["name"] = same.name if same else self._free_name(line.command)
+        job = with_source(forms.job_form(body), SOURCE)
+        service.check_job(PutJob(job=job))
+        self._taken.add(job.name)
+        if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
+            remarks.append(f"the stored job has the time zone {same.timezone or 'UTC'}, not {job.timezone or 'UTC'}")
+        year = datetime.fromtimestamp(self._context.wall_clock_us() // SECOND_US, UTC).year
+        said = filter(
+            None, (*of_file, hindrance, *remarks, crontab.clock_change_differs(job.schedule, job.timezone, year))
+        )
+        words = self._context.board.ahead(job, 0).words
+        return Planned(line.number, "same" if same else "job", body, tuple(said), None if same else job, words)
+
+    def _same(self, body: JsonObject) -> Job | None:
+        """The stored job that was made of this line, under any name. Somebody may have edited its other settings."""
+        wanted = forms.job_form(body | {"name": SOURCE})
+        for job in self._stored.get((wanted.schedule, wanted.command), ()):
+            alike = (job.run_as_user, job.payload) == (wanted.run_as_user, wanted.payload)
+            if alike and job.name not in self._taken and (wanted.env or {}).items() <= (job.env or {}).items():
+                return job
+        return None
+
+    def _free_name(self, command: str) -> str:
+        """A name made of the program and the machine."""
+        text = command
+        while skipped := _BEFORE_PROGRAM.match(text):
+            text = text[skipped.end() :]
+        program = re.split(r"[\s;|&<>]", text or command)[0].rpartition("/")[2].partition(".")[0]
+        parts = (_UNUSABLE.sub("-", part).strip("-") or "job" for part in (program, self._origin.agent))
+        name = plain = "-".join(part.encode()[:NAME_BYTES].decode(errors="ignore") for part in parts)
+        number = 1
+        while name in self._taken or self._context.service.job_facts(name):
+            number += 1
+            name = f"{plain}-{number}"
+        return name
+
+
+def _origin(context: Context, body: JsonObject) -> Origin:
+    agent = fields.line()(body.get("agent") or context.settings.agent, "agent")
+    zone = fields.timezone(body.get("timezone") or "", "timezone")
+    context.service.explain("@daily", zone, count=0)  # refuses an unknown zone once, and not for each line
+    facts = next((one.facts for one in context.service.members() if one.name == agent), None)
+    return Origin(
+        agent=agent,
+        user=fields.account(body.get("user") or "", "user"),
+        timezone=zone,
+        debian=fields.choice("debian", "cronie")(body.get("cron") or "debian", "cron") == "debian",
+        own_user="" if facts is None else facts.get("meshcron.user", "root"),
+        run_as=tuple((facts or {}).get("meshcron.run_as", "").split(",")),
+    )
+
+
+def _hindrance(user: str, origin: Origin) -> str:
+    """Why meshcron cannot run a job of this user there; "" = it can."""
+    if not origin.own_user:
+        return f"the cluster has no agent named {origin.agent}"
+    if user == origin.own_user:
+        return ""
+    if origin.own_user != "root":
+        return f"the job runs as {user}, so the agent {origin.agent} must run as root"
+    if user in origin.run_as:
+        return ""
+    return f'the job runs as {user}, so the configuration of {origin.agent} needs run_as = ["{user}"]'
 
 
 def _job(line: Line, origin: Origin) -> tuple[JsonObject, list[str]]:
@@ -99,59 +216,38 @@ def _job(line: Line, origin: Origin) -> tuple[JsonObject, list[str]]:
         "timezone": origin.timezone,
         "tags": {HOST: origin.agent},
         "disabled": True,
+        "crontab_days": not line.schedule.startswith("@"),
     }
-    if not line.schedule.startswith("@"):
-        body["crontab_days"] = True
     if zone := line.env.get("CRON_TZ"):
         if origin.debian:
             remarks.append(f"Debian's cron does not obey CRON_TZ={zone}: the job keeps the time zone of the machine")
         else:
             body["timezone"] = zone
-    shell = line.env.get("SHELL", "/bin/sh")
+    if "TZ" in env:
+        remarks.append("TZ counts for the command and not for the schedule, as in cron")
+    if "RANDOM_DELAY" in line.env and not origin.debian:
+        remarks.append("the job starts without RANDOM_DELAY. Try: meshcron set NAME --jitter 10m")
+    if env.get("HOME"):
+        body["cwd"] = env["HOME"]
+    shell = env.pop("SHELL", "/bin/sh")
     if shell != "/bin/sh":
+        env["SHELL"] = shell
         body |= {"command": f"{shlex.quote(shell)} -c {shlex.quote(line.command)}", "shell": False}
     if line.stdin:
         body["payload"] = line.stdin
+        remarks.append(r"the command ends at %, as in cron, and the rest is its input; \% is a percent sign")
     if env:
         body["env"] = env
     if any("$" in value for value in env.values()):
         remarks.append("cron does not replace $NAME in a setting, and neither does meshcron")
     user = origin.user or line.user
-    if user != origin.own_user:
+    if user != (origin.own_user or "root"):
         body["run_as_user"] = user
-    if user not in (origin.own_user, *origin.run_as):
-        remarks.append(f'runs as {user}: the configuration of {origin.agent} needs run_as = ["{user}"]')
     if mail := line.env.get("MAILTO"):
-        if all("@" in address for address in mail.split(",")):  # else it is a user of the machine, such as root
-            body["owner_email"] = mail
+        with suppress(InvalidRequest):  # a user of the machine, such as root
+            body["owner_email"] = fields.email(mail, "MAILTO")
         remarks.append(f"cron mails its output to {mail}: see meshcron notify")
     return body, remarks
-
-
-def _free_name(
-    line: Line, origin: Origin, body: JsonObject, taken: set[str], stored: Callable[[str], Job | None]
-) -> tuple[str, bool]:
-    """A name made of the program and the machine, and whether this very job is there already."""
-    text = line.command
-    while skipped := _BEFORE_PROGRAM.match(text):
-        text = text[skipped.end() :]
-    words = text.split() or line.command.split()
-    program = _UNUSABLE.sub("-", re.split(r"[;|&<>]", words[0])[0].rpartition("/")[2].partition(".")[0])
-    host = _UNUSABLE.sub("-", origin.agent)
-    plain = f"{program.strip('-')[:NAME_LETTERS] or 'job'}-{host[:NAME_LETTERS]}"
-    number = 1
-    while True:
-        name = plain if number == 1 else f"{plain}-{number}"
-        there = stored(name)
-        if name not in taken and (there is None or _is_same(there, body)):
-            taken.add(name)
-            return name, there is not None
-        number += 1
-
-
-def _is_same(stored: Job, body: JsonObject) -> bool:
-    """Whether a stored job was made of this line; somebody may have edited its other settings."""
-    return (stored.command, stored.schedule) == (body["command"], body["schedule"])
 
 
 class Import(Handler):
@@ -161,46 +257,12 @@ class Import(Handler):
 
     async def post(self) -> None:
         """Answers with what becomes of each line. With `dry_run` nothing is stored; else the new jobs are, disabled."""
-        body = self.body()
-        text = body.get("crontab")
-        if not isinstance(text, str):
-            raise InvalidRequest("crontab", "is missing", "the text of the crontab")
-        if text.count("\n") > LINES_MAX:
-            raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "send it in pieces")
-        agent = fields.line()(body.get("agent") or self.context.settings.agent, "agent")
-        facts = next((one.facts for one in self.context.service.members() if one.name == agent), {})
-        origin = Origin(
-            agent=agent,
-            user=fields.account(body.get("user") or "", "user"),
-            timezone=fields.timezone(body.get("timezone") or "", "timezone"),
-            debian=fields.choice("debian", "cronie")(body.get("cron") or "debian", "cron") == "debian",
-            own_user=facts.get("meshcron.user", "root"),
-            run_as=tuple(facts.get("meshcron.run_as", "").split(",")),
-        )
-        plan: list[Planned] = []
-        jobs: dict[int, Job] = {}
-        for each in planned(text, origin, self._stored):
-            try:
-                if each.kind == "job":
-                    jobs[each.number] = self._made(each.body)
-                plan.append(each)
-            except InvalidRequest as error:  # such as a job for 31 February, which cron takes and never runs
-                plan.append(Planned(each.number, "error", {}, (f"meshcron does not take this job: {error}",)))
+        plan = ImportPlan(self.context, self.body())
+        lines = await plan.lines()
         if not self.query.flag("dry_run"):
-            for job in jobs.values():
-                await self.context.service.put_job(PutJob(job=job, if_revision=NO_JOB, actor=self.actor))
-        self.show({"lines": [self._shown(each, jobs.get(each.number)) for each in plan]})
-
-    def _made(self, body: JsonObject) -> Job:
-        """The job of a line. Raises InvalidRequest."""
-        job = with_source(forms.job_form(body), SOURCE)
-        self.context.service.check_job(PutJob(job=job))
-        return job
-
-    def _stored(self, name: str) -> Job | None:
-        facts = self.context.service.job_facts(name)
-        return facts.job if facts else None
-
-    def _shown(self, each: Planned, job: Job | None) -> Shown:
-        words = self.context.board.ahead(job, 0).words if job else ""
-        return {"line": each.number, "kind": each.kind, "job": each.body, "words": words, "remarks": each.remarks}
+            await plan.store(lines, self.actor)
+        shown = [
+            {"line": each.number, "kind": each.kind, "job": each.body, "words": each.words, "remarks": each.remarks}
+            for each in lines
+        ]
+        self.show({"lines": shown})

@@ -7,16 +7,18 @@ import json
 import shlex
 import urllib.request
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import click
+from msgspec.structs import replace
 
 from meshcron.cli.apply import parents_first, planned, show, store, summary
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.crontabs import Crontab, file_text, on_all_machines, on_this_machine, write_back
-from meshcron.cli.failures import NO_AGENT, USAGE, Failure
-from meshcron.cli.job_files import FileJob
+from meshcron.cli.crontabs import Crontab, is_crons, on_all_machines, on_this_machine, warn, write_back
+from meshcron.cli.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, USAGE, Failure
+from meshcron.cli.job_files import FileJob, decoded
 from meshcron.cli.jobs import UNDO_MAX
 from meshcron.cli.options import prints, talks
 from meshcron.cli.screen import Screen
@@ -32,6 +34,10 @@ KINDS = {
     "error": "wrong",
 }
 """The word for each kind of line in the plan. Settings are not listed."""
+
+UNLIKE_CRON = """\
+Unlike cron, meshcron makes up for a time that a machine missed while it was off.
+Without a PATH in the crontab, it looks in /usr/local before /usr/bin and /bin."""
 
 DKRON = "dkron"
 """The source that jobs of Dkron remember."""
@@ -84,41 +90,70 @@ def crontab(
     """
     if all_agents and (take_over or file or user or system or agent or tz):
         raise Failure("--all-agents stands alone. To take over a crontab, say --take-over on its machine", USAGE)
+    if user and system:
+        raise Failure("a system crontab names its users itself. Say --user or --system", USAGE)
+    if take_over and file == "-":
+        raise Failure("--take-over changes the crontab. Name its file, or say --user or --system", USAGE)
     name = agent or client.get(url_path(""))["agent"]["name"]
     found = (
         on_all_machines(client) if all_agents else on_this_machine(file, user, system=system, agent=name, zone=tz or "")
     )
-    plans = [_import(client, each, dry_run=True) for each in found]
+    plans = _import(client, found, dry_run=True, take_over=take_over)
     if screen.as_json:
-        screen.data([{"file": each.place, "lines": plan} for each, plan in zip(found, plans, strict=True)])
+        screen.data(
+            [{"file": each.place, "agent": each.agent, "lines": plan} for each, plan in zip(found, plans, strict=True)]
+        )
     else:
         _show(screen, found, plans)
     new = sum(line["kind"] == "job" for plan in plans for line in plan)
     known = sum(line["kind"] == "same" for plan in plans for line in plan)
     if dry_run or not (new or (known and take_over)):
         return
-    question = "let meshcron run these jobs, and comment them out in the crontab?" if take_over else ""
-    if not yes and not click.confirm(question or "add the new jobs, disabled?", default=True, err=True):
-        return
-    for each in found:
-        plan = _import(client, each, dry_run=False)
-        if take_over:
-            _take_over(client, each, plan)
-    if not take_over:
-        screen.aside("cron still runs them. To let meshcron do it, say the same command with --take-over")
+    if not yes:
+        _ask(
+            "let meshcron run these jobs, and comment them out in the crontab?"
+            if take_over
+            else "add the new jobs, disabled?"
+        )
+    plans = _import(client, found, dry_run=False, take_over=take_over)
+    if take_over:
+        count = sum(_take_over(client, each, plan) for each, plan in zip(found, plans, strict=True))
+        screen.aside(f"{count} taken over: enabled in meshcron, and commented out in the crontab")
+    else:
+        how = (
+            "--take-over on each machine, with --system or --user"
+            if all_agents
+            else "the same command with --take-over"
+        )
+        screen.aside(f"{new} added, disabled: cron still runs them. To let meshcron do it, say {how}")
 
 
-def _import(client: Client, one: Crontab, *, dry_run: bool) -> list[dict[str, Any]]:
-    body = {key: getattr(one, key) for key in ("user", "agent", "timezone", "cron")} | {"crontab": one.text}
-    answer = client.call("POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None)
-    lines: list[dict[str, Any]] = answer.value["lines"]
-    return lines
+def _ask(question: str) -> None:
+    """Raises Failure unless somebody agrees."""
+    with suppress(click.Abort):
+        if click.confirm(question, default=True, err=True):
+            return
+    raise Failure("nothing was changed. To go on without a question, add --yes", INTERRUPTED)
+
+
+def _import(client: Client, found: Sequence[Crontab], *, dry_run: bool, take_over: bool) -> list[list[dict[str, Any]]]:
+    """The plan of each crontab. No two lines get the same job."""
+    plans: list[list[dict[str, Any]]] = []
+    for one in found:
+        body = {key: getattr(one, key) for key in ("user", "agent", "timezone", "cron", "ignored")}
+        taken = [line["job"]["name"] for plan in plans for line in plan if line["job"]]
+        body |= {"crontab": one.text.encode(errors="replace").decode(), "taken": taken, "take_over": take_over}
+        answer = client.call("POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None)
+        plans.append(answer.value["lines"])
+    return plans
 
 
 def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dict[str, Any]]]) -> None:
     for one, plan in zip(found, plans, strict=True):
         listed = [line for line in plan if line["kind"] in KINDS]
-        screen.line(f"{one.place} on {one.agent}:" + ("" if listed else " no jobs"))
+        screen.line(
+            f"{one.place} on {one.agent} ({one.user or 'system'}, {one.timezone}):" + ("" if listed else " no jobs")
+        )
         if listed:
             screen.table(("LINE", "", "JOB", "WHEN", "COMMAND"), [_row(one, line) for line in listed])
         said: dict[str, list[str]] = {}
@@ -127,30 +162,47 @@ def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dic
                 said.setdefault(remark, []).append(str(line["line"]))
         for remark, numbers in said.items():
             screen.line(f"  line{'s' * (len(numbers) > 1)} {', '.join(numbers)}: {remark}")
+        screen.line("")
+    if not found:
+        screen.line("found no crontab")
+    if any(line["job"] for plan in plans for line in plan):
+        click.echo(UNLIKE_CRON)
 
 
 def _row(one: Crontab, line: dict[str, Any]) -> tuple[object, ...]:
     job = line["job"]
     when = line["words"] or job.get("schedule", "")
     command = job.get("command") or one.text.split("\n")[line["line"] - 1].strip()
-    return line["line"], KINDS[line["kind"]], job.get("name", ""), when, command[:60]
+    return line["line"], KINDS[line["kind"]], job.get("name", ""), when, command[:60].encode(errors="replace").decode()
 
 
-def _take_over(client: Client, one: Crontab, plan: Iterable[dict[str, Any]]) -> None:
-    """Comment the lines out first, so that no job runs twice; then enable the jobs."""
+def _take_over(client: Client, one: Crontab, plan: Iterable[dict[str, Any]]) -> int:
+    """Comment the lines out first, so that no job runs twice; then enable the jobs. Returns how many. After an error,
+    cron gets back the lines whose jobs are not enabled."""
     taken = {line["line"]: line["job"]["name"] for line in plan if line["kind"] in {"job", "same"}}
     if not taken:
-        return
-    lines = one.text.split("\n")
-    for number in taken:
-        lines[number - 1] = TAKEN_OVER + lines[number - 1]
-    write_back(one, "\n".join(lines))
-    try:
-        for name in taken.values():
+        return 0
+    changed = replace(one, text=_commented(one.text, taken))
+    write_back(one, changed.text)
+    enabled: list[int] = []
+    for number, name in taken.items():
+        try:
             client.call("PATCH", url_path("jobs", name), body={"disabled": False})
-    except BaseException:
-        write_back(one, one.text)
-        raise
+        except BaseException:
+            write_back(changed, _commented(one.text, enabled))
+            warn(f"cron keeps line {number} of {one.place} and the rest; {name} may run in both. Repeat the command")
+            raise
+        enabled.append(number)
+    if not is_crons(one):
+        warn(f"cron does not read {one.place}. If it is a copy, remove the lines from the real crontab, too")
+    return len(taken)
+
+
+def _commented(text: str, numbers: Iterable[int]) -> str:
+    lines = text.removeprefix("\ufeff").split("\n")
+    for number in numbers:
+        lines[number - 1] = TAKEN_OVER + lines[number - 1]
+    return "\n".join(lines)
 
 
 @import_.command("dkron")
@@ -186,7 +238,7 @@ def _from_dkron(job: dict[str, Any]) -> dict[str, Any]:
     """The body of a job of Dkron's, so that it means the same here."""
     body = {key: value for key, value in job.items() if key in DKRON_KEYS and value is not None}
     config = body.get("executor_config")
-    if isinstance(config, dict) and "shell" not in config:
+    if isinstance(config, dict) and "shell" not in config and body.get("executor") in (None, "", "shell"):
         body["executor_config"] = config | {"shell": "false"}  # as Dkron runs it
     return body | {"disabled": True}
 
@@ -201,11 +253,16 @@ def _dkron_jobs(source: str) -> list[dict[str, Any]]:
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise Failure(f"{url}: {getattr(error, 'reason', error)}", NO_AGENT) from None
     else:
-        text = file_text(Path(source))
+        try:
+            text = decoded(source, Path(source).read_bytes())
+        except OSError as error:
+            raise Failure(f"{source}: {error.strerror}", NOT_FOUND) from None
     try:
         jobs = json.loads(text)
     except ValueError as error:
         raise Failure(f"{source} holds no jobs of Dkron: {error}", USAGE) from None
-    if not isinstance(jobs, list) or any(not isinstance(job, dict) or "name" not in job for job in jobs):
+    if not isinstance(jobs, list) or any(
+        not isinstance(job, dict) or not isinstance(job.get("name"), str) for job in jobs
+    ):
         raise Failure(f"{source} holds no jobs of Dkron; a file is what curl http://DKRON:8080/v1/jobs prints", USAGE)
     return jobs

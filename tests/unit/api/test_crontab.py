@@ -2,91 +2,76 @@
 
 from __future__ import annotations
 
-import datetime as dt
+import random
 from typing import Any
-from zoneinfo import ZoneInfo
 
 import pytest
-from hypothesis import given
+from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from meshcron.api import crontab
-from meshcron.api.crontab import DAYS, FIELDS, field_values, ignored_because, read
+from meshcron.api.crontab import FIELDS, clock_change_differs, ignored_because, read
+from meshcron.cli.move_in import TAKEN_OVER
 from meshcron.core.schedule.schedule import parse
-from meshcron.model import SECOND_US
+from tests.debian_cron import SCHEDULES, STARTS, cron_ticks, our_ticks
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 
-SCHEDULES = """\
-* * * * *
-*/5 * * * *
-5/10 * * * *
-0 * * * *
-0,30 8-18 * * mon-fri
-0 3 * * *
-30 2 * * *
-30 2 * * 0
-15 2,3 * * *
-*/20 2 * * *
-59 23 31 12 *
-0 0 1 * *
-0 0 1,15 * 3
-0 0 1-7 * */7
-0 0 */2 * 1
-0 0 */2 * *
-0 0 * * */2
-0 4 * * 7
-0 4 * * 5-7
-0 4 * * Sun,WED
-0 4 * JAN-mar,12 *
-10-20/3 * * * *
-0-59/7 1-3 * * *
-3-3 4 * * *
-*/59 */23 * * *
-0 0 29 2 *
-1,2,3,10-12 0 * * *
-0 12 13 * fri
-0 12 * * 1-5
-00 03 * * 01
-""".splitlines()
 
-ZONES = ("Europe/Berlin", "America/New_York", "Australia/Lord_Howe")
+def assert_as_cron(text: str, zone: str) -> None:
+    """The ticks are cron's. They may differ only when the clocks change, and only where the plan says so."""
+    [line] = read(f"{text} command\n", system=False)
+    assert line.kind in {"job", "idle"}
+    named = line.schedule and clock_change_differs(line.schedule, zone, 2026)
+    for start in STARTS[zone][2:] if named else STARTS[zone]:
+        assert (our_ticks(line.schedule, zone, start) if line.schedule else []) == cron_ticks(text, zone, start)
 
 
-def cron_runs(text: str, moment: dt.datetime) -> bool:
-    """Whether cron starts a job in this minute of the wall clock: the rule of its `find_jobs`."""
-    words = text.split()
-    minute, hour, day, month, weekday = (field_values(word, field) for word, field in zip(words, FIELDS, strict=True))
-    if moment.minute not in minute or moment.hour not in hour or moment.month not in month:
-        return False
-    of_month, of_week = moment.day in day, moment.isoweekday() % 7 in weekday
-    both = words[2].startswith("*") or words[4].startswith("*")
-    return (of_month and of_week) if both else (of_month or of_week)
-
-
-@pytest.mark.parametrize("zone", ZONES)
+@pytest.mark.parametrize("zone", STARTS)
 @pytest.mark.parametrize("text", SCHEDULES)
 def test_two_days_of_ticks_are_those_of_cron(text: str, zone: str) -> None:
-    """At the turn of the year, so that month and weekday change too; no clock changes then."""
-    [line] = read(f"{text} command\n", system=False)
-    schedule = parse(line.schedule, timezone=zone, crontab_days=True)
-    start = dt.datetime(2026, 12, 31, tzinfo=ZoneInfo(zone))
-    end_us = round((start + dt.timedelta(days=2)).timestamp()) * SECOND_US
-    minutes = [start + dt.timedelta(minutes=minute) for minute in range(2 * 24 * 60)]
-    expected = [round(each.timestamp()) * SECOND_US for each in minutes if cron_runs(text, each)]
-    found: list[int] = []
-    tick = schedule.next_after(round(start.timestamp()) * SECOND_US - 1)
-    while tick is not None and tick < end_us:
-        found.append(tick)
-        tick = schedule.next_after(tick)
-    assert found == expected
+    assert_as_cron(text, zone)
+
+
+@pytest.mark.parametrize("number", range(20))
+def test_random_schedules_are_those_of_cron(number: int) -> None:
+    chance = random.Random(number)
+
+    def item(field: crontab.Range) -> str:
+        low, high = (chance.choice([*range(field.low, field.high + 1), *field.words, 1, 2, 3]) for _ in range(2))
+        step = chance.choice((1, 2, 3, 7, 24, 31, 60, 99))
+        return chance.choice(("*", f"*/{step}", f"{low}", f"{low}-{high}", f"{low}-{high}/{step}"))
+
+    for zone in STARTS:
+        assert_as_cron(" ".join(",".join(item(one) for _ in range(chance.randint(1, 3))) for one in FIELDS), zone)
+
+
+def test_few_schedules_differ_when_the_clocks_change() -> None:
+    ours = {text: read(f"{text} x", system=False)[0].schedule for text in SCHEDULES}
+    named = [text for text in ours if clock_change_differs(ours[text], "Europe/Berlin", 2026)]
+    assert named == ["0-59/7 1-3 * * *", "0 */48 * * *", "*/60 2 * * *", "15,45 2 * * *", "7,*/20 2 * * *"]
+    assert not clock_change_differs("15,45 2 * * *", "Asia/Tokyo", 2026)
+
+
+@pytest.mark.parametrize(
+    ("text", "command", "stdin"),
+    [(r"date +\%F \;", r"date +%F \;", ""), (r"a\\b\\%c\\d\\%%", "a\\b\\", "c\\\\d\\%\n"), ("a # b%", "a # b", "")],
+)
+def test_backslashes_and_percent_signs(text: str, command: str, stdin: str) -> None:
+    [line] = read(f"@daily {text}\n", system=False)
+    assert (line.command, line.stdin) == (command, stdin)
+
+
+def test_quotes_in_settings() -> None:
+    lines = read("""A=" a "\nB=b # c\n"C" = "'c'"\nD=""\nE=e"f"\n@daily x\n""", system=False)
+    assert lines[-1].env == {"A": " a", "B": "b # c", "C": "c", "D": "", "E": 'e"f"'}
 
 
 def test_a_user_s_crontab() -> None:
     """Settings count for the lines below them; % begins the input; comments say nothing, but for jobs."""
     lines = read(
         "# m h dom mon dow\n0 1 * * * first\nMAILTO = \"me\"\nPATH='/opt/bin: /bin'\n\n"
-        "\t0 2 * * *\ttr a b%one%two \\% three\n@Daily  second\n#0 3 * * * third\n# 5 words that mean nothing here\n",
+        "\t0 2 * * *\ttr a b%one%two \\% three\n@daily  second\n#0 3 * * * third\n# 5 words that mean nothing here\n",
         system=False,
     )
     assert [(line.number, line.kind) for line in lines] == [
@@ -108,7 +93,7 @@ def test_a_system_crontab_names_a_user(blank: str) -> None:
     [line] = read(f"0 3 * * *{blank}root{blank}command --all\n", system=True)
     assert (line.user, line.command) == ("root", "command --all")
     [line] = read("0 3 * * * root\n", system=True)
-    assert (line.kind, line.why) == ("error", "there is no command behind the user")
+    assert (line.kind, line.why) == ("error", "a system crontab needs a user and a command behind the schedule")
 
 
 @pytest.mark.parametrize(
@@ -116,39 +101,53 @@ def test_a_system_crontab_names_a_user(blank: str) -> None:
     [
         ("60 * * * * x", "'60' cannot be the minute"),
         ("* 24 * * * x", "'24' cannot be the hour"),
-        ("* * * * fri-sun x", "'fri-sun' cannot be the day of week: the range runs backward"),
+        ("5/10 * * * * x", "a step needs a range, such as 5-59/10"),
+        ("MAILTO=", 'write MAILTO=""'),
+        ('A="b" # c', "must end with its closing quote"),
+        ("@Daily x", "@Daily is not a schedule"),
+        ("@daily x\r@daily y", "a carriage return"),
+        pytest.param("@daily " + "x" * 999, "longer than 998 bytes", id="long"),
         ("* * * * monday x", "'monday' cannot be the day of week"),
         ("*/0 * * * * x", "'*/0' cannot be the minute"),
         ("@fortnightly x", "@fortnightly is not a schedule"),
-        ("0 3 * *", "there are fewer than five fields"),
-        ("0 3 * * *", "there is no command"),
+        ("0 3 * *", "a job needs five fields"),
+        ("0 0 3 * * * x", "only five fields"),
     ],
 )
 def test_what_cron_refuses(line: str, why: str) -> None:
     """Debian's cron then ignores the whole file."""
     text = f"0 3 * * * good\n{line}\n"
     lines = read(text, system=False)
-    assert (lines[1].kind, lines[1].why) == ("error", why)
+    assert (lines[1].kind, why in lines[1].why) == ("error", True)
     assert ignored_because(text, lines) == "line 2 is wrong"
 
 
-def test_a_last_line_without_an_end() -> None:
-    text = "0 3 * * * x"
-    assert ignored_because(text, read(text, system=False)) == "its last line has no line end"
-    assert not ignored_because(f"{text}\n", read(f"{text}\n", system=False))
+@pytest.mark.parametrize(
+    ("text", "why"),
+    [
+        ("@daily x", "its last line has no line end"),
+        ("\ufeff@daily x\n", "it begins with a byte order mark"),
+        ("@daily x\r\n\r\n", "an empty line has a Windows line end"),
+        ("@daily x\n# the end", ""),
+        ("@daily x\n0 3 * * fri-sun y\n0 3 * * *\n", ""),
+    ],
+)
+def test_a_file_however_it_was_saved(text: str, why: str) -> None:
+    """The job is the same, and the plan knows whether cron runs it today."""
+    lines = read(text, system=False)
+    assert ([one for one in lines if one.kind == "job"], ignored_because(text, lines)) == (
+        read("@daily x\n", system=False),
+        why,
+    )
 
 
-@given(st.text(max_size=100))
-def test_any_text_is_read(text: str) -> None:
+@seed(16)
+@given(st.lists(st.sampled_from(["* ", "1 ", "* * * * ", "@daily ", "sun", *"*-/,07#=%\\'\" \t\r\n\0²x"]), max_size=30))
+def test_any_text_is_read(pieces: list[str]) -> None:
+    """Each job has a schedule that meshcron takes, and each error a reason."""
     for system in (False, True):
-        for line in read(text, system=system):
-            assert line.kind in {"job", "setting", "error", "off"}
-
-
-@given(st.lists(st.integers(0, 6), min_size=1, max_size=7))
-def test_a_field_that_is_written_out_means_the_same(values: list[int]) -> None:
-    text = ",".join(DAYS[value] for value in values)
-    assert field_values(crontab.field_text(text, FIELDS[4]), FIELDS[4]) == set(values)
+        for line in read("".join(pieces), system=system):
+            assert parse(line.schedule) if line.command else line.why or line.kind == "setting"
 
 
 # ---- the jobs that they become
@@ -157,7 +156,7 @@ BACKUP = "SHELL=/bin/bash\nMAILTO=me@example.org\nRATE=5\n0 3 * * * cd /srv && .
 
 
 def imported(client: Client, text: str, **more: Any) -> list[dict[str, Any]]:
-    answer = client("POST", "/v1/import", {"crontab": text, "agent": "web1", "timezone": "Europe/Berlin", **more})
+    answer = client("POST", "/v1/import", {"crontab": text, "agent": "agent1", "timezone": "Europe/Berlin", **more})
     assert answer.status == 200, answer.json
     lines: list[dict[str, Any]] = answer.json["lines"]
     return lines
@@ -167,35 +166,42 @@ def test_a_job_runs_where_and_as_it_did(admin: Client, cluster: FakeCluster) -> 
     """On its machine, in its time zone, with its shell and settings; disabled until cron gives it up."""
     line = imported(admin, BACKUP, user="root")[-1]
     assert (line["line"], line["kind"]) == (4, "job")
-    job = cluster.views["backup-web1"].job
-    assert (job.tags, job.timezone, job.disabled) == ({"meshcron.host": "web1"}, "Europe/Berlin", True)
+    job = cluster.views["backup-agent1"].job
+    assert (job.tags, job.timezone, job.disabled) == ({"meshcron.host": "agent1"}, "Europe/Berlin", True)
     assert (job.command, job.shell) == ("/bin/bash -c 'cd /srv && ./backup.sh --all'", False)
-    assert (job.env, job.payload, job.owner_email, job.run_as_user) == ({"RATE": "5"}, "y\n", "me@example.org", "")
+    assert (job.env, job.payload, job.owner_email, job.run_as_user) == (
+        {"RATE": "5", "SHELL": "/bin/bash"},
+        "y\n",
+        "me@example.org",
+        "",
+    )
 
 
 def test_a_second_import_adds_nothing(admin: Client, cluster: FakeCluster) -> None:
     """Not even where somebody has changed the job meanwhile. Another job with the same program gets another name."""
     imported(admin, BACKUP, user="root")
-    admin("PATCH", "/v1/jobs/backup-web1", {"disabled": False, "timeout": "1h"})
+    admin("PATCH", "/v1/jobs/backup-agent1", {"disabled": False, "timeout": "1h"})
     again = imported(admin, f"{BACKUP}0 4 * * * ./backup.sh --other\n", user="root")
     assert [(line["kind"], line["job"].get("name")) for line in again[-2:]] == [
-        ("same", "backup-web1"),
-        ("job", "backup-web1-2"),
+        ("same", "backup-agent1"),
+        ("job", "backup-agent1-2"),
     ]
-    assert not cluster.views["backup-web1"].job.disabled
+    assert not cluster.views["backup-agent1"].job.disabled
 
 
 def test_a_plan_says_what_remains_different(admin: Client, cluster: FakeCluster) -> None:
     """And stores nothing."""
     text = "CRON_TZ=Asia/Tokyo\n0 3 * * * alice report\n17 * * * * root cd / && run-parts /etc/cron.hourly"
-    answer = admin("POST", "/v1/import?dry_run=true", {"crontab": text, "agent": "web1"}).json["lines"]
+    answer = admin("POST", "/v1/import?dry_run=true", {"crontab": text, "agent": "agent1"}).json["lines"]
     assert [line["kind"] for line in answer] == ["setting", "job", "left"]
     said = "\n".join(answer[1]["remarks"])
     assert "cron ignores this file, because its last line has no line end" in said
     assert "does not obey CRON_TZ=Asia/Tokyo" in said
     assert 'needs run_as = ["alice"]' in said
     assert not cluster.views
-    other = admin("POST", "/v1/import?dry_run=true", {"crontab": text, "agent": "web1", "cron": "cronie"}).json["lines"]
+    other = admin("POST", "/v1/import?dry_run=true", {"crontab": text, "agent": "agent1", "cron": "cronie"}).json[
+        "lines"
+    ]
     assert other[1]["job"]["timezone"] == "Asia/Tokyo"
 
 
@@ -205,7 +211,7 @@ def test_one_line_that_cannot_move_in_keeps_no_other_out(admin: Client, cluster:
     lines = imported(admin, text, user="root")
     assert [line["kind"] for line in lines] == ["setting", "job", "setting", "error"]
     assert "MESHCRON_" in lines[-1]["remarks"][0]
-    assert cluster.views["shutdown-report-web1"].job.owner_email == ""
+    assert cluster.views["shutdown-report-agent1"].job.owner_email == ""
 
 
 @pytest.mark.parametrize(
@@ -220,4 +226,28 @@ def test_one_line_that_cannot_move_in_keeps_no_other_out(admin: Client, cluster:
     ],
 )
 def test_a_job_is_named_after_its_program(admin: Client, command: str, name: str) -> None:
-    assert imported(admin, f"0 3 * * * {command}\n", user="root")[0]["job"]["name"] == f"{name}-web1"
+    assert imported(admin, f"0 3 * * * {command}\n", user="root")[0]["job"]["name"] == f"{name}-agent1"
+
+
+def test_the_same_line_elsewhere_is_another_job(admin: Client, cluster: FakeCluster) -> None:
+    """Of another user, with other settings or input, or in a second file. --take-over would lose it otherwise."""
+    for text in ("@daily root x", "@daily alice x", "HOME=/srv\n@daily root x", "@daily root x%y"):
+        assert [imported(admin, text)[-1]["kind"] for _ in range(2)] == ["job", "same"]
+    assert cluster.views["x-agent1-3"].job.cwd == "/srv"
+    assert imported(admin, "@daily alice x", taken=["x-agent1-2"])[0]["kind"] == "job"
+
+
+def test_cron_keeps_what_meshcron_cannot_run(admin: Client) -> None:
+    text = "@daily alice x\n@daily root run-parts /opt/mine\n"
+    assert [line["kind"] for line in imported(admin, text, take_over=True)] == ["left", "job"]
+    assert [line["kind"] for line in imported(admin, text, take_over=True, agent="typo")] == ["left", "left"]
+
+
+def test_a_take_over_that_was_killed(admin: Client) -> None:
+    """Nobody runs the line, and the plan says what to do."""
+    imported(admin, "@daily root x\n")
+    assert imported(admin, f"{TAKEN_OVER}@daily root x\n")[0]["remarks"][0].endswith("Try: meshcron enable x-agent1")
+
+
+def test_a_system_crontab_is_given_as_that_of_a_user(admin: Client) -> None:
+    assert "say --system" in imported(admin, "@daily root x\n", user="root")[0]["remarks"][0]
