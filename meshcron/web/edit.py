@@ -12,6 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.api import fields, forms
+from meshcron.api.job_sets import as_stored
+from meshcron.api.job_writes import signed
+from meshcron.api.marks import own_metadata
 from meshcron.cluster_views import ALIVE, MemberView, fitting
 from meshcron.commands import PutJob, RunJob
 from meshcron.errors import (
@@ -25,7 +28,7 @@ from meshcron.errors import (
 )
 from meshcron.model import Job
 from meshcron.service_sources import Explained
-from meshcron.web import form_fields, links, where
+from meshcron.web import form_fields, job_yaml, links, where
 from meshcron.web.form_fields import FormFields
 from meshcron.web.job_fields import (
     NAMES,
@@ -73,6 +76,11 @@ class Draft(Struct, frozen=True):
     """The revision of the job that the form was filled with; 0 for a new job."""
     began_with: str
     """The prints of its texts."""
+    keys_began_with: str
+    """The prints of all its keys, also of those that only the YAML shows."""
+    yaml: str
+    yaml_said: str
+    """The prints of the texts that the YAML stood for when it was last shown. They tell what was changed in it."""
 
 
 class Ahead(Struct, frozen=True):
@@ -114,9 +122,10 @@ class JobForm(Page):
         stored = self.stored()
         if draft.revision != str(stored.revision):
             raise PreconditionFailed(f"the job is at revision {stored.revision}")
+        draft, job = self._yaml_to_form(draft)
         name = fields.name(draft.texts["name"], "name")
-        changes = body(draft.texts, stored.job, self._systems())
-        job = forms.job_patch(changes, replace(stored.job, name=name))
+        changes = body(draft.texts, job, self._systems())
+        job = signed(self, forms.job_patch(changes, replace(job, name=name)), stored.job)
         service = self.context.service
         await service.put_job(PutJob(job=job, if_revision=stored.revision, actor=self.actor))
         self._is_saved = True
@@ -149,12 +158,37 @@ class JobForm(Page):
     def _sent(self) -> Draft:
         form = self.form()
         name = {"name": self.path_args[0]} if self.path_args else {}
-        return Draft(typed(form | name), form.get("revision", ""), form.get("began_with", ""))
+        rest = {key: form.get(key, "").replace("\r\n", "\n") for key in Draft.__struct_fields__[1:]}
+        return Draft(typed(form | name), **rest)
+
+    def _yaml_to_form(self, draft: Draft) -> tuple[Draft, Job]:
+        """The form with what was changed in the YAML, and the job of the YAML. Raises InvalidRequest."""
+        if not draft.yaml.strip():
+            return draft, self.stored().job
+        job = job_yaml.read(draft.yaml, self.stored().job)
+        said = shown(job)
+        return replace(draft, texts=merged(said, draft.texts, draft.yaml_said)[0], yaml_said=prints(said)), job
+
+    def _in_step(self, draft: Draft, wrong: dict[str, object]) -> tuple[Draft, Job]:
+        """Form and YAML, each with the changes of the other, and their job. An error is noted in `wrong`."""
+        before = self.stored().job
+        try:
+            draft, before = self._yaml_to_form(draft)
+            job = job_yaml.with_texts(before, draft.texts, self._systems())
+        except InvalidRequest as error:
+            wrong.setdefault(field_of(error) if field_of(error) in NAMES else "yaml", error)
+            return draft, before
+        if job.schedule != before.schedule or not before.crontab_days:
+            with suppress(InvalidRequest):  # the preview explains a wrong schedule
+                job = as_stored(job, self.context.service)
+        if job == before and draft.yaml.strip():
+            return draft, job  # the YAML stays as somebody typed it
+        return replace(draft, yaml=job_yaml.written(job), yaml_said=prints(shown(job))), job
 
     def _show_wrong(self, draft: Draft, error: MeshcronError) -> None:
         if isinstance(error, PreconditionFailed):
             self._show_other(draft)
-        elif isinstance(error, InvalidRequest) and field_of(error) in NAMES:
+        elif isinstance(error, InvalidRequest) and field_of(error) in (*NAMES, "yaml"):
             self._show(draft, {field_of(error): error})
         else:
             said = str(error)
@@ -163,6 +197,11 @@ class JobForm(Page):
     def _show_other(self, draft: Draft) -> None:
         """Somebody else stored the job meanwhile. That version counts until this form is sent once more."""
         stored = self.stored()
+        try:
+            draft, mine = self._yaml_to_form(draft)
+        except InvalidRequest:
+            self._show(draft)
+            return
         if not stored.revision:
             taken = join("There is a job of this name already: ", links.job_link(draft.texts["name"]))
             self._show(draft, {"name": taken})
@@ -171,18 +210,27 @@ class JobForm(Page):
         texts, both = merged(draft.texts, now.texts, draft.began_with)
         said = "Somebody else saved this job while you wrote. That version counts, and yours is not saved yet. "
         said += "Below are both changes" + (", and yours where they differ." if both else " together.")
-        self._show(replace(now, texts=texts), {name: BOTH + (now.texts[name] or "nothing") for name in both}, said)
+        wrong = {name: BOTH + (now.texts[name] or "nothing") for name in both}
+        text, keys = job_yaml.together(mine, stored.job, draft.keys_began_with)
+        if others := sorted(keys - both):
+            wrong["yaml"] = BOTH + ", ".join(f"{key}: {job_yaml.by_key(stored.job)[key]}" for key in others)
+        with suppress(InvalidRequest):  # the two changes do not go together, and the form will say why
+            now = replace(now, yaml_said=prints(shown(job_yaml.read(text, stored.job))))
+        self._show(replace(now, texts=texts, yaml=text), wrong, said)
 
     def _show(self, draft: Draft, wrong: Mapping[str, object] = NOTHING, said: str = "") -> None:
-        texts, wrong = draft.texts, dict(wrong)
-        ahead = self._ahead(texts, wrong)
+        wrong = dict(wrong)
+        draft, job = self._in_step(draft, wrong)
+        texts = draft.texts
+        ahead = self._ahead(texts, job, wrong)
         name = self.path_args[0] if self.path_args else ""
         self.show_page(
             "edit.html",
             f"Edit {name}" if name else "New job",
             name=name,
             draft=draft,
-            form=FormFields(texts, wrong),
+            form=FormFields(texts | {"yaml": draft.yaml}, wrong),
+            is_request=job.executor == "http",
             place=form_fields.place(wrong.get("schedule"), texts["schedule"]),
             places=self._places(texts["on"]),
             said=said,
@@ -190,12 +238,12 @@ class JobForm(Page):
             calendars=join("Names of ", tag("a", "calendars", href=links.page_url("calendars")), "."),
         )
 
-    def _ahead(self, texts: Texts, wrong: dict[str, object]) -> Ahead:
+    def _ahead(self, texts: Texts, job: Job, wrong: dict[str, object]) -> Ahead:
         """What the job would do. What is wrong with its schedule or its tags is noted."""
         explained, place, members = None, "", self.context.service.members()
         fit: list[MemberView] = []
         try:
-            explained = self._explained(texts)
+            explained = self._explained(texts, job)
         except InvalidRequest as error:
             wrong.setdefault(field_of(error), error)
         try:
@@ -209,12 +257,11 @@ class JobForm(Page):
         times = Times(self.context.wall_clock_us(), zone)
         return Ahead(explained, times, place, alive[:AGENTS_SHOWN], len(alive) - AGENTS_SHOWN)
 
-    def _explained(self, texts: Texts) -> Explained | None:
+    def _explained(self, texts: Texts, job: Job) -> Explained | None:
         """What the schedule means, None where there is none. Raises InvalidRequest."""
         if not texts["schedule"]:
             return None
         zone, schedule = fields.timezone(texts["timezone"], "timezone"), fields.line()(texts["schedule"], "schedule")
-        job = self.stored().job
         days = job.crontab_days or schedule != job.schedule  # as job_fields.body has it
         service = self.context.service
         explained = service.explain(schedule, zone, texts["name"], NEXT_SHOWN, crontab_days=days)
@@ -239,7 +286,8 @@ class JobForm(Page):
 def _draft(stored: Stored) -> Draft:
     """The form as it is given to somebody."""
     texts = shown(stored.job)
-    return Draft(texts, str(stored.revision), prints(texts))
+    keys = prints(job_yaml.by_key(stored.job))
+    return Draft(texts, str(stored.revision), prints(texts), keys, job_yaml.written(stored.job), prints(texts))
 
 
 class NewJob(JobForm):
@@ -249,7 +297,9 @@ class NewJob(JobForm):
         """A blank job, or the one to copy."""
         copied = self.query.text("from")
         if copied:
-            return Stored(replace(self.context.service.job(copied).job, name="", paused_until=0, paused_by=""))
+            job = self.context.service.job(copied).job
+            metadata = own_metadata(job) or None  # no file made the copy, so `apply --prune` must leave it alone
+            return Stored(replace(job, name="", metadata=metadata, paused_until=0, paused_by=""))
         return Stored(Job(name="", schedule=""))
 
 

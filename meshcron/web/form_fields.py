@@ -53,7 +53,9 @@ def message(wrong: object) -> Markup:
         return join(wrong)
     inner = wrong.field.partition(".")[2]  # such as the name of a variable
     why = wrong.why if not inner or inner.isdigit() else f"{inner} {wrong.why}"
-    return join(f"{why[:1].upper()}{why[1:]}.", f" Try: {wrong.hint}" if wrong.hint else "")
+    return join(
+        f"{why[:1].upper()}{why[1:]}", "" if why.endswith("?") else ".", f" Try: {wrong.hint}" if wrong.hint else ""
+    )
 
 
 def place(wrong: object, schedule: str) -> Markup:

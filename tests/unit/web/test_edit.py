@@ -10,6 +10,7 @@ import pytest
 from meshcron.commands import PutJob, RunJob
 from meshcron.errors import NoLeader
 from meshcron.model import Limits
+from meshcron.web.job_fields import typed
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Browser, Visit
 from tests.unit.web.test_pages import EVIL, page, words
@@ -55,7 +56,7 @@ def test_wrong_schedule_comes_back(admin: Browser, cluster: FakeCluster) -> None
     assert answer.status == 400
     assert "Minute 60 is above 59. Try: 0-59" in words(html)
     assert "0 60 * * *\n  ^</pre>" in html
-    assert fields(html) == form
+    assert typed(fields(html)) == typed(form)
     assert not cluster.views
 
 
@@ -123,7 +124,7 @@ def test_nobody_leads(admin: Browser, cluster: FakeCluster) -> None:
     answer = admin.post("/ui/jobs/a/edit", **form)
     assert answer.status == 503
     assert "No majority of the voters. Nothing that you typed is lost." in words(answer.body.decode())
-    assert fields(answer.body.decode()) == form
+    assert typed(fields(answer.body.decode())) == typed(form)
 
 
 def test_preview(admin: Browser, cluster: FakeCluster) -> None:
