@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.api.router import Route
-from meshcron.web import agents, calendars, edit, history, job, jobs, login, notify, overview, run, settings
+from meshcron.web import agents, calendars, edit, history, job, jobs, login, move_in, notify, overview, run, settings
 from meshcron.web.page import Home, NoSuchPage
 from meshcron.web.static_files import StaticFile
 
@@ -14,6 +14,7 @@ ROUTES = (
     Route("/ui/jobs/{name}", job.JobPage),
     Route("/ui/jobs/{name}/edit", edit.EditJob),
     Route("/ui/new", edit.NewJob),
+    Route("/ui/import", move_in.ImportPage),
     Route("/ui/calendars", calendars.Calendars),
     Route("/ui/history", history.History),
     Route("/ui/agents", agents.Agents),

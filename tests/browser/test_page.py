@@ -15,7 +15,7 @@ pytestmark = pytest.mark.browser
 
 PAGES = (
     *("/ui/", "/ui/jobs", "/ui/jobs/bad", "/ui/jobs/bad/edit", "/ui/new", "/ui/history", "/ui/agents", "/ui/login"),
-    *("/ui/settings", "/ui/receivers/ops", "/ui/receivers/owner", "/ui/calendars", "/ui/nothing"),
+    *("/ui/settings", "/ui/receivers/ops", "/ui/receivers/owner", "/ui/calendars", "/ui/nothing", "/ui/import"),
 )
 
 
@@ -75,12 +75,13 @@ def test_switch_off_and_on(page: Page) -> None:
 def test_make_a_job_and_change_it(page: Page) -> None:
     """A job is typed in, runs, and gets another schedule. A wrong one is explained, and nothing typed is lost."""
     page.get_by_role("link", name="New job").click()
+    page.wait_for_url("**/ui/new")  # its script has run
     look = page.get_by_role("button", name="What will it do?")
     with_script = look.is_hidden()  # then nobody has to ask
     name = f"typed-{'with' if with_script else 'without'}-script"
     page.get_by_label("Name", exact=True).fill(name)
-    page.get_by_label("Command").fill("echo typed here")
-    page.get_by_label("Schedule").fill("30 2 * * *")
+    page.get_by_role("textbox", name="Command", exact=True).fill("echo typed here")
+    page.get_by_label("Schedule", exact=True).fill("30 2 * * *")
     if not with_script:
         look.click()
     expect(page.locator("#preview")).to_contain_text("At 02:30")
@@ -89,16 +90,50 @@ def test_make_a_job_and_change_it(page: Page) -> None:
     renewed(page, "typed here")
     page.get_by_role("link", name=name).click()
     page.get_by_role("link", name="Edit").click()
-    page.get_by_label("Schedule").fill("30 25 * * *")
+    page.wait_for_url("**/edit")
+    page.get_by_label("Schedule", exact=True).fill("30 25 * * *")
     if with_script:
         expect(page.locator("#about-schedule")).to_contain_text("25")
-    page.get_by_role("button", name="Save", exact=True).click()
+    with page.expect_navigation():
+        page.get_by_role("button", name="Save", exact=True).click()
     expect(page.locator(".caret")).to_have_text("30 25 * * *\n   ^")
-    expect(page.get_by_label("Command")).to_have_value("echo typed here")
-    page.get_by_label("Schedule").fill("30 5 * * *")
+    expect(page.get_by_role("textbox", name="Command", exact=True)).to_have_value("echo typed here")
+    page.get_by_label("Schedule", exact=True).fill("30 5 * * *")
+    if with_script:  # the button moves when the error goes
+        expect(page.locator("#preview")).to_contain_text("At 05:30", timeout=WAIT_MS)
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_role("heading", level=1)).to_have_text(name)
     expect(page.locator("dl")).to_contain_text("30 5 * * *")
+
+
+def test_form_and_yaml_write_each_other(page: Page) -> None:
+    """Without JavaScript a button does it."""
+    page.get_by_role("link", name="New job").click()
+    page.wait_for_url("**/ui/new")
+    look, yaml = page.get_by_role("button", name="What will it do?"), page.locator("[name=yaml]")
+    yaml.fill("command: echo 1\nnice: 3\ntags: {meshcron.host: far}")
+    if without_script := look.is_visible():
+        look.click()
+    expect(page.locator("[name=command]")).to_have_value("echo 1", timeout=WAIT_MS)
+    expect(page.locator("[name=on]")).to_have_value("=far", timeout=WAIT_MS)
+    page.get_by_label("Name", exact=True).fill("both")
+    if without_script:
+        look.click()
+    expect(yaml).to_have_value("name: both\ncommand: echo 1\ntags:\n  meshcron.host: far\nnice: 3\n", timeout=WAIT_MS)
+
+
+def test_import_a_crontab(page: Page, agent: RealAgent) -> None:
+    """Somebody pastes it, reads the plan, names the job, and adds it."""
+    page.get_by_role("link", name="Jobs", exact=True).click()
+    page.get_by_role("link", name="Import").click()
+    page.get_by_label("Crontab").fill("15 4 * * * /opt/tidy.sh\n30 25 * * * late")
+    page.get_by_role("button", name="Show the plan").click()
+    page.get_by_text("'25' cannot be the hour: use 0-23").wait_for()
+    page.get_by_label("Name of the job of line 1").fill("pasted")
+    page.get_by_role("button", name="Add 1 job, switched off").click()
+    page.get_by_role("link", name="pasted").wait_for()
+    job = agent.call("DELETE", "/v1/jobs/pasted")  # other tests count the jobs that are off
+    assert (job["schedule"], job["command"], job["disabled"]) == ("15 4 * * *", "/opt/tidy.sh", True)
 
 
 @pytest.mark.parametrize("page", [True], indirect=True, ids=["script"])
@@ -106,12 +141,12 @@ def test_signed_out_over_a_form(page: Page, agent: RealAgent) -> None:
     """Somebody types for long, and has to sign in again: his text is still there."""
     page.get_by_role("link", name="New job").click()
     page.get_by_label("Name", exact=True).fill("long-text")
-    page.get_by_label("Command").fill("one\ntwo")
+    page.get_by_role("textbox", name="Command", exact=True).fill("one\ntwo")
     page.context.clear_cookies()
-    page.get_by_label("Or a token").fill(agent.token)  # the page finds out by itself
+    page.get_by_label("Or a token").fill(agent.token, timeout=3 * WAIT_MS)  # the page finds out after some 17 s
     page.get_by_role("button", name="Sign in").click()
     expect(page.get_by_label("Name", exact=True)).to_have_value("long-text")
-    expect(page.get_by_label("Command")).to_have_value("one\ntwo")
+    expect(page.get_by_role("textbox", name="Command", exact=True)).to_have_value("one\ntwo")
 
 
 def test_token_signs_somebody_in(page: Page) -> None:
@@ -174,6 +209,10 @@ def test_everybody_can_read_it(agent: RealAgent, chromium: Browser, scheme: str,
     assert run
     for path in (*PAGES, run):
         page.goto(agent.url + path)
+        if path == "/ui/import":
+            page.get_by_label("Crontab").fill(f"A=1\n*/5 9-17 * * 1-5 {'long' * 40} +%F\n30 25 * * * x\n#@daily y")
+            page.get_by_role("button", name="Show the plan").click()
+            page.wait_for_url("**#plan")
         found = Axe().run(page).response["violations"]
         assert [(one["id"], one["nodes"][0]["html"]) for one in found] == [], path
         assert page.evaluate("document.documentElement.scrollWidth") == width, path

@@ -43,7 +43,7 @@ def test_empty_cluster(admin: Browser) -> None:
     """The first minute: the page says what is there, and what to type."""
     said = words(page(admin, "/ui/"))
     assert said.startswith(
-        "2 agents are up. There is no job yet. Make the first job here , or type this on any of them:"
+        "2 agents are up. There is no job yet. Make the first job here , import a crontab , or type this"
     )
     assert "There is no job yet." in words(page(admin, "/ui/jobs"))
 
