@@ -28,6 +28,7 @@ from meshcron.api import (
     notify,
     output,
     pauses,
+    restore,
     runs,
     secrets,
     stats,
@@ -73,6 +74,7 @@ ROUTES = (
     Route("/v1/runs/{id}", runs.OneRun),
     Route("/v1/runs/{id}/kill", runs.KillRun),
     Route("/v1/exec", by_hand.Exec),
+    Route("/v1/restore", restore.Restore),
     Route("/v1/export", job_sets.Export),
     Route("/v1/apply", job_sets.Apply),
     Route("/v1/import", crontab_import.Import),
@@ -104,6 +106,7 @@ ROUTES = (
     Route("/v1/tokens", tokens.Tokens),
     Route("/v1/tokens/{id}", tokens.OneToken),
     Route("/metrics", cluster.Metrics),
+    Route("/debug/vars", cluster.Variables),
     Route("/health", cluster.Health),
     Route("/ready", cluster.Ready),
 )

@@ -98,6 +98,27 @@ class Metrics(Handler):
         self.finish(exposition(service.agent(), service.members(), ready=ready, wrong_tokens=wrong))
 
 
+class Variables(Handler):
+    """`GET /debug/vars`: this agent for monitors that read Go's expvar."""
+
+    NEEDS: ClassVar = {"GET": "local"}
+    LOCAL: ClassVar = True
+
+    def get(self) -> None:
+        """`cmdline` leaves the arguments out, because every role may read this."""
+        import psutil  # noqa: PLC0415 - only an agent that is asked pays for it
+
+        service = self.context.service
+        self.show(
+            {
+                "cmdline": ["meshcron"],
+                "node": self.context.settings.agent,
+                "memstats": {"Sys": psutil.Process().memory_info().rss},
+                "mesh": views.status(service.agent(), list(service.members()))["mesh"],
+            }
+        )
+
+
 class Health(Handler):
     """`GET /health`: the process answers. Tells nothing else, so it needs no token."""
 

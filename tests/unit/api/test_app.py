@@ -76,6 +76,8 @@ NEEDED = {
     ("/v1/leader", "GET"): "local",
     ("/v1/isleader", "GET"): "local",
     ("/metrics", "GET"): "local",
+    ("/debug/vars", "GET"): "local",
+    ("/v1/restore", "POST"): "editor",
 }
 """API.md, Who may: local (agents, leader) < viewer < operator (run, kill, toggle) < editor (jobs) < admin (tokens).
 All else is looking."""
@@ -99,7 +101,7 @@ def path_of(route: str, cluster: FakeCluster) -> str:
     return route.replace("{name}", "a").replace("{id}", given_id) + query
 
 
-def body_of(route: str, method: str) -> dict[str, object] | None:
+def body_of(route: str, method: str) -> object:
     if method not in {"POST", "PUT", "PATCH"}:
         return None
     if route == "/v1/tokens":
@@ -108,6 +110,8 @@ def body_of(route: str, method: str) -> dict[str, object] | None:
         return {"name": "a", "to": "a@example.org"}
     if "secrets" in route:
         return {"value": "hunter2", "key": base64.b64encode(SETTINGS.secrets_key).decode()}
+    if route == "/v1/restore":
+        return []
     if route == "/v1/exec":
         return {"command": "x", "all": True}
     if route.endswith("/run-on"):

@@ -53,3 +53,10 @@ def test_wrong_tokens_are_counted(admin: Client, port: int) -> None:
     for _ in range(3):
         assert Client(port, "wrong")("GET", "/v1/").status == 401
     assert metrics(admin)["meshcron_refused_total", "api", "wrong_token"] == 3
+
+
+def test_debug_vars(viewer: Client) -> None:
+    """A monitor for Go programs finds the name, the memory in bytes and the numbers of the status page."""
+    shown = viewer("GET", "/debug/vars").json
+    assert shown.pop("memstats")["Sys"] > 10 * 2**20
+    assert shown == {"cmdline": ["meshcron"], "node": "agent1", "mesh": viewer("GET", "/v1").json["mesh"]}
