@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import base64
-import binascii
 from http import HTTPStatus
 from typing import ClassVar
 
@@ -85,7 +84,7 @@ class Protect(Handler):
         how many of them were stored with a third cluster key and stay as they are."""
         try:
             key = base64.b64decode(fields.text(self.body().get("key"), "key"), validate=True)
-        except binascii.Error:
+        except ValueError:
             key = b""
         if len(key) != KEY_BYTES:
             raise InvalidRequest("key", "is not a key of 32 bytes in base64", "use meshcron key rotate")

@@ -94,3 +94,9 @@ def test_a_job_names_its_secrets(admin: Client, cluster: FakeCluster) -> None:
     refused = admin("POST", "/v1/jobs", job | {"secrets": ["A"], "env": {"A": "1"}})
     assert (refused.status, refused.error["field"]) == (400, "env.A")
     assert cluster.views["a"].job.secrets == {"B": "file"}
+
+
+def test_a_key_with_a_letter_outside_ascii(admin: Client) -> None:
+    """The decoder of base64 raises another error for it than for other wrong letters."""
+    answer = admin("POST", "/v1/secrets-key", {"key": "ä"})
+    assert (answer.status, answer.error["field"]) == (400, "key")
