@@ -105,6 +105,7 @@ ROUTES = (
     Route("/v1/secrets-key", secrets.Protect),
     Route("/v1/tokens", tokens.Tokens),
     Route("/v1/tokens/{id}", tokens.OneToken),
+    Route("/v1/openapi.json", cluster.OpenApi),
     Route("/metrics", cluster.Metrics),
     Route("/debug/vars", cluster.Variables),
     Route("/health", cluster.Health),
@@ -228,7 +229,9 @@ def make_app(
     `wall_clock_us`: microseconds since 1970; `monotonic`: seconds that never step.
     """
     changes = Changes(service, wall_clock_us)
+    router = Router((*ROUTES, *more_routes))
     context = Context(
+        router=router,
         service=service,
         settings=settings,
         authenticator=Authenticator(settings, service.token_by_hash, wall_clock_us, monotonic),
@@ -248,7 +251,7 @@ def make_app(
             *SECURITY_HEADERS,
         ),
     )
-    return Api(context, Router((*ROUTES, *more_routes)))
+    return Api(context, router)
 
 
 def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> Refusal:

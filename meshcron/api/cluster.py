@@ -98,6 +98,18 @@ class Metrics(Handler):
         self.finish(exposition(service.agent(), service.members(), ready=ready, wrong_tokens=wrong))
 
 
+class OpenApi(Handler):
+    """`GET /v1/openapi.json`: the description of this agent's API."""
+
+    NEEDS: ClassVar = {"GET": "local"}
+    LOCAL: ClassVar = True
+
+    def get(self) -> None:
+        from meshcron.api.openapi.document import document  # noqa: PLC0415 - only an agent that is asked pays for it
+
+        self.show(document(self.context.router, self.context.service.agent().version))
+
+
 class Variables(Handler):
     """`GET /debug/vars`: this agent for monitors that read Go's expvar."""
 

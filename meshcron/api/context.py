@@ -10,6 +10,7 @@ from meshcron.api.auth import Authenticator
 from meshcron.api.board import Board
 from meshcron.api.changes import Changes
 from meshcron.api.job_list import JobLists
+from meshcron.api.router import Router
 from meshcron.api.settings import ApiSettings
 from meshcron.api.shared_answers import SharedAnswers
 from meshcron.forwarding import Forwarder
@@ -37,6 +38,7 @@ TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[Trial]]]
 class Context(Struct, frozen=True, kw_only=True):
     """The agent behind the API, and what the API decides with."""
 
+    router: Router
     service: Service
     settings: ApiSettings
     authenticator: Authenticator

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import threading
 from collections.abc import Callable, Iterator
+from typing import Any
 
 import msgspec
 import pytest
@@ -13,7 +14,8 @@ from meshcron.api.app import make_app
 from meshcron.api.server import ApiServer, serve
 from meshcron.api.settings import ApiSettings, allowed_hosts
 from meshcron.forwarding import Forwarder
-from tests.unit.api.api_client import Client
+from tests.unit.api import described
+from tests.unit.api.api_client import Answer, Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
 
 SETTINGS = ApiSettings(
@@ -34,6 +36,19 @@ def loop() -> Iterator[asyncio.AbstractEventLoop]:
     running.call_soon_threadsafe(running.stop)
     thread.join()
     running.close()
+
+
+@pytest.fixture(autouse=True)
+def answers_are_described(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each test also checks its answers against the OpenAPI document."""
+    send = Client.__call__
+
+    def checked(client: Client, method: str, path: str, *more: Any, **named: Any) -> Answer:
+        answer = send(client, method, path, *more, **named)
+        described.check(method, path, answer)
+        return answer
+
+    monkeypatch.setattr(Client, "__call__", checked)
 
 
 @pytest.fixture

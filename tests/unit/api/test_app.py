@@ -76,6 +76,7 @@ NEEDED = {
     ("/v1/leader", "GET"): "local",
     ("/v1/isleader", "GET"): "local",
     ("/metrics", "GET"): "local",
+    ("/v1/openapi.json", "GET"): "local",
     ("/debug/vars", "GET"): "local",
     ("/v1/restore", "POST"): "editor",
 }

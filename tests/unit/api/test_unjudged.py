@@ -53,6 +53,11 @@ class Leader:
 
 
 @pytest.fixture
+def answers_are_described() -> None:
+    """Switches this check off: the leader of these tests is made up, and so are its answers."""
+
+
+@pytest.fixture
 def leader() -> Leader:
     return Leader()
 

@@ -1,0 +1,289 @@
+"""The JSON of the cluster and of what it stores beside jobs: pauses, calendars, receivers, secrets and tokens."""
+
+from typing import Annotated, Literal, NotRequired, TypedDict
+
+from msgspec import Meta
+
+from meshcron.api import notify, secrets, views
+from meshcron.api.openapi.job_types import (
+    Duration,
+    JobTick,
+    Mistake,
+    Name,
+    Occasion,
+    Outcomes,
+    Texts,
+    Time,
+    about,
+    one_of,
+)
+from meshcron.model import ROLES, Role
+
+Kind = Annotated[str, one_of(*notify.KINDS)]
+Outcome = Literal["ok", "failed"]
+
+
+class Problem(Mistake):
+    code: Annotated[str, about("A word for programs, such as unknown_job.")]
+
+
+class Error(TypedDict):
+    """The answer to every request that fails."""
+
+    error: Problem
+    message: str
+
+
+class Member(TypedDict):
+    """An agent of the cluster. The capitalised names are Dkron's. null means that this agent was not told."""
+
+    Name: str
+    Addr: str
+    Port: int
+    Tags: Texts
+    Status: int
+    ProtocolMin: int
+    ProtocolMax: int
+    ProtocolCur: int
+    DelegateMin: int
+    DelegateMax: int
+    DelegateCur: int
+    id: str
+    statusText: Annotated[str, one_of(*views.MEMBER_STATUS.values(), "unknown")]
+    voter: bool
+    leader: bool
+    version: str
+    url: Annotated[str, about("Empty if only its own machine reaches its API.")]
+    facts: Annotated[Texts, about("Tags that the agent sets itself.")]
+    running: int
+    slots: Annotated[int | None, about("How many processes it may run at once.")]
+    cpus: int | None
+    load: float | None
+    started_at: Time | None
+    heard_ms: Annotated[int | None, about("How long ago this agent heard it.")]
+    clock_skew_ms: Annotated[int, about("How far its clock is ahead.")]
+
+
+class Named(TypedDict):
+    id: str
+    name: str
+
+
+class Leaving(Named):
+    leaving: bool
+
+
+class Leading(TypedDict):
+    leader: bool
+
+
+class Health(TypedDict):
+    status: Literal["healthy", "ready"]
+
+
+class Mesh(TypedDict):
+    """The cluster as this agent sees it."""
+
+    cluster: str
+    fingerprint: str
+    leader: Annotated[str, about("Empty while nobody leads.")]
+    term: int
+    generation: int
+    protocol: int
+    members: int
+    voters: int
+    alive: int
+    leaving: int
+    left: int
+    failed: int
+    commit_index: int
+    applied_index: int
+    jobs: int
+    open_executions: int
+    paused: bool
+    encrypted: bool
+    started_at: Time
+    warnings: list[str]
+
+
+class Agent(TypedDict):
+    name: str
+    version: str
+
+
+class Status(TypedDict):
+    agent: Agent
+    tags: Texts
+    mesh: Mesh
+    serf: Annotated[Texts, about("The values of mesh as texts, for Dkron's clients.")]
+
+
+class Variables(TypedDict):
+    cmdline: list[str]
+    node: str
+    memstats: Annotated[dict[str, int], about("Sys is the resident memory in bytes.")]
+    mesh: Mesh
+
+
+class JobCounts(TypedDict):
+    total: int
+    disabled: int
+    failed: int
+
+
+class MemberCounts(TypedDict):
+    total: int
+    alive: int
+    voters: int
+
+
+class Today(Outcomes):
+    since: Time
+
+
+class Stats(TypedDict):
+    jobs: JobCounts
+    running: int
+    today: Today
+    next: JobTick | None
+    members: MemberCounts
+    paused: bool
+
+
+class PauseTarget(TypedDict, total=False):
+    """Without a tag and jobs the whole cluster is meant."""
+
+    tag: Annotated[str, about("The machines with this tag, such as role=web.")]
+    jobs: list[Name]
+
+
+PauseEnd = TypedDict("PauseEnd", {"until": Time, "for": Duration}, total=False)
+
+
+class PauseInput(PauseTarget, PauseEnd):
+    """What to pause, and until when or for how long. Without a tag and jobs the whole cluster is meant."""
+
+
+class Pause(TypedDict):
+    until: Time | None
+    by: str
+
+
+class TagPause(Pause):
+    tag: str
+
+
+class JobPause(Pause):
+    job: str
+
+
+class Pauses(Pause):
+    paused: Annotated[bool, about("The whole cluster is paused.")]
+    tags: list[TagPause]
+    jobs: list[JobPause]
+
+
+Days = TypedDict("Days", {"from": str, "to": str, "name": str})
+
+
+class Calendar(Named):
+    days: list[Days]
+    jobs: Annotated[list[str], about("The jobs that skip these days.")]
+
+
+class CalendarInput(TypedDict):
+    text: Annotated[str, about("iCalendar, or one date on each line.")]
+
+
+class ReceiverInput(TypedDict, total=False):
+    name: Annotated[Name, about("POST needs it.")]
+    to: Annotated[str, about("Mail addresses separated by commas, or a URL.")]
+    kind: Kind
+    on: list[Occasion]
+    every_job: Annotated[bool, about("False tells only of jobs that name this receiver.")]
+    digest: Annotated[str, about("The time of a daily summary, such as 07:00.")]
+    timezone: str
+    server: Annotated[str, about("Such as smtp://USER@HOST:587.")]
+    sender: str
+    password: Annotated[str, about("The password of the mail server, or the key that signs a webhook.")]
+    template: Annotated[str, about("The JSON body of a webhook.")]
+
+
+class Delivery(TypedDict):
+    at: Time
+    status: Outcome
+    error: str
+
+
+class Receiver(Named):
+    kind: Kind
+    to: Annotated[str, about("A URL shows only its host.")]
+    on: list[Occasion]
+    every_job: bool
+    digest: str
+    timezone: str
+    server: str
+    sender: str
+    has_password: bool
+    has_template: bool
+    waiting: Annotated[int, about("Notices that were not delivered yet.")]
+    given_up: int
+    last: Delivery | None
+
+
+class TrialInput(TypedDict, total=False):
+    to: Annotated[str, about("A mail address to use for this test.")]
+
+
+class Trial(TypedDict):
+    agent: str
+    status: Outcome
+    error: str
+    ms: int
+
+
+class Trials(TypedDict):
+    status: Outcome
+    ms: int
+    agents: list[Trial]
+
+
+class Secret(Named):
+    """A secret without its value."""
+
+    changed_at: Time
+    changed_by: str
+    jobs: NotRequired[Annotated[list[str], about("In the list: the jobs that use it.")]]
+
+
+class SecretInput(TypedDict):
+    value: Annotated[str, Meta(min_length=secrets.VALUE_CHARS_MIN, max_length=secrets.VALUE_BYTES_MAX)]
+
+
+class KeyInput(TypedDict):
+    key: Annotated[str, about("32 bytes in base64, derived from the new cluster key.")]
+
+
+class DataKeys(TypedDict):
+    keys: int
+    others: Annotated[int, about("Keys that a third cluster key protects. They stay as they are.")]
+
+
+class Token(Named):
+    role: Role
+    created_at: Time
+    expires_at: Time
+    node_id: Annotated[str, about("The only agent on which the token is valid, or empty.")]
+    token: NotRequired[Annotated[str, about("The secret. Only the answer to POST shows it.")]]
+
+
+class TokenInput(TypedDict):
+    name: Name
+    role: Annotated[str, one_of(*ROLES)]
+    expires_at: NotRequired[Time]
+    expires_in: NotRequired[Duration]
+
+
+class LoginLink(TypedDict):
+    path: str
+    valid_seconds: int

@@ -1,0 +1,50 @@
+"""Compares answers with the OpenAPI document. conftest.py does this for every answer that a test of the API gets."""
+
+from __future__ import annotations
+
+import copy
+from functools import cache
+from typing import Any
+
+import jsonschema_rs
+
+from meshcron import web
+from meshcron.api import app
+from meshcron.api.openapi.document import document
+from meshcron.api.router import Route, Router
+from tests.unit.api.api_client import Answer
+
+ROUTES = (*app.ROUTES, *(route for route in web.ROUTES if route.path.startswith("/v1")))
+PATHS = Router(Route(path, path) for path, _ in ROUTES)
+"""Finds the path as the document writes it, in place of a handler."""
+
+
+@cache
+def strict_document() -> dict[str, Any]:
+    """The document with unknown fields forbidden. The public one allows them, so that clients outlive an upgrade."""
+    strict = copy.deepcopy(document(Router(ROUTES), "0"))
+    for schema in strict["components"]["schemas"].values():
+        schema["additionalProperties"] = False
+    return strict
+
+
+def check(method: str, url: str, answer: Answer) -> None:
+    """Fails unless the document describes the status, our own headers, the media type and the body."""
+    found, components = PATHS.find(url.partition("?")[0]), strict_document()["components"]
+    operation = found and strict_document()["paths"].get(found.handler, {}).get(method.lower())
+    if not operation or answer.status == 500:  # some tests break the agent on purpose
+        return
+    wrong = f"meshcron/api/openapi does not describe this answer to {method} {url}"
+    described = operation["responses"].get("4XX" if answer.status // 100 == 4 else str(answer.status))
+    assert described, f"{wrong}: status {answer.status}"
+    if "$ref" in described:
+        described = components["responses"][described["$ref"].rpartition("/")[2]]
+    for name in answer.headers:
+        assert name in described.get("headers", ()) or not name.startswith(("X-Mesh", "X-Total")), f"{wrong}: {name}"
+    media_type = answer.headers.get_content_type()
+    assert not answer.body or media_type in described["content"], f"{wrong}: {media_type}"
+    if answer.body and media_type == "application/json":
+        schema = described["content"][media_type]["schema"] | {"components": components}
+        errors = jsonschema_rs.iter_errors(schema, answer.json, validate_formats=True)
+        said = [f"{error.instance_path}: {error.message}" for error in errors]
+        assert not said, f"{wrong}: {said[:5]}"
