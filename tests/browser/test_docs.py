@@ -1,0 +1,45 @@
+"""A programmer reads `/docs`."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import pytest
+from axe_playwright_python.sync_playwright import Axe
+from playwright.sync_api import Browser, Page
+
+from tests.browser.conftest import WAIT_MS, link
+from tests.integration.agent.real_agent import RealAgent
+
+pytestmark = pytest.mark.browser
+
+
+def test_from_a_request_to_its_type(page: Page, agent: RealAgent) -> None:
+    """A request unfolds, and its body leads to its fields. The fixture fails if the page asks another host."""
+    page.goto(f"{agent.url}/docs")
+    page.get_by_text("Make a token").click()
+    assert "Needs the role admin." in page.locator("details[open]").inner_text()
+    page.get_by_role("link", name="TokenInput").click()
+    page.locator("#TokenInput:target").wait_for()
+    assert set(page.locator(":target dt").all_inner_texts()) == {"name", "role", "expires_at", "expires_in"}
+
+
+@pytest.mark.parametrize(("scheme", "width"), [("light", 1280), ("dark", 390)])
+def test_everybody_can_read_it(
+    agent: RealAgent, chromium: Browser, scheme: Literal["light", "dark"], width: int
+) -> None:
+    """axe finds nothing wrong with all requests unfolded, and nothing is cut off."""
+    with chromium.new_context(
+        bypass_csp=True,  # axe is a script inside the page
+        color_scheme=scheme,
+        viewport={"width": width, "height": 900},
+    ) as context:
+        page = context.new_page()
+        page.set_default_timeout(WAIT_MS)
+        page.route("**/frame.js", lambda route: route.abort())  # it would renew the header while axe reads it
+        page.goto(link(agent.folder))
+        page.goto(f"{agent.url}/docs")
+        assert page.locator("details").evaluate_all("all => all.map(one => one.open = true)")
+        found = Axe().run(page).response["violations"]
+        assert [(one["id"], one["nodes"][0]["html"]) for one in found] == []
+        assert page.evaluate("document.documentElement.scrollWidth") == width
