@@ -1,0 +1,33 @@
+"""schemathesis finds no 5xx, and no answer that `/v1/openapi.json` does not describe."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.integration.agent.real_agent import environment
+
+EXAMPLES = 6
+"""Valid requests for each operation, and as many invalid ones."""
+
+
+@pytest.mark.slow
+def test_every_answer_is_described(tmp_path: Path) -> None:
+    """The seed is fixed, so each run sends the same requests."""
+    done = subprocess.run(
+        [sys.executable, "-m", "tests.integration.api.generated_requests", tmp_path, str(EXAMPLES)],
+        env=environment(PYTHONHASHSEED="0"),
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        check=False,
+        timeout=600,
+    )
+    assert done.returncode == 0, done.stderr
+    found = json.loads(done.stdout)
+    assert not found["failures"], "\n".join(found["failures"].values())
+    assert min(found["statuses"][status] for status in ("200", "201", "400", "404")) > 10
