@@ -53,9 +53,9 @@ def test_a_new_user_gets_the_product_alone(machine: Machine) -> None:
     assert (first.returncode, first.stdout) == (0, f"{machine.venv}/bin\n"), first
     assert machine.installed == [""]
     assert machine().returncode == 0
-    assert machine.installed == ["", "[test]", "dkron==0.0.5"]
+    assert machine.installed == ["", "[test]", "dkron==0.0.5", "django-dkron==1.2.3"]
     assert machine("product").stderr == machine().stderr == ""  # both are there
-    assert len(machine.installed) == 3
+    assert len(machine.installed) == 4
 
 
 def test_an_installation_says_what_it_does(machine: Machine) -> None:
