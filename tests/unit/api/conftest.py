@@ -39,8 +39,11 @@ def loop() -> Iterator[asyncio.AbstractEventLoop]:
 
 
 @pytest.fixture(autouse=True)
-def answers_are_described(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Each test also checks its answers against the OpenAPI document."""
+def answers_are_described(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    """Each test also checks its answers against the OpenAPI document, unless its input is random."""
+    if request.node.get_closest_marker("hypothesis"):
+        return
+    described.strict_document()  # now, and not while a test measures time or memory
     send = Client.__call__
 
     def checked(client: Client, method: str, path: str, *more: Any, **named: Any) -> Answer:
