@@ -23,6 +23,9 @@ TICKS_DEFAULT = 100
 TICKS_MAX = 1000
 """Ticks in one answer. A job may have one each second."""
 
+START_MAX = 10_000
+"""Ticks before a page. Each of them is computed, and the loop also schedules."""
+
 NEXT_DEFAULT = 5
 
 SLICE = 10
@@ -70,6 +73,7 @@ class Upcoming(Handler):
         query, board, now_us = self.query, self.context.board, self.context.wall_clock_us()
         hours = query.whole("hours", 1, HOURS_MAX) or HOURS_DEFAULT
         page = query.page({"at"})
+        fields.whole(0, START_MAX)(page.start, "_start")
         most = min(TICKS_DEFAULT if page.length is None else page.length, TICKS_MAX)
         ticks = await next_ticks(board, now_us, now_us + hours * HOUR_US, page.start + most)
         usual_ms: dict[str, int] = {}

@@ -76,3 +76,9 @@ def test_a_tag_with_a_wrong_count(admin: Client) -> None:
     """As where a job is stored."""
     answer = admin("GET", "/v1/match?tags[role]=web:many")
     assert (answer.status, answer.error["field"]) == (400, "tags.role")
+
+
+def test_a_page_far_ahead_is_refused(viewer: Client) -> None:
+    """A job that runs each second has 600,000 ticks in a week. Computing them would hold up the agent."""
+    assert viewer("GET", "/v1/upcoming?_start=10000").status == 200
+    assert viewer("GET", "/v1/upcoming?_start=10001").error["field"] == "_start"
