@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import resource
 from http import HTTPStatus
 from typing import ClassVar
 from urllib.parse import quote
@@ -118,14 +119,12 @@ class Variables(Handler):
 
     def get(self) -> None:
         """`cmdline` leaves the arguments out, because every role may read this."""
-        import psutil  # noqa: PLC0415 - only an agent that is asked pays for it
-
         service = self.context.service
         self.show(
             {
                 "cmdline": ["meshcron"],
                 "node": self.context.settings.agent,
-                "memstats": {"Sys": psutil.Process().memory_info().rss},
+                "memstats": {"Sys": resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * 1024},  # Linux counts KiB
                 "mesh": views.status(service.agent(), list(service.members()))["mesh"],
             }
         )

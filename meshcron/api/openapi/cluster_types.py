@@ -121,7 +121,7 @@ class Status(TypedDict):
 class Variables(TypedDict):
     cmdline: list[str]
     node: str
-    memstats: Annotated[dict[str, int], about("Sys is the resident memory in bytes.")]
+    memstats: Annotated[dict[str, int], about("Sys is the peak resident memory in bytes.")]
     mesh: Mesh
 
 
