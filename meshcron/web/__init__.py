@@ -3,7 +3,21 @@
 from __future__ import annotations
 
 from meshcron.api.router import Route
-from meshcron.web import agents, calendars, edit, history, job, jobs, login, move_in, notify, overview, run, settings
+from meshcron.web import (
+    agents,
+    calendars,
+    docs,
+    edit,
+    history,
+    job,
+    jobs,
+    login,
+    move_in,
+    notify,
+    overview,
+    run,
+    settings,
+)
 from meshcron.web.page import Home, NoSuchPage
 from meshcron.web.static_files import StaticFile
 
@@ -26,5 +40,6 @@ ROUTES = (
     Route("/ui/static/{version}/{name}", StaticFile),
     Route("/ui/{page}", NoSuchPage),
     Route("/ui/{page}/{name}", NoSuchPage),
+    Route("/docs", docs.Docs),
     Route("/v1/login-links", login.LoginLinks),
 )

@@ -80,7 +80,7 @@ class Login(TokenKeeper, Page):
             secure=self.request.protocol == "https",
         )
         wanted = self.query.text("next") or ""
-        self.go(wanted if wanted.startswith(links.HOME) else links.HOME)
+        self.go(wanted if wanted.startswith((links.HOME, "/docs")) else links.HOME)
 
 
 class Logout(Page):
