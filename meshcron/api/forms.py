@@ -8,7 +8,6 @@ Unknown keys, counters and whatever else the server computes are ignored.
 from __future__ import annotations
 
 import base64
-import binascii
 from difflib import get_close_matches
 from typing import Any
 
@@ -147,7 +146,7 @@ def _payload_base64(value: object, path: str) -> str:
     encoded = fields.text(value, path)
     try:
         return fields.text(base64.b64decode(encoded, validate=True).decode(), path)
-    except (binascii.Error, UnicodeDecodeError):
+    except ValueError:
         raise InvalidRequest(path, "is not text in base64", 'send plain text as "payload" of the job') from None
 
 

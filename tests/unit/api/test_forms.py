@@ -482,3 +482,9 @@ def test_an_empty_text_takes_all_away(key: str) -> None:
     """As `meshcron set JOB --skip ''` sends it."""
     assert getattr(forms.job_patch({key: [""]}, FULL_JOB), key) == ()
     assert getattr(forms.job_patch({key: "Fri"}, FULL_JOB), key) == ("Fri",)
+
+
+def test_a_payload_outside_ascii_is_not_base64() -> None:
+    """The library raises another error for it than for other wrong text."""
+    with pytest.raises(InvalidRequest, match="is not text in base64"):
+        forms.job_form({"name": "a", "schedule": "@daily", "command": "cat", "executor_config": {"payload": "ä"}})
