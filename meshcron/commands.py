@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from meshcron.model import Job, Resource, ResourceKind, Token
+from meshcron.model import Job, Resource, ResourceKind, Status, Token
 
 
 class PutJob(Struct, frozen=True, tag="put_job"):
@@ -134,6 +134,22 @@ class JobView(Struct, frozen=True):
     """Status of the last finished run, "" when none."""
     open_runs: int
     dependents: tuple[str, ...] = ()
+
+
+class RunCounts(Struct):
+    """How the runs of a job have ended since this agent started."""
+
+    ended: dict[Status, int] = {}
+    skipped: dict[str, int] = {}
+    """Ticks, by their reason in one word."""
+    timed: int = 0
+    took_us: int = 0
+    """How many runs have a duration, and the sum of these."""
+    started: int = 0
+    late_us: int = 0
+    """How many runs have a lateness, and the sum of these."""
+    missed_wall_us: int = 0
+    """When a tick was last given up, though nobody wanted that."""
 
 
 class JobAnswer(Struct, frozen=True):

@@ -24,6 +24,7 @@ from meshcron.commands import (
     PutToken,
     RemoveMember,
     RevokeToken,
+    RunCounts,
     RunJob,
     SetPaused,
     StopAnswer,
@@ -214,6 +215,10 @@ class Service:
         if view is None:
             raise UnknownJob(name)
         return view
+
+    def run_counts(self, uid: int) -> RunCounts:
+        """How the runs of a job have ended since this agent started."""
+        return self._cluster.run_counts(uid)
 
     def skip_reason(self, view: JobView) -> str:
         """Why the newest run of a job started on no agent; "" where it started, or where another run ended since."""

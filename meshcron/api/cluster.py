@@ -9,6 +9,7 @@ from urllib.parse import quote
 
 from meshcron.api import fields, views
 from meshcron.api.handler import Handler
+from meshcron.api.job_metrics import job_metrics
 from meshcron.commands import RemoveMember
 from meshcron.errors import InvalidRequest, NoLeader, NotFound
 
@@ -89,14 +90,18 @@ class Metrics(Handler):
     NEEDS: ClassVar = {"GET": "local"}
     LOCAL: ClassVar = True
 
-    def get(self) -> None:
+    async def get(self) -> None:
         from meshcron.api.metrics import CONTENT_TYPE_LATEST, exposition  # noqa: PLC0415 - 1 MiB where nobody asks
 
         service = self.context.service
         ready = service.why_not_ready() is None
         wrong = self.context.authenticator.wrong_tokens
+        text = exposition(service.agent(), service.members(), ready=ready, wrong_tokens=wrong)
+        caller = self.admission.caller
+        if self.admission.judged and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
+            text += await job_metrics(service, self.context.job_lists)
         self.set_header("Content-Type", CONTENT_TYPE_LATEST)
-        self.finish(exposition(service.agent(), service.members(), ready=ready, wrong_tokens=wrong))
+        self.finish(text)
 
 
 class OpenApi(Handler):

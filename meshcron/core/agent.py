@@ -65,6 +65,7 @@ class Agent:
             protocol=lambda: self.state.protocol,
         )
         self._catalog = Catalog(self.state)
+        self.run_counts = self._catalog.run_counts
         self.digest = Digest(f"{settings.version}/{settings.vocabulary.protocol}", loaded.meta, self.state.applied[0])
         """The digest of the rows that the entries came to on this agent."""
         self.known = KnownMembers(settings, self.state, self.ledger, self.ring)

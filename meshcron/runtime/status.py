@@ -15,7 +15,7 @@ from typing import Protocol
 from msgspec import Struct
 
 from meshcron.cluster_views import AgentView, MemberView
-from meshcron.commands import PutJob
+from meshcron.commands import PutJob, RunCounts
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.state import JobState
 from meshcron.core.leader.quiet_times import QuietTimes
@@ -255,6 +255,10 @@ class AgentStatus:
             f"no majority of the voters: {names} not heard for {silent_us // SECOND_US} s; "
             f"if they are gone for good: {remedy}"
         )
+
+    def run_counts(self, uid: int) -> RunCounts:
+        """How the runs of a job have ended since this agent started."""
+        return self._agent.run_counts.get(uid) or RunCounts()
 
     def why_waiting(self, execution: Execution) -> str:
         """Why an execution whose time has come has not started; "" where it is not ours to say, or not so."""

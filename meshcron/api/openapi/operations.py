@@ -155,7 +155,7 @@ SECTIONS: dict[str, dict[str, Operation]] = {
     "Monitoring": {
         "GET /v1/stats": Operation("Show the cluster in a few numbers", cluster.Stats),
         "GET /v1/events": Operation("Follow changes of jobs, runs, members and the leader", {EVENTS: Any}),
-        "GET /metrics": Operation("Show metrics for Prometheus", {TEXT: str}),
+        "GET /metrics": Operation("Show metrics for Prometheus", {TEXT: str}, "jobs"),
         "GET /debug/vars": Operation("Show this agent as Go's expvar does", cluster.Variables),
         "GET /health": Operation("Check that the process answers", cluster.Health),
         "GET /ready": Operation("Check that this agent can take writes", cluster.Health),

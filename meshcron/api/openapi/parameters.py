@@ -47,6 +47,7 @@ QUERY: dict[str, object] = {
     "count": Annotated[int, Meta(ge=1, le=ahead.TICKS_MAX)],
     "name": Annotated[list[Name], about("Only these jobs.")],
     "source": Annotated[str, about("Only the jobs that apply made for this source.")],
+    "jobs": Annotated[bool, about("false leaves out the metrics of single jobs.")],
     "dry_run": Annotated[bool, about("Store nothing.")],
 }
 """A word after a colon tells two meanings of one name apart."""

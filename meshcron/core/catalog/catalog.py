@@ -10,6 +10,7 @@ from collections import Counter, defaultdict
 from typing import assert_never
 
 from meshcron import entries
+from meshcron.commands import RunCounts
 from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.cluster import Cluster
@@ -20,6 +21,7 @@ from meshcron.core.catalog.members import Members
 from meshcron.core.catalog.notifications import Notifications
 from meshcron.core.catalog.outcomes import Late, Outcomes
 from meshcron.core.catalog.pauses import Pauses
+from meshcron.core.catalog.run_counts import count_runs
 from meshcron.core.catalog.state import State
 from meshcron.core.catalog.stops import Stops
 from meshcron.core.catalog.ticks import Ticks
@@ -42,6 +44,7 @@ class Catalog:
         self._pauses = Pauses(fold)
         self._cluster = Cluster(fold, self._outcomes, self._pauses)
         self._notifications = Notifications(fold)
+        self.run_counts: dict[int, RunCounts] = {}
 
     def apply(self, committed: Committed) -> tuple[Applied, list[Row]]:
         """Fold one committed entry into the state. Returns what changed and the rows to write."""
@@ -53,6 +56,7 @@ class Catalog:
             fold.applied.outcome = refused
         fold.release_locks()
         self._notifications.applied(committed.entry)
+        count_runs(self.run_counts, fold, committed.entry)
         fold.state.applied = committed.index, committed.term, committed.crc
         fold.rows.append(MetaRow("applied", f"{committed.index} {committed.term} {committed.crc}"))
         return fold.applied, fold.rows

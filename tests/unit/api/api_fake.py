@@ -32,6 +32,7 @@ from meshcron.commands import (
     PutToken,
     RemoveMember,
     RevokeToken,
+    RunCounts,
     RunJob,
     SetPaused,
     StopAnswer,
@@ -328,6 +329,9 @@ class FakeCluster(FakeNotifications):
 
     def why_not_ready(self) -> str | None:
         return self.not_ready
+
+    def run_counts(self, uid: int) -> RunCounts:
+        return RunCounts()
 
     def why_waiting(self, execution: Execution) -> str:
         return self.waiting.get(execution.id, "")

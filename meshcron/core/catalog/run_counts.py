@@ -1,0 +1,53 @@
+"""Counts how the runs of each job ended, for `/metrics`.
+
+The numbers are in memory only. They begin with each start of the agent, as Prometheus expects of counters.
+"""
+
+from __future__ import annotations
+
+from meshcron import entries
+from meshcron.commands import RunCounts
+from meshcron.core.catalog.fold import Fold
+from meshcron.core.catalog.notifications import trouble_of
+from meshcron.model import Status
+
+REASONS = {
+    "agent_down": ("agent down", "its agent"),
+    "no_agent": ("no agent",),
+    "lock": ("lock ", "it waited for lock "),
+    **{word: (word,) for word in ("blackout", "calendar", "overlap", "missed", "late", "stopped")},
+}
+"""Label -> how the reasons of skipped ticks begin. The reasons themselves hold names and times: too many labels."""
+
+
+def reason_label(reason: str) -> str:
+    """The reason of a skipped tick in one word."""
+    if "paused" in reason.split() and not reason.startswith("calendar "):
+        return "paused"
+    return next((label for label, starts in REASONS.items() if reason.startswith(starts)), "other")
+
+
+def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -> None:
+    """Add what an entry has ended for good to the counts of each job, by uid."""
+    for ended in fold.ended:
+        if ended.is_late:  # it was counted as lost, and a counter never falls
+            continue
+        final = ended.final
+        own = counts.get(final.uid) or counts.setdefault(final.uid, RunCounts())
+        ticks = (entry.count if isinstance(entry, entries.Skip) else final.count) or 1  # a Skip may extend a record
+        if final.status is Status.SKIPPED:
+            label = reason_label(final.reason)
+            own.skipped[label] = own.skipped.get(label, 0) + ticks
+        else:
+            own.ended[final.status] = own.ended.get(final.status, 0) + ticks
+        if trouble_of(final) == "missed":
+            own.missed_wall_us = max(final.scheduled_wall_us, final.until_wall_us, fold.state.clock[1])
+        if final.started_wall_us and final.finished_wall_us:
+            own.timed += 1
+            own.took_us += max(0, final.finished_wall_us - final.started_wall_us)
+        if final.started_wall_us and final.attempt == 1:
+            own.started += 1
+            own.late_us += max(0, final.started_wall_us - final.scheduled_wall_us)
+    for uid in fold.applied.touched:
+        if uid not in fold.state.jobs:
+            counts.pop(uid, None)

@@ -1,0 +1,76 @@
+"""The metrics of a real agent, and the alert rules of the manual, judged by Prometheus's own promtool."""
+
+from __future__ import annotations
+
+import json
+import re
+import shutil
+import subprocess
+import time
+
+import pytest
+
+from tests.integration.agent.real_agent import ROOT, wait_for
+
+pytestmark = [
+    pytest.mark.slow,
+    pytest.mark.skipif(not shutil.which("promtool"), reason="needs promtool: apt-get install prometheus"),
+]
+
+
+def scrape(agent):
+    text = agent.client("GET", "/metrics").body.decode()
+    return {name: float(value) for name, value in re.findall(r"(?m)^(meshcron.*) (\S+)$", text)}
+
+
+def check_alerts(folder, samples, minutes, *, failed, did_not_run, no_leader=False):
+    """Two agents show these samples for some minutes. promtool's clock begins at 0, so all instants are moved there."""
+    manual = (ROOT / "docs/operating.md").read_text()
+    (folder / "rules.yml").write_text(re.search(r"```yaml\n(groups:.*?)```", manual, re.DOTALL)[1])
+    series = []
+    for name, value in samples.items():
+        moved = round(value - time.time()) if "timestamp" in name else value
+        metric, _, labels = name.partition("{")
+        series += [
+            {"series": f'{metric}{{instance="{one}",{labels or "}"}', "values": f"{moved}+0x{minutes}"} for one in "ab"
+        ]
+    wanted = {
+        "JobFailed": [{"job_name": name} for name in failed],
+        "JobDidNotRun": [{"job_name": name} for name in did_not_run],
+        "NoLeader": [{}] * no_leader,
+    }
+    alerts = [
+        {"eval_time": f"{minutes}m", "alertname": name, "exp_alerts": [{"exp_labels": one} for one in labels]}
+        for name, labels in wanted.items()
+    ]
+    case = {"interval": "1m", "input_series": series, "alert_rule_test": alerts}
+    (folder / "test.yml").write_text(json.dumps({"rule_files": ["rules.yml"], "tests": [case]}))
+    subprocess.run(["promtool", "test", "rules", "test.yml"], cwd=folder, check=True)
+
+
+def test_the_rules_name_the_jobs_that_need_somebody(agent, tmp_path):
+    """One job fails, one has no machine, one is paused, and one runs well. The failed one is mended."""
+    agent.add("bad", f"test -e {tmp_path}/mended")
+    agent.add("good", schedule="@every 1s")
+    agent.add("nowhere", schedule="@every 1s", tags={"role": "none"})
+    agent.add("rests", schedule="@every 1s", paused_until="9999-12-31T23:59:59Z")
+    agent.call("POST", "/v1/jobs/bad?wait=20")
+    counted = [
+        'meshcron_runs_total{job_name="bad",status="failed"}',
+        'meshcron_run_duration_seconds_count{job_name="good"}',
+        'meshcron_skipped_ticks_total{job_name="nowhere",reason="no_agent"}',
+        'meshcron_skipped_ticks_total{job_name="rests",reason="paused"}',
+    ]
+    wait_for(lambda: all(map(scrape(agent).get, counted)))
+    subprocess.run(["promtool", "check", "metrics"], input=agent.client("GET", "/metrics").body, check=True)
+    check_alerts(tmp_path, scrape(agent), 1, failed=["bad"], did_not_run=["nowhere"])
+
+    (tmp_path / "mended").touch()
+    agent.call("POST", "/v1/jobs/bad?wait=20")
+    agent.call("DELETE", "/v1/jobs/nowhere")
+    check_alerts(tmp_path, scrape(agent), 1, failed=[], did_not_run=[])
+
+    stuck = scrape(agent) | {"meshcron_is_leader": 0}  # for ten minutes no tick is decided
+    check_alerts(tmp_path, stuck, 10, failed=[], did_not_run=["good"], no_leader=True)
+    agent.call("POST", "/v1/pause")
+    check_alerts(tmp_path, scrape(agent), 10, failed=[], did_not_run=[])

@@ -1,0 +1,56 @@
+"""What `/metrics` counts of each job."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.commands import DeleteJob
+from meshcron.core.catalog.away import REPLACED
+from meshcron.core.catalog.run_counts import reason_label
+from meshcron.core.leader.intents import NO_MATCH
+from meshcron.core.leader.overlap import OVERLAP
+from meshcron.model import SECOND_US, Status
+from tests.unit.core.disk import second
+from tests.unit.core.lab import Lab
+
+
+def test_a_run_counts_by_its_last_attempt():
+    """A failure and a good retry of two seconds are one success. The numbers go with the job."""
+    lab = Lab().start()
+    uid = lab.put(schedule="@manually", retries=1).view.uid
+    lab.run()
+    lab.advance(1)
+    lab.end_all(3)
+    lab.advance(2)
+    lab.end_all()
+    lab.advance(1)
+    counts = lab.agent.run_counts[uid]
+    assert (counts.ended, counts.timed, round(counts.took_us / SECOND_US)) == ({Status.SUCCESS: 1}, 1, 2)
+    lab.ask(DeleteJob("job"))
+    assert lab.agent.run_counts == {}
+
+
+def test_each_tick_of_a_growing_record_counts_once():
+    """Ten ticks of a pause become one record. Nobody misses them, unlike those without a machine."""
+    lab = Lab().start()
+    paused, nowhere = lab.put(paused_until=second(100)).view.uid, lab.put("b", tags={"a": "b"}).view.uid
+    lab.advance(10.5)
+    counts = lab.agent.run_counts
+    assert (len(lab.executions()), counts[paused].skipped, counts[paused].missed_wall_us) == (1, {"paused": 10}, 0)
+    assert counts[nowhere].missed_wall_us >= second(10)
+
+
+@pytest.mark.parametrize(
+    ("reason", "label"),
+    [
+        (REPLACED, "agent_down"),
+        (NO_MATCH, "no_agent"),
+        (OVERLAP, "overlap"),
+        ("lock db was held by backup on db1", "lock"),
+        ("calendar holidays: work is paused", "calendar"),
+        ("something new", "other"),
+    ],
+)
+def test_reasons_have_few_labels(reason, label):
+    """Names and times stay out of them."""
+    assert reason_label(reason) == label
