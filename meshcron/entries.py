@@ -12,6 +12,7 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
+from meshcron.audit import Note
 from meshcron.messages import ResultItem, StartedItem
 from meshcron.model import Job, Member, Resource, ResourceKind, Token, Trigger
 
@@ -28,6 +29,13 @@ class Once(Struct, frozen=True, array_like=True):
 
     key: str
     cluster_us: int
+
+
+class Noted(Struct, frozen=True, kw_only=True):
+    """An entry that somebody may have asked for."""
+
+    note: Note | None = None
+    """Who did. It changes nothing of what the entry comes to, so it needs no protocol of its own."""
 
 
 class Noop(Struct, frozen=True, tag="noop"):
@@ -55,7 +63,7 @@ class Recovered(Struct, frozen=True, tag="recovered"):
     generation: int = 0
 
 
-class MemberPut(Struct, frozen=True, tag="member_put", omit_defaults=True):
+class MemberPut(Noted, frozen=True, tag="member_put", omit_defaults=True):
     """A member is added, or its committed facts change. `tokens`: its own local token. `replaces`: the number of a
     silent member whose name it takes, and which leaves with that, at `cluster_us`; -1 = none. A voter only loses its
     name, and leaves once its seat is gone."""
@@ -128,7 +136,7 @@ class ProtocolVersion(Struct, frozen=True, tag="config"):
     protocol: int
 
 
-class JobPut(Struct, frozen=True, tag="job_put", kw_only=True, omit_defaults=True):
+class JobPut(Noted, frozen=True, tag="job_put", kw_only=True, omit_defaults=True):
     """Create or replace a job. Assumes that the job's revision (0 = none) and cursor are as the leader saw them."""
 
     job: Job
@@ -142,7 +150,7 @@ class JobPut(Struct, frozen=True, tag="job_put", kw_only=True, omit_defaults=Tru
     once: Once | None = None
 
 
-class JobDelete(Struct, frozen=True, tag="job_delete", omit_defaults=True):
+class JobDelete(Noted, frozen=True, tag="job_delete", omit_defaults=True):
     """Delete a job. Assumes its revision."""
 
     uid: int
@@ -176,7 +184,7 @@ class Intent(Struct, frozen=True, array_like=True):
     """Members that should run it and are paused: each gets a `skipped` record with `reason`. Since protocol 3."""
 
 
-class Intents(Struct, frozen=True, tag="intents", omit_defaults=True):
+class Intents(Noted, frozen=True, tag="intents", omit_defaults=True):
     """Decisions to launch, each with its job's new cursor (an intent whose `next_wall_us` is given moves the cursor to
     its tick)."""
 
@@ -231,7 +239,7 @@ class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
     """The record that these ticks are added to; None = they get one of their own. Since protocol 3."""
 
 
-class Queued(Struct, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
+class Queued(Noted, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
     """A tick that waits until the open run of its job is final (`queue`), until that was killed (`replace`), or until
     the lock of its job is free (`lock`, since protocol 3)."""
 
@@ -261,7 +269,7 @@ class Reseat(Struct, frozen=True, tag="reseat"):
     items: tuple[tuple[int, int, int, int, int], ...]
 
 
-class StopEntry(Struct, frozen=True, tag="stop", omit_defaults=True):
+class StopEntry(Noted, frozen=True, tag="stop", omit_defaults=True):
     """Stop executions: `kill` also ends what runs. What is owed to `run_ids`, and the retries of the executions, become
     `skipped: stopped`."""
 
@@ -274,7 +282,7 @@ class StopEntry(Struct, frozen=True, tag="stop", omit_defaults=True):
     """Why those that have not started are skipped; "" = somebody stopped them. Since protocol 3."""
 
 
-class Pause(Struct, frozen=True, tag="pause", omit_defaults=True):
+class Pause(Noted, frozen=True, tag="pause", omit_defaults=True):
     """Scheduling stops (or goes on) at a wall instant, on the whole cluster or on the machines with a tag."""
 
     paused: bool
@@ -288,7 +296,7 @@ class Pause(Struct, frozen=True, tag="pause", omit_defaults=True):
     by: str = ""
 
 
-class Prune(Struct, frozen=True, tag="prune", omit_defaults=True):
+class Prune(Noted, frozen=True, tag="prune", omit_defaults=True):
     """Forget all but the newest final executions of one job, and older ones than an instant; `clear` also zeroes its
     counters."""
 
@@ -300,19 +308,19 @@ class Prune(Struct, frozen=True, tag="prune", omit_defaults=True):
     once: Once | None = None
 
 
-class TokenPut(Struct, frozen=True, tag="token_put", omit_defaults=True):
+class TokenPut(Noted, frozen=True, tag="token_put", omit_defaults=True):
     token: Token
     call: str = ""
     once: Once | None = None
 
 
-class TokenRevoke(Struct, frozen=True, tag="token_revoke", omit_defaults=True):
+class TokenRevoke(Noted, frozen=True, tag="token_revoke", omit_defaults=True):
     id: str
     call: str = ""
     once: Once | None = None
 
 
-class ResourcePut(Struct, frozen=True, tag="resource_put", omit_defaults=True):
+class ResourcePut(Noted, frozen=True, tag="resource_put", omit_defaults=True):
     """Store a resource, a named thing that jobs refer to (model.py). Since protocol 3."""
 
     resource: Resource
@@ -320,7 +328,7 @@ class ResourcePut(Struct, frozen=True, tag="resource_put", omit_defaults=True):
     once: Once | None = None
 
 
-class ResourceDelete(Struct, frozen=True, tag="resource_delete", omit_defaults=True):
+class ResourceDelete(Noted, frozen=True, tag="resource_delete", omit_defaults=True):
     """Delete a resource. Since protocol 3."""
 
     kind: ResourceKind

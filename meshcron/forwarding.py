@@ -19,6 +19,9 @@ USER_HEADER = "X-Meshcron-User"
 """`SECRET ROLE NAME` on such a request of somebody whom a reverse proxy has signed in. The agent that passed it on
 vouches for him with its own token, and can give him no more than that token opens."""
 
+ADDRESS_HEADER = "X-Meshcron-Address"
+"""The address of the caller on such a request, for the audit."""
+
 
 class Told(Struct, frozen=True):
     """What another agent answered to a request that was passed on to it."""

@@ -11,6 +11,7 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from meshcron.audit import Record
 from meshcron.cluster_views import ALIVE, AgentView, MemberView
 from meshcron.commands import (
     ClearHistory,
@@ -316,7 +317,11 @@ class Service:
 
     def index_on_disk(self) -> int:
         """The index of the last entry that executions are told from: a write behind, at most."""
-        return int(self._tables.meta().get("applied", "0").split()[0])
+        return self._tables.applied_index()
+
+    def audit(self, before_index: int, limit: int) -> list[Record]:
+        """Who changed what before an entry of the log, newest first."""
+        return self._tables.audit(before_index, limit)
 
     def history(self, *, filters: Mapping[str, object], offset: int = 0, limit: int = 100) -> list[Execution]:
         """Executions of all jobs, newest first; `filters`: uid, agent, status, since_wall_us, until_wall_us."""

@@ -15,6 +15,7 @@ from tornado.web import Application, HTTPError, RequestHandler
 from meshcron import errors
 from meshcron.api import (
     ahead,
+    audit,
     by_hand,
     calendars,
     cluster,
@@ -106,6 +107,7 @@ ROUTES = (
     Route("/v1/tokens", tokens.Tokens),
     Route("/v1/tokens/{id}", tokens.OneToken),
     Route("/v1/openapi.json", cluster.OpenApi),
+    Route("/v1/audit", audit.Audit),
     Route("/metrics", cluster.Metrics),
     Route("/debug/vars", cluster.Variables),
     Route("/health", cluster.Health),

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import hashlib
 import logging
+import re
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from types import TracebackType
@@ -20,8 +21,9 @@ from meshcron.api.bodies import JsonObject, parse_object, printable
 from meshcron.api.local import Inside
 from meshcron.api.query import Query
 from meshcron.api.views import Shown, encode
+from meshcron.audit import VIA
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
-from meshcron.forwarding import USER_HEADER
+from meshcron.forwarding import ADDRESS_HEADER, USER_HEADER
 
 if TYPE_CHECKING:
     from meshcron.api.context import Context
@@ -47,6 +49,8 @@ PASSED_ON = (
     "User-Agent",
 )
 """Headers of a request that mean something to the agent it is passed on to."""
+
+ADDRESS = re.compile(r"[\w.:%-]{1,64}")
 
 JUDGED_BY = "/v1/leader"
 """Opens to every role: whoever may see this may see what is told of one agent."""
@@ -145,6 +149,7 @@ class Handler(RequestHandler):
     def _passed_on(self) -> dict[str, str]:
         given, caller = self.request.headers, self.admission.caller
         passed = {name: given[name] for name in PASSED_ON if name in given}
+        passed[ADDRESS_HEADER] = self.request.remote_ip or ""
         return passed | ({USER_HEADER: f"{caller.role} {caller.user}"} if caller and caller.user else {})
 
     def _tell(self, told: Told) -> None:
@@ -220,8 +225,13 @@ class Handler(RequestHandler):
 
     @property
     def actor(self) -> str:
-        """Who asks, for the audit."""
-        return self.admission.caller.actor if self.admission.caller else ""
+        """Who asks and from where, for the audit. Another agent that passed the request on names the address."""
+        caller, via = self.admission.caller, self.admission.via
+        if caller is None or not via:
+            return caller.actor if caller else ""
+        agent = next((one.name for one in self.context.service.members() if one.node_id == via), via)
+        address = self.request.headers.get(ADDRESS_HEADER, "")
+        return f"{caller.actor.rpartition('@')[0]}@{address if ADDRESS.fullmatch(address) else 'unknown'}{VIA}{agent}"
 
     @property
     def key(self) -> str:

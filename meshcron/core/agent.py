@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from meshcron import entries, ledger_messages, messages
 from meshcron.core import events
+from meshcron.core.catalog.audit_log import AuditLog, record_of
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.digest import Digest
 from meshcron.core.catalog.state import State
@@ -65,6 +66,7 @@ class Agent:
             protocol=lambda: self.state.protocol,
         )
         self._catalog = Catalog(self.state)
+        self._audit = AuditLog(loaded.meta)
         self.run_counts = self._catalog.run_counts
         self.digest = Digest(f"{settings.version}/{settings.vocabulary.protocol}", loaded.meta, self.state.applied[0])
         """The digest of the rows that the entries came to on this agent."""
@@ -374,8 +376,11 @@ class Agent:
         self.ledger.cut(turn)
 
     def _apply(self, committed: Committed, turn: Turn) -> None:
+        record = record_of(committed, self.state)
         applied, rows = self._catalog.apply(committed)
         turn.write(*rows)
+        if record and not isinstance(applied.outcome, Exception):
+            turn.write(*self._audit.keep(record))
         turn.applied_index = committed.index
         self.digest.add(committed.index, rows)
         if isinstance(committed.entry, entries.Formed):
@@ -402,6 +407,7 @@ class Agent:
         self._settings.vocabulary.refuse_newer(protocol_of(event.catalog.meta))
         self.state.take(event.catalog)
         self.digest.load(event.catalog.meta, self.state.applied[0])
+        self._audit = AuditLog(event.catalog.meta)
         self._descriptions.load(event.catalog.meta)
         voters = frozenset(one.node_id for one in self.state.members.values() if one.voter)
         self.ledger.installed(event.index, event.term, event.crc, voters)

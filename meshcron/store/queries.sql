@@ -12,6 +12,14 @@ SELECT idx, term, crc, body FROM log ORDER BY idx;
 -- The entry that was cut off last.
 SELECT idx, term, crc FROM log_base;
 
+-- name: applied_index
+-- The last entry that the catalog shows: the first of three numbers.
+SELECT (SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'applied');
+
+-- name: audit
+-- Records of who changed what, newest first.
+SELECT value FROM meta WHERE key > :first AND key < :before ORDER BY key DESC LIMIT :limit;
+
 -- name: open_executions
 -- What a leader must still bring to an end, oldest first.
 SELECT :columns FROM executions INDEXED BY executions_open WHERE status IN ('armed', 'running')

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
+from meshcron.audit import Record, key_of
 from meshcron.model import OPEN_STATUSES, Execution, Status
 from meshcron.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.log import read_log
@@ -71,6 +72,15 @@ class Tables:
     def meta(self) -> dict[str, str]:
         """The catalog's scalars by name."""
         return {row.key: row.value for row in self._all("meta")}
+
+    def applied_index(self) -> int:
+        """The index of the last entry that the rows show."""
+        return self._number("applied_index")
+
+    def audit(self, before_index: int, limit: int) -> list[Record]:
+        """Records of changes before an entry, newest first."""
+        values = {"first": key_of(0), "before": key_of(before_index), "limit": limit}
+        return [msgspec.json.decode(text, type=Record) for (text,) in self._connection.execute(_SQL["audit"], values)]
 
     def executions(self, uid: int, *, newest_first: bool, offset: int, limit: int) -> list[Execution]:
         """A page of one job's executions in order of the log, open ones included."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 from meshcron.api.router import Route
 from meshcron.web import (
     agents,
+    audit,
     calendars,
     docs,
     edit,
@@ -33,6 +34,7 @@ ROUTES = (
     Route("/ui/history", history.History),
     Route("/ui/agents", agents.Agents),
     Route("/ui/settings", settings.Settings),
+    Route("/ui/audit", audit.AuditPage),
     Route("/ui/receivers/{name}", notify.ReceiverPage),
     Route("/ui/runs/{id}", run.RunPage),
     Route("/ui/login", login.Login),

@@ -16,6 +16,7 @@ pytestmark = pytest.mark.browser
 PAGES = (
     *("/ui/", "/ui/jobs", "/ui/jobs/bad", "/ui/jobs/bad/edit", "/ui/new", "/ui/history", "/ui/agents", "/ui/login"),
     *("/ui/settings", "/ui/receivers/ops", "/ui/receivers/owner", "/ui/calendars", "/ui/nothing", "/ui/import"),
+    "/ui/audit",
 )
 
 
@@ -104,6 +105,10 @@ def test_make_a_job_and_change_it(page: Page) -> None:
     page.get_by_role("button", name="Save", exact=True).click()
     expect(page.get_by_role("heading", level=1)).to_have_text(name)
     expect(page.locator("dl")).to_contain_text("30 5 * * *")
+    page.get_by_role("link", name="Settings").click()
+    page.get_by_role("link", name="Show the changes").click()
+    expect(page.locator(".audit li", has_text=f"changed the job {name}")).to_contain_text("30 2 * * * → 30 5 * * *")
+    expect(page.locator(".audit li", has_text="added the job bad")).to_contain_text("<script>alert(1)</script>")
 
 
 def test_form_and_yaml_write_each_other(page: Page) -> None:

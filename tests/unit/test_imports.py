@@ -12,7 +12,9 @@ import pytest
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 
-INNER = set("notices entries commands durations errors ledger_messages messages model pauses rows protocol".split())
+INNER = set(
+    "audit notices entries commands durations errors ledger_messages messages model pauses rows protocol".split()
+)
 """What everybody may import: plain values, which import nothing of ours but each other."""
 
 ROOMS: dict[str, set[str]] = {
@@ -58,9 +60,9 @@ ROOMS: dict[str, set[str]] = {
         "cluster_views",
     }
     | {"receivers", "vault"},
-    "service_sources": {"cluster_views", "model", "commands", "notices", "pauses"},
+    "service_sources": {"audit", "cluster_views", "model", "commands", "notices", "pauses"},
     "cluster_views": {"model"},
-    "service": {"service_sources", "cluster_views", "model", "errors", "commands", "notices", "pauses"},
+    "service": {"audit", "service_sources", "cluster_views", "model", "errors", "commands", "notices", "pauses"},
     "forwarding": {"cluster_views", "model", "service", "service_sources"},
     "api": INNER
     | {"cluster_views", "files", "forwarding", "receivers", "values", "service", "service_sources", "vault", "api"},

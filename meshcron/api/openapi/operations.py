@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, NamedTuple
 
+from meshcron.api.audit import AuditEntry
 from meshcron.api.openapi import cluster_types as cluster
 from meshcron.api.openapi import job_types as job
 
@@ -155,6 +156,9 @@ SECTIONS: dict[str, dict[str, Operation]] = {
     "Monitoring": {
         "GET /v1/stats": Operation("Show the cluster in a few numbers", cluster.Stats),
         "GET /v1/events": Operation("Follow changes of jobs, runs, members and the leader", {EVENTS: Any}),
+        "GET /v1/audit": Operation(
+            "List who changed what", list[AuditEntry], "name:audit who action before count:audit"
+        ),
         "GET /metrics": Operation("Show metrics for Prometheus", {TEXT: str}, "jobs"),
         "GET /debug/vars": Operation("Show this agent as Go's expvar does", cluster.Variables),
         "GET /health": Operation("Check that the process answers", cluster.Health),

@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from meshcron.api import ahead, cluster, handler, job_list, jobs, runs
+from meshcron.api import ahead, audit, cluster, handler, job_list, jobs, runs
 from meshcron.api.openapi.job_types import Duration, ExecutionStatus, Name, Texts, Time, about, one_of
 
 JobStatus = Annotated[str, one_of(*job_list.STATUSES)]
@@ -48,6 +48,11 @@ QUERY: dict[str, object] = {
     "name": Annotated[list[Name], about("Only these jobs.")],
     "source": Annotated[str, about("Only the jobs that apply made for this source.")],
     "jobs": Annotated[bool, about("false leaves out the metrics of single jobs.")],
+    "name:audit": Annotated[str, about("The job or other thing that was changed.")],
+    "who": Annotated[str, about("The name of a token or user.")],
+    "action": Annotated[str, about("The beginning of an action, such as job or job.delete.")],
+    "before": Annotated[int, about("Only changes before this id.", 1)],
+    "count:audit": Annotated[int, Meta(ge=1, le=audit.COUNT_MAX)],
     "dry_run": Annotated[bool, about("Store nothing.")],
 }
 """A word after a colon tells two meanings of one name apart."""

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron import commands, entries
+from meshcron.core.catalog.audit_log import note_of
 from meshcron.core.catalog.fold import DecideAgain
 from meshcron.core.catalog.idempotency import first_answer, outcome_of
 from meshcron.core.effects import Answer
@@ -34,6 +36,7 @@ class Calls:
     """The calls of one term."""
 
     def __init__(self, shared: Shared, proposals: Proposals, upgrades: Upgrades) -> None:
+        self._name = shared.settings.name
         self._state = shared.state
         self._clock = shared.clock
         self._ledger: Log = shared.ledger
@@ -72,6 +75,8 @@ class Calls:
             return
         try:
             wanted = self._proposals.entries_for(call.command, turn.now, call.call_id, once)
+            if note := note_of(call.command, self._state, self._clock.wall_us(turn.now), self._name):
+                wanted[-1] = replace(wanted[-1], note=note)
             index = self._ledger.propose_all(self._upgrades.prepare(wanted, turn.now), turn)
         except MeshcronError as refused:
             turn.after_writes(Answer(call.call_id, refused))
@@ -109,4 +114,4 @@ class Calls:
         put = call.command
         if isinstance(put, commands.PutJob) and put.run_on_create and isinstance(outcome, commands.JobAnswer):
             key = f"{call.key}+run" if call.key else ""
-            self.propose(Asked(f"{call.call_id}+run", commands.RunJob(put.job.name), key), turn)
+            self.propose(Asked(f"{call.call_id}+run", commands.RunJob(put.job.name, actor=put.actor), key), turn)

@@ -119,6 +119,7 @@ class FakeCluster(FakeNotifications):
         self.failed: Collection[str] = ()
         """Names of the members that have."""
         self.owed: dict[str, OwedRow] = {}
+        self.audited = []
         self.disk_lags = 0
         """Entries that are known in memory and not yet on the disk."""
         self.on_open: Callable[[], None] = lambda: None
@@ -264,9 +265,12 @@ class FakeCluster(FakeNotifications):
     def run_executions(self, run_id: str) -> list[Execution]:
         return [row for row in self.rows if row.run_id == run_id]
 
-    def meta(self) -> Mapping[str, str]:
+    def audit(self, before_index, limit):
+        return [one for one in reversed(self.audited) if one.index < before_index][:limit]
+
+    def applied_index(self) -> int:
         self.looks += self.looks > 0
-        return {"applied": f"{self.index - self.disk_lags} 1 0"}
+        return self.index - self.disk_lags
 
     def history(self, *, filters: Mapping[str, object], offset: int, limit: int) -> list[Execution]:
         found = [row for row in reversed(self.rows) if self._passes(row, filters)]

@@ -55,6 +55,7 @@ NEEDED = {
     ("/v1/runs/{id}/kill", "POST"): "operator",
     ("/v1/members/{name}", "DELETE"): "admin",
     ("/v1/leave", "POST"): "admin",
+    ("/v1/audit", "GET"): "admin",
     ("/v1/tokens", "GET"): "admin",
     ("/v1/tokens", "POST"): "admin",
     ("/v1/tokens/{id}", "DELETE"): "admin",

@@ -1,0 +1,25 @@
+"""Who changed what, asked of every agent."""
+
+from __future__ import annotations
+
+from tests.integration.agent.real_agent import wait_for
+
+
+def test_every_agent_knows_who_changed_a_job(cluster):
+    """A follower is asked for the changes. The records name that agent and the caller's address."""
+    entrance = cluster.followers[0]
+    entrance.add("audited", "true", timeout="1h")
+    entrance.call("PATCH", "/v1/jobs/audited", {"timeout": "2h", "retries": 1})
+    entrance.call("DELETE", "/v1/jobs/audited")
+    path = "/v1/audit?name=audited"
+    wait_for(lambda: all(len(agent.call("GET", path)) == 3 for agent in cluster.agents))
+    deleted, changed, created = told = entrance.call("GET", path)
+    assert [agent.call("GET", path) for agent in cluster.agents] == [told] * 3
+    assert {(one["who"], one["address"], one["agent"]) for one in told} == {
+        ("local token", "127.0.0.1", entrance.folder.name)
+    }
+    assert changed["fields"] == {"timeout": ["1h", "2h"], "retries": [None, 1]}
+    assert (created["fields"]["command"], deleted["fields"]["command"]) == ([None, "true"], ["true", None])
+    assert entrance.call("GET", f"{path}&before={deleted['id']}&count=1") == [changed]
+    assert entrance.call("GET", f"{path}&action=job.create") == [created]
+    assert entrance.call("GET", f"{path}&who=nobody") == []
