@@ -89,7 +89,7 @@ LONG_TIMES_US = {
 UNSCALED_US = {
     "meshcron.core.clocks.STEP_US": "clocks step in seeds by up to an hour, as people set them",
     "meshcron.core.leader.scheduler.RESEAT_STEP_US": "the same; what lies three hours ahead is for directed stories",
-    "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
+    "meshcron.core.catalog.retries.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.joining.admission.MISS_US": (

@@ -18,8 +18,8 @@ from msgspec import Struct
 from meshcron.core.agent import Agent
 from meshcron.core.catalog import catalog, cluster, members, ticks
 from meshcron.core.catalog.digest import Digest
-from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.pauses import Pauses
+from meshcron.core.catalog.retries import Retries
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.admission import Admission
@@ -925,8 +925,8 @@ MUTATIONS = (
     ),
     Mutation(
         "reruns are no retries",
-        Outcomes,
-        "_owe_again",
+        Retries,
+        "decide",
         "final.attempt <= job.retries",
         "final.attempt <= max(job.retries, RERUNS_MAX)",
         scripts.test_only_a_failure_within_the_retries_is_tried_again,
@@ -934,8 +934,8 @@ MUTATIONS = (
     ),
     Mutation(
         "what never started is not tried again",
-        Outcomes,
-        "_owe_again",
+        Retries,
+        "decide",
         "{Status.FAILED, Status.TIMEOUT}",
         "{Status.FAILED, Status.TIMEOUT, Status.SKIPPED}",
         scripts.test_only_a_failure_within_the_retries_is_tried_again,

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import json
-
 import msgspec
 from msgspec.structs import replace
 
@@ -12,16 +10,11 @@ from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.jobs import Jobs
+from meshcron.core.catalog.retries import Retries
 from meshcron.core.catalog.state import JobState
 from meshcron.messages import ResultItem
-from meshcron.model import SECOND_US, STATUS_CHANGES, Execution, Job, Status
+from meshcron.model import STATUS_CHANGES, Execution, Status
 from meshcron.rows import Drop, ExecutionRow, OwedRow
-
-RERUNS_MAX = 10
-"""How often `on_lost: rerun` may run one tick again. A job that kills its agent must not do so for ever."""
-
-RETRY_DELAY_MAX_US = 30 * 86_400 * SECOND_US
-"""The longest time that a retry waits: nobody waits for more than a month."""
 
 
 class Outcomes:
@@ -32,6 +25,7 @@ class Outcomes:
         self._away = away
         self._jobs = jobs
         self._late = late
+        self._retries = Retries(fold)
         self._children = children
         self._state = fold.state
 
@@ -65,7 +59,7 @@ class Outcomes:
             states[state.uid] = state
             ended = self._away.record(state, final, item, entry.cluster_us)
             self._drop_unnamed_revision(state, final.revision)
-            again = self._owe_again(state, final, entry.cluster_us)
+            again = self._retries.decide(state, final, entry.cluster_us)
             if final.status is Status.LOST:
                 self._late.expect(final, counted=not again)
             if not again:
@@ -92,39 +86,6 @@ class Outcomes:
         if (state.uid, revision) not in self._state.open_of:
             del self._state.revisions[state.uid, revision]
             self._fold.rows.append(Drop("jobs", ((state.uid, revision),)))
-
-    def _owe_again(self, state: JobState, final: Execution, cluster_us: int) -> bool:
-        """Whether another attempt follows: after a failure within `retries`, after a loss with `on_lost: rerun`."""
-        job = state.job
-        failed = final.status in {Status.FAILED, Status.TIMEOUT} and final.attempt <= job.retries
-        rerun = final.status is Status.LOST and job.on_lost == "rerun" and final.attempt <= RERUNS_MAX
-        if job.disabled or final.stop == "kill" or not (failed or rerun):
-            return False
-        delay_us = _retry_delay_us(job, final.attempt) if failed else 0
-        attempt = final.attempt + 1
-        self._fold.owe(
-            OwedRow(
-                f"retry|{final.id}",
-                final.uid,
-                "retry",
-                final.run_id,
-                attempt,
-                "retry",
-                final.scheduled_wall_us,
-                cluster_us + delay_us,
-                final.node_id,
-                json.dumps(final.env) if final.env else "",
-            )
-        )
-        return True
-
-
-def _retry_delay_us(job: Job, attempt: int) -> int:
-    """How long the next attempt waits, never longer than RETRY_DELAY_MAX_US, whatever the backoff comes to."""
-    try:
-        return int(min(RETRY_DELAY_MAX_US, job.retry_delay_us * job.retry_backoff ** (attempt - 1)))
-    except OverflowError:
-        return RETRY_DELAY_MAX_US if job.retry_delay_us else 0
 
 
 LATE_MAX = 1000

@@ -1,4 +1,4 @@
-"""Decides the runs that no tick brings: retries, children, runs that waited for an earlier one, and those of a boot.
+"""Starts the runs that no tick brings: retries, children, runs that waited for an earlier one, and those of a boot.
 
 The catalog keeps a row for each of them (OwedRow) until an entry has decided it.
 """

@@ -20,7 +20,7 @@ from meshcron.core.events import (
     ProcessNotStarted,
     ProcessStarted,
 )
-from meshcron.core.runner.deadlines import Deadlines
+from meshcron.core.runner.deadline_queue import Deadlines
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, Seen
 from meshcron.core.runner.obeyed import Obeyed
 from meshcron.core.runner.outbox import Outbox

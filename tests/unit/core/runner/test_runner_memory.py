@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.runner.deadlines import DEAD_DEADLINES_MAX
+from meshcron.core.runner.deadline_queue import DEAD_DEADLINES_MAX
 from meshcron.core.runner.runner import GRACE_US
 from meshcron.model import SECOND_US
 from meshcron.rows import Drop, MarkRow

@@ -1,4 +1,4 @@
-"""Remembers when each process must get a TERM or a KILL. The signals are sent by runner.py."""
+"""A queue of the instants at which processes get a TERM or a KILL. runner.py decides on the signals."""
 
 from __future__ import annotations
 
