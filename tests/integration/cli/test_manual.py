@@ -1,0 +1,62 @@
+"""The command lines of the README and the manual."""
+
+from __future__ import annotations
+
+import re
+import shlex
+
+import click
+import pytest
+
+from meshcron.cli.root import root
+from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron
+
+PAGES = ["README.md", *(f"docs/{page.name}" for page in sorted((ROOT / "docs").glob("*.md")))]
+
+ELSEWHERE = {"up", "recover", "leave", "import", "notify", "edit", "ui"}
+"""These need a stopped agent, another machine or a person. Here they are only parsed; they have tests of their own."""
+
+
+def commands(page):
+    """The words of each meshcron command in the blocks of a page, and the file that its output goes to."""
+    for block in re.findall(r"^```\w*\n(.*?)^```", (ROOT / page).read_text(), re.MULTILINE | re.DOTALL):
+        for line in re.findall(r"(?m)^(?:\.venv/bin/)?meshcron (.*)", block.replace("\\\n", "")):
+            words = shlex.split(line, comments=True)
+            end = next((at for at, word in enumerate(words) if word.startswith(">")), len(words))
+            yield words[:end], words[-1].rpartition("/")[2] if words[end:] else ""
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_every_command_and_option_exists(page):
+    """click's parser knows each word."""
+    for words, _ in commands(page):
+        command = root
+        while isinstance(command, click.Group) and words and not words[0].startswith("-"):
+            command = command.get_command(click.Context(command), words.pop(0))
+            assert command is not None
+        command.make_parser(click.Context(command)).parse_args(words)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("page", [page for page in PAGES if any(commands(page))])
+def test_a_page_works_from_top_to_bottom(page, tmp_path, monkeypatch):
+    """On a real agent. Its jobs run `true`, not the backups of the examples."""
+    monkeypatch.chdir(tmp_path)
+    (tmp_path / "holidays.ics").write_text("2030-12-25\n")
+    agent = RealAgent(tmp_path / "data", "--tag", "role=db")
+    agent.start()
+    try:
+        for words, file in commands(page):
+            if words[0] in ELSEWHERE:
+                continue
+            if words[0] == "set" and words[1] not in agent.jobs():
+                agent.add(words[1])
+            if words[0] == "export":
+                agent.add("exported")
+            harmless = [*words[: words.index("--") + 1], "true"] if "--" in words else words
+            done = meshcron(*harmless, MESHCRON_DATA_DIR=str(agent.folder))
+            assert done.returncode == 0, done
+            if file:
+                (tmp_path / file).write_text(done.stdout)
+    finally:
+        agent.stop()
