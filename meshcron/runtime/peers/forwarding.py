@@ -136,8 +136,12 @@ class MeshForwarder:
             given = ujson.loads(body)
         except ValueError:  # the leader says what is wrong with it
             return
+        if not isinstance(given, dict):
+            return
+        if given.get("executor") == "shell":  # every version knows this one
+            del given["executor"]
         known = beat.profile.protocol
-        lost = [name for name, since in later.items() if since > known and isinstance(given, dict) and given.get(name)]
+        lost = [name for name, since in later.items() if since > known and given.get(name)]
         if lost:
             name = beat.profile.name
             why = f"{name} leads, and its version of meshcron does not know this field"

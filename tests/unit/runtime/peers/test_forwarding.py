@@ -292,3 +292,6 @@ def test_an_old_leader_gets_no_field_that_it_would_drop() -> None:
         put(b'{"name": "a", "parameters": ["LEVEL"]}')
     assert (refused.value.field, asks.asked) == ("parameters", 0)
     assert put(b'{"name": "a", "parameters": null}') == Told(201, {}, b"")
+    assert put(b'{"name": "a", "executor": "shell"}') == Told(201, {}, b"")
+    with pytest.raises(Conflict, match="upgrade web1"):
+        put(b'{"name": "a", "executor": "http"}')
