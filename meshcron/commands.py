@@ -17,6 +17,8 @@ class PutJob(Struct, frozen=True, tag="put_job"):
     if_revision: int | None = None
     run_on_create: bool = False
     actor: str = ""
+    from_file: bool = False
+    """A saved job may be over: then it is created although its `@at` time has passed."""
 
 
 class DeleteJob(Struct, frozen=True, tag="delete_job"):

@@ -156,7 +156,7 @@ class Apply(Handler):
 
     async def _store(self, wanted: Wanted) -> None:
         job = wanted.job if wanted.job.paused_by else signed(self, wanted.job, None)
-        await self.context.service.put_job(PutJob(job, wanted.revision, actor=self.actor))
+        await self.context.service.put_job(PutJob(job, wanted.revision, actor=self.actor, from_file=True))
 
     async def _prune(self, left: set[str]) -> None:
         """Delete jobs, those that run after others first."""
@@ -197,7 +197,7 @@ class JobSet:
         job = forms.job_form(body, view.job if view else None)
         if job.name in self._jobs:
             raise InvalidRequest("name", f"there are two jobs named {job.name!r}", "rename or remove one")
-        self._service.check_job(PutJob(job=job))
+        self._service.check_job(PutJob(job=job, from_file=True))
         self._check_resources(job)
         if view is None and self._service.pauses()[0]:
             raise InvalidRequest("name", "the whole cluster is paused, and takes no new jobs", "meshcron resume")

@@ -54,7 +54,7 @@ class Restore(Handler):
     async def _store(self, wanted: Wanted) -> None:
         stored = current(self, wanted.job.name)
         job = signed(self, wanted.job, stored.job if stored else None)
-        await self.context.service.put_job(PutJob(job, actor=self.actor))
+        await self.context.service.put_job(PutJob(job, actor=self.actor, from_file=True))
 
 
 def _file(body: bytes) -> bytes:

@@ -16,9 +16,10 @@ from meshcron import yaml_text
 from meshcron.cli.client import Client, url_path
 from meshcron.cli.failures import INTERRUPTED, USAGE, Failure, Refusal
 from meshcron.cli.job_files import FileJob, parse, read_jobs
-from meshcron.cli.jobs import Job, get_job, with_nearest
+from meshcron.cli.jobs import Job, find_job, get_job, with_nearest
 from meshcron.cli.options import NAME, job_names, prints, talks
 from meshcron.cli.screen import Screen
+from meshcron.cli.times import NEVER
 
 SOURCE = "files"
 """The source of jobs whose files name none."""
@@ -120,6 +121,16 @@ def apply(
         client.call("POST", url_path("apply"), body=body)
     if not screen.as_json:
         screen.line(summary(plan))
+    _warn_of_past_times(client, screen, [known[one["name"]] for one in changes if one["action"] == "create"])
+
+
+def _warn_of_past_times(client: Client, screen: Screen, created: Sequence[FileJob]) -> None:
+    """A backup may hold a job that is over. In a new file such a time is a mistake."""
+    for job in created:
+        if "@at" in str(job.body.get("schedule")) and not job.body.get("disabled"):
+            stored = find_job(client, job.body["name"])
+            if stored and stored["next"] == NEVER:
+                screen.warning(f"{job.place('schedule')}: the time of {stored['name']} has passed")
 
 
 def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:

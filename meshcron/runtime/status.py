@@ -285,6 +285,8 @@ class AgentStatus:
         if job.weeks > 1 and not job.starts_at_wall_us:
             raise InvalidRequest("weeks", "are counted from starts_at, which is missing", "a day of the first week")
         old = self._agent.state.job_view(job.name)
+        if old is None and command.from_file and schedule.kind == "at":
+            return
         if old is None or old.job.schedule != job.schedule:
             # An instant that lies a little behind us still runs, late by less than start_deadline (API.md, Fields).
             grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))

@@ -13,7 +13,7 @@ import pytest
 from meshcron.api.job_sets import DERIVED
 from meshcron.api.views import definition
 from meshcron.model import Job
-from tests.integration.agent.real_agent import RealAgent, environment, wait_for
+from tests.integration.agent.real_agent import RealAgent, environment, meshcron, wait_for
 from tests.unit.api.test_job_sets import EVERY_FIELD
 
 pytestmark = pytest.mark.slow
@@ -91,3 +91,11 @@ def test_parents_in_other_requests(agent: RealAgent) -> None:
     turned = chain(jobs[::-1])[1:]
     assert "j0118 runs after j0119, which" in cli(agent, "apply", "-", "--prune", given=json.dumps(turned), code=2)
     assert cli(agent, "apply", "-", given=json.dumps([jobs[-1], *turned])).endswith("120 changed\n")
+
+
+def test_a_backup_with_a_job_that_is_over(agent, tmp_path):
+    """Its time has passed. It is stored with a warning, and does not run again."""
+    (tmp_path / "jobs.yaml").write_text("name: once\nschedule: '@at 2020-01-01T00:00:00Z'\ncommand: date\n")
+    done = meshcron("apply", "-f", tmp_path / "jobs.yaml", "--data-dir", agent.folder)
+    assert (done.returncode, agent.jobs(), agent.executions("once")) == (0, ["once"], [])
+    assert "the time of once has passed" in done.stderr
