@@ -196,7 +196,7 @@ class Service:
         return self._catalog.named(name)
 
     def all_job_facts(self) -> list[JobFacts]:
-        """The same of every job, by name."""
+        """The facts of every job, by name."""
         return [facts for facts in map(self._catalog.named, self.job_names()) if facts is not None]
 
     def job_status(self, facts: JobFacts) -> str:
@@ -234,7 +234,7 @@ class Service:
         return next(iter(self._catalog.lock_waits(uid).values()), "")
 
     def wait_reasons(self, name: str) -> Mapping[str, str]:
-        """The same for each run of a job that waits. Raises UnknownJob."""
+        """Why each waiting run of a job does not start. Raises UnknownJob."""
         return self._catalog.lock_waits(self.job(name).uid)
 
     def lock_holder(self, lock: str) -> str:

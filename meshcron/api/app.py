@@ -48,7 +48,7 @@ from meshcron.api.router import Route, Router
 from meshcron.api.settings import ApiSettings
 from meshcron.api.shared_answers import SharedAnswers
 from meshcron.api.views import encode
-from meshcron.forwarding import Forwarder
+from meshcron.forwarder_interface import Forwarder
 from meshcron.model import SECOND_US
 from meshcron.notices import Message, Receiver, Trial
 from meshcron.service import Service

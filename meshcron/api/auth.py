@@ -19,7 +19,7 @@ from meshcron.api.proxy import Proxies
 from meshcron.api.session import Tickets
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
-from meshcron.forwarding import USER_HEADER
+from meshcron.forwarder_interface import USER_HEADER
 from meshcron.model import RANKS, Role, Token
 from meshcron.values import is_loopback
 

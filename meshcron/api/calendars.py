@@ -65,7 +65,7 @@ def shown(handler: Handler, calendar: Resource) -> Shown:
     """A calendar with its days, and the jobs that skip them."""
     days: list[list[str]] = msgspec.json.decode(calendar.body)
     if any(len(day) != 3 for day in days):
-        raise InvalidRequest("name", "is no calendar that this version can read", "set it again")
+        raise InvalidRequest("name", "is not a calendar that this version can read", "set it again")
     return {
         "id": calendar.name,
         "name": calendar.name,

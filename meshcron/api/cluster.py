@@ -160,7 +160,7 @@ class Ready(Handler):
 
 TICKS_DEFAULT = 5
 TICKS_MAX = 100
-"""Ticks of one explanation: each costs up to a few milliseconds (LIMITS 2)."""
+"""Ticks of one explanation: each costs up to a few milliseconds."""
 
 
 class Explain(Handler):

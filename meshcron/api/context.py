@@ -13,7 +13,7 @@ from meshcron.api.job_list import JobLists
 from meshcron.api.router import Router
 from meshcron.api.settings import ApiSettings
 from meshcron.api.shared_answers import SharedAnswers
-from meshcron.forwarding import Forwarder
+from meshcron.forwarder_interface import Forwarder
 from meshcron.notices import Message, Receiver, Trial
 from meshcron.service import Service
 

@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 
 HISTORY_DEFAULT = 100
 HISTORY_MAX = 1000
-"""Executions of all jobs in one answer; there may be a million (LIMITS 6)."""
+"""Executions of all jobs in one answer; there may be a million."""
 
 WAITING = "waiting"
 """How an armed execution is shown that cannot start yet (`views.execution_status`)."""

@@ -91,7 +91,7 @@ def name(value: object, path: str) -> str:
         raise InvalidRequest(path, "is not in Unicode's NFC form", "normalize it to NFC")
     for at, char in enumerate(found):
         if not _may_stand_in_a_name(char, at):
-            raise InvalidRequest(path, f"holds {printable(char)!r}, which no name may", hint)
+            raise InvalidRequest(path, f"holds {printable(char)!r}, which is not allowed", hint)
     return found
 
 

@@ -342,7 +342,7 @@ def token_form(body: JsonObject) -> TokenForm:
     if "expires_in" in given and not expires_in_us:
         # 0 is never here: whoever asks for no time at all must not get a key for all time.
         raise InvalidRequest(
-            "expires_in", "is no time at all", "such as 90d; leave it out for a token that never expires"
+            "expires_in", "has a length of zero", "such as 90d; leave it out for a token that never expires"
         )
     role: Any = fields.choice(*ROLES)(given["role"], "role")
     return TokenForm(

@@ -23,11 +23,11 @@ from meshcron.api.query import Query
 from meshcron.api.views import Shown, encode
 from meshcron.audit import VIA
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
-from meshcron.forwarding import ADDRESS_HEADER, USER_HEADER
+from meshcron.forwarder_interface import ADDRESS_HEADER, USER_HEADER
 
 if TYPE_CHECKING:
     from meshcron.api.context import Context
-    from meshcron.forwarding import Forwarder, Told
+    from meshcron.forwarder_interface import Forwarder, Told
 
 log = logging.getLogger("meshcron.api")
 

@@ -1,5 +1,4 @@
-"""`If-Match` and `If-None-Match` (RFC 9110, 13.1): which revisions of a job the caller accepts. An ETag is a
-revision."""
+"""Stores and edits one job: the conditions `If-Match` and `If-None-Match` (RFC 9110, 13.1), and the answer."""
 
 from __future__ import annotations
 

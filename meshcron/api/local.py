@@ -23,7 +23,7 @@ from tornado.httputil import (
 from tornado.iostream import StreamClosedError
 
 from meshcron.errors import InvalidRequest
-from meshcron.forwarding import Told
+from meshcron.forwarder_interface import Told
 
 if TYPE_CHECKING:
     from meshcron.api.app import Api

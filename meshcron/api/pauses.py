@@ -53,7 +53,7 @@ class Unpause(Handler):
         if body.get("for") is not None:
             length_us = fields.duration(body["for"], "for")
             if not length_us:
-                raise InvalidRequest("for", "is no time at all", 'such as "2h"')
+                raise InvalidRequest("for", "has a length of zero", 'such as "2h"')
             return now_us + length_us
         until_us = fields.instant(body.get("until") or "", "until")
         if 0 < until_us <= now_us:

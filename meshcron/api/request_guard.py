@@ -27,7 +27,7 @@ from meshcron.api.proxy import scheme
 from meshcron.api.router import Found
 from meshcron.api.settings import HEADER_BYTES_MAX
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
-from meshcron.forwarding import VIA_HEADER
+from meshcron.forwarder_interface import VIA_HEADER
 
 if TYPE_CHECKING:
     from tornado.http1connection import HTTP1Connection
@@ -206,5 +206,5 @@ def _has_body(headers: HTTPHeaders) -> bool:
 
 def _declared_bytes(headers: HTTPHeaders) -> int:
     declared = headers.get("Content-Length", "")
-    # What is no number Tornado refuses; nineteen digits are more than anybody has.
+    # What is not a number Tornado refuses; nineteen digits are more than anybody has.
     return int(declared) if declared.isdecimal() and declared.isascii() and len(declared) < 20 else 0

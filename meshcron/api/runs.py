@@ -18,8 +18,7 @@ WAIT_SECONDS_MAX = 3600.0
 """How long `?wait=` may wait; longer than that nobody holds a connection open."""
 
 VIA_WAIT_SECONDS = 4.0
-"""And where another agent passed the request on: that one waits for 6 s in all (runtime/peers/rpc), the commit
-included."""
+"""How long `?wait=` may wait in a request that was passed on. The other agent gives up after 6 s."""
 
 LOOK_SECONDS_MIN = 0.02
 LOOK_SECONDS_MAX = 0.5

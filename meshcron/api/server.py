@@ -109,8 +109,7 @@ def serve_on(
     connections_max: int = CONNECTIONS_MAX,
     say: Say = _say_nothing,
 ) -> ApiServer:
-    """The same on sockets that listen already, with so many connections at a time at most; `say` may be called for each
-    that comes beyond."""
+    """Serve on sockets that listen already. `say` may be called for each connection beyond the limit."""
     server = ApiServer(
         app,
         ssl_options=ssl_context,

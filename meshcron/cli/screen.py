@@ -34,8 +34,7 @@ COLOURS = {
     "armed": "cyan",
     "waiting": "yellow",
 }
-"""Of the words of a state, where they stand for one. Click drops colours where stdout is no terminal, root.py where
-NO_COLOR is set."""
+"""The colours of states. Click drops them where stdout is not a terminal, root.py where NO_COLOR is set."""
 
 STATES = frozenset({"STATE", "state", "status"})
 """The columns and fields that hold one: a job may be named "failed", and "lost" is a word of its settings, too."""
@@ -92,7 +91,7 @@ class Screen:
         return times.absolute(instant_us, utc=True) if self.utc else times.relative(instant_us, self.now_us)
 
     def moment_in(self, zone: str, instant_us: int) -> str:
-        """The same by the clock of a time zone, and by the one here where that shows another time; "" = only here."""
+        """An instant in a time zone, and in the local zone where that differs. "" = only the local zone."""
         if self.utc or not zone:
             return self.moment(instant_us)
         there, here = times.local(instant_us, zone), times.local(instant_us)

@@ -194,9 +194,9 @@ class Heartbeats:
         self._differing |= verdict.differ
 
     def _tell_behind(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
-        """Whoever knows less of the members than our log tells hears who they are: from the leader at once, where it
-        does not get the log; from all that hold it, where the log does not reach it. It may have been cut off while the
-        voters changed, and take a leader whom it does not know for a stranger."""
+        """Send the list of members to an agent whose list is old. The leader does so at once if the agent gets no log.
+        All log holders do so if the log does not reach it: it may have been cut off while the voters changed, and
+        take the new leader for a stranger."""
         if beat.roster_index >= self._state.roster_index or not self._known.holds_log:
             self._tell_boot_us.pop(sender, None)
             return

@@ -24,8 +24,8 @@ class Patience(Struct, frozen=True):
     """A connection on which nobody says anything is cut off after this. A knock is given up, too: on a LAN a gate
     answers within milliseconds."""
     ping_ms: int = 1500
-    """Whoever has dialled asks this often whether the other end is there. In a large cluster most of the traffic is
-    this, so only one end asks, and tells the other one when to give up."""
+    """How often the end that dialled asks whether the other end is there. This is most of the traffic of a large
+    cluster, so only one end asks, and tells the other end when to give up."""
     silence_ms: int = 2500
     """A connection on which such a question has no answer for so long is closed, and what waits in it dropped: after a
     cut, old messages would otherwise arrive up to 13 s late."""

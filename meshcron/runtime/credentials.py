@@ -136,8 +136,8 @@ def write_private(file: Path, text: str) -> None:
 
 
 def prepare_private(file: Path, text: str) -> Callable[[], None]:
-    """The same in two steps: its room on the disk is taken when this returns; what it returns puts it in its place, and
-    takes no more. Both raise OSError."""
+    """Write a private file in two steps. This step takes the disk space. The returned function puts the file in its
+    place. Both raise OSError."""
     fresh = file.with_name(file.name + ".new")
     descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "w", encoding="utf-8") as stream:

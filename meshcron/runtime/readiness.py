@@ -35,7 +35,7 @@ READY_LOOK_SECONDS = 0.002
 """Between two looks whether it is."""
 
 WAITING_LOOK_SECONDS = 0.1
-"""The same pause once the agent is announced: others may be away for days."""
+"""The pause between two looks once the agent is announced: others may be away for days."""
 
 
 class Readiness:

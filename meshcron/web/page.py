@@ -18,7 +18,7 @@ from meshcron.api.board import Board
 from meshcron.api.handler import Handler
 from meshcron.cluster_views import ALIVE, MemberView
 from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
-from meshcron.forwarding import Told
+from meshcron.forwarder_interface import Told
 from meshcron.model import RANKS, Role
 from meshcron.web import day, links, pictures, states, text
 from meshcron.web.markup import Markup, tag, templates

@@ -83,7 +83,7 @@ def test_parts_stop_at_the_first_without_a_number() -> None:
 
 @given(st.text("0123456789.hmsd -", max_size=30))
 def test_parts_cover_the_text(text: str) -> None:
-    """One behind the other, without a gap, up to the end or to what is no number."""
+    """One behind the other, without a gap, up to the end or to what is not a number."""
     found = list(parts(text))
     assert text.startswith("".join(part.text for part in found))
     assert all(part.digits for part in found[:-1])

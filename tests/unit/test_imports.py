@@ -48,7 +48,7 @@ ROOMS: dict[str, set[str]] = {
     "runtime": INNER
     | {
         "files",
-        "forwarding",
+        "forwarder_interface",
         "version",
         "values",
         "core",
@@ -63,11 +63,21 @@ ROOMS: dict[str, set[str]] = {
     "service_sources": {"audit", "cluster_views", "model", "commands", "notices", "pauses"},
     "cluster_views": {"model"},
     "service": {"audit", "service_sources", "cluster_views", "model", "errors", "commands", "notices", "pauses"},
-    "forwarding": {"cluster_views", "model", "service", "service_sources"},
+    "forwarder_interface": {"cluster_views", "model", "service", "service_sources"},
     "api": INNER
-    | {"cluster_views", "files", "forwarding", "receivers", "values", "service", "service_sources", "vault", "api"},
+    | {
+        "cluster_views",
+        "files",
+        "forwarder_interface",
+        "receivers",
+        "values",
+        "service",
+        "service_sources",
+        "vault",
+        "api",
+    },
     "web": INNER
-    | {"cluster_views", "forwarding", "receivers", "service", "service_sources", "api", "web", "yaml_text"},
+    | {"cluster_views", "forwarder_interface", "receivers", "service", "service_sources", "api", "web", "yaml_text"},
     "cli": INNER
     | {
         "files",

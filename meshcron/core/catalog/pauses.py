@@ -91,7 +91,7 @@ class Pauses:
             self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by))
 
     def clock_stepped(self, now_wall_us: int) -> None:
-        """The same wall time comes again: what was paused then is not now, but for a pause that goes on."""
+        """The clocks went back. Pauses that have ended must not hold a second time."""
         for part in list(self._state.paused_parts.values()):
             if part.since_wall_us > now_wall_us:
                 self._write_part(replace(part, since_wall_us=now_wall_us))

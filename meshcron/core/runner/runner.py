@@ -72,7 +72,7 @@ class Runner:
         self._specs = Specs(loaded.specs)
         self._seen = {row.execution_id: Seen.from_row(row) for row in loaded.seen}
         self.obeyed = Obeyed(loaded.mark)
-        """Whose orders count."""
+        """The leadership whose orders count."""
         self._clock = clock
         self.leader = ""
         """The node id of the leader, which gets the results. The agent keeps it current."""

@@ -70,7 +70,7 @@ def read_window(text: str) -> Window:
     days = times[1] if times else words
     begin, end = (_seconds(times[2], times[3], text), _seconds(times[4], times[5], text)) if times else (0, DAY_S)
     if begin == end or not words:
-        raise _wrong(text, "is no time at all" if words else "is empty")
+        raise _wrong(text, "has a length of zero" if words else "is empty")
     if dates := _DATES.fullmatch(days):
         first, last = _day(dates[1], text), _day(dates[2] or dates[1], text)
         if last < first:

@@ -269,7 +269,7 @@ def _read_part(field: Field, item: CronToken, name: str) -> CronPart:
 
 def _read_step(field: Field, token: CronToken) -> int:
     if not _NUMBER.fullmatch(token.text):
-        token.refuse(f"the step {token.shown!r} of the field {field.noun} is no number", f"1-{field.size}")
+        token.refuse(f"the step {token.shown!r} of the field {field.noun} is not a number", f"1-{field.size}")
     step = int(token.text)
     if step == 0:
         token.refuse("a step of 0 never moves on", f"1-{field.size}")
@@ -314,7 +314,7 @@ def _read_value(field: Field, token: CronToken) -> int:
     if not _NUMBER.fullmatch(text):
         if text == "R" or text.startswith("R("):
             token.refuse("R is random: agents would disagree", "H spreads jobs by their names")
-        token.refuse(f"{token.shown!r} is no {field.noun}", field.hint)
+        token.refuse(f"{token.shown!r} is not a valid {field.noun}", field.hint)
     value = int(text)
     if value > field.top:
         token.refuse(f"{field.noun} {token.shown} is above {field.top}", field.hint)
@@ -334,7 +334,7 @@ def _read_special(field: Field, base: CronToken) -> CronPart | None:
     if "#" in base.text:
         return _read_nth(base)
     if base.text in ("L", "l"):
-        base.refuse("L alone is no day of week", "L5 is the last Friday of the month")
+        base.refuse("L alone is not a day of week", "L5 is the last Friday of the month")
     last = _LAST_WEEKDAY.fullmatch(base.text)
     if last is None:
         return None
@@ -355,7 +355,7 @@ def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPar
     """Read `H` or `H(0-29)`, with or without a step. The job's name decides the number, or where the steps begin."""
     match = _SPREAD.fullmatch(base.text)
     if match is None:
-        base.refuse(f"{base.shown!r} is no {field.noun}", "H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H")
+        base.refuse(f"{base.shown!r} is not a valid {field.noun}", "H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H")
     if not name:
         base.refuse(f"{base.text[0]} spreads jobs by their names, and there is no name here", "give the job's name")
     low, high = field.low, field.high if step else field.spread_high

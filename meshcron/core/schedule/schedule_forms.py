@@ -50,7 +50,7 @@ def read_period(token: CronToken) -> int:
             piece.refuse(f"{piece.shown} has no unit known here", f"{_DURATION_HINT}; units: {', '.join(UNITS_NS)}")
         length_ns, rest = divmod(part.shares_ns(), part.scale)
         if rest:
-            piece.refuse(f"{piece.shown} is no whole number of nanoseconds", _DURATION_HINT)
+            piece.refuse(f"{piece.shown} is not a whole number of nanoseconds", _DURATION_HINT)
         total_ns += length_ns
     return _whole_period_us(token, total_ns)
 
@@ -61,7 +61,7 @@ def _whole_period_us(token: CronToken, total_ns: int) -> int:
     if total_ns < _SECOND_NS:
         token.refuse(f"{token.shown} is less than one second", _DURATION_HINT)
     if total_ns % _SECOND_NS:
-        token.refuse(f"{token.shown} is no whole number of seconds", _DURATION_HINT)
+        token.refuse(f"{token.shown} is not a whole number of seconds", _DURATION_HINT)
     if total_ns > PERIOD_SECONDS_MAX * _SECOND_NS:
         token.refuse(f"{token.shown} is more than a century", _DURATION_HINT)
     return total_ns // _SECOND_NS * SECOND_US
@@ -72,7 +72,7 @@ def read_instant(token: CronToken) -> int:
     Raises InvalidSchedule for anything else, also for a time without an offset and for second 60."""
     match = _RFC3339.fullmatch(token.text)
     if match is None:
-        token.refuse(f"{token.shown!r} is no time" if token.text else "the time is missing", _RFC3339_HINT)
+        token.refuse(f"{token.shown!r} is not a time" if token.text else "the time is missing", _RFC3339_HINT)
     year, month, day, hour, minute, second = (int(match.group(index)) for index in range(1, 7))
     _check(token, match.start(1), "year", year, range(1, 10000))
     _check(token, match.start(2), "month", month, range(1, 13))

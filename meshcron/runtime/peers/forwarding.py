@@ -15,7 +15,7 @@ import ujson
 
 from meshcron.core.agent import Agent
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
-from meshcron.forwarding import USER_HEADER, VIA_HEADER, Told
+from meshcron.forwarder_interface import USER_HEADER, VIA_HEADER, Told
 from meshcron.messages import Call
 from meshcron.model import Execution
 from meshcron.protocol import JOB_FIELDS, PROTOCOL

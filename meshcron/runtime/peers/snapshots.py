@@ -71,8 +71,8 @@ class Snapshots:
         self._handle: Callable[[Event], None] = lambda _: None
         self._sending: dict[str, Sending] = {}
         self._failed: set[str] = set()
-        """Whose snapshot could not be read: told at the next look. Told at once the core would ask for another one in
-        the same turn of the loop, and in the same again."""
+        """The members whose snapshot could not be read. The core hears of them at the next look: otherwise it would ask
+        again and again in one turn of the loop."""
         self._arriving: Arriving | None = None
         self._whole: Arriving | None = None
         """The one that has arrived, until it is taken."""

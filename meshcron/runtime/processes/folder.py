@@ -95,7 +95,7 @@ class Folders:
     def path(self, execution_id: str) -> str:
         """Where an execution's folder is, or would be. Raises ValueError for an id that is no plain name."""
         if not _ID.match(execution_id):
-            raise ValueError(f"{execution_id!r} is no execution id")
+            raise ValueError(f"{execution_id!r} is not an execution id")
         return self.prefix + execution_id
 
     def take(self, execution_id: str, uid: int) -> str:

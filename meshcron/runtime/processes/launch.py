@@ -297,7 +297,7 @@ def _check_texts(launch: Launch, env: Mapping[str, str]) -> None:
     for name, value in env.items():
         if not _NAME.match(name):
             raise InvalidRequest(
-                "env", f"{name!r} is no variable's name", "letters, digits and _ only: sh drops others"
+                "env", f"{name!r} is not the name of a variable", "letters, digits and _ only: sh drops others"
             )
         if "\0" in value:
             raise InvalidRequest("env", f"{name} has a NUL character", "no environment can hold one; use the payload")

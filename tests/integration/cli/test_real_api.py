@@ -101,7 +101,7 @@ def test_every_field_is_understood(cli: Cli) -> None:
     [
         (
             ["add", "a/b", "@daily", "--", "true"],
-            "name: holds '/', which no name may; 1-128 bytes of letters, digits, _ - . and no dot at the front",
+            "name: holds '/', which is not allowed; 1-128 bytes of letters, digits, _ - . and no dot at the front",
         ),
         (
             ["add", "x", "@daily", "--tag", "role=web:0", "--", "true"],

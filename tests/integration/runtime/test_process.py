@@ -259,8 +259,8 @@ def test_without_a_shell_words_are_words(play: Play) -> None:
         ("echo " + "x" * 200_000, {}, "131071 bytes"),
         ("true", {"env": {"BIG": "x" * 200_000}}, "131071 bytes"),
         ("true", {"env": {f"BIG{n}": "x" * 100_000 for n in range(40)}}, "too long together"),
-        ("true", {"env": {"A=B": "x"}}, "no variable's name"),
-        ("true", {"env": {"BASH_FUNC_x%%": "() { :; }"}}, "no variable's name"),
+        ("true", {"env": {"A=B": "x"}}, "not the name of a variable"),
+        ("true", {"env": {"BASH_FUNC_x%%": "() { :; }"}}, "not the name of a variable"),
         ("true", {"env": {"A": "\0"}}, "NUL"),
         ("true", {"env": {"A": "\ud800"}}, "surrogate"),
         ("true", {"cwd": "/no/such/folder"}, "no folder '/no/such/folder'"),
@@ -272,7 +272,7 @@ def test_without_a_shell_words_are_words(play: Play) -> None:
         ("  ", {"shell": False}, "empty"),
         ("true", {"run_as_user": "no-such-user"}, "may not run jobs as 'no-such-user'"),
         ("true", {"run_as_user": "root"}, "may not run jobs as 'root'"),
-        ("true", {"execution_id": "../x"}, "no execution id"),
+        ("true", {"execution_id": "../x"}, "not an execution id"),
     ],
 )
 def test_what_cannot_run_is_refused_with_a_reason(play: Play, command: str, fields: dict[str, Any], words: str) -> None:

@@ -191,7 +191,7 @@ def test_odd_values_arrive_as_they_are(play: Play) -> None:
 
 @as_root
 def test_a_name_the_shell_holds_read_only_does_no_harm(play: Play) -> None:
-    """bash refuses UID and PPID, dash an OPTIND that is no number: the job runs all the same."""
+    """bash refuses UID and PPID, dash an OPTIND that is not a number: the job runs all the same."""
 
     async def story(stage: Stage) -> None:
         env = {"UID": "5", "PPID": "7", "ZED": "z"}

@@ -16,7 +16,7 @@ from meshcron.api.changes import Changes
 from meshcron.api.events import BEGIN, UNSENT_BYTES_MAX
 from meshcron.api.server import ApiServer, close_server, serve
 from meshcron.api.settings import ApiSettings
-from meshcron.forwarding import VIA_HEADER
+from meshcron.forwarder_interface import VIA_HEADER
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.conftest import SETTINGS, Serve

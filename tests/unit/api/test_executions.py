@@ -12,7 +12,7 @@ from meshcron.api.executions import OUTPUT_SHOWN_MAX
 from meshcron.api.handler import LIST_SLICE
 from meshcron.commands import StopRun
 from meshcron.errors import NoLeader, UnknownExecution
-from meshcron.forwarding import Told
+from meshcron.forwarder_interface import Told
 from meshcron.model import SECOND_US, Execution, Status
 from meshcron.runtime.peers.forwarding import OUTPUT_BYTES_MAX
 from meshcron.service_sources import OutputChunk

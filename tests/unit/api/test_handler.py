@@ -10,7 +10,7 @@ import pytest
 
 from meshcron.api.handler import KEY_CHARS_MAX, LIST_SLICE
 from meshcron.api.settings import ApiSettings
-from meshcron.forwarding import VIA_HEADER
+from meshcron.forwarder_interface import VIA_HEADER
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.conftest import Serve

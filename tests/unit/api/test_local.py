@@ -15,7 +15,7 @@ from meshcron.api.router import Route
 from meshcron.api.server import ApiServer, serve
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import NoLeader
-from meshcron.forwarding import VIA_HEADER, Told
+from meshcron.forwarder_interface import VIA_HEADER, Told
 from meshcron.model import Status
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from meshcron.api.output import CHUNK_BYTES
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import NoLeader
-from meshcron.forwarding import VIA_HEADER
+from meshcron.forwarder_interface import VIA_HEADER
 from meshcron.model import Execution, Status
 from meshcron.service import COMMIT_WAIT_SECONDS
 from tests.unit.api.api_client import Client

@@ -15,7 +15,7 @@ import pytest
 from meshcron import entries
 from meshcron.api.runs import VIA_WAIT_SECONDS
 from meshcron.commands import RunJob
-from meshcron.forwarding import VIA_HEADER
+from meshcron.forwarder_interface import VIA_HEADER
 from meshcron.model import Execution, Status
 from meshcron.rows import OwedRow
 from meshcron.service import Service

@@ -11,7 +11,7 @@ import pytest
 
 from meshcron.api.app import make_app
 from meshcron.api.server import serve
-from meshcron.forwarding import VIA_HEADER, Told
+from meshcron.forwarder_interface import VIA_HEADER, Told
 from meshcron.model import Execution
 from meshcron.service_sources import OutputChunk
 from tests.unit.api.api_client import Client

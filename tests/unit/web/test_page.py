@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from meshcron.forwarding import VIA_HEADER
+from meshcron.forwarder_interface import VIA_HEADER
 from meshcron.model import Status
 from meshcron.web import ROUTES
 from meshcron.web.static_files import static_files

@@ -11,7 +11,7 @@ import pytest
 
 from meshcron.core.agent import Agent
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown
-from meshcron.forwarding import VIA_HEADER, Told
+from meshcron.forwarder_interface import VIA_HEADER, Told
 from meshcron.messages import Call
 from meshcron.model import Execution, Status
 from meshcron.runtime.peers import forwarding

@@ -53,7 +53,7 @@ def test_a_share_of_what_is_free(limits: list[tuple[int, int]], free: int, part:
 
 
 def test_of_no_limit_it_is_all_that_is_wanted(limits: list[tuple[int, int]]) -> None:
-    """-1 is no number of files."""
+    """-1 is not a number of files."""
     limits.append((INFINITE, INFINITE))
     assert share(4, 2000) == 2000
 
@@ -69,7 +69,7 @@ def test_a_jobs_shell_gets_the_old_limit() -> None:
 
 
 def test_an_unlimited_one_is_a_word_of_the_shell() -> None:
-    """-1 is no number to a shell."""
+    """-1 is not a number to a shell."""
     assert lowering(INFINITE) == "ulimit -S -n unlimited; "
 
 

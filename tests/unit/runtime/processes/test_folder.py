@@ -257,7 +257,7 @@ def test_a_folder_wears_out(folders: Folders) -> None:
 @pytest.mark.parametrize("execution_id", ["", ".", "..", "../x", "a/b", "/etc", "a\n", "a\0", "-rf", "x" * 200])
 def test_an_id_is_a_plain_name(folders: Folders, execution_id: str) -> None:
     """Nothing outside its own folder is ever named by an id (fault 42)."""
-    with pytest.raises(ValueError, match="no execution id"):
+    with pytest.raises(ValueError, match="not an execution id"):
         folders.take(execution_id, UID)
     assert folders.output(execution_id) is None
     folders.drop(execution_id)
