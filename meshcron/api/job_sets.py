@@ -195,6 +195,8 @@ class JobSet:
     def _checked(self, body: JsonObject, view: JobView | None) -> Job:
         refuse_unknown_keys(body)
         job = forms.job_form(body, view.job if view else None)
+        if view and not job.paused_until:  # a deployment must not end somebody's maintenance
+            job = replace(job, paused_until=view.job.paused_until, paused_by=view.job.paused_by)
         if job.name in self._jobs:
             raise InvalidRequest("name", f"there are two jobs named {job.name!r}", "rename or remove one")
         self._service.check_job(PutJob(job=job, from_file=True))

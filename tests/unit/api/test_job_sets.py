@@ -173,3 +173,11 @@ def test_the_words_of_a_schedule_tell_whether_crontab_days_matter(day: str, week
     """`as_stored` relies on this."""
     plain, as_cron = (parse(f"0 3 {day} * {weekday}", crontab_days=days) for days in (False, True))
     assert (explain(plain, 0, 0).words != explain(as_cron, 0, 0).words) == crontab_days_matter(as_cron)
+
+
+def test_a_pause_outlasts_apply(admin, cluster):
+    """The file knows nothing of the maintenance."""
+    cluster.add_job("a", paused_until=2**52, paused_by="ops")
+    admin("POST", "/v1/apply", {"jobs": [{"name": "a", "schedule": "@daily", "command": "new"}]})
+    job = cluster.views["a"].job
+    assert (job.command, job.paused_until, job.paused_by) == ("new", 2**52, "ops")
