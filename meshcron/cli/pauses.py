@@ -14,6 +14,7 @@ from meshcron.cli.client import Client, url_path
 from meshcron.cli.failures import USAGE, Failure, Refusal
 from meshcron.cli.options import filled, job_names, pair, prints, talks
 from meshcron.cli.screen import Screen
+from meshcron.model import has_tags
 
 FOR_GOOD = "9999-12-31T23:59:59Z"
 """Until when a job is paused that has no end of its pause."""
@@ -57,6 +58,10 @@ def pause(
     which = "".join(f" {shlex.quote(word)}" for word in (*names, *_tag_options(tags)))
     for said in _said(screen, answer, names, tags):
         screen.line(f'{said}; "meshcron resume{which}" ends that')
+    members = client.get(url_path("members")) if tags else []
+    for key, value in tags.items():
+        if not any(has_tags({key: value}, one["Tags"], one["facts"]) for one in members):
+            screen.warning(f"no agent has {key}={value}, so all jobs go on. Try: meshcron members")
 
 
 @click.command()
@@ -73,7 +78,7 @@ def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[st
     meant = [f'"{name}"' for name in names] or [f"machines with {tag}" for tag in _tag_words(tags)]
     whose = ", ".join(meant or ["jobs"])
     runs = "runs on its schedule" if len(names) == 1 else "run on their schedules"
-    screen.line(f"{whose} {runs} again")
+    screen.line(f"{whose} {runs} again{' once the whole cluster is resumed' if answer.get('paused') else ''}")
     if rest := list(_parts(screen, answer)):
         screen.aside(f"still paused: {'; '.join(rest)}")
 

@@ -15,7 +15,7 @@ FAR = "2999-01-01T14:00:00Z"
 
 def body(agent: Any) -> Any:
     """What was sent last."""
-    return agent.requests[-1].body
+    return [one for one in agent.requests if one.method == "POST"][-1].body
 
 
 def test_all_schedules_are_paused_and_resumed(cli: Any, agent: Any) -> None:
@@ -85,3 +85,17 @@ def test_a_paused_job_says_so(cli: Any, agent: Any) -> None:
     assert ["paused" in line for line in lines] == [False, True, False, True]
     assert "paused_until" not in cli("show", "b").stdout
     assert "somebody resumes it" in cli("show", "c").stdout
+
+
+def test_a_tag_that_no_agent_has(cli, agent):
+    """A typo would let the jobs run through the maintenance."""
+    agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
+    agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING))
+    assert "no agent has role=wbe" in cli("pause", "--tag", "role=wbe").stderr
+
+
+def test_a_job_is_resumed_in_a_paused_cluster(cli, agent):
+    """It does not run yet."""
+    agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
+    agent.will_answer("POST", "/v1/unpause", Reply(200, NOTHING | {"paused": True}))
+    assert cli("resume", "a").stdout == '"a" runs on its schedule again once the whole cluster is resumed\n'
