@@ -38,6 +38,9 @@ NEXT_MAX = 10
 SAME_JOB_MAX = 3
 """How many of the next ticks may be of the same job."""
 
+TAGS_SLICE = 1000
+"""Jobs whose tags are compared in one turn of the loop."""
+
 ROWS_MAX = 60
 """Rows of the day."""
 
@@ -81,6 +84,8 @@ class Jobs(Struct, frozen=True, kw_only=True):
     needs: Sequence[Need]
     late: Mapping[str, Execution]
     mended: Sequence[str]
+    nowhere: Sequence[str]
+    """Enabled jobs whose tags no living agent has."""
     running: Sequence[Running]
     running_count: int
     coming: Sequence[Tick]
@@ -138,6 +143,7 @@ class Overview(Page):
             needs=needs,
             late=late,
             mended=mended,
+            nowhere=await self._nowhere(jobs),
             running=[self._running(one, now_us) for one in running[:RUNNING_MAX]],
             running_count=len(running),
             coming=coming,
@@ -156,6 +162,14 @@ class Overview(Page):
         by = who(self) if pauses else ""
         await self.context.service.set_paused(SetPaused(pauses, self.actor, end_us, tag, by))
         self.go(links.HOME)
+
+    async def _nowhere(self, jobs: Sequence[JobFacts]) -> list[str]:
+        can_run, names = self.context.service.runnable(), list[str]()
+        tagged = [facts.job for facts in jobs if facts.job.tags and not facts.job.disabled]
+        for at in range(0, len(tagged), TAGS_SLICE):
+            names += [job.name for job in tagged[at : at + TAGS_SLICE] if not can_run(job)]
+            await asyncio.sleep(0)
+        return names
 
     def _open(self, status: Status) -> list[Execution]:
         return self.context.service.history(filters={"status": status}, limit=OPEN_MAX)

@@ -302,3 +302,12 @@ def test_days_as_in_a_crontab(admin: Browser, cluster: FakeCluster) -> None:
     """The page of a job says when it runs, also where its days follow the rule of crontab(5)."""
     cluster.add_job("a", crontab_days=True)
     assert "every day, as in a crontab" in words(page(admin, "/ui/jobs/a"))
+
+
+def test_a_job_that_no_agent_can_run(admin, cluster):
+    """The Overview does not say that all is well. A job that is switched off does not count."""
+    cluster.add_job("typo", tags={"role": "wbe"})
+    cluster.add_job("off", tags={"role": "wbe"}, disabled=True)
+    said = words(page(admin, "/ui/"))
+    assert said.startswith("1 job cannot run.")
+    assert "No agent that is up has the tags of typo" in said
