@@ -150,7 +150,7 @@ class Jobs(Page):
         if not words:
             return True
         said = self.board.ahead(job, 0).words if with_words else ""
-        texts = (job.name, job.displayname, job.command, job.schedule, job.owner, where.wanted(job), said)
+        texts = (job.name, job.displayname, job.action, job.schedule, job.owner, where.wanted(job), said)
         found = " ".join(texts).casefold()
         return all(word in found for word in words.casefold().split())
 

@@ -34,6 +34,8 @@ VARIABLE = re.compile(r"\$\{(\w+)\}")
 
 def filled(text: str) -> str:
     """The text with the value of each `${NAME}` that the environment has. So a secret gets into a header."""
+    for name in sorted(set(VARIABLE.findall(text)) - os.environ.keys()):
+        sys.stderr.write(f"${{{name}}} is sent as it is: the job has no such variable or secret\n")
     return VARIABLE.sub(lambda found: os.environ.get(found[1], found[0]), text)
 
 

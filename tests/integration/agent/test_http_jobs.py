@@ -139,3 +139,9 @@ def test_a_certificate_of_ones_own(agent, tmp_path):
         assert outcome(agent, url=site.url, tlsRootCAsFile=str(certificate)) == ("success", "done")
         assert outcome(agent, url=site.url, tlsNoVerifyPeer=True) == ("success", "done")
         assert outcome(agent, url=site.url, tlsRootCAsFile="/nothing")[1].startswith("Cannot read the certificates")
+
+
+def test_a_forgotten_secret_is_named(agent, site):
+    """The server's 401 alone would not say why."""
+    outcome(agent, url=f"{site.url}/401", headers={"Authorization": "${TOKEN}"})
+    assert agent.executions("call")[-1]["output"].startswith("${TOKEN} is sent as it is")

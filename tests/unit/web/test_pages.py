@@ -311,3 +311,9 @@ def test_a_job_that_no_agent_can_run(admin, cluster):
     said = words(page(admin, "/ui/"))
     assert said.startswith("1 job cannot run.")
     assert "No agent that is up has the tags of typo" in said
+
+
+def test_a_job_that_calls_a_url(admin, cluster):
+    """Its request stands in the place of the command."""
+    cluster.add_job("a", command="", executor="http", executor_config={"url": "https://example.org"})
+    assert "Request GET https://example.org" in words(page(admin, "/ui/jobs/a"))
