@@ -22,6 +22,7 @@ JOBS_MAX = 1000
 """Jobs of one file. The largest body holds about 800 as `GET /v1/jobs` shows them."""
 
 HOW = "save the answer of GET /v1/jobs, and send it with curl -F file=@backup.json"
+EXPORTS = "meshcron apply takes the files of meshcron export"
 
 
 class Restore(Handler):
@@ -82,7 +83,7 @@ def _items(file: bytes) -> list[msgspec.Raw]:
     try:
         items = msgspec.json.decode(saved_text(file), type=list[msgspec.Raw])
     except (msgspec.DecodeError, RecursionError) as error:
-        raise InvalidRequest("file", f"is not a JSON array of jobs: {error}", HOW) from None
+        raise InvalidRequest("file", f"is not a JSON array of jobs: {error}", f"{HOW}; {EXPORTS}") from None
     except ValueError as error:
         raise InvalidRequest("file", str(error), SAVE_AS_UTF_8) from None
     if len(items) > JOBS_MAX:

@@ -102,7 +102,7 @@ def apply(
     gone = _gone(client, list(known.values()), source) if prune else []
     jobs = _in_order(client, known, set(gone))
     changes = planned(client, jobs, source)
-    if gone and not jobs and not yes:
+    if gone and not (jobs or yes or dry_run):
         said = f"these files hold no job, and --prune would delete all {len(gone)} of this source"
         raise Failure(f"{said}. If that is right, add --yes", USAGE)
     plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in gone)]

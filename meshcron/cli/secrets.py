@@ -28,7 +28,7 @@ def secret() -> None:
     """
 
 
-@secret.command("set")
+@secret.command("set", context_settings={"allow_extra_args": True})
 @click.argument("name", callback=filled)
 @prints
 @talks
@@ -38,6 +38,8 @@ def set_(client: Client, screen: Screen, name: str) -> None:
     The value comes from a prompt, or from standard input: "meshcron secret set TLS_KEY < key.pem". Jobs get the new
     value from their next run on.
     """
+    if click.get_current_context().args:
+        raise Failure(f"other users can read a command line. Try: meshcron secret set {name}, which asks", USAGE)
     value = _value(name)
     with needs_newer_leader("secrets"):
         stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value

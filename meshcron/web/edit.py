@@ -276,7 +276,7 @@ class JobForm(Page):
         names = {member.name for member in self.context.service.members()}
         if chosen.startswith(ONLY):
             names.add(chosen.removeprefix(ONLY))
-        return {"all": "every agent", "one": "one agent"} | {f"{ONLY}{name}": f"only {name}" for name in sorted(names)}
+        return {"all": "every agent", "one": "one agent"} | {f"{ONLY}{name}": f"agent {name}" for name in sorted(names)}
 
     def _systems(self) -> list[str]:
         members = self.context.service.members()

@@ -68,3 +68,9 @@ def test_another_cluster_key(cli: Any, agent: Any, tmp_path: Path) -> None:
     assert agent.requests[0].body == {"key": base64.b64encode(key.derive(LABEL)).decode()}
     assert key.fingerprint in result.stdout
     assert "set them again" in result.stderr
+
+
+def test_a_value_on_the_command_line_is_not_repeated(cli, agent):
+    """The error says how to give it."""
+    result = cli("secret", "set", "TOKEN", "sesame")
+    assert (result.exit_code, "sesame" in result.stderr, agent.requests) == (2, False, [])
