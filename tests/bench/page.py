@@ -43,7 +43,7 @@ def slowest(agent: Agent, until: Event) -> float:
     return worst
 
 
-def looked_at(agent: Agent, looks: int) -> tuple[list[float], float]:
+def looked_at(agent: Agent, looks: int, path: str = PAGE) -> tuple[list[float], float]:
     """The times of the Overview, and the slowest small answer beside it."""
     done = Event()
     with ThreadPoolExecutor(1) as other:
@@ -51,7 +51,7 @@ def looked_at(agent: Agent, looks: int) -> tuple[list[float], float]:
         try:
             times = []
             for _ in range(looks):
-                times.append(seconds_of(agent, PAGE))
+                times.append(seconds_of(agent, path))
                 time.sleep(0.1)
         finally:
             done.set()
@@ -93,6 +93,15 @@ def measure(bench: Bench) -> Iterator[Figure]:
             "- the slowest small answer beside it",
             milliseconds([small]),
             f"<= {PIECE_MAX_S * 1e3:g} ms",
+            met=small <= PIECE_MAX_S,
+        )
+        _, loading = looked_at(agent, 1, "/metrics")
+        yield Figure("- a small answer beside the first /metrics, which compiles its library", milliseconds([loading]))
+        scrapes, small = looked_at(agent, LOOKS, "/metrics")
+        yield Figure(
+            "- later /metrics, the slowest; a small answer beside it",
+            milliseconds([max(scrapes), small]),
+            f"small <= {PIECE_MAX_S * 1e3:g} ms",
             met=small <= PIECE_MAX_S,
         )
         agent.call("POST", "/v1/jobs", bench.job(JOB))
