@@ -9,13 +9,14 @@ from contextlib import contextmanager
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, sync_playwright
+from playwright.sync_api import Browser, ConsoleMessage, Dialog, Page, Request, expect, sync_playwright
 
 from tests.integration.agent.real_agent import RealAgent, meshcron
 
 WAIT_MS = 20_000
 """For a page or a part of it; the machine of a test may be busy."""
 
+expect.set_options(timeout=WAIT_MS)
 
 LONG_NAME = "a-name-with-more-letters-than-a-column-has-room-for"
 
@@ -95,3 +96,9 @@ def page(request: pytest.FixtureRequest, agent: RealAgent, chromium: Browser) ->
     """The Overview, with and without JavaScript."""
     with overview(chromium, agent, with_script=request.param) as opened:
         yield opened
+
+
+@pytest.fixture
+def with_script(request):
+    """Whether `page` runs JavaScript. The page itself shows that only once its scripts are loaded."""
+    return request.node.callspec.params["page"]

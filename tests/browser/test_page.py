@@ -43,14 +43,14 @@ def test_from_the_failure_to_its_log(page: Page) -> None:
     renewed(page, "exit code 3")
 
 
-def test_run_watch_and_kill(page: Page) -> None:
+def test_run_watch_and_kill(page: Page, with_script: bool) -> None:
     """A job is started by hand, watched while it writes, and killed."""
     page.get_by_role("link", name="Jobs", exact=True).click()
     page.get_by_role("link", name="long").click()
     page.get_by_role("button", name="Run now").click()
     renewed(page, "step")
     expect(page.locator(".log .f2").first).to_have_text("step")
-    if page.evaluate("document.querySelectorAll('.tools [hidden]').length === 0"):
+    if with_script:
         page.locator("#L20").wait_for(timeout=WAIT_MS)  # without a click or a reload
     page.get_by_role("button", name="Kill").click()
     renewed(page, "It was killed")
@@ -73,12 +73,12 @@ def test_switch_off_and_on(page: Page) -> None:
     expect(page.get_by_role("button", name="Switch off")).to_be_visible()
 
 
-def test_make_a_job_and_change_it(page: Page) -> None:
+def test_make_a_job_and_change_it(page: Page, with_script: bool) -> None:
     """A job is typed in, runs, and gets another schedule. A wrong one is explained, and nothing typed is lost."""
     page.get_by_role("link", name="New job").click()
     page.wait_for_url("**/ui/new")  # its script has run
+    page.wait_for_url("**/ui/new")
     look = page.get_by_role("button", name="What will it do?")
-    with_script = look.is_hidden()  # then nobody has to ask
     name = f"typed-{'with' if with_script else 'without'}-script"
     page.get_by_label("Name", exact=True).fill(name)
     page.get_by_role("textbox", name="Command", exact=True).fill("echo typed here")
@@ -111,18 +111,18 @@ def test_make_a_job_and_change_it(page: Page) -> None:
     expect(page.locator(".audit li", has_text="added the job bad")).to_contain_text("<script>alert(1)</script>")
 
 
-def test_form_and_yaml_write_each_other(page: Page) -> None:
+def test_form_and_yaml_write_each_other(page: Page, with_script: bool) -> None:
     """Without JavaScript a button does it."""
     page.get_by_role("link", name="New job").click()
     page.wait_for_url("**/ui/new")
     look, yaml = page.get_by_role("button", name="What will it do?"), page.locator("[name=yaml]")
     yaml.fill("command: echo 1\nnice: 3\ntags: {meshcron.host: far}")
-    if without_script := look.is_visible():
+    if not with_script:
         look.click()
     expect(page.locator("[name=command]")).to_have_value("echo 1", timeout=WAIT_MS)
     expect(page.locator("[name=on]")).to_have_value("=far", timeout=WAIT_MS)
     page.get_by_label("Name", exact=True).fill("both")
-    if without_script:
+    if not with_script:
         look.click()
     expect(yaml).to_have_value("name: both\ncommand: echo 1\ntags:\n  meshcron.host: far\nnice: 3\n", timeout=WAIT_MS)
 
@@ -154,10 +154,10 @@ def test_signed_out_over_a_form(page: Page, agent: RealAgent) -> None:
     expect(page.get_by_role("textbox", name="Command", exact=True)).to_have_value("one\ntwo")
 
 
-def test_token_signs_somebody_in(page: Page) -> None:
+def test_token_signs_somebody_in(page: Page, with_script: bool) -> None:
     """A token is made for a colleague, who signs in with it and sees what he may do."""
     page.get_by_role("link", name="Settings").click()
-    name = "with-script" if page.locator(".live").is_visible() else "without-script"
+    name = "with-script" if with_script else "without-script"
     page.get_by_label("For whom or what").fill(name)
     page.get_by_label("Role").select_option("operator")
     page.get_by_role("button", name="Make a token").click()
@@ -169,10 +169,10 @@ def test_token_signs_somebody_in(page: Page) -> None:
     expect(page.get_by_role("link", name="Settings")).to_have_count(0)
 
 
-def test_add_a_receiver_and_test_it(page: Page) -> None:
+def test_add_a_receiver_and_test_it(page: Page, with_script: bool) -> None:
     """Somebody wants a mail when a job fails. The mail server is wrong, and the page says so."""
     page.get_by_role("link", name="Settings").click()
-    name = "with-script" if page.locator(".live").is_visible() else "without-script"
+    name = "with-script" if with_script else "without-script"
     page.get_by_label("Name", exact=True).fill(name)
     page.get_by_label("Mail address or URL").fill("me")
     page.get_by_label("Mail server").fill("127.0.0.1:9")
