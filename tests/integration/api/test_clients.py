@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from importlib.metadata import version
 from pathlib import Path
 from typing import Any
+from unittest.mock import ANY
 
 import pytest
 
@@ -137,7 +138,7 @@ def test_dkron_lives_with_a_job(agent: RealAgent) -> None:
     """Every method of the library."""
     client = dkron.Dkron(["http://127.0.0.1:1", agent.url])
     assert client.get_status()["agent"]["name"] == "one"
-    assert client.get_members() == [client.get_leader()]
+    assert client.get_members() == [client.get_leader() | {"load": ANY}]
     assert client.get_jobs() == []
     job = client.apply_job(JOB)
     assert {key: job[key] for key in JOB} == JOB
@@ -175,7 +176,7 @@ def test_dkron_cli_lives_with_a_job(agent: RealAgent, dkron_cli: Callable[..., s
     file = tmp_path / "backup.json"
     file.write_text(json.dumps(JOB))
     assert json.loads(dkron_cli("get", "status"))["agent"]["name"] == "one"
-    assert json.loads(dkron_cli("get", "members")) == [json.loads(dkron_cli("get", "leader"))]
+    assert json.loads(dkron_cli("get", "members")) == [json.loads(dkron_cli("get", "leader")) | {"load": ANY}]
     assert dkron_cli("apply", "job", str(file)) == f"Processed: {file}\n"
     [job] = json.loads(dkron_cli("get", "jobs"))
     assert {key: job[key] for key in JOB} == JOB
