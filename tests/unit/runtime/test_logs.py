@@ -141,3 +141,13 @@ def test_configured_here() -> None:
     """The level is a filter from now on."""
     configure_logs("error", "text")
     assert not structlog.get_logger().is_enabled_for(30)
+
+
+@pytest.mark.parametrize("form", ["text", "json"])
+def test_a_traceback_shows_no_variables(form):
+    """They may hold secrets. structlog prints them by itself where the package rich is installed."""
+    script = SCRIPT.format(level="error", form=form)
+    script += "secret = 'ses' + 'ame'\ntry: 1 / 0\nexcept Exception: log.exception('defect')"
+    said = subprocess.run([sys.executable, "-c", script], capture_output=True, text=True, check=True).stderr
+    assert "ZeroDivisionError" in said
+    assert "sesame" not in said
