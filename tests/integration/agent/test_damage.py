@@ -5,12 +5,11 @@ from __future__ import annotations
 
 import re
 import shutil
-import sqlite3
-from contextlib import closing
 from pathlib import Path
 
 import pytest
 
+from meshcron.store.wal import scan
 from tests.integration.agent.real_agent import RealAgent, contents, meshcron, refusal, until_there, wait_for
 from tests.integration.agent.ticks import Ticks
 
@@ -25,14 +24,6 @@ SALTS = slice(16, 24)
 
 WRITE_TRIES = 3
 """When nothing is written for a second, as on a busy machine, it may begin anew."""
-
-
-def in_an_unused_page(database: Path) -> int:
-    """An offset in the page of a table that is seldom written: others may have a newer copy in the -wal, and then this
-    one does not count."""
-    with closing(sqlite3.connect(f"file:{database}?immutable=1", uri=True)) as connection:
-        (page,) = connection.execute("SELECT rootpage FROM sqlite_schema WHERE name = 'calls'").fetchone()
-    return int(page) * 4096 - 100
 
 
 def flip(file: Path, offset: int, bit: int = 0) -> None:
@@ -166,18 +157,24 @@ def test_every_part_of_the_wal_is_watched(agent: RealAgent) -> None:
 
 
 def test_flipped_bits_in_the_pages_of_the_database(agent: RealAgent) -> None:
-    """Each page that counts has its check sum: the first, one of a seldom written table, the last."""
+    """Each page has its checksum. A page with a copy in the `-wal` is read from there, so its damage does no harm."""
     for number in range(10):
         agent.add(f"job_{number}")
     assert agent.stop() == 0
     database = agent.folder / "database"
-    for offset in (1000, in_an_unused_page(database), database.stat().st_size - 100):
-        flip(database, offset)
-        line = refused_as_damaged(agent, database)
-        assert f"page {offset // 4096 + 1} is not as written" in line
-        flip(database, offset)
-    agent.start()
-    assert len(agent.jobs()) == 10
+    copied = scan(agent.folder / "database-wal").pages
+    single = [page for page in range(1, database.stat().st_size // 4096 + 1) if page not in copied]
+    for page in (single[0], single[len(single) // 2], single[-1]):
+        flip(database, page * 4096 - 100)
+        assert f"page {page} is not as written" in refused_as_damaged(agent, database)
+        flip(database, page * 4096 - 100)
+    assert copied
+    for page in copied:
+        flip(database, page * 4096 - 100)
+    for _ in range(2):  # the stop between writes the copies back
+        agent.start()
+        assert agent.jobs() == [f"job_{number}" for number in range(10)]
+        assert agent.stop() == 0
 
 
 def test_a_page_of_jobs_is_damaged(agent: RealAgent) -> None:
