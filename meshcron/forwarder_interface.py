@@ -23,7 +23,7 @@ ADDRESS_HEADER = "X-Meshcron-Address"
 """The address of the caller on such a request, for the audit."""
 
 
-class Told(Struct, frozen=True):
+class ForwardedAnswer(Struct, frozen=True):
     """What another agent answered to a request that was passed on to it."""
 
     status: int
@@ -40,7 +40,7 @@ class Forwarder(Protocol):
     def where(self) -> str:
         """Node id of the agent that takes writes, "" = this one. Raises NoLeader."""
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> Told | None:
+    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
         """Have that agent answer, or whoever leads instead of it meanwhile; a write is shown here, too, once this
         returns. None: this agent leads meanwhile, and may do it itself. Raises NoLeader, OutcomeUnknown, TooLarge."""
 

@@ -18,7 +18,7 @@ import structlog
 
 from meshcron import wiring
 from meshcron.api.app import Api, make_app
-from meshcron.api.entrance import CONNECTIONS_MAX
+from meshcron.api.connection_limit import CONNECTIONS_MAX
 from meshcron.api.local import ask_inside
 from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
 from meshcron.config import Config
@@ -29,8 +29,8 @@ from meshcron.errors import DamagedStore, NoLeader, StartRefused
 from meshcron.files import LOCAL_FILE
 from meshcron.messages import Call, Endpoint
 from meshcron.model import Token
-from meshcron.net.complaints import Complaints
 from meshcron.net.keys import FILE_NAME, CurvePair, FoundKey, find_key
+from meshcron.net.throttled_log import ThrottledLog
 from meshcron.notices import Message, Receiver
 from meshcron.protocol import VOCABULARY
 from meshcron.reload import Reload
@@ -52,8 +52,8 @@ from meshcron.runtime.notify.sender import Sender
 from meshcron.runtime.peers.forwarding import Answering, MeshForwarder, read_here
 from meshcron.runtime.peers.mesh import Mesh
 from meshcron.runtime.peers.other_clusters import OtherClusters
+from meshcron.runtime.peers.receiver_tests import Trials
 from meshcron.runtime.peers.rpc import ANSWER_BYTES_MAX, TRIAL, Answered, Serve
-from meshcron.runtime.peers.trials import Trials
 from meshcron.runtime.processes.agent_limits import fill_standard, raise_limit, share
 from meshcron.runtime.processes.boot import first_start, this_boot
 from meshcron.runtime.processes.cleanup import Cleanup
@@ -201,7 +201,7 @@ class AgentProcess:
                 sockets,
                 secured,
                 connections_max=share(HTTP_PARTS, CONNECTIONS_MAX),
-                say=Complaints(monotonic_seconds).say,
+                say=ThrottledLog(monotonic_seconds).say,
             )
             self._answer(parts, app, trials)
             return await self._serve(parts, status, server.port)
@@ -423,7 +423,7 @@ class AgentProcess:
             monotonic=monotonic_seconds,
             more_routes=ROUTES,
             try_receiver=trials,
-            elsewhere=MeshForwarder(
+            forwarder=MeshForwarder(
                 parts.agent,
                 settings.node_id,
                 parts.mesh.calls,

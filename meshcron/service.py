@@ -35,7 +35,16 @@ from meshcron.errors import NoLeader, OutcomeUnknown, SchedulesPaused, UnknownEx
 from meshcron.model import Execution, Job, Member, Resource, ResourceKind, Status, Token, has_tags, without_counts
 from meshcron.notices import Delivery
 from meshcron.pauses import Paused
-from meshcron.service_sources import START_NOTHING, Catalog, Cluster, Explained, JobFacts, OutputChunk, Owed, Tables
+from meshcron.service_sources import (
+    START_NOTHING,
+    CatalogSource,
+    ClusterSource,
+    Explained,
+    JobFacts,
+    OutputChunk,
+    Owed,
+    TableSource,
+)
 
 Outcome = TypeVar("Outcome")
 
@@ -56,9 +65,9 @@ class Service:
         self,
         *,
         propose: Callable[[Command, str], Awaitable[object]],
-        catalog: Catalog,
-        tables: Tables,
-        cluster: Cluster,
+        catalog: CatalogSource,
+        tables: TableSource,
+        cluster: ClusterSource,
         read_output: Callable[[str, int, int], OutputChunk],
     ) -> None:
         self._propose = propose

@@ -73,7 +73,7 @@ class JobFacts(Protocol):
         """Its open executions."""
 
 
-class Catalog(Protocol):
+class CatalogSource(Protocol):
     """The committed state of jobs, tokens and members, held in memory by the core. Read-only for us."""
 
     @property
@@ -114,7 +114,7 @@ class Catalog(Protocol):
     def deliveries(self) -> Sequence[Delivery]: ...
 
 
-class Tables(Protocol):
+class TableSource(Protocol):
     """The committed rows on disk. Each call is short and indexed."""
 
     def executions(self, uid: int, *, newest_first: bool, offset: int, limit: int) -> list[Execution]: ...
@@ -131,7 +131,7 @@ class Tables(Protocol):
     def history(self, *, filters: Mapping[str, object], offset: int, limit: int) -> list[Execution]: ...
 
 
-class Cluster(Protocol):
+class ClusterSource(Protocol):
     """What the agent says of itself and its peers."""
 
     def agent_view(self) -> AgentView: ...

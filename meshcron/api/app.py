@@ -14,9 +14,7 @@ from tornado.web import Application, HTTPError, RequestHandler
 
 from meshcron import errors
 from meshcron.api import (
-    ahead,
     audit,
-    by_hand,
     calendars,
     cluster,
     counts,
@@ -26,6 +24,7 @@ from meshcron.api import (
     executions,
     job_sets,
     jobs,
+    manual_runs,
     notify,
     output,
     pauses,
@@ -34,16 +33,17 @@ from meshcron.api import (
     secrets,
     stats,
     tokens,
+    upcoming,
 )
 from meshcron.api.auth import Authenticator
-from meshcron.api.board import Board
 from meshcron.api.bodies import printable
 from meshcron.api.changes import Changes
 from meshcron.api.context import Context, Refusal, TryReceiver
 from meshcron.api.handler import JSON_HEADER
+from meshcron.api.job_cache import JobCache
 from meshcron.api.job_list import JobLists
-from meshcron.api.local import Inside
-from meshcron.api.request_guard import Intake
+from meshcron.api.local import LocalConnection
+from meshcron.api.request_guard import RequestGuard
 from meshcron.api.router import Route, Router
 from meshcron.api.settings import ApiSettings
 from meshcron.api.shared_answers import SharedAnswers
@@ -56,62 +56,62 @@ from meshcron.service import Service
 log = logging.getLogger("meshcron.api")
 
 ROUTES = (
-    Route("/v1", cluster.StatusPage),
-    Route("/v1/jobs", jobs.Jobs),
-    Route("/v1/jobs/{name}", jobs.OneJob),
-    Route("/v1/jobs/{name}/run", runs.StartRun),
-    Route("/v1/jobs/{name}/run-on", by_hand.RunOn),
-    Route("/v1/jobs/{name}/runs", runs.OpenRuns),
-    Route("/v1/jobs/{name}/toggle", jobs.Toggle),
-    Route("/v1/jobs/{name}/seen", jobs.Seen),
-    Route("/v1/jobs/{name}/executions", executions.NewestFirst),
-    Route("/v1/jobs/{name}/executions/{id}", executions.OneExecution),
-    Route("/v1/jobs/{name}/executions/{id}/output", output.Output),
-    Route("/v1/jobs/{name}/executions/{id}/kill", executions.KillExecution),
-    Route("/v1/executions/{name}", executions.OldestFirst),
-    Route("/v1/executions/{name}/{id}", executions.OneExecution),
-    Route("/v1/executions/{name}/{id}/output", output.Output),
-    Route("/v1/executions/{name}/{id}/kill", executions.KillExecution),
-    Route("/v1/runs/{id}", runs.OneRun),
-    Route("/v1/runs/{id}/kill", runs.KillRun),
-    Route("/v1/exec", by_hand.Exec),
-    Route("/v1/restore", restore.Restore),
-    Route("/v1/export", job_sets.Export),
-    Route("/v1/apply", job_sets.Apply),
-    Route("/v1/import", crontab_import.Import),
-    Route("/v1/history", executions.History),
-    Route("/v1/history/counts", counts.Counts),
-    Route("/v1/busy", executions.Busy),
-    Route("/v1/events", events.Events),
-    Route("/v1/members", cluster.Members),
-    Route("/v1/members/{name}", cluster.OneMember),
-    Route("/v1/leave", cluster.Leave),
-    Route("/v1/jobs/{name}/next", ahead.NextTicks),
-    Route("/v1/calendars", calendars.Calendars),
-    Route("/v1/calendars/{name}", calendars.OneCalendar),
-    Route("/v1/pause", pauses.Pause),
-    Route("/v1/unpause", pauses.Unpause),
-    Route("/v1/leader", cluster.Leader),
-    Route("/v1/isleader", cluster.IsLeader),
-    Route("/v1/explain", cluster.Explain),
-    Route("/v1/upcoming", ahead.Upcoming),
-    Route("/v1/match", ahead.Match),
-    Route("/v1/day", day.Day),
-    Route("/v1/stats", stats.Stats),
-    Route("/v1/notify", notify.Receivers),
-    Route("/v1/notify/{name}", notify.OneReceiver),
-    Route("/v1/notify/{name}/test", notify.ReceiverTest),
-    Route("/v1/secrets", secrets.Secrets),
-    Route("/v1/secrets/{name}", secrets.OneSecret),
-    Route("/v1/secrets-key", secrets.Protect),
-    Route("/v1/tokens", tokens.Tokens),
-    Route("/v1/tokens/{id}", tokens.OneToken),
-    Route("/v1/openapi.json", cluster.OpenApi),
-    Route("/v1/audit", audit.Audit),
-    Route("/metrics", cluster.Metrics),
-    Route("/debug/vars", cluster.Variables),
-    Route("/health", cluster.Health),
-    Route("/ready", cluster.Ready),
+    Route("/v1", cluster.StatusHandler),
+    Route("/v1/jobs", jobs.JobsHandler),
+    Route("/v1/jobs/{name}", jobs.JobHandler),
+    Route("/v1/jobs/{name}/run", runs.StartRunHandler),
+    Route("/v1/jobs/{name}/run-on", manual_runs.RunOnHandler),
+    Route("/v1/jobs/{name}/runs", runs.OpenRunsHandler),
+    Route("/v1/jobs/{name}/toggle", jobs.ToggleHandler),
+    Route("/v1/jobs/{name}/seen", jobs.SeenHandler),
+    Route("/v1/jobs/{name}/executions", executions.NewestFirstHandler),
+    Route("/v1/jobs/{name}/executions/{id}", executions.ExecutionHandler),
+    Route("/v1/jobs/{name}/executions/{id}/output", output.OutputHandler),
+    Route("/v1/jobs/{name}/executions/{id}/kill", executions.KillExecutionHandler),
+    Route("/v1/executions/{name}", executions.OldestFirstHandler),
+    Route("/v1/executions/{name}/{id}", executions.ExecutionHandler),
+    Route("/v1/executions/{name}/{id}/output", output.OutputHandler),
+    Route("/v1/executions/{name}/{id}/kill", executions.KillExecutionHandler),
+    Route("/v1/runs/{id}", runs.RunHandler),
+    Route("/v1/runs/{id}/kill", runs.KillRunHandler),
+    Route("/v1/exec", manual_runs.ExecHandler),
+    Route("/v1/restore", restore.RestoreHandler),
+    Route("/v1/export", job_sets.ExportHandler),
+    Route("/v1/apply", job_sets.ApplyHandler),
+    Route("/v1/import", crontab_import.ImportHandler),
+    Route("/v1/history", executions.HistoryHandler),
+    Route("/v1/history/counts", counts.CountsHandler),
+    Route("/v1/busy", executions.BusyHandler),
+    Route("/v1/events", events.EventsHandler),
+    Route("/v1/members", cluster.MembersHandler),
+    Route("/v1/members/{name}", cluster.MemberHandler),
+    Route("/v1/leave", cluster.LeaveHandler),
+    Route("/v1/jobs/{name}/next", upcoming.NextTicksHandler),
+    Route("/v1/calendars", calendars.CalendarsHandler),
+    Route("/v1/calendars/{name}", calendars.CalendarHandler),
+    Route("/v1/pause", pauses.PauseHandler),
+    Route("/v1/unpause", pauses.UnpauseHandler),
+    Route("/v1/leader", cluster.LeaderHandler),
+    Route("/v1/isleader", cluster.IsLeaderHandler),
+    Route("/v1/explain", cluster.ExplainHandler),
+    Route("/v1/upcoming", upcoming.UpcomingHandler),
+    Route("/v1/match", upcoming.MatchHandler),
+    Route("/v1/day", day.DayHandler),
+    Route("/v1/stats", stats.StatsHandler),
+    Route("/v1/notify", notify.ReceiversHandler),
+    Route("/v1/notify/{name}", notify.ReceiverHandler),
+    Route("/v1/notify/{name}/test", notify.ReceiverTestHandler),
+    Route("/v1/secrets", secrets.SecretsHandler),
+    Route("/v1/secrets/{name}", secrets.SecretHandler),
+    Route("/v1/secrets-key", secrets.ProtectHandler),
+    Route("/v1/tokens", tokens.TokensHandler),
+    Route("/v1/tokens/{id}", tokens.TokenHandler),
+    Route("/v1/openapi.json", cluster.OpenApiHandler),
+    Route("/v1/audit", audit.AuditHandler),
+    Route("/metrics", cluster.MetricsHandler),
+    Route("/debug/vars", cluster.VariablesHandler),
+    Route("/health", cluster.HealthHandler),
+    Route("/ready", cluster.ReadyHandler),
 )
 """Every path, with or without a slash at its end."""
 
@@ -182,8 +182,8 @@ class Api(Application):
 
     def start_request(self, server_conn: object, request_conn: HTTPConnection) -> HTTPMessageDelegate:
         """Every request comes in here."""
-        assert isinstance(request_conn, HTTP1Connection | Inside)  # ours: serve() speaks HTTP/1 only
-        return Intake(self, server_conn, request_conn)
+        assert isinstance(request_conn, HTTP1Connection | LocalConnection)  # ours: serve() speaks HTTP/1 only
+        return RequestGuard(self, server_conn, request_conn)
 
     def log_request(self, handler: RequestHandler) -> None:
         """One line a request where that is wanted; Tornado would format one for every request."""
@@ -222,10 +222,10 @@ def make_app(
     wall_clock_us: Callable[[], int],
     monotonic: Callable[[], float],
     more_routes: Sequence[Route] = (),
-    elsewhere: Forwarder | None = None,
+    forwarder: Forwarder | None = None,
     try_receiver: TryReceiver = nobody_sends,
 ) -> Api:
-    """The API of one agent. `more_routes` are the page's; their callers are checked in the same way. `elsewhere`: the
+    """The API of one agent. `more_routes` are the page's; their callers are checked in the same way. `forwarder`: the
     agents that answer what this one cannot. `try_receiver` sends test messages.
 
     `wall_clock_us`: microseconds since 1970; `monotonic`: seconds that never step.
@@ -242,10 +242,10 @@ def make_app(
         monotonic=monotonic,
         job_lists=JobLists(service, monotonic, wall_clock_us),
         changes=changes,
-        board=Board(service),
+        job_cache=JobCache(service),
         shared=SharedAnswers(changes, monotonic),
         try_receiver=try_receiver,
-        elsewhere=elsewhere,
+        forwarder=forwarder,
         headers=(
             ("Content-Type", JSON_HEADER),
             ("Server", "meshcron"),

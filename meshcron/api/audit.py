@@ -9,9 +9,9 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from meshcron.api.handler import Handler
+from meshcron.api.job_metadata import SEEN
 from meshcron.api.job_sets import compact
 from meshcron.api.job_writes import LOCAL
-from meshcron.api.marks import SEEN
 from meshcron.api.query import INDEX_MAX, Query
 from meshcron.api.times import instant_text
 from meshcron.audit import VIA, Record
@@ -40,7 +40,7 @@ class AuditEntry(Struct, frozen=True):
     """Key of a job -> its value before and after; None = the default."""
 
 
-class Audit(Handler):
+class AuditHandler(Handler):
     """`GET /v1/audit`."""
 
     NEEDS: ClassVar = {"GET": "admin"}

@@ -15,7 +15,7 @@ from meshcron.errors import InvalidRequest, NotFound, TooLarge
 from meshcron.model import RESOURCE_BYTES_MAX, Resource
 
 
-class Calendars(Handler):
+class CalendarsHandler(Handler):
     """`GET /v1/calendars`: every calendar, by name."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -25,7 +25,7 @@ class Calendars(Handler):
         await self.show_table([shown(self, each) for each in self.context.service.resources("calendar")])
 
 
-class OneCalendar(Handler):
+class CalendarHandler(Handler):
     """`/v1/calendars/{name}`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "PUT": "editor", "DELETE": "editor"}
@@ -70,5 +70,5 @@ def shown(handler: Handler, calendar: Resource) -> Shown:
         "id": calendar.name,
         "name": calendar.name,
         "days": [{"from": first, "to": last, "name": name} for first, last, name in days],
-        "jobs": [facts.job.name for facts in handler.context.board.jobs() if calendar.name in facts.job.skip],
+        "jobs": [facts.job.name for facts in handler.context.job_cache.jobs() if calendar.name in facts.job.skip],
     }

@@ -35,7 +35,7 @@ SLICE = 50
 """Clients written to in one turn of the loop, which also schedules: about 2 ms."""
 
 
-class Client(Protocol):
+class Subscriber(Protocol):
     """Somebody who follows the events."""
 
     @property
@@ -55,7 +55,7 @@ class Changes:
     def __init__(self, service: Service, wall_clock_us: Callable[[], int]) -> None:
         self._service = service
         self._wall_clock_us = wall_clock_us
-        self._clients: dict[Client, None] = {}
+        self._clients: dict[Subscriber, None] = {}
         self._changed: dict[str, dict[str, str]] = {}
         """Kind -> id -> name. Too many of a kind are cut at NAMED_MAX + 1."""
         self._names: Sequence[str] = ()
@@ -66,7 +66,7 @@ class Changes:
         self._timer: asyncio.TimerHandle | None = None
         self.clients_max = CLIENTS_MAX
 
-    def add(self, client: Client) -> None:
+    def add(self, client: Subscriber) -> None:
         """One more who wants to know. Raises NoEvents where there are too many."""
         if len(self._clients) >= self.clients_max:
             why = f"{len(self._clients)} clients follow the events of this agent already"
@@ -77,7 +77,7 @@ class Changes:
             self._timer = asyncio.get_running_loop().call_later(TURN_SECONDS, self.turn)
         self._clients[client] = None
 
-    def remove(self, client: Client) -> None:
+    def remove(self, client: Subscriber) -> None:
         """He is gone."""
         self._clients.pop(client, None)
         if not self._clients and self._timer is not None:
@@ -142,7 +142,7 @@ class Changes:
         """Sends this to every client."""
         self._tell(list(self._clients), message)
 
-    def _tell(self, clients: Sequence[Client], message: bytes) -> None:
+    def _tell(self, clients: Sequence[Subscriber], message: bytes) -> None:
         for client in clients[:SLICE]:
             client.tell(message)
         if len(clients) > SLICE:

@@ -14,7 +14,7 @@ from meshcron.commands import RemoveMember
 from meshcron.errors import InvalidRequest, NoLeader, NotFound
 
 
-class Members(Handler):
+class MembersHandler(Handler):
     """`GET /v1/members`: every member, by name."""
 
     NEEDS: ClassVar = {"GET": "local"}
@@ -23,7 +23,7 @@ class Members(Handler):
         await self.show_table([views.member(each) for each in self.context.service.members()])
 
 
-class OneMember(Handler):
+class MemberHandler(Handler):
     """`DELETE /v1/members/{name}`: it leaves for good; its seat as a voter is given to another one first."""
 
     NEEDS: ClassVar = {"DELETE": "admin"}
@@ -34,7 +34,7 @@ class OneMember(Handler):
         self.show({"name": member.name, "id": member.node_id, "leaving": True}, HTTPStatus.ACCEPTED)
 
 
-class Leave(Handler):
+class LeaveHandler(Handler):
     """`POST /v1/leave`: this agent leaves its cluster for good."""
 
     NEEDS: ClassVar = {"POST": "admin"}
@@ -51,7 +51,7 @@ class Leave(Handler):
         self.show({"name": member.name, "id": member.node_id, "leaving": True}, HTTPStatus.ACCEPTED)
 
 
-class Leader(Handler):
+class LeaderHandler(Handler):
     """`GET /v1/leader`: the member that leads, 503 while none does."""
 
     NEEDS: ClassVar = {"GET": "local"}
@@ -60,7 +60,7 @@ class Leader(Handler):
         self.show(views.member(self.context.service.leader()))
 
 
-class IsLeader(Handler):
+class IsLeaderHandler(Handler):
     """`GET /v1/isleader`: 200 on the agent that leads, 404 on every other."""
 
     NEEDS: ClassVar = {"GET": "local"}
@@ -73,7 +73,7 @@ class IsLeader(Handler):
         self.show({"leader": True})
 
 
-class StatusPage(Handler):
+class StatusHandler(Handler):
     """`GET /v1/`: this agent and its place in the cluster."""
 
     NEEDS: ClassVar = {"GET": "local"}
@@ -84,7 +84,7 @@ class StatusPage(Handler):
         self.show(views.status(service.agent(), list(service.members())))
 
 
-class Metrics(Handler):
+class MetricsHandler(Handler):
     """`GET /metrics`: this agent for Prometheus."""
 
     NEEDS: ClassVar = {"GET": "local"}
@@ -97,14 +97,14 @@ class Metrics(Handler):
         ready = service.why_not_ready() is None
         wrong = self.context.authenticator.wrong_tokens
         text = exposition(service.agent(), service.members(), ready=ready, wrong_tokens=wrong)
-        caller = self.admission.caller
-        if self.admission.judged and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
+        caller = self.clearance.caller
+        if self.clearance.judged and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
             text += await job_metrics(service, self.context.job_lists)
         self.set_header("Content-Type", CONTENT_TYPE_LATEST)
         self.finish(text)
 
 
-class OpenApi(Handler):
+class OpenApiHandler(Handler):
     """`GET /v1/openapi.json`: the description of this agent's API."""
 
     NEEDS: ClassVar = {"GET": "local"}
@@ -116,7 +116,7 @@ class OpenApi(Handler):
         self.show(document(self.context.router, self.context.service.agent().version))
 
 
-class Variables(Handler):
+class VariablesHandler(Handler):
     """`GET /debug/vars`: this agent for monitors that read Go's expvar."""
 
     NEEDS: ClassVar = {"GET": "local"}
@@ -135,7 +135,7 @@ class Variables(Handler):
         )
 
 
-class Health(Handler):
+class HealthHandler(Handler):
     """`GET /health`: the process answers. Tells nothing else, so it needs no token."""
 
     NEEDS: ClassVar = {"GET": "open"}
@@ -145,7 +145,7 @@ class Health(Handler):
         self.show({"status": "healthy"})
 
 
-class Ready(Handler):
+class ReadyHandler(Handler):
     """`GET /ready`: 200 while this agent can take writes, else 503 with the reason. Needs no token."""
 
     NEEDS: ClassVar = {"GET": "open"}
@@ -163,7 +163,7 @@ TICKS_MAX = 100
 """Ticks of one explanation: each costs up to a few milliseconds."""
 
 
-class Explain(Handler):
+class ExplainHandler(Handler):
     """`GET /v1/explain?schedule=&timezone=&name=&count=`: in words, and the next ticks."""
 
     NEEDS: ClassVar = {"GET": "viewer"}

@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Mapping, Sequence
 from msgspec import Struct
 
 from meshcron.api.auth import Authenticator
-from meshcron.api.board import Board
 from meshcron.api.changes import Changes
+from meshcron.api.job_cache import JobCache
 from meshcron.api.job_list import JobLists
 from meshcron.api.router import Router
 from meshcron.api.settings import ApiSettings
@@ -49,10 +49,10 @@ class Context(Struct, frozen=True, kw_only=True):
     """Seconds."""
     job_lists: JobLists
     changes: Changes
-    board: Board
+    job_cache: JobCache
     shared: SharedAnswers
     headers: tuple[tuple[str, str], ...]
     """Sent with every answer."""
     try_receiver: TryReceiver
-    elsewhere: Forwarder | None = None
+    forwarder: Forwarder | None = None
     """Other agents; None where this one is alone for good (tests)."""

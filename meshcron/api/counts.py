@@ -90,7 +90,7 @@ class Counting:
         return "mended" if self._good_since[uid] > finished_us > 0 else "failed"
 
 
-class Counts(Handler):
+class CountsHandler(Handler):
     """`GET /v1/history/counts?step=&since=&until=`."""
 
     NEEDS: ClassVar = {"GET": "viewer"}

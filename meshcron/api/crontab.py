@@ -82,7 +82,7 @@ class _Idle(Exception):
     """A line that cron takes, and that never starts anything."""
 
 
-class Field(NamedTuple):
+class CrontabField(NamedTuple):
     """One of the five fields, as cron has read it."""
 
     values: set[int]
@@ -163,7 +163,7 @@ def _schedule(words: list[str]) -> str:
     return " ".join(texts)
 
 
-def read_field(text: str, field: Range) -> Field:
+def read_field(text: str, field: Range) -> CrontabField:
     """Read a field. Raises an error where cron refuses it."""
     values: set[int] = set()
     spelt: list[str] = []
@@ -179,7 +179,7 @@ def read_field(text: str, field: Range) -> Field:
             spelt.append(_written(own) if word.startswith("*") or numbers.step > field.size else item[0])
         if item[0] != word:
             break  # cron passes over the rest of the field, such as the #2 of fri#2
-    return Field(values, ",".join(spelt))
+    return CrontabField(values, ",".join(spelt))
 
 
 def _range(item: re.Match[str], field: Range) -> range:

@@ -15,8 +15,8 @@ from meshcron.api.bodies import JsonObject
 from meshcron.api.context import Context
 from meshcron.api.crontab import Line
 from meshcron.api.handler import Handler
+from meshcron.api.job_metadata import with_source
 from meshcron.api.job_writes import NO_JOB
-from meshcron.api.marks import with_source
 from meshcron.commands import PutJob
 from meshcron.errors import InvalidRequest
 from meshcron.model import SECOND_US, Job
@@ -47,7 +47,7 @@ _BEFORE_PROGRAM = re.compile(
 """What stands before the word that a job is named after."""
 
 
-class Origin(NamedTuple):
+class CrontabOrigin(NamedTuple):
     """Where a crontab lies."""
 
     agent: str
@@ -151,7 +151,7 @@ class ImportPlan:
         said = filter(
             None, (*of_file, hindrance, *remarks, crontab.clock_change_differs(job.schedule, job.timezone, year))
         )
-        words = self._context.board.ahead(job, 0).words
+        words = self._context.job_cache.ahead(job, 0).words
         return Planned(line.number, "same" if same else "job", body, tuple(said), None if same else job, words)
 
     def _same(self, body: JsonObject) -> Job | None:
@@ -178,12 +178,12 @@ class ImportPlan:
         return name
 
 
-def _origin(context: Context, body: JsonObject) -> Origin:
+def _origin(context: Context, body: JsonObject) -> CrontabOrigin:
     agent = fields.line()(body.get("agent") or context.settings.agent, "agent")
     zone = fields.timezone(body.get("timezone") or "", "timezone")
     context.service.explain("@daily", zone, count=0)  # refuses an unknown zone once, and not for each line
     facts = next((one.facts for one in context.service.members() if one.name == agent), None)
-    return Origin(
+    return CrontabOrigin(
         agent=agent,
         user=fields.account(body.get("user") or "", "user"),
         timezone=zone,
@@ -193,7 +193,7 @@ def _origin(context: Context, body: JsonObject) -> Origin:
     )
 
 
-def _hindrance(user: str, origin: Origin) -> str:
+def _hindrance(user: str, origin: CrontabOrigin) -> str:
     """Why meshcron cannot run a job of this user there; "" = it can."""
     if not origin.own_user:
         return f"the cluster has no agent named {origin.agent}"
@@ -206,7 +206,7 @@ def _hindrance(user: str, origin: Origin) -> str:
     return f'the job runs as {user}, so the configuration of {origin.agent} needs run_as = ["{user}"]'
 
 
-def _job(line: Line, origin: Origin) -> tuple[JsonObject, list[str]]:
+def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
     """The body of a job, without its name, and what remains different."""
     remarks: list[str] = []
     env = {key: value for key, value in line.env.items() if key not in OBEYED}
@@ -250,7 +250,7 @@ def _job(line: Line, origin: Origin) -> tuple[JsonObject, list[str]]:
     return body, remarks
 
 
-class Import(Handler):
+class ImportHandler(Handler):
     """`POST /v1/import`: the jobs of a crontab."""
 
     NEEDS: ClassVar = {"POST": "editor"}

@@ -9,11 +9,11 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.board import QUARTER_US, Board
 from meshcron.api.handler import Handler
-from meshcron.api.past import runs_since
+from meshcron.api.job_cache import QUARTER_US, JobCache
 from meshcron.api.query import Query
-from meshcron.api.timeline import Mark, Run, Window, hours_around, marks, usual_us, within
+from meshcron.api.recent_runs import runs_since
+from meshcron.api.timeline import Mark, RunSummary, Window, hours_around, marks, usual_us, within
 from meshcron.api.times import instant_text
 from meshcron.api.views import Shown
 from meshcron.errors import InvalidRequest
@@ -33,7 +33,7 @@ TICKS_MAX = 100
 class JobDay(Struct, frozen=True):
     """What a job did and will do within some hours."""
 
-    runs: Sequence[Run]
+    runs: Sequence[RunSummary]
     """Newest first. Those that are long past have no parts."""
     ticks: Sequence[int]
     usual_us: int
@@ -41,28 +41,28 @@ class JobDay(Struct, frozen=True):
     """The first run of these hours that the history still has, 0 where none is gone."""
 
 
-def jobs_of_day(board: Board, window: Window) -> tuple[list[JobFacts], list[JobFacts]]:
+def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobFacts], list[JobFacts]]:
     """The jobs with anything in these hours: first those that need somebody or run now, then the others, the one that
     ended last first. What ended in the same quarter of an hour stands by name: so an open page keeps its rows."""
-    needing = board.needing()
+    needing = job_cache.needing()
     names = {facts.job.name for facts in needing}
     first, others = [*needing], list[JobFacts]()
-    for facts in board.jobs():
+    for facts in job_cache.jobs():
         if (facts.open_ids or _is_of_day(facts, window)) and facts.job.name not in names:
             (first if facts.open_ids else others).append(facts)
     return first, sorted(others, key=lambda facts: last_end_us(facts) // QUARTER_US, reverse=True)
 
 
-async def day_of(board: Board, facts: JobFacts, window: Window, now_us: int) -> JobDay:
+async def day_of(job_cache: JobCache, facts: JobFacts, window: Window, now_us: int) -> JobDay:
     """The day of one job."""
     await asyncio.sleep(0)  # the loop also schedules
-    runs = await runs_since(board, facts, window.from_us, now_us)
+    runs = await runs_since(job_cache, facts, window.from_us, now_us)
     oldest_us = runs[-1].due_us if runs else 0
     return JobDay(
         runs=within(runs, window, now_us),
-        ticks=board.coming(facts, now_us, window.to_us),
+        ticks=job_cache.coming(facts, now_us, window.to_us),
         usual_us=usual_us(runs),
-        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and board.lacks_some(facts) else 0,
+        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and job_cache.lacks_some(facts) else 0,
     )
 
 
@@ -78,19 +78,19 @@ def _is_of_day(facts: JobFacts, window: Window) -> bool:
     return 0 < (facts.next_wall_us or 0) < window.to_us and not facts.job.disabled
 
 
-class Day(Handler):
+class DayHandler(Handler):
     """`GET /v1/day?from=&to=`: what the picture on the Overview shows."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self) -> None:
         """A row for each job, the most important ones first."""
-        board, now_us = self.context.board, self.context.wall_clock_us()
+        job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
         window, page = _asked(self.query, now_us), self.query.page(())
-        first, others = jobs_of_day(board, window)
+        first, others = jobs_of_day(job_cache, window)
         length = min(JOBS_DEFAULT if page.length is None else page.length, JOBS_MAX)
         chosen = [*first, *others][page.start : page.start + length]
-        rows = [_row(facts.job.name, await day_of(board, facts, window, now_us), now_us) for facts in chosen]
+        rows = [_row(facts.job.name, await day_of(job_cache, facts, window, now_us), now_us) for facts in chosen]
         await self.show_list(([row] for row in rows), len(first) + len(others))
 
 

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from tornado.http1connection import HTTP1Connection
 
-from meshcron.api.handler import Admission, Handler
+from meshcron.api.handler import Clearance, Handler
 from meshcron.api.output import EVENTS_HEADER
 from meshcron.api.streams import ApiStream
 from meshcron.errors import NoEvents
@@ -22,19 +22,19 @@ UNSENT_BYTES_MAX = 64 * 1024
 """A client for which more than this waits here does not read: the kernel holds much more before that."""
 
 
-class Events(Handler):
+class EventsHandler(Handler):
     """One client that follows the events."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
 
-    def initialize(self, context: Context, admission: Admission) -> None:
+    def initialize(self, context: Context, clearance: Clearance) -> None:
         """Takes what all handlers share."""
-        super().initialize(context, admission)
+        super().initialize(context, clearance)
         self._over = asyncio.Event()
 
     async def get(self) -> None:
         """Goes on until the client leaves or the agent stops. Raises NoEvents."""
-        if self.admission.via:  # by a call, which waits for the whole answer
+        if self.clearance.via:  # by a call, which waits for the whole answer
             here = self.context.settings.agent
             raise NoEvents("the agent that you asked does not hold the log, and has no events", f"ask {here}")
         self.set_header("Content-Type", EVENTS_HEADER)
@@ -50,7 +50,7 @@ class Events(Handler):
     @property
     def token_id(self) -> str:
         """The id of the client's token, "" where none is needed."""
-        return self.admission.caller.token_id if self.admission.caller else ""
+        return self.clearance.caller.token_id if self.clearance.caller else ""
 
     def tell(self, data: bytes) -> None:
         """Sends this, or closes the connection of a client that does not read."""

@@ -8,7 +8,7 @@ from typing import Any
 
 from meshcron.api import views
 from meshcron.api.handler import LIST_SLICE
-from meshcron.api.query import Page
+from meshcron.api.query import Paging
 from meshcron.api.views import Shown
 from meshcron.errors import InvalidRequest
 from meshcron.model import Execution
@@ -33,7 +33,7 @@ def slices(service: Service, executions: Sequence[Execution], limit: int | None)
         ]
 
 
-def of_job(service: Service, name: str, page: Page, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
+def of_job(service: Service, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
     """A page of one job's executions, and how many there are. Raises UnknownJob, InvalidRequest."""
     if page.sort and page.sort not in NATURAL:
         return _sorted(service, name, page, limit)
@@ -41,12 +41,14 @@ def of_job(service: Service, name: str, page: Page, limit: int | None) -> tuple[
     return _pages(service, name, page, first, limit), total
 
 
-def _read(service: Service, name: str, page: Page, offset: int) -> tuple[list[Execution], int]:
+def _read(service: Service, name: str, page: Paging, offset: int) -> tuple[list[Execution], int]:
     most = LIST_SLICE if page.end is None else max(0, min(LIST_SLICE, page.end - offset))
     return service.executions(name, newest_first=page.descending, offset=offset, limit=most)
 
 
-def _pages(service: Service, name: str, page: Page, first: list[Execution], limit: int | None) -> Iterator[list[Shown]]:
+def _pages(
+    service: Service, name: str, page: Paging, first: list[Execution], limit: int | None
+) -> Iterator[list[Shown]]:
     some, offset = first, page.start
     while some:
         yield [views.execution(each, name, output_limit=limit) for each in some]
@@ -54,7 +56,7 @@ def _pages(service: Service, name: str, page: Page, first: list[Execution], limi
         some = _read(service, name, page, offset)[0] if len(some) == LIST_SLICE else []
 
 
-def _sorted(service: Service, name: str, page: Page, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
+def _sorted(service: Service, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
     if page.sort not in COLUMNS:
         raise InvalidRequest("_sort", "is not a column to sort by", "one of id, " + ", ".join(COLUMNS))
     found, total = service.executions(name, newest_first=page.descending, offset=0, limit=SORTED_MAX)

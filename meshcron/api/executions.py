@@ -33,7 +33,7 @@ OUTPUT_SECONDS = 3.0
 (runtime/peers/rpc)."""
 
 
-class NewestFirst(Handler):
+class NewestFirstHandler(Handler):
     """`/v1/jobs/{name}/executions`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "DELETE": "editor"}
@@ -53,13 +53,13 @@ class NewestFirst(Handler):
         job_writes.show_answer(self, await self.context.service.clear_history(command, self.key))
 
 
-class OldestFirst(NewestFirst):
+class OldestFirstHandler(NewestFirstHandler):
     """`/v1/executions/{name}`, the reference's place and order."""
 
     DESCENDING: ClassVar[bool] = False
 
 
-class OneExecution(Handler):
+class ExecutionHandler(Handler):
     """`.../executions/{id}`."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -71,7 +71,7 @@ class OneExecution(Handler):
         self.show(views.execution(found, name, output, self.query.whole("output_size_limit")))
 
 
-class KillExecution(Handler):
+class KillExecutionHandler(Handler):
     """`POST .../executions/{id}/kill`: TERM to its process group, KILL after a grace."""
 
     NEEDS: ClassVar = {"POST": "operator"}
@@ -89,7 +89,7 @@ class KillExecution(Handler):
         self.show({"run_id": answer.run_id, "executions": answer.public_ids})
 
 
-class History(Handler):
+class HistoryHandler(Handler):
     """`GET /v1/history?job=&agent=&status=&since=&until=`: executions of all jobs, newest first."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -110,7 +110,7 @@ class History(Handler):
         await self.show_list(execution_list.slices(service, found, query.whole("output_size_limit")))
 
 
-class Busy(Handler):
+class BusyHandler(Handler):
     """`GET /v1/busy`: what runs at this moment, on every agent."""
 
     NEEDS: ClassVar = {"GET": "viewer"}

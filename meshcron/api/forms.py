@@ -18,7 +18,7 @@ from meshcron import values
 from meshcron.api import fields, http_jobs, notify_rule, views
 from meshcron.api.bodies import JsonObject, merge_patch, printable
 from meshcron.api.fields import Check
-from meshcron.api.marks import keep_marks
+from meshcron.api.job_metadata import keep_marks
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role, size_bytes
 

@@ -18,7 +18,7 @@ from tornado.web import HTTPError, RequestHandler
 
 from meshcron.api.auth import Caller, Need
 from meshcron.api.bodies import JsonObject, parse_object, printable
-from meshcron.api.local import Inside
+from meshcron.api.local import LocalConnection
 from meshcron.api.query import Query
 from meshcron.api.views import Shown, encode
 from meshcron.audit import VIA
@@ -27,7 +27,7 @@ from meshcron.forwarder_interface import ADDRESS_HEADER, USER_HEADER
 
 if TYPE_CHECKING:
     from meshcron.api.context import Context
-    from meshcron.forwarder_interface import Forwarder, Told
+    from meshcron.forwarder_interface import ForwardedAnswer, Forwarder
 
 log = logging.getLogger("meshcron.api")
 
@@ -60,7 +60,7 @@ UNJUDGED = "this agent did not know the tokens when the request came; try again"
 JSON_HEADER = "application/json; charset=UTF-8"
 
 
-class Admission(Struct, frozen=True):
+class Clearance(Struct, frozen=True):
     """What the intake found out about a request before its body was read: who sent it, or why it is refused."""
 
     caller: Caller | None = None
@@ -81,14 +81,14 @@ class Handler(RequestHandler):
     """True: a page, which takes the forms of browsers, and checks their hidden field itself."""
 
     context: Context
-    admission: Admission
+    clearance: Clearance
 
     # Tornado's hooks
 
-    def initialize(self, context: Context, admission: Admission) -> None:
+    def initialize(self, context: Context, clearance: Clearance) -> None:
         """Takes what all handlers share and what the intake found out."""
         self.context = context
-        self.admission = admission
+        self.clearance = clearance
         self._gone: asyncio.Event | None = None
 
     def set_default_headers(self) -> None:
@@ -101,58 +101,58 @@ class Handler(RequestHandler):
         need = self.need(self.request.method)
         if need is None:
             raise HTTPError(HTTPStatus.METHOD_NOT_ALLOWED)
-        if self.admission.error is not None:
-            raise self.admission.error
-        judged = need == "open" or self.admission.judged
+        if self.clearance.error is not None:
+            raise self.clearance.error
+        judged = need == "open" or self.clearance.judged
         if judged:
-            if need != "open" and not (self.admission.caller and self.admission.caller.may(need)):
+            if need != "open" and not (self.clearance.caller and self.clearance.caller.may(need)):
                 raise Forbidden(f"this needs a token with the role {need}")
             if self.request.method in {"GET", "HEAD"}:
                 return None
-        elsewhere = self.context.elsewhere
-        if judged and (elsewhere is None or self.LOCAL or self.admission.via):
+        forwarder = self.context.forwarder
+        if judged and (forwarder is None or self.LOCAL or self.clearance.via):
             return None
-        if elsewhere is None or self.admission.via:
+        if forwarder is None or self.clearance.via:
             raise NoLeader(UNJUDGED)
         if self.LOCAL:
-            return self.judged_by(elsewhere)
-        to = elsewhere.where()
+            return self.judged_by(forwarder)
+        to = forwarder.where()
         if not to and not judged:
             raise NoLeader(UNJUDGED)  # it has begun to lead since the request's headers came
-        return self.pass_on(elsewhere, to, *self.asked_as()) if to else None
+        return self.pass_on(forwarder, to, *self.asked_as()) if to else None
 
     def asked_as(self) -> tuple[str, str]:
         """By which method and path another agent is asked for the same."""
         return self.request.method or "", self.request.uri or "/"
 
-    async def judged_by(self, elsewhere: Forwarder) -> None:
+    async def judged_by(self, forwarder: Forwarder) -> None:
         """What only this agent can tell, asked for with a token that only others know: it must open the leader's own
         page of that kind. Refuses with the leader's words."""
-        to = elsewhere.where()
+        to = forwarder.where()
         if not to:
             raise NoLeader(UNJUDGED)
-        told = await elsewhere.ask(to, "GET", JUDGED_BY, self._passed_on(), b"")
+        told = await forwarder.ask(to, "GET", JUDGED_BY, self._passed_on(), b"")
         if told is None:
             raise NoLeader(UNJUDGED)
         if told.status != HTTPStatus.OK:
             self._tell(told)
 
-    async def pass_on(self, elsewhere: Forwarder, to: str, method: str, uri: str) -> None:
+    async def pass_on(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
         """Lets another agent answer. The token travels along and is judged there again. Where this agent leads by now
         nothing is answered: the handler goes on itself."""
-        told = await elsewhere.ask(to, method, uri, self._passed_on(), self.request.body)
+        told = await forwarder.ask(to, method, uri, self._passed_on(), self.request.body)
         if told is not None:
             self._tell(told)
-        elif not self.admission.judged:
+        elif not self.clearance.judged:
             raise NoLeader(UNJUDGED) if method in {"GET", "HEAD"} else OutcomeUnknown(UNJUDGED)
 
     def _passed_on(self) -> dict[str, str]:
-        given, caller = self.request.headers, self.admission.caller
+        given, caller = self.request.headers, self.clearance.caller
         passed = {name: given[name] for name in PASSED_ON if name in given}
         passed[ADDRESS_HEADER] = self.request.remote_ip or ""
         return passed | ({USER_HEADER: f"{caller.role} {caller.user}"} if caller and caller.user else {})
 
-    def _tell(self, told: Told) -> None:
+    def _tell(self, told: ForwardedAnswer) -> None:
         self.set_status(told.status)
         for name, value in told.headers.items():
             self.set_header(name, value)
@@ -185,7 +185,7 @@ class Handler(RequestHandler):
             return
         self._finished = True
         connection = self.request.connection
-        assert isinstance(connection, HTTP1Connection | Inside)  # ours: as in app.py
+        assert isinstance(connection, HTTP1Connection | LocalConnection)  # ours: as in app.py
         connection.close()
         self._log()
 
@@ -226,7 +226,7 @@ class Handler(RequestHandler):
     @property
     def actor(self) -> str:
         """Who asks and from where, for the audit. Another agent that passed the request on names the address."""
-        caller, via = self.admission.caller, self.admission.via
+        caller, via = self.clearance.caller, self.clearance.via
         if caller is None or not via:
             return caller.actor if caller else ""
         agent = next((one.name for one in self.context.service.members() if one.node_id == via), via)
@@ -246,7 +246,7 @@ class Handler(RequestHandler):
         if len(given) > KEY_CHARS_MAX:
             raise InvalidRequest("Idempotency-Key", f"is longer than {KEY_CHARS_MAX} characters", "a UUID will do")
         # With authentication off everybody is one caller; a token only says which agent passed his request on.
-        asks = self.admission.caller if self.context.settings.auth_on else None
+        asks = self.clearance.caller if self.context.settings.auth_on else None
         caller = asks.token_id if asks else ""
         parts = "\n".join((caller, self.request.method or "", self.request.path.rstrip("/"), given))
         return hashlib.sha256(parts.encode("utf-8", "replace")).hexdigest()[:32]
@@ -306,16 +306,16 @@ class Handler(RequestHandler):
         return True
 
 
-class NoSuchPath(Handler):
+class NoSuchPathHandler(Handler):
     """Answers for every path that has no handler."""
 
     def prepare(self) -> None:  # nothing here is ever passed on
         """404, also for methods nobody knows; but first of all a stranger is a stranger."""
-        if self.admission.error is not None:
-            raise self.admission.error
+        if self.clearance.error is not None:
+            raise self.clearance.error
         raise HTTPError(HTTPStatus.NOT_FOUND)
 
     def write_error(self, status_code: int, **_: object) -> None:  # noqa: ARG002 - Tornado's signature
         """Answer where Tornado refuses the method before it asks us."""
-        error = self.admission.error or HTTPError(HTTPStatus.NOT_FOUND)
+        error = self.clearance.error or HTTPError(HTTPStatus.NOT_FOUND)
         super().write_error(HTTPStatus.NOT_FOUND, exc_info=(type(error), error, None))

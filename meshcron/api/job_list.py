@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from meshcron.api import fields, views
 from meshcron.api.last_run import LastRuns
-from meshcron.api.query import Page, Query
+from meshcron.api.query import Paging, Query
 from meshcron.api.views import Shown
 from meshcron.commands import JobView
 from meshcron.errors import InvalidRequest
@@ -76,14 +76,14 @@ KEPT_MAX = 8
 """Answers that are kept for that; of 100,000 jobs each takes 1 MB."""
 
 
-class Found(NamedTuple):
+class CachedNames(NamedTuple):
     """The names that a query chose, and until when (by the monotonic clock) others get the same answer."""
 
     names: list[str]
     until: float
 
 
-NOT_FOUND = Found([], -math.inf)
+NOT_FOUND = CachedNames([], -math.inf)
 """The search for the answer was interrupted."""
 
 
@@ -98,7 +98,7 @@ class JobLists:
         self._service = service
         self._monotonic = monotonic
         self._wall_clock_us = wall_clock_us
-        self._kept: dict[object, asyncio.Future[Found]] = {}
+        self._kept: dict[object, asyncio.Future[CachedNames]] = {}
         self._last_runs = LastRuns(service)
         self._turn = asyncio.Lock()
 
@@ -159,7 +159,7 @@ class JobLists:
             found = await self._shared((query.without(PAGING), len(names)), wanted, page, size)
         return found.names[page.start : page.end], len(found.names)
 
-    async def _shared(self, question: object, wanted: Test | None, page: Page, size: int) -> Found:
+    async def _shared(self, question: object, wanted: Test | None, page: Paging, size: int) -> CachedNames:
         """The answer to a question, found once for all who ask it while it is fresh."""
         while (known := self._kept.get(question)) is not None:
             if known.done() and self._monotonic() >= known.result().until:
@@ -177,7 +177,7 @@ class JobLists:
             answer.set_result(found)  # where this one failed, the next one looks itself
         return found
 
-    async def _find(self, wanted: Test | None, page: Page, size: int) -> Found:
+    async def _find(self, wanted: Test | None, page: Paging, size: int) -> CachedNames:
         """Filters and sorts all jobs, slice by slice."""
         began = self._monotonic()
         names, slices = self._service.job_names(), list[list[tuple[Any, str]]]()
@@ -187,9 +187,9 @@ class JobLists:
         # Each slice is in order already, which makes this sort a merge: 2 ms for 20,000 jobs.
         ordered = sorted(chain(*slices), key=itemgetter(0), reverse=page.descending)
         now = self._monotonic()
-        return Found([name for _, name in ordered], now + SHARE * (now - began))
+        return CachedNames([name for _, name in ordered], now + SHARE * (now - began))
 
-    def _sorted(self, names: Sequence[str], wanted: Test | None, page: Page) -> list[tuple[Any, str]]:
+    def _sorted(self, names: Sequence[str], wanted: Test | None, page: Paging) -> list[tuple[Any, str]]:
         """Those of a few jobs that pass, each behind what it is sorted by."""
         key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
         some = [(name, facts) for name in names if (facts := self._service.job_facts(name)) is not None]
@@ -225,11 +225,11 @@ class JobLists:
         return (lambda facts: all(test(facts) for test in tests)) if tests else None
 
 
-def _by_name(page: Page) -> bool:
+def _by_name(page: Paging) -> bool:
     return page.sort in {"", "id", "name"}
 
 
-def _part(names: Sequence[str], page: Page) -> Sequence[str]:
+def _part(names: Sequence[str], page: Paging) -> Sequence[str]:
     """A page of all names, of which only the page is copied."""
     if not page.descending:
         return names[page.start : page.end]

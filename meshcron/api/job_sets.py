@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from meshcron.api import fields, forms, views
 from meshcron.api.bodies import JsonObject, kind
 from meshcron.api.handler import Handler
+from meshcron.api.job_metadata import source_of, with_source
 from meshcron.api.job_writes import NO_JOB, signed
-from meshcron.api.marks import source_of, with_source
 from meshcron.api.views import Shown
 from meshcron.commands import DeleteJob, JobView, PutJob
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
@@ -104,7 +104,7 @@ class Wanted(Struct, frozen=True):
     revision: int
 
 
-class Export(Handler):
+class ExportHandler(Handler):
     """`GET /v1/export`: all jobs, each with only what differs from the default."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -124,7 +124,7 @@ def _is_of(view: JobView, source: str | None) -> bool:
     return source is None or source_of(view.job) == source
 
 
-class Apply(Handler):
+class ApplyHandler(Handler):
     """`POST /v1/apply`: store a set of jobs, or none of them."""
 
     NEEDS: ClassVar = {"POST": "editor"}

@@ -155,7 +155,7 @@ async def let_wait(handler: Handler, name: str, run_id: str = "") -> JobAnswer:
     if facts is None:
         raise UnknownJob(name)
     now_us = context.wall_clock_us()
-    failed = next((run for run in context.board.runs(facts, now_us) if run.status in BAD), None)
+    failed = next((run for run in context.job_cache.runs(facts, now_us) if run.status in BAD), None)
     if facts.last_status not in BAD or failed is None:
         raise Conflict("name", f"the last run of {name!r} did not fail", "nothing has to wait")
     if run_id not in {"", failed.run_id}:

@@ -36,7 +36,7 @@ RECENT_SLICE = 4
 """Jobs looked at in one turn of the loop where the runs of each are read, too."""
 
 
-class Jobs(Handler):
+class JobsHandler(Handler):
     """`/v1/jobs`: all jobs. POST, and PATCH as Dkron has it, create or replace one."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "editor", "PATCH": "editor"}
@@ -55,13 +55,13 @@ class Jobs(Handler):
 
     def _recent(self, name: str, most: int) -> Shown:
         """What the list on the web page shows besides: the schedule in words, and the last runs."""
-        board, now_us = self.context.board, self.context.wall_clock_us()
+        job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
         facts = self.context.service.job_facts(name)
         if not most or facts is None:
             return {}
-        runs = board.begun(facts, now_us)
+        runs = job_cache.begun(facts, now_us)
         return {
-            "words": board.ahead(facts.job, 0).words,
+            "words": job_cache.ahead(facts.job, 0).words,
             "usual_ms": usual_us(runs) // 1000,
             "recent": [
                 {"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000}
@@ -85,7 +85,7 @@ class Jobs(Handler):
         await put(self, self.body(), None)
 
 
-class OneJob(Handler):
+class JobHandler(Handler):
     """`/v1/jobs/{name}`. POST runs it."""
 
     NEEDS: ClassVar = {"GET": "viewer", "PUT": "editor", "PATCH": "editor", "DELETE": "editor", "POST": "operator"}
@@ -122,7 +122,7 @@ class OneJob(Handler):
         await runs.start(self, name)
 
 
-class Toggle(Handler):
+class ToggleHandler(Handler):
     """`POST /v1/jobs/{name}/toggle`: disables an enabled job, enables a disabled one."""
 
     NEEDS: ClassVar = {"POST": "operator"}
@@ -132,7 +132,7 @@ class Toggle(Handler):
         show_answer(self, await edit(self, fields.name(name, "name"), toggled))
 
 
-class Seen(Handler):
+class SeenHandler(Handler):
     """`POST /v1/jobs/{name}/seen`: the last failure can wait."""
 
     NEEDS: ClassVar = {"POST": "operator"}

@@ -23,7 +23,7 @@ from tornado.httputil import (
 from tornado.iostream import StreamClosedError
 
 from meshcron.errors import InvalidRequest
-from meshcron.forwarder_interface import Told
+from meshcron.forwarder_interface import ForwardedAnswer
 
 if TYPE_CHECKING:
     from meshcron.api.app import Api
@@ -38,20 +38,20 @@ WITH_BODY = frozenset({"POST", "PUT", "PATCH"})
 """Methods whose request says how long its body is, also where it has none (RFC 9110, 8.6)."""
 
 
-class Origin(Struct, frozen=True):
+class LocalPeer(Struct, frozen=True):
     """What Tornado asks of a connection about its other end."""
 
     remote_ip: str = HOST
     protocol: str = "http"
 
 
-class Inside(HTTPConnection):
+class LocalConnection(HTTPConnection):
     """A connection in memory. `told` is done once the answer is whole: None where it has more than `most` bytes, or
     broke off."""
 
     def __init__(self, most: int) -> None:
-        self.context = Origin()
-        self.told: asyncio.Future[Told | None] = asyncio.get_running_loop().create_future()
+        self.context = LocalPeer()
+        self.told: asyncio.Future[ForwardedAnswer | None] = asyncio.get_running_loop().create_future()
         self._most = most
         self._status = 0
         self._headers = HTTPHeaders()
@@ -93,7 +93,7 @@ class Inside(HTTPConnection):
     def finish(self) -> None:
         """The answer is whole."""
         if not self.told.done():
-            self.told.set_result(Told(self._status, dict(self._headers.get_all()), bytes(self._body)))
+            self.told.set_result(ForwardedAnswer(self._status, dict(self._headers.get_all()), bytes(self._body)))
 
     def close(self) -> None:
         """Nobody wants to know any more, or the answer breaks off: whoever still works on it is told, and what he
@@ -109,17 +109,17 @@ class Inside(HTTPConnection):
 
 async def ask_inside(
     api: Api, method: str, uri: str, headers: Mapping[str, str], body: bytes, *, most: int
-) -> Told | None:
+) -> ForwardedAnswer | None:
     """What the API answers to a request. Nothing of it is trusted: it is checked like one that came over a socket.
     None where the answer has more than `most` bytes, or broke off. The handler of a cancelled request hears that the
     asker is gone."""
-    connection = Inside(most)
+    connection = LocalConnection(most)
     try:
         start_line = parse_request_start_line(f"{method} {uri} HTTP/1.1")
         checked = _checked(method, headers, body)
     except HTTPInputError:
         status, own, text = api.plain_refusal(InvalidRequest("request", "is not well-formed HTTP/1.1"))
-        return Told(status, dict(own.get_all()), text)
+        return ForwardedAnswer(status, dict(own.get_all()), text)
     intake = api.start_request(None, connection)
     try:
         intake.headers_received(start_line, checked)

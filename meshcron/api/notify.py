@@ -42,7 +42,7 @@ _DIGEST = re.compile(r"([01]?\d|2[0-3]):[0-5]\d", re.ASCII)
 _body = msgspec.json.Decoder(Receiver)
 
 
-class Receivers(Handler):
+class ReceiversHandler(Handler):
     """`GET`, `POST /v1/notify`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "admin"}
@@ -60,7 +60,7 @@ class Receivers(Handler):
         self.show(shown(name, receiver, ()), HTTPStatus.CREATED)
 
 
-class OneReceiver(Handler):
+class ReceiverHandler(Handler):
     """`GET`, `PUT`, `DELETE /v1/notify/{name}`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "PUT": "admin", "DELETE": "admin"}
@@ -82,7 +82,7 @@ class OneReceiver(Handler):
         self.show(shown(name, await remove(self, name), ()))
 
 
-class ReceiverTest(Handler):
+class ReceiverTestHandler(Handler):
     """`POST /v1/notify/{name}/test`: every agent that may lead sends a message."""
 
     NEEDS: ClassVar = {"POST": "admin"}
@@ -163,7 +163,7 @@ async def try_out(handler: Handler, name: str, to: str = "") -> Sequence[Trial]:
 def refuse_without_log(handler: Handler) -> None:
     """Raise Conflict on an agent that knows no receivers."""
     context = handler.context
-    if context.elsewhere is not None and not context.elsewhere.knows_tokens():
+    if context.forwarder is not None and not context.forwarder.knows_tokens():
         leader = context.service.agent().leader or "another agent"
         raise Conflict("agent", f"{context.settings.agent} does not hold the log, and sends nothing", f"ask {leader}")
 

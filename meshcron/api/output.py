@@ -40,13 +40,13 @@ EVENTS_HEADER = "text/event-stream"
 
 async def piece(context: Context, found: Execution, offset: int, most: int) -> OutputChunk:
     """A piece of an output from the machine on which it lies. Raises NoLeader where that is not reached."""
-    elsewhere = context.elsewhere
-    if elsewhere is None or elsewhere.ran_here(found):
+    forwarder = context.forwarder
+    if forwarder is None or forwarder.ran_here(found):
         return context.service.output(found, offset, most)
-    return await elsewhere.output(found, offset, most)
+    return await forwarder.output(found, offset, most)
 
 
-class Output(Handler):
+class OutputHandler(Handler):
     """`GET .../executions/{id}/output?offset=&follow=true`, or one piece of it: `?offset=&piece=true`."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -65,7 +65,7 @@ class Output(Handler):
         self.set_header("Content-Type", EVENTS_HEADER if as_events else TEXT_HEADER)
         if self.request.method == "HEAD":
             return
-        passed_on = bool(self.admission.via)  # by a call, which waits for the whole answer
+        passed_on = bool(self.clearance.via)  # by a call, which waits for the whole answer
         if as_events:
             await self._send_events(name, found, first, follow=follow and not passed_on)
         elif self.query.flag("piece") or (follow and passed_on):

@@ -20,7 +20,7 @@ from meshcron.model import Job
 from meshcron.pauses import FOR_GOOD_US, Paused, of_job
 
 
-class Unpause(Handler):
+class UnpauseHandler(Handler):
     """`POST /v1/unpause`: jobs run on their schedules again."""
 
     NEEDS: ClassVar[Mapping[str, Need]] = {"POST": "operator"}
@@ -63,7 +63,7 @@ class Unpause(Handler):
     def _all(self) -> Shown:
         service, now_us = self.context.service, self.context.wall_clock_us()
         whole, tags = service.pauses()
-        jobs = [(facts.job.name, of_job(facts.job)) for facts in self.context.board.jobs()]
+        jobs = [(facts.job.name, of_job(facts.job)) for facts in self.context.job_cache.jobs()]
         return {
             "paused": whole is not None,
             **_shown(whole or Paused()),
@@ -72,7 +72,7 @@ class Unpause(Handler):
         }
 
 
-class Pause(Unpause):
+class PauseHandler(UnpauseHandler):
     """`GET /v1/pause`: what is paused. POST: no job runs on its schedule from now on; a person may still run one."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}

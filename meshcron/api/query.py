@@ -22,7 +22,7 @@ Row = dict[str, object]
 _MEMBER = re.compile(r"(\w+)\[(.+)\]")
 
 
-class Page(Struct, frozen=True):
+class Paging(Struct, frozen=True):
     """Which part of a list is wanted, and in which order. `end` None = to the end; `sort` "" = the list's own order."""
 
     start: int
@@ -101,7 +101,7 @@ class Query:
                     # Tornado decodes names as Latin-1: back to the bytes that came.
                     yield _text(name, match[2].encode("latin-1")), value
 
-    def page(self, columns: Collection[str] | None = None, *, descending: bool = False) -> Page:
+    def page(self, columns: Collection[str] | None = None, *, descending: bool = False) -> Paging:
         """`_start`, `_end`, `_sort`, `_order` (API.md, Lists); `descending` is the default order.
 
         `columns`: of a list that has one order only, what that may be called; None where the caller checks.
@@ -116,7 +116,7 @@ class Query:
         if sort and columns is not None and sort not in columns:
             hint = "one of " + ", ".join(sorted(columns)) if columns else "leave it out"
             raise InvalidRequest("_sort", "is not a column to sort by", hint)
-        return Page(start=start, end=end, sort=sort, descending=order == "DESC")
+        return Paging(start=start, end=end, sort=sort, descending=order == "DESC")
 
 
 def _text(name: str, value: bytes) -> str:

@@ -21,10 +21,10 @@ from tornado.httputil import (
 )
 from tornado.web import HTTPError
 
-from meshcron.api.handler import Admission, Handler, NoSuchPath
+from meshcron.api.handler import Clearance, Handler, NoSuchPathHandler
 from meshcron.api.origin import check_media_type, check_origin, check_signed_in
 from meshcron.api.proxy import scheme
-from meshcron.api.router import Found
+from meshcron.api.router import RouteMatch
 from meshcron.api.settings import HEADER_BYTES_MAX
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
 from meshcron.forwarder_interface import VIA_HEADER
@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
     from meshcron.api.app import Api
     from meshcron.api.auth import Authenticator
-    from meshcron.api.local import Inside
+    from meshcron.api.local import LocalConnection
 
 DRAIN_BYTES_MAX = 1024**3
 """Most that is read and dropped of a refused body. It costs no memory; who has more to send is cut off."""
@@ -45,10 +45,10 @@ DRAIN_SECONDS = 5.0
 _ABSOLUTE = re.compile(r"https?://([^/?#]*)", re.IGNORECASE)
 
 
-class Intake(HTTPMessageDelegate):
+class RequestGuard(HTTPMessageDelegate):
     """One request from its first header to its handler."""
 
-    def __init__(self, api: Api, server_connection: object, connection: HTTP1Connection | Inside) -> None:
+    def __init__(self, api: Api, server_connection: object, connection: HTTP1Connection | LocalConnection) -> None:
         self._api = api
         self._server_connection = server_connection
         self._connection = connection
@@ -78,21 +78,21 @@ class Intake(HTTPMessageDelegate):
             self._answer(InvalidRequest("request", str(error)), at_once=True)
             return
         found = self._api.router.find(request.path)
-        handler = found.handler if found else NoSuchPath
-        admission = self._admit(request, handler)
+        handler = found.handler if found else NoSuchPathHandler
+        clearance = self._admit(request, handler)
         # Read by its content alone (API.md, Who may); Tornado would parse a form type and refuse what is none.
         if "Content-Type" in headers:
             del headers["Content-Type"]
-        early = self._early_refusal(request, headers, admission) or _garbled(found, admission)
+        early = self._early_refusal(request, headers, clearance) or _garbled(found, clearance)
         if early is not None:
             # A client that waits for "100 Continue" sends no body after this; one with far too much is not waited for.
             self._answer(early, at_once="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
             return
-        self._keep_body = admission.error is None
+        self._keep_body = clearance.error is None
         self._handler = self._api.get_handler_delegate(
             request,
             handler,
-            {"context": self._api.context, "admission": admission},
+            {"context": self._api.context, "clearance": clearance},
             path_args=found.arguments if found else [],
         )
 
@@ -118,11 +118,11 @@ class Intake(HTTPMessageDelegate):
         if self._handler is not None:
             self._handler.on_connection_close()
 
-    def _admit(self, request: HTTPServerRequest, handler: type[Handler]) -> Admission:
+    def _admit(self, request: HTTPServerRequest, handler: type[Handler]) -> Clearance:
         context = self._api.context
         need = handler.need(request.method)
         via = context.authenticator.via(request.headers.get(VIA_HEADER))
-        judges = context.elsewhere is None or context.elsewhere.knows_tokens()
+        judges = context.forwarder is None or context.forwarder.knows_tokens()
         try:
             if context.authenticator.proxies.sent(request.remote_ip or ""):
                 request.protocol = scheme(request.headers) or request.protocol
@@ -138,11 +138,11 @@ class Intake(HTTPMessageDelegate):
             if _has_body(request.headers) and not handler.TAKES_FORMS:
                 check_media_type(request.headers, auth_on=context.settings.auth_on)
         except MeshcronError as error:
-            return Admission(error=error, via=via)
-        return Admission(caller=caller, via=via, judged=judges)
+            return Clearance(error=error, via=via)
+        return Clearance(caller=caller, via=via, judged=judges)
 
     def _early_refusal(
-        self, request: HTTPServerRequest, headers: HTTPHeaders, admission: Admission
+        self, request: HTTPServerRequest, headers: HTTPHeaders, clearance: Clearance
     ) -> Exception | None:
         """Why this request is answered before its body came, None where it is not."""
         if len(request.uri or "") > HEADER_BYTES_MAX:
@@ -150,8 +150,8 @@ class Intake(HTTPMessageDelegate):
         if sum(len(name) + len(value) for name, value in headers.get_all()) > HEADER_BYTES_MAX:
             return HTTPError(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
         if _declared_bytes(headers) > self._api.context.settings.body_bytes_max:
-            return admission.error or self._too_large()
-        return admission.error if "Expect" in headers else None
+            return clearance.error or self._too_large()
+        return clearance.error if "Expect" in headers else None
 
     def _too_large(self) -> TooLarge:
         most = self._api.context.settings.body_bytes_max
@@ -184,13 +184,13 @@ def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> Request
     return start_line._replace(path=path if path.startswith("/") else f"/{path}")
 
 
-def _garbled(found: Found | None, admission: Admission) -> MeshcronError | None:
+def _garbled(found: RouteMatch | None, clearance: Clearance) -> MeshcronError | None:
     """Why a path cannot be read, None where it can; but a stranger is told first that he is one."""
     for name, argument in zip(found.names, found.arguments, strict=True) if found else ():
         try:
             argument.decode()
         except UnicodeDecodeError:
-            return admission.error or InvalidRequest(name, "is not UTF-8 in the URL", "percent-encode UTF-8")
+            return clearance.error or InvalidRequest(name, "is not UTF-8 in the URL", "percent-encode UTF-8")
     return None
 
 

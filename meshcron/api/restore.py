@@ -25,7 +25,7 @@ HOW = "save the answer of GET /v1/jobs, and send it with curl -F file=@backup.js
 EXPORTS = "meshcron apply takes the files of meshcron export"
 
 
-class Restore(Handler):
+class RestoreHandler(Handler):
     """`POST /v1/restore`: creates or replaces the jobs of a file. One wrong job keeps all from being stored."""
 
     NEEDS: ClassVar = {"POST": "editor"}

@@ -17,7 +17,7 @@ class Route(NamedTuple):
     handler: type[Handler]
 
 
-class Found(NamedTuple):
+class RouteMatch(NamedTuple):
     """A handler and the variable segments of the path in order, percent-decoded, not yet checked."""
 
     handler: type[Handler]
@@ -46,7 +46,7 @@ class Router:
         for route in self.routes:
             self._add(route)
 
-    def find(self, path: str) -> Found | None:
+    def find(self, path: str) -> RouteMatch | None:
         """The handler of a path as it stands in the request line, None where there is none."""
         if not path.startswith("/"):
             return None
@@ -64,7 +64,7 @@ class Router:
                 names.append(node.name)
             else:
                 return None
-        return Found(node.handler, arguments, names) if node.handler is not None else None
+        return RouteMatch(node.handler, arguments, names) if node.handler is not None else None
 
     def _add(self, route: Route) -> None:
         node = self._root

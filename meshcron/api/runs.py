@@ -43,7 +43,7 @@ MENTIONED = re.compile(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)")
 """A variable in a command: `$NAME` or `${NAME...`."""
 
 
-class StartRun(Handler):
+class StartRunHandler(Handler):
     """`POST /v1/jobs/{name}/run`."""
 
     NEEDS: ClassVar = {"POST": "operator"}
@@ -53,7 +53,7 @@ class StartRun(Handler):
         await start(self, name)
 
 
-class OpenRuns(Handler):
+class OpenRunsHandler(Handler):
     """`GET /v1/jobs/{name}/runs`: the runs of a job that are not over."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -70,7 +70,7 @@ class OpenRuns(Handler):
         )
 
 
-class OneRun(Handler):
+class RunHandler(Handler):
     """`GET /v1/runs/{id}`: all executions of a run, every attempt, oldest first."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -85,7 +85,7 @@ class OneRun(Handler):
         await self.show_list(execution_list.slices(service, page.of(found), limit), len(found))
 
 
-class KillRun(Handler):
+class KillRunHandler(Handler):
     """`POST /v1/runs/{id}/kill`."""
 
     NEEDS: ClassVar = {"POST": "operator"}
@@ -101,7 +101,7 @@ async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> None:
     """Starts a run and answers with the job: at once, or with `?wait=SECONDS` when the run has ended. `on`: the names
     of the agents that run it, instead of those that its tags select."""
     env = forms.run_form(handler.optional_body())
-    caller = handler.admission.caller
+    caller = handler.clearance.caller
     warnings = [] if caller and caller.may("editor") else check_env(handler, fields.name(name, "name"), env or {})
     if "If-Match" in handler.request.headers:
         check(handler.request.headers, handler.context.service.job(fields.name(name, "name")).revision)
@@ -158,7 +158,7 @@ def _wait_seconds(handler: Handler) -> float:
     if not re.fullmatch(r"[0-9]{1,9}(\.[0-9]{1,9})?", given):
         raise InvalidRequest("wait", "is not a number of seconds", f"0 to {WAIT_SECONDS_MAX:g}")
     wanted = fields.number(0, WAIT_SECONDS_MAX)(float(given), "wait")
-    return min(wanted, VIA_WAIT_SECONDS) if handler.admission.via else wanted
+    return min(wanted, VIA_WAIT_SECONDS) if handler.clearance.via else wanted
 
 
 def check_env(handler: Handler, name: str, env: Mapping[str, str]) -> list[str]:

@@ -26,7 +26,7 @@ VALUE_CHARS_MIN = 4
 KEY_BYTES = 32
 
 
-class Secrets(Handler):
+class SecretsHandler(Handler):
     """`GET /v1/secrets`."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -35,14 +35,14 @@ class Secrets(Handler):
         """Every secret by name, and the jobs that use it."""
         users: dict[str, list[str]] = {}
         service = self.context.service
-        for facts in self.context.board.jobs():
+        for facts in self.context.job_cache.jobs():
             for name in facts.job.secrets or {}:
                 users.setdefault(name, []).append(facts.job.name)
         found = [each for each in service.resources("secret") if not each.name.startswith(DATA_KEY)]
         await self.show_table([show(each) | {"jobs": users.get(each.name, [])} for each in found])
 
 
-class OneSecret(Handler):
+class SecretHandler(Handler):
     """`/v1/secrets/{name}`."""
 
     NEEDS: ClassVar = {"PUT": "editor", "DELETE": "editor"}
@@ -74,7 +74,7 @@ class OneSecret(Handler):
         self.show(show(await self.context.service.delete_resource(command, self.key)))
 
 
-class Protect(Handler):
+class ProtectHandler(Handler):
     """`POST /v1/secrets-key`: lets the holders of another cluster key open the secrets, too, and nobody else."""
 
     NEEDS: ClassVar = {"POST": "admin"}

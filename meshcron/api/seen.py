@@ -1,6 +1,6 @@
 """What somebody said of the last failure of a job: it can wait. The job needs nobody until it fails again.
 
-This is a mark of the job (marks.py). Answers show it as `seen`.
+This is a mark of the job (job_metadata.py). Answers show it as `seen`.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from typing import Protocol
 import msgspec
 from msgspec.structs import replace
 
-from meshcron.api.marks import SEEN
+from meshcron.api.job_metadata import SEEN
 from meshcron.model import Job
 
 
@@ -24,7 +24,7 @@ class Seen(msgspec.Struct, frozen=True):
     """When the job had failed last. Another time means another failure."""
 
 
-class Facts(Protocol):
+class FailedJob(Protocol):
     """What is asked of a job."""
 
     @property
@@ -35,7 +35,7 @@ class Facts(Protocol):
     def last_error_wall_us(self) -> int: ...
 
 
-def seen_of(facts: Facts) -> Seen | None:
+def seen_of(facts: FailedJob) -> Seen | None:
     """Who said that the last failure of a job can wait; None where nobody did, or the job ran well since."""
     text = (facts.job.metadata or {}).get(SEEN)
     if text is None or facts.last_success_wall_us > facts.last_error_wall_us:

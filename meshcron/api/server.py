@@ -14,7 +14,7 @@ from tornado.iostream import IOStream
 from tornado.netutil import bind_sockets, ssl_wrap_socket
 
 from meshcron.api.app import Api
-from meshcron.api.entrance import CONNECTIONS_MAX, Entrance, Say
+from meshcron.api.connection_limit import CONNECTIONS_MAX, ConnectionLimit, Say
 from meshcron.api.request_guard import DRAIN_BYTES_MAX
 from meshcron.api.streams import ApiStream, ApiTlsStream
 from meshcron.errors import StartRefused
@@ -35,14 +35,14 @@ class ApiServer(HTTPServer):
 
     port: int
     _listening: Sequence[socket.socket]
-    _entrance: Entrance
+    _entrance: ConnectionLimit
 
     def admit(self, sockets: Sequence[socket.socket], most: int, say: Say) -> None:
         """Listen on these sockets, with at most so many connections at a time. Instead of `add_sockets`, whose loop of
         accepts takes every descriptor there is, and then fails in each turn with a traceback."""
         self.port = int(sockets[0].getsockname()[1])
         self._listening = sockets
-        self._entrance = Entrance(self._take, most=most, say=say)
+        self._entrance = ConnectionLimit(self._take, most=most, say=say)
         self._entrance.open(sockets)
 
     @property

@@ -19,7 +19,7 @@ KEPT_SECONDS = 1.0
 Value = TypeVar("Value")
 
 
-class Answer(Struct, frozen=True):
+class CachedAnswer(Struct, frozen=True):
     """What was found, or will be in a moment."""
 
     found: asyncio.Future[Any]
@@ -34,7 +34,7 @@ class SharedAnswers:
     def __init__(self, changes: Changes, monotonic: Callable[[], float]) -> None:
         self._changes = changes
         self._monotonic = monotonic
-        self._known: dict[str, Answer] = {}
+        self._known: dict[str, CachedAnswer] = {}
         self._one_by_one = asyncio.Lock()
 
     async def get(self, question: str, look: Callable[[], Awaitable[Value]], *, anew: bool) -> Value:
@@ -42,7 +42,7 @@ class SharedAnswers:
         told: whoever heard of a change sees it."""
         known, now = self._known.get(question), self._monotonic()
         if anew or known is None or known.turn != self._changes.turns or now - known.looked_at >= KEPT_SECONDS:
-            known = Answer(asyncio.get_running_loop().create_future(), self._changes.turns, now)
+            known = CachedAnswer(asyncio.get_running_loop().create_future(), self._changes.turns, now)
             self._known[question] = known
             try:
                 known.found.set_result(await look())

@@ -17,7 +17,7 @@ QUARTER_US = 15 * MINUTE_US
 """In every time zone midnight is at such a quarter of an hour."""
 
 
-class Stats(Handler):
+class StatsHandler(Handler):
     """Jobs, what ran today, what runs next, and members."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -25,13 +25,13 @@ class Stats(Handler):
     async def get(self) -> None:
         """Numbers of one moment."""
         context, now_us = self.context, self.context.wall_clock_us()
-        service, jobs, members = context.service, context.board.jobs(), context.service.members()
+        service, jobs, members = context.service, context.job_cache.jobs(), context.service.members()
         self.show(
             {
                 "jobs": {
                     "total": len(jobs),
                     "disabled": sum(facts.job.disabled for facts in jobs),
-                    "failed": len(context.board.needing()),
+                    "failed": len(context.job_cache.needing()),
                 },
                 "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
                 "today": await self._today(now_us),
@@ -60,7 +60,7 @@ class Stats(Handler):
         """The job that is due next, None where none is."""
         comes = [
             (facts.next_wall_us, facts.job.name)
-            for facts in self.context.board.jobs()
+            for facts in self.context.job_cache.jobs()
             if facts.next_wall_us and facts.next_wall_us > now_us and not facts.job.disabled
         ]
         if not comes:

@@ -85,7 +85,7 @@ class Part(Struct, frozen=True, kw_only=True):
         return max(0, (self.finished_us or now_us) - self.started_us) if self.started_us else 0
 
 
-class Run(Struct, frozen=True, kw_only=True):
+class RunSummary(Struct, frozen=True, kw_only=True):
     """All executions of one run."""
 
     run_id: str
@@ -139,7 +139,7 @@ class Run(Struct, frozen=True, kw_only=True):
         return list(dict.fromkeys(part.agent for part in self.parts if part.agent and part.status != "skipped"))
 
 
-def runs_of(executions: Iterable[Execution], now_us: int) -> list[Run]:
+def runs_of(executions: Iterable[Execution], now_us: int) -> list[RunSummary]:
     """The runs of one job's executions, both newest first."""
     runs, good_since = [], False
     for _, group in groupby(_together(executions), key=lambda one: one.run_id):
@@ -149,12 +149,12 @@ def runs_of(executions: Iterable[Execution], now_us: int) -> list[Run]:
     return runs
 
 
-def run_of(executions: Iterable[Execution], now_us: int) -> Run:
+def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
     """The run of these executions."""
     found = sorted(executions, key=lambda one: (one.attempt, one.agent))
     parts, first = tuple(_part(one, now_us) for one in found), found[0]
     status = run_status(parts)
-    return Run(
+    return RunSummary(
         run_id=first.run_id,
         due_us=first.scheduled_wall_us,
         trigger=first.trigger,
@@ -180,7 +180,7 @@ def run_status(parts: Sequence[Part]) -> str:
     return next((state for state in ("success", "killed") if state in states), states[-1])
 
 
-def usual_us(runs: Iterable[Run]) -> int:
+def usual_us(runs: Iterable[RunSummary]) -> int:
     """How long a job usually takes, 0 where no run of it went well."""
     good = [run.took_us(0) for run in islice((run for run in runs if run.status == "success"), USUAL_RUNS)]
     return int(median(good)) if good else 0
@@ -206,12 +206,12 @@ def hours_around(now_us: int) -> Window:
     return Window(now_us - PAST_US, now_us + AHEAD_US)
 
 
-def within(runs: Iterable[Run], window: Window, now_us: int) -> list[Run]:
+def within(runs: Iterable[RunSummary], window: Window, now_us: int) -> list[RunSummary]:
     """Those of some runs that were due or went on in these hours."""
     return [run for run in runs if run.due_us < window.to_us and _end_us(run, now_us) > window.from_us]
 
 
-def _end_us(run: Run, now_us: int) -> int:
+def _end_us(run: RunSummary, now_us: int) -> int:
     """The last instant of a run: of one that never began the time when it was due."""
     return now_us if run.status in OPEN else run.finished_us or run.due_us
 
@@ -222,13 +222,13 @@ class Mark(NamedTuple):
     from_us: int
     to_us: int
     runs: int
-    run: Run | None = None
+    run: RunSummary | None = None
     """The only run, where one can open it."""
     late_from_us: int = 0
     """When it was due, where it began much later or has not begun; else 0."""
 
 
-def marks(runs: Sequence[Run], now_us: int) -> list[Mark]:
+def marks(runs: Sequence[RunSummary], now_us: int) -> list[Mark]:
     """What ran, oldest first. `runs`: newest first."""
     found: list[Mark] = []
     band: Mark | None = None

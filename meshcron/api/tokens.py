@@ -13,7 +13,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.model import Token
 
 
-class Tokens(Handler):
+class TokensHandler(Handler):
     """`GET`, `POST /v1/tokens`."""
 
     NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
@@ -50,7 +50,7 @@ async def make(handler: Handler, body: JsonObject) -> tuple[Token, str]:
     return stored, secret if stored.sha256 == token.sha256 else ""
 
 
-class OneToken(Handler):
+class TokenHandler(Handler):
     """`DELETE /v1/tokens/{id}`."""
 
     NEEDS: ClassVar = {"DELETE": "admin"}

@@ -8,8 +8,8 @@ from collections.abc import Sequence
 import ujson
 
 from meshcron.api import notify_rule
+from meshcron.api.job_metadata import own_metadata
 from meshcron.api.last_run import LastRun
-from meshcron.api.marks import own_metadata
 from meshcron.api.seen import seen_of
 from meshcron.api.times import NEVER, duration_text, instant_text
 from meshcron.cluster_views import AgentView, MemberView

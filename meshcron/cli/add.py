@@ -11,8 +11,8 @@ import click
 
 from meshcron import durations
 from meshcron.cli.advice import say_stored, warn
-from meshcron.cli.client import Answer, Client, url_path
-from meshcron.cli.failures import USAGE, Failure, Refusal
+from meshcron.cli.client import ApiResponse, Client, url_path
+from meshcron.cli.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.job_options import command_line, default_zone, given_fields, one_of, settings
 from meshcron.cli.jobs import MANUALLY, Job, find_job
 from meshcron.cli.options import filled, prints, talks
@@ -129,7 +129,7 @@ def _on_a_terminal() -> bool:
     return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr))  # None: it is closed
 
 
-def _put(client: Client, job: dict[str, Any], *, replace: bool, run_now: bool) -> Answer:
+def _put(client: Client, job: dict[str, Any], *, replace: bool, run_now: bool) -> ApiResponse:
     try:
         return client.call(
             "POST",
@@ -138,7 +138,7 @@ def _put(client: Client, job: dict[str, Any], *, replace: bool, run_now: bool) -
             body=job,
             headers={} if replace else {"If-None-Match": "*"},
         )
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         stored = find_job(client, job["name"]) if not replace and refusal.status in EXISTS_STATUSES else None
         if stored is None:  # something else is in the way, such as a machine with an older version
             raise

@@ -14,7 +14,7 @@ import click
 
 from meshcron import yaml_text
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import INTERRUPTED, USAGE, Failure, Refusal
+from meshcron.cli.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.job_files import FileJob, parse, read_jobs
 from meshcron.cli.jobs import Job, find_job, get_job, with_nearest
 from meshcron.cli.options import NAME, job_names, prints, talks
@@ -297,7 +297,7 @@ def edit(client: Client, screen: Screen, name: str) -> None:
     """
     try:
         etag = client.call("GET", url_path("jobs", name)).headers.get("ETag", "")
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         raise with_nearest(client, name, refusal) from None
     [job] = client.get(url_path("export"), {"name": [name]})
     text = first = EDIT_HEAD.format(name=name) + yaml_text.write(job)
@@ -321,7 +321,7 @@ def _stored(client: Client, name: str, text: str, etag: str) -> Any:
     planned(client, jobs, "")
     try:
         return client.call("PUT", url_path("jobs", name), body=jobs[0].body, headers={"If-Match": etag}).value
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         raise with_nearest(client, name, refusal) from None
 
 

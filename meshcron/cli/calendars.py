@@ -9,7 +9,7 @@ from pathlib import Path
 import click
 
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import NOT_FOUND, USAGE, Failure, Refusal
+from meshcron.cli.failures import NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.options import filled, prints, talks
 from meshcron.cli.screen import Screen
 
@@ -83,7 +83,7 @@ def rm(client: Client, screen: Screen, name: str) -> None:
     """Remove a calendar that no job skips."""
     try:
         answer = client.call("DELETE", url_path("calendars", name)).value
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if refusal.status != HTTPStatus.NOT_FOUND:
             raise
         raise Failure(f'no calendar named "{name}"; "meshcron calendar ls" lists them', NOT_FOUND) from None

@@ -13,8 +13,8 @@ from typing import Any, NamedTuple
 from urllib.parse import quote, urlencode, urlsplit
 
 from meshcron.cli import failures, local
-from meshcron.cli.failures import NO_AGENT, Failure, Refusal
-from meshcron.cli.local import Endpoint
+from meshcron.cli.failures import NO_AGENT, ApiFailure, Failure
+from meshcron.cli.local import ApiAccess
 from meshcron.version import RELEASE
 
 ANSWER_SECONDS = 30.0
@@ -46,7 +46,7 @@ CHUNK_BYTES = 64 * 1024
 Query = Mapping[str, str | int | Sequence[str]]
 
 
-class Answer(NamedTuple):
+class ApiResponse(NamedTuple):
     """A 2xx answer: its headers and its JSON."""
 
     headers: http.client.HTTPMessage
@@ -96,7 +96,7 @@ class Secured(http.client.HTTPConnection):
 class Client:
     """Speaks to one agent. Every method raises Failure with the exit code of what went wrong."""
 
-    def __init__(self, endpoint: Endpoint, find_again: Callable[[Endpoint], Endpoint | None] | None = None) -> None:
+    def __init__(self, endpoint: ApiAccess, find_again: Callable[[ApiAccess], ApiAccess | None] | None = None) -> None:
         """`find_again`: where the agent that was at an address is after a break, None while it is nowhere."""
         self.endpoint = endpoint
         self._find_again = find_again or (lambda before: before)
@@ -114,7 +114,7 @@ class Client:
         body: object = None,
         headers: Mapping[str, str] | None = None,
         patient: bool = True,
-    ) -> Answer:
+    ) -> ApiResponse:
         """One request, repeated while nobody leads (unless impatient). Raises Refusal for any answer but 2xx."""
         sent = {"Accept": "application/json", **(headers or {})}
         content = None
@@ -128,7 +128,7 @@ class Client:
             response = self._send(method, _target(path, query), content, sent)
             try:
                 return self._answer(response, _read(response, self.endpoint))
-            except Refusal as refusal:
+            except ApiFailure as refusal:
                 if refusal.code not in PASSING_CODES or time.monotonic() > give_up:
                     raise
             finally:
@@ -179,7 +179,7 @@ class Client:
         failure once that time has come, and any other one at once.
         """
         give_up = give_up or time.monotonic() + RESTART_SECONDS
-        passes = isinstance(failure, Broken) or (isinstance(failure, Refusal) and failure.code in PASSING_CODES)
+        passes = isinstance(failure, Broken) or (isinstance(failure, ApiFailure) and failure.code in PASSING_CODES)
         while passes and time.monotonic() <= give_up:
             time.sleep(RETRY_SECONDS)
             if found := self._find_again(self.endpoint):
@@ -225,7 +225,7 @@ class Client:
         except (OSError, http.client.HTTPException) as error:
             raise _no_agent(self.endpoint, error) from None
 
-    def _answer(self, response: http.client.HTTPResponse, content: bytes) -> Answer:
+    def _answer(self, response: http.client.HTTPResponse, content: bytes) -> ApiResponse:
         try:
             value = json.loads(content) if content else None
         except ValueError:
@@ -238,7 +238,7 @@ class Client:
         if not http.HTTPStatus.OK <= response.status < http.HTTPStatus.MULTIPLE_CHOICES or isinstance(value, bytes):
             said = f"what answers at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
             raise Failure(f"{said}; name the right one with --url", NO_AGENT)
-        return Answer(response.headers, value)
+        return ApiResponse(response.headers, value)
 
 
 NEXT_STEPS = {
@@ -264,7 +264,7 @@ def _target(path: str, query: Query | None) -> str:
     return f"{path}?{urlencode(query, doseq=True, errors='surrogateescape')}" if query else path
 
 
-def _connection(endpoint: Endpoint) -> http.client.HTTPConnection:
+def _connection(endpoint: ApiAccess) -> http.client.HTTPConnection:
     base = urlsplit(endpoint.url)
     if base.scheme == "https":
         secured = Secured(str(base.hostname), base.port, timeout=ANSWER_SECONDS)
@@ -277,14 +277,14 @@ def _bracketed(host: str) -> str:
     return f"[{host}]" if ":" in host else host
 
 
-def _read(response: http.client.HTTPResponse, endpoint: Endpoint) -> bytes:
+def _read(response: http.client.HTTPResponse, endpoint: ApiAccess) -> bytes:
     try:
         return response.read()
     except (OSError, http.client.HTTPException) as error:
         raise _no_agent(endpoint, error) from None
 
 
-def _no_agent(endpoint: Endpoint, error: Exception) -> Broken:
+def _no_agent(endpoint: ApiAccess, error: Exception) -> Broken:
     if isinstance(error, ConnectionRefusedError):
         return Broken(f'no agent answers at {endpoint.url}; start one with "meshcron up"')
     if isinstance(error, TimeoutError):

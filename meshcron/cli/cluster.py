@@ -10,7 +10,7 @@ import click
 from click.core import ParameterSource
 
 from meshcron.cli.client import PASSING_CODES, Client, url_path
-from meshcron.cli.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, Failure, Refusal, nearest
+from meshcron.cli.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.options import filled, may_talk, prints, talks
 from meshcron.cli.pauses import paused_parts
 from meshcron.cli.screen import Screen, pairs
@@ -38,7 +38,7 @@ def status(ctx: click.Context, client: Client, screen: Screen) -> None:
     try:
         page = client.get(url_path(""), patient=not reason)
         members: list[Member] = client.get(url_path("members"), patient=not reason)
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if not reason or refusal.code not in PASSING_CODES:
             raise
         raise Failure(f"not ready: {reason}", NO_AGENT) from None  # without the log it knows no token
@@ -119,7 +119,7 @@ def why_not_ready(client: Client) -> str:
     """Why the agent cannot take writes now, "" when it can."""
     try:
         client.get("/ready", patient=False)
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if refusal.status != HTTPStatus.SERVICE_UNAVAILABLE:
             raise
         return refusal.reason
@@ -152,7 +152,7 @@ def remove(client: Client, screen: Screen, name: str) -> None:
     """Take an agent out of the cluster for good; the cluster key is still known on its machine."""
     try:
         answer = client.call("DELETE", url_path("members", name))
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         raise _with_nearest(client, name, refusal) from None
     _left(screen, answer.value)
     if not screen.as_json:
@@ -160,7 +160,7 @@ def remove(client: Client, screen: Screen, name: str) -> None:
     _warn_of_stranded(client, screen)
 
 
-def _with_nearest(client: Client, name: str, refusal: Refusal) -> Failure:
+def _with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
     """A refusal as it is; where it says that there is no such member, with the name that may have been meant."""
     if refusal.status != HTTPStatus.NOT_FOUND:
         return refusal
@@ -176,7 +176,7 @@ def leave(client: Client, screen: Screen) -> None:
     """Take the agent on this machine out of its cluster for good."""
     try:
         answer = client.call("POST", url_path("leave"))
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if refusal.status != HTTPStatus.FORBIDDEN:
             raise
         said = f'{refusal.reason}; "meshcron members rm NAME" on another machine takes this one out as well'

@@ -16,7 +16,7 @@ from meshcron import config
 from meshcron.cli.agent import load, option
 from meshcron.cli.client import Client, url_path
 from meshcron.cli.failures import NOT_FOUND, USAGE, Failure
-from meshcron.cli.local import Record, recorded
+from meshcron.cli.local import AgentRecord, recorded
 from meshcron.cli.options import needs_newer_leader, prints, talks
 from meshcron.cli.screen import Screen
 from meshcron.net.keys import SECRET_BYTES, VARIABLE, ClusterKey, FoundKey, find_key, read_key
@@ -59,7 +59,7 @@ def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
         screen.fields([("fingerprint", found.key.fingerprint), ("read from", found.source)])
 
 
-def _refuse_another(found: FoundKey | None, agent: Record) -> None:
+def _refuse_another(found: FoundKey | None, agent: AgentRecord) -> None:
     """A machine that were given it would find nobody. Raises Failure where the living agent has another key."""
     ours = found.key.fingerprint if found else ""
     if not agent.runs or not agent.fingerprint or ours == agent.fingerprint:

@@ -8,7 +8,7 @@ from typing import Any
 import click
 
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import INTERRUPTED, USAGE, Failure, Refusal
+from meshcron.cli.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.job_options import command_line
 from meshcron.cli.options import ON, RAW, needs_newer_leader, pair, prints, secret_forms, talks
 from meshcron.cli.run import exit_code, follow
@@ -84,6 +84,6 @@ def _interrupted(client: Client, name: str, run_id: str) -> str:
         killed = client.call("POST", url_path("runs", run_id, "kill")).value["executions"]
     except click.Abort:
         return goes_on
-    except Refusal:  # it has ended by itself meanwhile
+    except ApiFailure:  # it has ended by itself meanwhile
         killed = []
     return f"sent TERM to {', '.join(killed)}; KILL follows in 10 s" if killed else "it had ended already"

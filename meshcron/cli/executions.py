@@ -10,7 +10,7 @@ from typing import Any
 import click
 
 from meshcron.cli.client import RETRY_SECONDS, Client, url_path
-from meshcron.cli.failures import NOT_FOUND, Failure, Refusal
+from meshcron.cli.failures import NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.jobs import find_job, get_job, with_nearest
 from meshcron.cli.options import ID, NAME, RAW, filled, job_names, prints, talks
 from meshcron.cli.screen import NOTHING, Screen, write
@@ -211,7 +211,7 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
     on stderr names its agent."""
     try:
         run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
-    except Refusal:  # its record was just removed
+    except ApiFailure:  # its record was just removed
         run = []
     started = [each for each in decisive(run) if each["status"] not in NOT_STARTED]
     if len(started) < 2:
@@ -240,7 +240,7 @@ def executions(client: Client, name: str, query: dict[str, str | int]) -> list[E
     """Executions of a job, without their output. Raises Failure with the nearest name where there is no such job."""
     try:
         found: list[Execution] = client.get(url_path("jobs", name, "executions"), {**query, "output_size_limit": 0})
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         raise with_nearest(client, name, refusal) from None
     return found
 
@@ -283,7 +283,7 @@ def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
     """Raises Failure where it has ended and no retry of it waits, as where nothing of a job runs."""
     try:
         killed: Killed = client.call("POST", url_path("executions", name, execution_id, "kill")).value
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if refusal.code == "unknown_job":
             raise with_nearest(client, name, refusal) from None
         if refusal.status != HTTPStatus.CONFLICT:
@@ -297,7 +297,7 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
     Raises Failure where there is nothing, or no such job."""
     try:
         runs: list[Killed] = client.get(url_path("jobs", name, "runs"))
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         left = [each["id"] for each in client.get(url_path("busy")) if each["job_name"] == name]
         if refusal.code == "unknown_job" and left:
             said = f'the job "{name}" was removed, and {len(left)} of its executions still run'
@@ -307,7 +307,7 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
     for run in sorted(runs, key=lambda run: bool(run["executions"])):
         try:
             killed.append(client.call("POST", url_path("runs", run["run_id"], "kill")).value)
-        except Refusal as refusal:
+        except ApiFailure as refusal:
             if refusal.exit_code != NOT_FOUND:
                 raise  # not found: it has ended by itself meanwhile
     if not killed:

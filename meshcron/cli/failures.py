@@ -62,7 +62,7 @@ class Failure(Exception):
         self.exit_code = exit_code
 
 
-class Refusal(Failure):
+class ApiFailure(Failure):
     """The agent said no. `status`, `code` and `reason` (without a next step) are the API's own, for callers that go on
     by another way."""
 
@@ -73,7 +73,7 @@ class Refusal(Failure):
         self.code = code
 
 
-def refusal(status: int, error: Mapping[str, object], next_step: str = "") -> Refusal:
+def refusal(status: int, error: Mapping[str, object], next_step: str = "") -> ApiFailure:
     """The API's error object as a Refusal; its own hint, or `next_step` where it has none, follows the message."""
     reason = str(error.get("message") or f"the agent answered {status}")
     field = str(error.get("field") or "")
@@ -81,7 +81,7 @@ def refusal(status: int, error: Mapping[str, object], next_step: str = "") -> Re
         reason = f"{field}: {reason}"
     if error.get("column"):
         reason = f"{reason} (column {error['column']})"
-    return Refusal(reason, str(error.get("hint") or next_step), status, str(error.get("code") or ""))
+    return ApiFailure(reason, str(error.get("hint") or next_step), status, str(error.get("code") or ""))
 
 
 def from_error(error: errors.MeshcronError) -> Failure:

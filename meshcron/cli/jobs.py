@@ -11,7 +11,7 @@ from urllib.parse import unquote
 import click
 
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import NOT_FOUND, Failure, Refusal, nearest
+from meshcron.cli.failures import NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.options import NAME, filled, job_names, pair, prints, talks
 from meshcron.cli.pauses import paused_job
 from meshcron.cli.screen import NOTHING, Screen, pairs
@@ -248,7 +248,7 @@ def get_job(client: Client, name: str) -> Job:
     """One job. Raises Failure with the nearest name where there is none."""
     try:
         job: Job = client.get(url_path("jobs", name))
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         raise with_nearest(client, name, refusal) from None
     return job
 
@@ -257,14 +257,14 @@ def find_job(client: Client, name: str) -> Job | None:
     """One job, None where there is none."""
     try:
         job: Job = client.get(url_path("jobs", name))
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if refusal.exit_code != NOT_FOUND:
             raise
         return None
     return job
 
 
-def with_nearest(client: Client, name: str, refusal: Refusal) -> Failure:
+def with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
     """A refusal as it is; where it says that there is no such job, with the name that may have been meant."""
     if refusal.exit_code != NOT_FOUND:
         return refusal
@@ -283,11 +283,11 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     exist; the exit code is 3 then.
     """
     removed: list[Job] = []
-    missing: dict[str, Refusal] = {}
+    missing: dict[str, ApiFailure] = {}
     for name in names:
         try:
             answer = client.call("DELETE", url_path("jobs", name))
-        except Refusal as refusal:
+        except ApiFailure as refusal:
             if refusal.exit_code != NOT_FOUND:
                 raise
             missing[name] = refusal
@@ -303,7 +303,7 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     _raise_missing(client, missing)
 
 
-def _raise_missing(client: Client, missing: dict[str, Refusal]) -> None:
+def _raise_missing(client: Client, missing: dict[str, ApiFailure]) -> None:
     """Raise Failure where some of several jobs do not exist; the others are done."""
     if len(missing) == 1:
         raise with_nearest(client, *missing.popitem())
@@ -365,11 +365,11 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
     """Toggle jobs until they are as wanted: an operator may toggle, only an editor may write the field itself. Of
     several the others are switched where one does not exist."""
     jobs: list[Job] = []
-    missing: dict[str, Refusal] = {}
+    missing: dict[str, ApiFailure] = {}
     for name in names:
         try:
             job, still_open = _switched(client, name, disabled)
-        except Refusal as refusal:
+        except ApiFailure as refusal:
             if refusal.exit_code != NOT_FOUND:
                 raise
             missing[name] = refusal
@@ -398,7 +398,7 @@ def _switched(client: Client, name: str, disabled: bool | None) -> tuple[Job, st
         revision = {"If-Match": read_job.headers["ETag"]}
         try:
             answer = client.call("POST", url_path("jobs", name, "toggle"), headers=revision)
-        except Refusal as refusal:
+        except ApiFailure as refusal:
             if refusal.status != HTTPStatus.PRECONDITION_FAILED or not tries_left:
                 raise
         else:

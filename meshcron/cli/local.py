@@ -29,7 +29,7 @@ class Given(NamedTuple):
     environment: Mapping[str, str]
 
 
-class Endpoint(NamedTuple):
+class ApiAccess(NamedTuple):
     """Where the API is and what opens it. `token` is "" when there is none, `why_no_token` says why."""
 
     url: str
@@ -39,7 +39,7 @@ class Endpoint(NamedTuple):
     """Fingerprint of the certificate of this machine's agent; "" = a certificate is judged as any other."""
 
 
-class Record(NamedTuple):
+class AgentRecord(NamedTuple):
     """What the agent of a data directory wrote about itself; `url` is "" where there is nothing to read."""
 
     folder: Path
@@ -69,7 +69,7 @@ class Record(NamedTuple):
         return bool(self.url) and same_host and (asked.scheme, asked.port) == (ours.scheme, ours.port)
 
 
-def find(given: Given) -> Endpoint:
+def find(given: Given) -> ApiAccess:
     """The agent to talk to: `--url`, MESHCRON_URL, the agent.json of the data directory, or the default address.
 
     The token is `--token-file`, MESHCRON_TOKEN, or the data directory's local.token; that last one opens everything
@@ -79,13 +79,13 @@ def find(given: Given) -> Endpoint:
     asked = _asked_url(given)
     url = _checked_url(asked) if asked else recorded(data_dir(given)).url or _default_url(given)
     if given.token_file is not None:
-        return _known(given, Endpoint(url, _token(given.token_file)))
+        return _known(given, ApiAccess(url, _token(given.token_file)))
     if token := given.environment.get("MESHCRON_TOKEN", "").strip():
-        return _known(given, Endpoint(url, _one_word(token, "MESHCRON_TOKEN")))
+        return _known(given, ApiAccess(url, _one_word(token, "MESHCRON_TOKEN")))
     return _known(given, _with_local_token(url, recorded(data_dir(given))))
 
 
-def _known(given: Given, endpoint: Endpoint) -> Endpoint:
+def _known(given: Given, endpoint: ApiAccess) -> ApiAccess:
     """An endpoint with the fingerprint of its certificate, where it is the agent on this machine. That certificate is
     for the machine's name, and the way there is an address of the loopback interface."""
     if urlsplit(endpoint.url).scheme != "https":
@@ -115,7 +115,7 @@ def _default_url(given: Given) -> str:
     return URL_DEFAULT
 
 
-def find_again(given: Given, before: Endpoint) -> Endpoint | None:
+def find_again(given: Given, before: ApiAccess) -> ApiAccess | None:
     """The agent that was at `before`, which no longer answers: it may be restarted, and on another port. None while
     there is nothing of it: no address, or nobody who may have the token."""
     if not _asked_url(given) and not recorded(data_dir(given)).url:
@@ -140,18 +140,18 @@ def data_dir(given: Given) -> Path:
     return mine if mine.exists() else config.ROOT_DATA_DIR
 
 
-def recorded(folder: Path) -> Record:
+def recorded(folder: Path) -> AgentRecord:
     """What there is of an agent.json: a half-written or foreign one is as none."""
     try:
         record = json.loads((folder / AGENT_FILE).read_text(encoding="utf-8"))
         parts, pid = urlsplit(_checked_url(record["url"])), int(record["pid"])
     except (OSError, ValueError, KeyError, TypeError, Failure):
-        return Record(folder)
+        return AgentRecord(folder)
     if parts.hostname in EVERY_INTERFACE:
         host = EVERY_INTERFACE[parts.hostname]
         parts = parts._replace(netloc=f"[{host}]:{parts.port}" if ":" in host else f"{host}:{parts.port}")
     others = (str(record.get(name, "")) for name in ("fingerprint", "key_from", "tls_sha256"))
-    return Record(folder, parts.geturl(), pid, *others)
+    return AgentRecord(folder, parts.geturl(), pid, *others)
 
 
 def _checked_url(text: str) -> str:
@@ -185,28 +185,28 @@ def _one_word(content: str, place: str) -> str:
     return token
 
 
-def _with_local_token(url: str, record: Record) -> Endpoint:
+def _with_local_token(url: str, record: AgentRecord) -> ApiAccess:
     """The endpoint with the local token, or with the reason why it is kept back. With it the agent's own address is the
     one to go to, in place of another name for this machine; by `https` the certificate says who answers to a name."""
     file = record.folder / LOCAL_FILE
     try:
         token = _one_word(file.read_text(encoding="utf-8"), str(file))
     except PermissionError:
-        return Endpoint(url, "", f"{file} is not readable for {_user()}")
+        return ApiAccess(url, "", f"{file} is not readable for {_user()}")
     except (OSError, UnicodeDecodeError):
-        return Endpoint(url, "", f"there is no {file}")
+        return ApiAccess(url, "", f"there is no {file}")
     if not record.reached_by(url):
-        return Endpoint(url, "", f"{file} is for the agent at {record.url or 'no address known'} only")
+        return ApiAccess(url, "", f"{file} is for the agent at {record.url or 'no address known'} only")
     if not record.runs:
-        return Endpoint(url, "", f"the agent that {file} is for does not run")
-    return Endpoint(url if urlsplit(url).scheme == "https" else record.url, token)
+        return ApiAccess(url, "", f"the agent that {file} is for does not run")
+    return ApiAccess(url if urlsplit(url).scheme == "https" else record.url, token)
 
 
 def _user() -> str:
     return os.environ.get("USER") or f"user {os.geteuid()}"
 
 
-def no_token(endpoint: Endpoint) -> Failure:
+def no_token(endpoint: ApiAccess) -> Failure:
     """The agent wants a token and we have none, or a wrong one."""
     why = f" and {endpoint.why_no_token}" if endpoint.why_no_token else ""
     return Failure(

@@ -9,7 +9,7 @@ from typing import Any, get_args
 import click
 
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure, Refusal
+from meshcron.cli.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.options import filled, prints, talks
 from meshcron.cli.screen import NOTHING, Screen
 from meshcron.files import SAVE_AS_UTF_8, saved_text
@@ -143,7 +143,7 @@ def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
     """
     try:
         answer = client.call("POST", url_path("notify", name, "test"), body={"to": to} if to else {}).value
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         raise _missing(name) if refusal.exit_code == NOT_FOUND else refusal from None
     if screen.as_json:
         screen.data(answer)
@@ -169,7 +169,7 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     for name in names:
         try:
             removed.append(client.call("DELETE", url_path("notify", name)).value)
-        except Refusal as refusal:
+        except ApiFailure as refusal:
             if refusal.exit_code != NOT_FOUND:
                 raise
             missing.append(name)

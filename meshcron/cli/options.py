@@ -14,7 +14,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import USAGE, Failure, Refusal
+from meshcron.cli.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.local import Given, find, find_again
 from meshcron.cli.screen import Screen
 from meshcron.errors import MeshcronError
@@ -147,7 +147,7 @@ def needs_newer_leader(what: str) -> Iterator[None]:
     """Say it clearly where the agent that answers is too old for a request."""
     try:
         yield
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if refusal.code != "no_such_path":
             raise
         why = f"the agent that answers, or the leader, has an older version of meshcron, which has no {what}"

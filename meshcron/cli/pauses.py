@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli import times
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import USAGE, Failure, Refusal
+from meshcron.cli.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.options import filled, job_names, pair, prints, talks
 from meshcron.cli.screen import Screen
 from meshcron.model import has_tags
@@ -94,7 +94,7 @@ def _change(
     if any(bodies):  # an older agent would not read the body, and pause everything
         try:
             client.get(url_path("pause"))
-        except Refusal as refusal:
+        except ApiFailure as refusal:
             if refusal.status != HTTPStatus.METHOD_NOT_ALLOWED:
                 raise
             raise Failure("this agent can only pause the whole cluster. Try: upgrade meshcron there", USAGE) from None

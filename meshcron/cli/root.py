@@ -51,7 +51,7 @@ SECTIONS: dict[str, dict[str, Entry]] = {
     "Jobs as files": {
         "export": Entry("apply:export", 'Print jobs as a file for "meshcron apply".'),
         "apply": Entry("apply:apply", "Make the jobs of the cluster equal to those in files."),
-        "import": Entry("move_in:import_", "Take over jobs from a crontab or from Dkron."),
+        "import": Entry("import_jobs:import_", "Take over jobs from a crontab or from Dkron."),
         "edit": Entry("apply:edit", "Change a job in your editor, as YAML."),
     },
     "Runs": {

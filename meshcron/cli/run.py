@@ -6,9 +6,9 @@ import time
 
 import click
 
-from meshcron.cli.client import OVER, PASSING_CODES, Answer, Client, url_path
+from meshcron.cli.client import OVER, PASSING_CODES, ApiResponse, Client, url_path
 from meshcron.cli.executions import OPEN, SKIPPED, Execution, decisive
-from meshcron.cli.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, Failure, Refusal
+from meshcron.cli.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.jobs import Job, with_nearest
 from meshcron.cli.options import NAME, ON, RAW, needs_newer_leader, pair, prints, talks
 from meshcron.cli.screen import Screen, write
@@ -46,7 +46,7 @@ def run(
     """
     try:
         answer = _start(client, name, env, agents)
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         raise with_nearest(client, name, refusal) from None
     run_id = answer.headers.get("X-Meshcron-Run", "")
     for text in answer.value.get("warnings", ()):
@@ -74,7 +74,7 @@ def run(
     ctx.exit(exit_code(executions))
 
 
-def _start(client: Client, name: str, env: dict[str, str], agents: tuple[str, ...]) -> Answer:
+def _start(client: Client, name: str, env: dict[str, str], agents: tuple[str, ...]) -> ApiResponse:
     """Ask for a run. Raises Refusal."""
     body = {"env": env} if env else {}
     if not agents:
@@ -87,7 +87,7 @@ def _skipped(client: Client, run_id: str) -> str:
     """Why a run that was just asked for starts on no agent; "" where it starts, waits, or is gone already."""
     try:
         executions: list[Execution] = client.get(url_path("runs", run_id), {"output_size_limit": 0}) if run_id else []
-    except Refusal:  # an ephemeral job is removed after its success
+    except ApiFailure:  # an ephemeral job is removed after its success
         return ""
     if any(each["status"] != SKIPPED for each in executions):
         return ""
@@ -159,7 +159,7 @@ class _Printer:
             try:
                 for piece, behind in self._client.pieces(self._job, name, offset):
                     content, offset = content + piece, behind
-            except Refusal as refusal:
+            except ApiFailure as refusal:
                 if refusal.code not in PASSING_CODES:
                     raise
                 missing = True

@@ -11,7 +11,7 @@ import click
 from meshcron.cli.add import HOLDS_FROM
 from meshcron.cli.advice import say_stored, warn
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import USAGE, Failure, Refusal, did_you_mean, nearest
+from meshcron.cli.failures import USAGE, ApiFailure, Failure, did_you_mean, nearest
 from meshcron.cli.job_options import NAME_FACT, OS_FACT, command_line, given_fields, one_of, settings
 from meshcron.cli.jobs import Job, get_job, with_nearest
 from meshcron.cli.options import NAME, prints, talks
@@ -89,7 +89,7 @@ def set_(
         raise click.UsageError("name what is to change, such as --schedule '30 2 * * *'", ctx)
     try:
         answer = client.call("PATCH", url_path("jobs", name), body=changes)
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         _explain_zone(client, name, changes, refusal)
         raise with_nearest(client, name, refusal) from None
     if screen.as_json:
@@ -99,7 +99,7 @@ def set_(
     warn(client, screen, answer.value, changes, ctx.meta.get(COMMAND, ()))
 
 
-def _explain_zone(client: Client, name: str, changes: Job, refusal: Refusal) -> None:
+def _explain_zone(client: Client, name: str, changes: Job, refusal: ApiFailure) -> None:
     """Raise Failure with the right command line where --tz meets a schedule that names a time zone itself."""
     if refusal.code != "invalid_schedule" or not changes.get("timezone"):
         return

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 import click
 
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import NOT_ALLOWED, NOT_FOUND, Failure, Refusal
+from meshcron.cli.failures import NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.local import LOOPBACK_HOSTS
 from meshcron.cli.options import prints, talks
 from meshcron.cli.screen import Screen
@@ -32,7 +32,7 @@ def ui(client: Client, screen: Screen, opens: bool | None) -> None:
     """
     try:
         answer = client.call("POST", url_path("login-links"), patient=False).value
-    except Refusal as refusal:
+    except ApiFailure as refusal:
         if refusal.status == HTTPStatus.FORBIDDEN:
             said = "the token of this machine opens no page, because the machine only runs jobs"
             remedy = 'run "meshcron ui" on another machine, or give a token with --token-file or MESHCRON_TOKEN'

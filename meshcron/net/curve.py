@@ -14,7 +14,7 @@ MESSAGE_PART_BYTES_MAX = 1024 * 1024
 """libzmq closes a connection that brings a larger frame; twice what a message may have in all."""
 
 
-class Patience(Struct, frozen=True):
+class SocketTimeouts(Struct, frozen=True):
     """How long the other end of a connection is waited for."""
 
     connect_ms: int = 500
@@ -31,8 +31,8 @@ class Patience(Struct, frozen=True):
     cut, old messages would otherwise arrive up to 13 s late."""
 
 
-LAN = Patience()
-SLOW = Patience(connect_ms=2000, handshake_ms=8000, ping_ms=6000, silence_ms=10_000)
+LAN = SocketTimeouts()
+SLOW = SocketTimeouts(connect_ms=2000, handshake_ms=8000, ping_ms=6000, silence_ms=10_000)
 """Four times as long, as all of `timing = slow` (core/timing.py): a handshake crosses the link six times."""
 
 RECONNECT_MS = 50
@@ -43,7 +43,7 @@ BACKLOG = 512
 """Connections the kernel holds until they are accepted: a whole cluster may come back in one instant."""
 
 
-def harden(socket: zmq.Socket[bytes], pair: CurvePair, server_key: bytes = b"", patience: Patience = LAN) -> None:
+def harden(socket: zmq.Socket[bytes], pair: CurvePair, server_key: bytes = b"", patience: SocketTimeouts = LAN) -> None:
     """Give a socket its keys and limits, before it is bound or connected: libzmq ignores what comes later.
 
     With `server_key` (Z85) it is a client that talks to the holder of that key only; without it is a server.

@@ -16,13 +16,13 @@ from meshcron.errors import StartRefused
 from meshcron.messages import GateMessage, Hello
 from meshcron.net.address import is_address, resolve
 from meshcron.net.codec import KNOCKS, Header, Malformed, decode, encode
-from meshcron.net.complaints import Complaints
-from meshcron.net.curve import LAN, Patience, harden
+from meshcron.net.curve import LAN, SocketTimeouts, harden
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair
 from meshcron.net.knock import KnockConnection
 from meshcron.net.listener import Listener
 from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.reader import Reader
+from meshcron.net.throttled_log import ThrottledLog
 from meshcron.net.zap import Zap
 
 UNREAD_KNOCKS_MAX = 16
@@ -77,7 +77,7 @@ class Gate:
         port: int,
         knocked: Callable[[Hello], GateMessage | None],
         gate_key: bytes = b"",
-        patience: Patience = LAN,
+        patience: SocketTimeouts = LAN,
         seen: Callable[[Hello, str], Hello] = lambda hello, _address: hello,
     ) -> None:
         """`seen(hello, address)`: a knock with a note of the address that it came from."""
@@ -89,7 +89,7 @@ class Gate:
         self._knocked = knocked
         self._seen = seen
         self._patience = patience
-        self._complaints = Complaints(lambda: asyncio.get_running_loop().time())
+        self._complaints = ThrottledLog(lambda: asyncio.get_running_loop().time())
         self._listener = Listener(bind, port, "gate-port", self._complaints)
         self._open: set[int] = set()
         self._refusals: dict[tuple[str, int], int] = {}
@@ -136,7 +136,7 @@ class Gate:
         return self._refusals.get((host, port), 0) >= REFUSALS_SURE
 
     async def knock(self, host: str, port: int, hello: Hello) -> GateMessage | None:
-        """Knock at another gate. None when there is no such host or gate, it does not answer in time (Patience), or
+        """Knock at another gate. None when there is no such host or gate, it does not answer in time, or
         it does not know our key (`counters.another_key`)."""
         if not self._gate_key:
             return None

@@ -10,7 +10,7 @@ import zmq
 from meshcron.messages import GateMessage, Hello, Message
 from meshcron.net.address import endpoint
 from meshcron.net.codec import GATE_ANSWERS, Header, Malformed, decode, encode
-from meshcron.net.curve import Patience, harden
+from meshcron.net.curve import SocketTimeouts, harden
 from meshcron.net.keys import CurvePair
 from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.reader import Reader
@@ -20,7 +20,7 @@ class KnockConnection:
     """Shows `client` to the gate that holds `gate_key`, says Hello, hears the answer. Used once."""
 
     def __init__(
-        self, context: zmq.Context[zmq.Socket[bytes]], client: CurvePair, gate_key: bytes, patience: Patience
+        self, context: zmq.Context[zmq.Socket[bytes]], client: CurvePair, gate_key: bytes, patience: SocketTimeouts
     ) -> None:
         self.refused = 0
         """1 when something listens there and the handshake failed: a gate of another key, or no gate."""

@@ -9,9 +9,9 @@ import zmq
 from msgspec import Struct
 
 from meshcron.net.address import are_ports, is_address
-from meshcron.net.curve import LAN, Patience, harden
+from meshcron.net.crash_evidence import Evidence
+from meshcron.net.curve import LAN, SocketTimeouts, harden
 from meshcron.net.dial import Dial, Place
-from meshcron.net.evidence import Evidence
 from meshcron.net.keys import CurvePair
 from meshcron.net.reader import Reader, attend
 
@@ -31,7 +31,7 @@ class Peer(Struct, frozen=True):
     public_key: str
     """CURVE, Z85."""
     hosts: tuple[str, ...] = ()
-    """Its addresses, the best first. Names are looked up elsewhere (runtime/peers/names.py)."""
+    """Its addresses, the best first. Names are looked up elsewhere (runtime/peers/host_names.py)."""
     mesh_port: int = 0
     pub_port: int = 0
 
@@ -52,7 +52,7 @@ class Link:
         pair: CurvePair,
         published: Callable[[Peer, list[bytes]], None],
         gone: Callable[[], None],
-        patience: Patience = LAN,
+        patience: SocketTimeouts = LAN,
     ) -> None:
         self.evidence = Evidence("", 0, gone)
         self._context = context

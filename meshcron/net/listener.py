@@ -9,7 +9,7 @@ import zmq
 
 from meshcron.errors import StartRefused
 from meshcron.net.address import endpoint
-from meshcron.net.complaints import Complaints
+from meshcron.net.throttled_log import ThrottledLog
 
 EVERYWHERE = "::"
 """All addresses, IPv4 and IPv6."""
@@ -27,7 +27,7 @@ class Listener:
     `flag` names the port on the command line, for who has to act when it is taken.
     """
 
-    def __init__(self, address: str, port: int, flag: str, complaints: Complaints) -> None:
+    def __init__(self, address: str, port: int, flag: str, complaints: ThrottledLog) -> None:
         self.port = port
         self._socket: zmq.Socket[bytes]
         self._address = address

@@ -16,14 +16,14 @@ from msgspec import Struct
 from meshcron.errors import StartRefused
 from meshcron.messages import Message
 from meshcron.net.codec import MESH, PUBLISHED, Header, Kind, Malformed, decode, encode
-from meshcron.net.complaints import Complaints
-from meshcron.net.curve import LAN, Patience, harden
+from meshcron.net.curve import LAN, SocketTimeouts, harden
 from meshcron.net.dial import resend_soon
 from meshcron.net.keys import CurvePair
 from meshcron.net.link import PUBLISHED_MESSAGES_MAX, Link, Peer
 from meshcron.net.listener import Listener
 from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.reader import Reader, attend
+from meshcron.net.throttled_log import ThrottledLog
 from meshcron.net.zap import Zap
 
 __all__ = ["Counters", "Peer", "Transport"]
@@ -79,14 +79,14 @@ class Transport:
         heard: Callable[[str, int, Message], None],
         gone: Callable[[str], None],
         clock: Callable[[], float],
-        patience: Patience = LAN,
+        patience: SocketTimeouts = LAN,
     ) -> None:
         self.counters = Counters()
         self._pair = pair
         self._patience = patience
         self._heard = heard
         self._gone = gone
-        self._complaints = Complaints(clock)
+        self._complaints = ThrottledLog(clock)
         self._header: Header | None = None
         self._topics: frozenset[bytes] = frozenset()
         self._peers: dict[str, Peer] = {}

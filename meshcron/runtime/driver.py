@@ -79,7 +79,7 @@ def monotonic_seconds() -> float:
     return time.monotonic()
 
 
-class Writer(Protocol):
+class RowWriter(Protocol):
     """Makes rows durable in the order given, and says so by `Driver.persisted`."""
 
     def submit(self, n: int, rows: tuple[Row, ...]) -> None: ...
@@ -97,7 +97,7 @@ class Network(Protocol):
     def install_snapshot(self, effect: effects.InstallSnapshot) -> None: ...
 
 
-class Processes(Protocol):
+class ProcessControl(Protocol):
     """Runs commands."""
 
     def launch(self, launch: Launch) -> None: ...
@@ -113,8 +113,8 @@ class Driver:
         self,
         agent: Agent,
         node_id: str,
-        writer: Writer,
-        processes: Processes,
+        writer: RowWriter,
+        processes: ProcessControl,
         network: Network,
         *,
         now: Callable[[], Instant],

@@ -10,7 +10,7 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.timeline import BAD, PAST_US, Run, run_of
+from meshcron.api.timeline import BAD, PAST_US, RunSummary, run_of
 from meshcron.cluster_views import ALIVE, MemberView
 from meshcron.commands import RemoveMember
 from meshcron.errors import InvalidRequest
@@ -33,14 +33,14 @@ GAP = 0.07
 """Between two votes, in radians."""
 
 
-class Busy(Struct, frozen=True):
+class Workload(Struct, frozen=True):
     """What kept an agent busy."""
 
     name: str
     picture: Markup
 
 
-class Agents(Page):
+class AgentsPage(Page):
     """`/ui/agents`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "admin"}
@@ -54,7 +54,7 @@ class Agents(Page):
         votes, needed = sum(member.status == ALIVE for member in voters), len(voters) // 2 + 1
         busy = []
         for member in members:
-            busy.append(Busy(member.name, day.row(self._runs(member.name, times.now_us), (), 0, times)))
+            busy.append(Workload(member.name, day.row(self._runs(member.name, times.now_us), (), 0, times)))
             await asyncio.sleep(0)  # the loop also schedules
         self.show_page(
             "agents.html",
@@ -85,7 +85,7 @@ class Agents(Page):
             case _:
                 raise InvalidRequest("do", "is not a button of this page")
 
-    def _runs(self, agent: str, now_us: int) -> list[Run]:
+    def _runs(self, agent: str, now_us: int) -> list[RunSummary]:
         """What an agent ran for long, and what failed there, newest first."""
         service = self.context.service
         since = {"agent": agent, "since_wall_us": now_us - PAST_US}
@@ -97,8 +97,8 @@ class Agents(Page):
         ordered = sorted(chosen.values(), key=lambda one: (-one.scheduled_wall_us, one.run_id))
         return [self._run(list(group), now_us) for _, group in groupby(ordered, key=lambda one: one.run_id)]
 
-    def _run(self, executions: list[Execution], now_us: int) -> Run:
-        return self.board.mended(run_of(executions, now_us), self.context.service.job_name(executions[0].uid))
+    def _run(self, executions: list[Execution], now_us: int) -> RunSummary:
+        return self.job_cache.mended(run_of(executions, now_us), self.context.service.job_name(executions[0].uid))
 
 
 def _is_long(one: Execution, now_us: int) -> bool:

@@ -21,7 +21,7 @@ BLANK = MappingProxyType({"name": "", "text": ""})
 COMING_SHOWN = 3
 
 
-class Shown(Struct, frozen=True):
+class ShownCalendar(Struct, frozen=True):
     """A calendar as the page shows it."""
 
     name: str
@@ -32,7 +32,7 @@ class Shown(Struct, frozen=True):
     jobs: list[str]
 
 
-class Calendars(Page):
+class CalendarsPage(Page):
     """`/ui/calendars`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "editor"}
@@ -60,7 +60,9 @@ class Calendars(Page):
     def _show(self, texts: Mapping[str, str], wrong: Mapping[str, object] = MappingProxyType({})) -> None:
         today = datetime.fromtimestamp(self.context.wall_clock_us() / 1_000_000, UTC).date().isoformat()
         known: list[Any] = [calendars.shown(self, one) for one in self.context.service.resources("calendar")]
-        found = [Shown(one["name"], len(one["days"]), _coming(one["days"], today), one["jobs"]) for one in known]
+        found = [
+            ShownCalendar(one["name"], len(one["days"]), _coming(one["days"], today), one["jobs"]) for one in known
+        ]
         self.show_page("calendars.html", "Calendars", known=found, form=FormFields(texts, wrong))
 
 

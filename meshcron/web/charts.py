@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from meshcron.api.timeline import BAD, Run
+from meshcron.api.timeline import BAD, RunSummary
 from meshcron.model import SECOND_US
 from meshcron.web.links import run_url
 from meshcron.web.markup import Markup, join, tag
@@ -40,7 +40,7 @@ LABELS_PERCENT = 50
 """Below this width two dates would touch on a phone."""
 
 
-def bars(runs: Sequence[Run], now_us: int) -> Markup:
+def bars(runs: Sequence[RunSummary], now_us: int) -> Markup:
     """The last runs in a row of a table: height = duration against the longest. `runs`: newest first."""
     shown = runs[:BARS]
     top = max([run.took_us(now_us) for run in shown], default=0) or 1
@@ -53,7 +53,7 @@ def bars(runs: Sequence[Run], now_us: int) -> Markup:
     return svg("bars", BARS_HEIGHT, boxes(BARS_HEIGHT, found), f"{plural(len(shown), 'run')}, {bad} failed")
 
 
-def durations(runs: Sequence[Run], usual_us: int, timeout_us: int, times: Times) -> Markup:
+def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times: Times) -> Markup:
     """How long each run took, with the usual time and the timeout. `runs`: newest first."""
     shown = [run for run in runs[:CHART_RUNS] if run.started_us][::-1]
     if len(shown) < CHART_RUNS_MIN:
@@ -85,7 +85,7 @@ def durations(runs: Sequence[Run], usual_us: int, timeout_us: int, times: Times)
     return join(svg("chart", CHART_HEIGHT, behind), svg("chart plot", CHART_HEIGHT + 22, found, says, links=True))
 
 
-def _ends(shown: Sequence[Run], times: Times) -> list[Markup]:
+def _ends(shown: Sequence[RunSummary], times: Times) -> list[Markup]:
     """When the first run was, and the last one where it stands far enough to the right."""
     first_us, last_us, y = shown[0].due_us, shown[-1].due_us, CHART_HEIGHT + 17
     said = times.clock if times.date(first_us) == times.date(last_us) else times.date
@@ -101,7 +101,7 @@ def _scale(us: int) -> str:
     return span(us) if us < 60 * SECOND_US or us % (60 * SECOND_US) == 0 else took(us)
 
 
-def _bar(run: Run, at: int, count: int, y: Callable[[float], float], times: Times) -> Markup:
+def _bar(run: RunSummary, at: int, count: int, y: Callable[[float], float], times: Times) -> Markup:
     took_us = run.took_us(times.now_us)
     said = f"{times.stamp(run.due_us)}: {WORDS.get(run.status, run.status)}, {span(took_us)}"
     width = 78 / max(count, BARS)

@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import sqrt
 
 from meshcron.api.counts import Count
-from meshcron.api.timeline import BAND_RUNS_MIN, PAST_US, Mark, Run, Window, bands, hours_around, marks, within
+from meshcron.api.timeline import BAND_RUNS_MIN, PAST_US, Mark, RunSummary, Window, bands, hours_around, marks, within
 from meshcron.model import HOUR_US, MINUTE_US
 from meshcron.service_sources import JobFacts
 from meshcron.web.links import page_url, run_url
@@ -63,7 +63,9 @@ def grid(times: Times) -> Markup:
     return svg("grid", "100%", [ahead, *lines, line("now", window.at(now_us), 0, window.at(now_us), "100%")])
 
 
-def row(runs: Sequence[Run], ticks: Sequence[int], usual_us: int, times: Times, *, kept_from_us: int = 0) -> Markup:
+def row(
+    runs: Sequence[RunSummary], ticks: Sequence[int], usual_us: int, times: Times, *, kept_from_us: int = 0
+) -> Markup:
     """The day of one job: what ran as long as it took, what failed, what was late, and what comes.
     `kept_from_us`: older runs are gone from the history, 0 = none is."""
     window = hours_around(times.now_us)

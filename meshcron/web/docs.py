@@ -12,7 +12,7 @@ from meshcron.web.page import Page
 Schema = dict[str, Any]
 
 
-class Docs(Page):
+class DocsPage(Page):
     """Every request with its parameters, and every type with its fields."""
 
     def get(self) -> None:

@@ -12,9 +12,9 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.api import fields, forms
+from meshcron.api.job_metadata import own_metadata
 from meshcron.api.job_sets import as_stored
 from meshcron.api.job_writes import signed
-from meshcron.api.marks import own_metadata
 from meshcron.cluster_views import ALIVE, MemberView, fitting
 from meshcron.commands import PutJob, RunJob
 from meshcron.errors import (
@@ -83,7 +83,7 @@ class Draft(Struct, frozen=True):
     """The prints of the texts that the YAML stood for when it was last shown. They tell what was changed in it."""
 
 
-class Ahead(Struct, frozen=True):
+class JobPreview(Struct, frozen=True):
     """What the job would do."""
 
     explained: Explained | None
@@ -238,7 +238,7 @@ class JobForm(Page):
             calendars=join("Names of ", tag("a", "calendars", href=links.page_url("calendars")), "."),
         )
 
-    def _ahead(self, texts: Texts, job: Job, wrong: dict[str, object]) -> Ahead:
+    def _ahead(self, texts: Texts, job: Job, wrong: dict[str, object]) -> JobPreview:
         """What the job would do. What is wrong with its schedule or its tags is noted."""
         explained, place, members = None, "", self.context.service.members()
         fit: list[MemberView] = []
@@ -255,7 +255,7 @@ class JobForm(Page):
         alive.sort(key=lambda pair: not pair[1])
         zone = ZoneInfo(explained.timezone) if explained and explained.timezone else None
         times = Times(self.context.wall_clock_us(), zone)
-        return Ahead(explained, times, place, alive[:AGENTS_SHOWN], len(alive) - AGENTS_SHOWN)
+        return JobPreview(explained, times, place, alive[:AGENTS_SHOWN], len(alive) - AGENTS_SHOWN)
 
     def _explained(self, texts: Texts, job: Job) -> Explained | None:
         """What the schedule means, None where there is none. Raises InvalidRequest."""

@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from meshcron.api import fields
 from meshcron.api.counts import Counting
-from meshcron.api.timeline import BAD, PAST_US, Run, Window, run_of
+from meshcron.api.timeline import BAD, PAST_US, RunSummary, Window, run_of
 from meshcron.model import Execution, Status
 from meshcron.web import day
 from meshcron.web.page import Page
@@ -45,7 +45,7 @@ class Event(Struct, frozen=True):
     """A run of the list."""
 
     name: str
-    run: Run
+    run: RunSummary
 
 
 class Listed(Struct):
@@ -60,7 +60,7 @@ class Listed(Struct):
     """How many runs of that tick were looked at: thousands of jobs may have the same."""
 
 
-class History(Page):
+class HistoryPage(Page):
     """`/ui/history?job=&agent=&status=&at=&q=&all=&before=&skip=`. `at` counts half hours since 1970. `before` and
     `skip` say where a page goes on: at which tick, and after how many of its runs."""
 
@@ -108,7 +108,7 @@ class History(Page):
             if not with_routine and self._is_routine(name, group):
                 listed.hidden += 1
                 continue
-            run = self.board.mended(run_of(group, now_us), name)
+            run = self.job_cache.mended(run_of(group, now_us), name)
             if words in f"{name} {run.telling.last_line}".casefold():
                 listed.found.append(Event(name, run))
         listed.last_us = 0
@@ -148,4 +148,4 @@ class History(Page):
         """Whether a job that runs every few minutes went well, as ever."""
         facts = self.context.service.job_facts(name)
         went_well = all(one.status is Status.SUCCESS for one in run)
-        return went_well and facts is not None and self.board.is_frequent(facts.job)
+        return went_well and facts is not None and self.job_cache.is_frequent(facts.job)

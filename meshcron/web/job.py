@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import ClassVar
 
 from meshcron.api import fields, forms
-from meshcron.api.by_hand import check_agents, may_run_on
 from meshcron.api.job_writes import edit, let_wait, switched
+from meshcron.api.manual_runs import check_agents, may_run_on
 from meshcron.api.notify import known
 from meshcron.api.notify_rule import told
 from meshcron.api.pauses import paused_until
@@ -37,9 +37,9 @@ class JobPage(Page):
 
     async def get(self, name: str) -> None:
         """The job."""
-        service, board, times = self.context.service, self.board, self.times()
+        service, job_cache, times = self.context.service, self.job_cache, self.times()
         facts = self._facts(name)
-        runs = board.runs(facts, times.now_us)
+        runs = job_cache.runs(facts, times.now_us)
         paused = of_job(facts.job)
         usual, members = usual_us(runs), service.members()
         self.show_page(
@@ -47,13 +47,13 @@ class JobPage(Page):
             facts.job.name,
             job=facts.job,
             facts=facts,
-            words=schedule_words(board.ahead(facts.job, 0).words, facts.job),
+            words=schedule_words(job_cache.ahead(facts.job, 0).words, facts.job),
             runs=runs,
             shown=RUNS_SHOWN,
             last=next((run for run in runs if run.finished_us), None),
             usual=usual,
             chart=charts.durations(runs, usual, facts.job.timeout_us, times),
-            coming=board.next_ticks(facts, times.now_us, NEXT_SHOWN),
+            coming=job_cache.next_ticks(facts, times.now_us, NEXT_SHOWN),
             place=where.found(facts.job, members),
             agents=may_run_on(self, facts.job),
             seen=seen_of(facts),

@@ -10,11 +10,11 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.board import JOBS_MAX, needs_somebody
 from meshcron.api.day import last_end_us
+from meshcron.api.job_cache import JOBS_MAX, needs_somebody
 from meshcron.api.job_writes import edit, switched
 from meshcron.api.seen import seen_of
-from meshcron.api.timeline import BAD, Run, is_late, usual_us
+from meshcron.api.timeline import BAD, RunSummary, is_late, usual_us
 from meshcron.commands import DeleteJob, RunJob
 from meshcron.errors import Conflict, InvalidRequest, MeshcronError
 from meshcron.model import Status, without_counts
@@ -49,13 +49,13 @@ SORTS: MappingProxyType[str, Callable[[JobFacts], Any]] = MappingProxyType(
 )
 
 
-class JobRow(Struct, frozen=True):
+class ListedJob(Struct, frozen=True):
     """One job of the list."""
 
     facts: JobFacts
     state: str
     words: str
-    last: Run | None
+    last: RunSummary | None
     bars: Markup
     """Its last runs."""
     usual_us: int
@@ -64,7 +64,7 @@ class JobRow(Struct, frozen=True):
     """Its failure, as somebody said."""
 
 
-class Jobs(Page):
+class JobsPage(Page):
     """`/ui/jobs?status=&tag=&q=&sort=&from=`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
@@ -72,10 +72,10 @@ class Jobs(Page):
 
     async def get(self) -> None:
         """One page of the list."""
-        query, board, now_us = self.query, self.board, self.context.wall_clock_us()
+        query, job_cache, now_us = self.query, self.job_cache, self.context.wall_clock_us()
         words, tag, status = query.text("q") or "", query.text("tag") or "", query.text("status") or ""
         sort, begin = query.text("sort") or "", query.whole("from") or 0
-        jobs, late = board.jobs(), self._late(now_us)
+        jobs, late = job_cache.jobs(), self._late(now_us)
         tags, by_words, groups = set[str](), list[JobFacts](), dict[str, str]()
         for number, facts in enumerate(jobs):
             tags |= {f"{key}={value}" for key, value in without_counts(facts.job.tags).items()}
@@ -149,22 +149,22 @@ class Jobs(Page):
             return False
         if not words:
             return True
-        said = self.board.ahead(job, 0).words if with_words else ""
+        said = self.job_cache.ahead(job, 0).words if with_words else ""
         texts = (job.name, job.displayname, job.action, job.schedule, job.owner, where.wanted(job), said)
         found = " ".join(texts).casefold()
         return all(word in found for word in words.casefold().split())
 
     def _group(self, facts: JobFacts, late: set[str]) -> str:
-        state = "late" if facts.job.name in late else self.board.state(facts)
+        state = "late" if facts.job.name in late else self.job_cache.state(facts)
         if state in BAD:
             return "failed" if needs_somebody(facts) else "ok"
         return state if state in ORDER else "ok"
 
-    def _row(self, facts: JobFacts, late: set[str], now_us: int) -> JobRow:
-        board = self.board
-        runs = board.begun(facts, now_us)
-        state = "late" if facts.job.name in late else board.state(facts)
-        next_us = next(iter(board.next_ticks(facts, now_us, 1)), 0)
-        words = schedule_words(board.ahead(facts.job, 0).words, facts.job)
+    def _row(self, facts: JobFacts, late: set[str], now_us: int) -> ListedJob:
+        job_cache = self.job_cache
+        runs = job_cache.begun(facts, now_us)
+        state = "late" if facts.job.name in late else job_cache.state(facts)
+        next_us = next(iter(job_cache.next_ticks(facts, now_us, 1)), 0)
+        words = schedule_words(job_cache.ahead(facts.job, 0).words, facts.job)
         last, bars, can_wait = next(iter(runs), None), charts.bars(runs, now_us), seen_of(facts) is not None
-        return JobRow(facts, state, words, last, bars, usual_us(runs), next_us, can_wait)
+        return ListedJob(facts, state, words, last, bars, usual_us(runs), next_us, can_wait)

@@ -26,12 +26,12 @@ class TokenKeeper(Handler):
 
     def prepare(self) -> Awaitable[None] | None:
         """As for all handlers, or passed on."""
-        elsewhere = self.context.elsewhere
-        if elsewhere is None or self.admission.via or elsewhere.knows_tokens():
+        forwarder = self.context.forwarder
+        if forwarder is None or self.clearance.via or forwarder.knows_tokens():
             return super().prepare()
-        if self.admission.error is not None:
-            raise self.admission.error
-        return self.pass_on(elsewhere, elsewhere.where(), *self.asked_as())
+        if self.clearance.error is not None:
+            raise self.clearance.error
+        return self.pass_on(forwarder, forwarder.where(), *self.asked_as())
 
 
 class Login(TokenKeeper, Page):
@@ -59,7 +59,7 @@ class Login(TokenKeeper, Page):
             self.go(links.HOME)
             return
         try:
-            self.context.authenticator.admit(f"Bearer {token}", self.request.remote_ip or "", self.admission.via)
+            self.context.authenticator.admit(f"Bearer {token}", self.request.remote_ip or "", self.clearance.via)
         except Unauthenticated:
             self._refuse(NOT_VALID)
         else:
@@ -83,7 +83,7 @@ class Login(TokenKeeper, Page):
         self.go(wanted if wanted.startswith((links.HOME, "/docs")) else links.HOME)
 
 
-class Logout(Page):
+class LogoutPage(Page):
     """`POST /ui/logout`."""
 
     NEEDS: ClassVar = {"POST": "open"}

@@ -35,7 +35,7 @@ BLANK = MappingProxyType({"receiver": "", "to": "", "kind": "", "server": "", "p
 """The fields of the form for a new receiver."""
 
 
-class Shown(Struct, frozen=True):
+class ShownReceiver(Struct, frozen=True):
     """A receiver as the pages show it."""
 
     name: str
@@ -45,7 +45,7 @@ class Shown(Struct, frozen=True):
     waiting: int
 
 
-def listed(service: Service) -> list[Shown]:
+def listed(service: Service) -> list[ShownReceiver]:
     """All receivers."""
     deliveries = service.deliveries()
     return [_shown(name, one, deliveries) for name, one in notify.known(service).items()]
@@ -59,10 +59,10 @@ def body_of(form: Mapping[str, str]) -> dict[str, object]:
     }
 
 
-def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery]) -> Shown:
+def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery]) -> ShownReceiver:
     theirs = [one for one in deliveries if one.receiver == name]
     told = [TOLD[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
-    return Shown(
+    return ShownReceiver(
         name=name,
         address=shown_address(receiver) if receiver.to else "the owner of each job",
         told=", ".join(told) + ("" if receiver.every_job else " (only of jobs that name it)"),

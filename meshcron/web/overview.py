@@ -8,11 +8,11 @@ from typing import ClassVar
 
 from msgspec import Struct, structs
 
-from meshcron.api.ahead import Tick, next_ticks
-from meshcron.api.board import Board
 from meshcron.api.day import day_of, jobs_of_day
+from meshcron.api.job_cache import JobCache
 from meshcron.api.job_writes import who
-from meshcron.api.timeline import BAD, PAST_US, Run, hours_around, is_late, usual_us
+from meshcron.api.timeline import BAD, PAST_US, RunSummary, hours_around, is_late, usual_us
+from meshcron.api.upcoming import Tick, next_ticks
 from meshcron.cluster_views import ALIVE, FAILED
 from meshcron.commands import SetPaused
 from meshcron.errors import InvalidRequest
@@ -49,7 +49,7 @@ class Need(Struct, frozen=True):
     """A failed job, with all one has to know to decide."""
 
     facts: JobFacts
-    run: Run | None
+    run: RunSummary | None
 
 
 class Running(Struct, frozen=True):
@@ -72,7 +72,7 @@ class Row(Struct, frozen=True):
     """Older runs of the day are gone from the history."""
 
 
-class Jobs(Struct, frozen=True, kw_only=True):
+class JobsSummary(Struct, frozen=True, kw_only=True):
     """What the page tells of the jobs, which is the same for everybody."""
 
     state: str
@@ -93,7 +93,7 @@ class Jobs(Struct, frozen=True, kw_only=True):
     day: Markup
 
 
-class Overview(Page):
+class OverviewPage(Page):
     """`GET /ui/`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
@@ -122,23 +122,23 @@ class Overview(Page):
             **structs.asdict(jobs),
         )
 
-    async def _jobs(self) -> Jobs:
+    async def _jobs(self) -> JobsSummary:
         """Looks at all jobs, piece by piece: the loop also schedules."""
-        service, board, times = self.context.service, self.board, self.times()
-        state, now_us, needing, jobs = self.made_of, times.now_us, board.needing(), board.jobs()
+        service, job_cache, times = self.context.service, self.job_cache, self.times()
+        state, now_us, needing, jobs = self.made_of, times.now_us, job_cache.needing(), job_cache.jobs()
         running = self._open(Status.RUNNING)
         late = {service.job_name(one.uid): one for one in self._open(Status.ARMED) if is_late(one, now_us)}
         await asyncio.sleep(0)
         day = await self._day(jobs, late.keys(), times)
-        coming, frequent = await _next(board, now_us)
+        coming, frequent = await _next(job_cache, now_us)
         needs = [Need(facts, self._failure(facts, now_us)) for facts in needing[:NEEDS_MAX]]
         await asyncio.sleep(0)
         mended = await self._mended(now_us)
-        return Jobs(
+        return JobsSummary(
             state=state,
             job_count=len(jobs),
             on_count=sum(not facts.job.disabled for facts in jobs),
-            day_count=sum(board.quarters(now_us)),
+            day_count=sum(job_cache.quarters(now_us)),
             needing=needing,
             needs=needs,
             late=late,
@@ -174,14 +174,14 @@ class Overview(Page):
     def _open(self, status: Status) -> list[Execution]:
         return self.context.service.history(filters={"status": status}, limit=OPEN_MAX)
 
-    def _failure(self, facts: JobFacts, now_us: int) -> Run | None:
+    def _failure(self, facts: JobFacts, now_us: int) -> RunSummary | None:
         """The last run that failed; another one may have begun since."""
-        return next((run for run in self.board.runs(facts, now_us) if run.status in BAD), None)
+        return next((run for run in self.job_cache.runs(facts, now_us) if run.status in BAD), None)
 
     def _running(self, one: Execution, now_us: int) -> Running:
         name = self.context.service.job_name(one.uid)
         facts = self.context.service.job_facts(name)
-        return Running(name, one, usual_us(self.board.runs(facts, now_us)) if facts else 0)
+        return Running(name, one, usual_us(self.job_cache.runs(facts, now_us)) if facts else 0)
 
     async def _mended(self, now_us: int) -> list[str]:
         """Jobs that failed in these hours, and ran well since."""
@@ -212,34 +212,34 @@ class Overview(Page):
 
     async def _rows(self, late: Collection[str], times: Times) -> list[Row]:
         """The day: those that need somebody and those that run, then those that ran last, by name."""
-        board, now_us = self.board, times.now_us
+        job_cache, now_us = self.job_cache, times.now_us
         window = hours_around(now_us)
-        first, others = jobs_of_day(board, window)
+        first, others = jobs_of_day(job_cache, window)
         chosen = others[: max(0, ROWS_MAX - len(first))]
         rows = []
         for facts in [*first[:ROWS_MAX], *sorted(chosen, key=lambda facts: facts.job.name)]:
-            found = await day_of(board, facts, window, now_us)
+            found = await day_of(job_cache, facts, window, now_us)
             bad = sum(run.status in BAD for run in found.runs)
             made_of = now_us // MINUTE_US, found  # a minute is less than a pixel
-            picture = board.pictures.get(facts.job.name, made_of) or board.pictures.put(
+            picture = job_cache.pictures.get(facts.job.name, made_of) or job_cache.pictures.put(
                 facts.job.name,
                 made_of,
                 pictures.row(found.runs, found.ticks, found.usual_us, times, kept_from_us=found.kept_from_us),
             )
-            state = "late" if facts.job.name in late else board.state(facts)
+            state = "late" if facts.job.name in late else job_cache.state(facts)
             rows.append(Row(facts.job.name, state, len(found.runs), bad, Markup(picture), found.kept_from_us > 0))
         return rows
 
 
-async def _next(board: Board, now_us: int) -> tuple[list[Tick], bool]:
+async def _next(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:
     """The next ticks of all jobs but those that run every few minutes, and whether there are such."""
     frequent = set[str]()
 
     def is_rare(job: Job) -> bool:
-        if board.is_frequent(job):
+        if job_cache.is_frequent(job):
             frequent.add(job.name)
         return job.name not in frequent
 
     until_us = now_us + DAY_US
-    found = await next_ticks(board, now_us, until_us, NEXT_MAX, same_job_max=SAME_JOB_MAX, wanted=is_rare)
+    found = await next_ticks(job_cache, now_us, until_us, NEXT_MAX, same_job_max=SAME_JOB_MAX, wanted=is_rare)
     return found, bool(frequent)

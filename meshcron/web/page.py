@@ -14,11 +14,11 @@ from typing import ClassVar, NamedTuple
 from urllib.parse import parse_qsl
 
 from meshcron.api.auth import Need
-from meshcron.api.board import Board
 from meshcron.api.handler import Handler
+from meshcron.api.job_cache import JobCache
 from meshcron.cluster_views import ALIVE, MemberView
 from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
-from meshcron.forwarder_interface import Told
+from meshcron.forwarder_interface import ForwardedAnswer
 from meshcron.model import RANKS, Role
 from meshcron.web import day, links, pictures, states, text
 from meshcron.web.markup import Markup, tag, templates
@@ -58,7 +58,7 @@ TITLES = MappingProxyType(
 """Headline of an error page; others say that it did not work."""
 
 
-class Place(NamedTuple):
+class MenuEntry(NamedTuple):
     """An entry of the menu."""
 
     path: str
@@ -68,11 +68,11 @@ class Place(NamedTuple):
 
 
 MENU = (
-    Place(links.HOME, "Overview"),
-    Place(links.page_url("jobs"), "Jobs"),
-    Place(links.page_url("history"), "History"),
-    Place(links.page_url("agents"), "Agents"),
-    Place(links.page_url("settings"), "Settings", "admin"),
+    MenuEntry(links.HOME, "Overview"),
+    MenuEntry(links.page_url("jobs"), "Jobs"),
+    MenuEntry(links.page_url("history"), "History"),
+    MenuEntry(links.page_url("agents"), "Agents"),
+    MenuEntry(links.page_url("settings"), "Settings", "admin"),
 )
 """The pages that one can choose from everywhere."""
 
@@ -114,15 +114,15 @@ class Page(Handler):
             self.finish()
             return None
         now_us = self.context.wall_clock_us()
-        if passed_on is None and self.admission.caller is not None and not self.board.knows_the_day(now_us):
-            return self.board.count_the_day(now_us)
+        if passed_on is None and self.clearance.caller is not None and not self.job_cache.knows_the_day(now_us):
+            return self.job_cache.count_the_day(now_us)
         return passed_on
 
     # What a page uses
 
     def may(self, role: Role) -> bool:
         """Whether the caller's role reaches. What he may not do is not shown."""
-        caller = self.admission.caller
+        caller = self.clearance.caller
         return caller is not None and caller.may(role)
 
     def check_role(self, role: Role) -> None:
@@ -154,9 +154,9 @@ class Page(Handler):
         return text.Times(self.context.wall_clock_us())
 
     @property
-    def board(self) -> Board:
+    def job_cache(self) -> JobCache:
         """The jobs, and what the pages remember of them."""
-        return self.context.board
+        return self.context.job_cache
 
     # The frame
 
@@ -166,13 +166,13 @@ class Page(Handler):
         return f"{service.index_on_disk()} {service.agent().leader}"
 
     def _form_key(self) -> str:
-        tickets, caller = self.context.authenticator.tickets, self.admission.caller
+        tickets, caller = self.context.authenticator.tickets, self.clearance.caller
         return tickets.form_key(self.get_cookie(tickets.cookie) or (caller.user if caller else ""))
 
     def _frame(self, title: str) -> dict[str, object]:
         """The facts of every page."""
-        signed_in, times = self.admission.caller is not None, self.times()
-        needing = self.board.needing() if signed_in else []
+        signed_in, times = self.clearance.caller is not None, self.times()
+        needing = self.job_cache.needing() if signed_in else []
         agent = self.context.service.agent()
         return {
             "title": title,
@@ -184,8 +184,8 @@ class Page(Handler):
             "others": self._others() if signed_in else (),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
-            "has_events": signed_in and not self.admission.via,  # an agent without the log has none
-            "pulse": lambda: day.pulse(self.board.quarters(times.now_us), needing, times),
+            "has_events": signed_in and not self.clearance.via,  # an agent without the log has none
+            "pulse": lambda: day.pulse(self.job_cache.quarters(times.now_us), needing, times),
             # Without a leader nobody can write: those buttons are gone, too.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),
@@ -194,7 +194,7 @@ class Page(Handler):
 
     def _others(self) -> list[MemberView]:
         """Agents whose pages a browser reaches, for somebody whose agent has died under the open page."""
-        asked = self.admission.via or self.context.settings.node_id
+        asked = self.clearance.via or self.context.settings.node_id
         members = self.context.service.members()
         return [one for one in members if one.url and one.status == ALIVE and one.node_id != asked][:OTHERS_MAX]
 
@@ -216,7 +216,7 @@ class Page(Handler):
         headline = TITLES.get(HTTPStatus(status), "That did not work.")
         self.show_page("error.html", headline, message=refusal.error["message"], hint=refusal.error["hint"])
 
-    def _tell(self, told: Told) -> None:
+    def _tell(self, told: ForwardedAnswer) -> None:
         """What another agent answered. An older one knows no pages: it answers in JSON."""
         if told.headers.get("Content-Type", "").startswith("application/json"):
             raise Forbidden("the agent that leads does not have this page yet. Try: upgrade meshcron on all machines")
@@ -243,7 +243,7 @@ class NoSuchPage(Page):
         self.show_page("error.html", TITLES[HTTPStatus.NOT_FOUND], message=message, hint="")
 
 
-class Home(Handler):
+class HomeHandler(Handler):
     """`GET /`: a browser finds the page there. Programs are told, as ever, that there is nothing."""
 
     NEEDS: ClassVar = {"GET": "open"}

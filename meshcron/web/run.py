@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from meshcron.api.output import piece
 from meshcron.api.runs import is_over
-from meshcron.api.timeline import Run, runs_of, usual_us
+from meshcron.api.timeline import RunSummary, runs_of, usual_us
 from meshcron.commands import RunJob, StopRun
 from meshcron.errors import InvalidRequest, NoLeader
 from meshcron.model import Execution
@@ -29,7 +29,7 @@ DISK_SECONDS = 2.0
 """How long the page waits for the disk to show the end of a run. After that it renews itself."""
 
 
-class Shown(Struct, frozen=True):
+class ShownOutput(Struct, frozen=True):
     """The end of an output."""
 
     lines: list[Markup]
@@ -50,7 +50,7 @@ class RunPage(Page):
     async def get(self, run_id: str) -> None:
         """The run, with the output of the execution that says most."""
         over = await is_over(self, run_id, DISK_SECONDS)
-        service, board, times = self.context.service, self.board, self.times()
+        service, job_cache, times = self.context.service, self.job_cache, self.times()
         executions = service.run(run_id)
         name = service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
         if not executions:
@@ -59,7 +59,7 @@ class RunPage(Page):
             return
         run = runs_of(sorted(executions, key=lambda one: -one.index), times.now_us)[0]
         facts = service.job_facts(name)
-        others = board.runs(facts, times.now_us) if facts else []
+        others = job_cache.runs(facts, times.now_us) if facts else []
         run = next((one for one in others if one.run_id == run_id and one.mended), run)
         wanted = self.query.text("of") or run.telling.id
         part = next((one for one in run.parts if one.id == wanted), run.telling)
@@ -92,7 +92,7 @@ class RunPage(Page):
             case _:
                 raise InvalidRequest("do", "is not a button of this page")
 
-    async def _output(self, execution: Execution) -> Shown:
+    async def _output(self, execution: Execution) -> ShownOutput:
         """The end of an output, from the agent on which it lies."""
         offset = max(0, execution.output_bytes - OUTPUT_BYTES)
         content, read, is_cut = b"", 0, offset > 0
@@ -105,13 +105,13 @@ class RunPage(Page):
                 if chunk.ended or not chunk.data:
                     break
         except NoLeader as error:
-            return Shown([], 0, False, str(error))
+            return ShownOutput([], 0, False, str(error))
         if is_cut:
             content = content.partition(b"\n")[2]
         text = content.decode("utf-8", "replace")
-        return Shown(list(ansi.coloured(text.removesuffix("\n"))) if text else [], offset, is_cut)
+        return ShownOutput(list(ansi.coloured(text.removesuffix("\n"))) if text else [], offset, is_cut)
 
 
-def _last_good(runs: Sequence[Run], run: Run) -> Run | None:
+def _last_good(runs: Sequence[RunSummary], run: RunSummary) -> RunSummary | None:
     """The last run before this one that went well. `runs`: newest first."""
     return next((one for one in runs if one.status == "success" and one.due_us < run.due_us), None)

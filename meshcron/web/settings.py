@@ -36,7 +36,7 @@ NOBODY_NEW = FormFields(notify.BLANK, {})
 """The empty form for a receiver."""
 
 
-class Settings(Page):
+class SettingsPage(Page):
     """`/ui/settings`."""
 
     NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
@@ -61,7 +61,7 @@ class Settings(Page):
                 else:
                     self._show(BLANK, made=made, secret=secret)
             case "ask":
-                caller, token = self.admission.caller, self._token(form.get("id", ""))
+                caller, token = self.clearance.caller, self._token(form.get("id", ""))
                 is_own = caller is not None and caller.token_id == token.id
                 self.show_page("revoke.html", "Revoke", token=token, is_own=is_own)
             case "revoke":

@@ -50,7 +50,7 @@ def static_url(name: str) -> str:
     return f"/ui/static/{found.version}/{name}"
 
 
-class StaticFile(Handler):
+class StaticFileHandler(Handler):
     """`GET /ui/static/{version}/{name}`. An agent of another version may have made the page: it gets our file, and the
     browser does not keep that."""
 

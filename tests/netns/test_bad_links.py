@@ -19,7 +19,7 @@ LED_SECONDS = 20
 long. A lease of 0.6 s is over when its appends or their answers to both followers are lost three times in a row."""
 
 PATIENT_SECONDS = 21
-"""For so long after bad times the voters wait longer for a silent leader (core/ledger/patience.py)."""
+"""For so long after bad times the voters wait longer for a silent leader (core/ledger/election_timeout.py)."""
 
 LATE_MS_MAX = 1000
 """At p99: what is armed ahead has three seconds to arrive."""

@@ -27,7 +27,7 @@ from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader import dispatch, leader
 from meshcron.core.leader.calls import Calls
-from meshcron.core.leader.intents import Intents
+from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.proposals import Proposals
@@ -40,7 +40,7 @@ from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner import outbox, runner
-from meshcron.core.runner.obeyed import Obeyed
+from meshcron.core.runner.fencing import Obeyed
 from meshcron.core.runner.slot_queue import SlotQueue
 from tests.next_build import TOO_OLD
 from tests.simulation import test_addresses as addresses
@@ -952,7 +952,7 @@ MUTATIONS = (
     ),
     Mutation(
         "what is decided together is spread",
-        Intents,
+        IntentBuilder,
         "_load",
         "self._decided[one.number]",
         "0",

@@ -14,7 +14,7 @@ from meshcron.core.catalog.members import standing
 from meshcron.core.catalog.state import State
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.raft_state import RaftState
-from meshcron.core.runner.execution import Seen
+from meshcron.core.runner.execution import LocalExecution
 from meshcron.core.runner.runner import Runner
 from meshcron.rows import ExecutionRow, Row
 
@@ -63,17 +63,17 @@ def watched() -> Iterator[Changes]:
     """While this lasts, whatever any agent of this process does."""
     found = Changes()
     patch = pytest.MonkeyPatch()
-    become, turn, remember, apply = RaftState.become, Seen.become, Runner._remember, Catalog.apply
+    become, turn, remember, apply = RaftState.become, LocalExecution.become, Runner._remember, Catalog.apply
 
     def role(raft: RaftState, new: Any) -> None:
         found.add("role", raft.role, new)
         become(raft, new)
 
-    def seen(one: Seen, new: Any) -> None:
+    def seen(one: LocalExecution, new: Any) -> None:
         found.add("seen", one.state, new)
         turn(one, new)
 
-    def remembered(runner: Runner, one: Seen, its_turn: Any) -> None:
+    def remembered(runner: Runner, one: LocalExecution, its_turn: Any) -> None:
         known = runner._seen.get(one.execution_id)
         found.add("seen", known.state if known else None, one.state)
         remember(runner, one, its_turn)
@@ -86,7 +86,7 @@ def watched() -> Iterator[Changes]:
         return changed, rows
 
     patch.setattr(RaftState, "become", role)
-    patch.setattr(Seen, "become", seen)
+    patch.setattr(LocalExecution, "become", seen)
     patch.setattr(Runner, "_remember", remembered)
     patch.setattr(Catalog, "apply", applied)
     try:

@@ -4,7 +4,7 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from meshcron.api import by_hand, fields, forms, job_sets, notify_rule
+from meshcron.api import fields, forms, job_sets, manual_runs, notify_rule
 from meshcron.api.executions import WAITING
 from meshcron.model import CatchUp, Concurrency, OnLost, SecretForm, Status, Trigger, When
 
@@ -122,7 +122,7 @@ Command: Any = optional(
     "Command",
     "A command that runs once. Exactly one of agents, tags and all says where.",
     {"agents": list[str], "all": bool}
-    | {key: kind for key, kind in Definition.__annotations__.items() if key in by_hand.TAKEN},
+    | {key: kind for key, kind in Definition.__annotations__.items() if key in manual_runs.TAKEN},
 )
 
 

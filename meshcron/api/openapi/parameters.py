@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from meshcron.api import ahead, audit, cluster, handler, job_list, jobs, runs
+from meshcron.api import audit, cluster, handler, job_list, jobs, runs, upcoming
 from meshcron.api.openapi.job_types import Duration, ExecutionStatus, Name, Texts, Time, about, one_of
 
 JobStatus = Annotated[str, one_of(*job_list.STATUSES)]
@@ -39,12 +39,12 @@ QUERY: dict[str, object] = {
     "from": Time,
     "to": Time,
     "step": Annotated[Duration, about("The time that one row covers.")],
-    "hours": Annotated[int, about("How far to look ahead.", 1, ahead.HOURS_MAX)],
+    "hours": Annotated[int, about("How far to look ahead.", 1, upcoming.HOURS_MAX)],
     "schedule": Annotated[str, Meta(examples=["0 3 * * *"])],
     "timezone": str,
     "name:explain": Annotated[str, about("The job's name, for schedules that depend on it.")],
     "count:explain": Annotated[int, Meta(ge=1, le=cluster.TICKS_MAX)],
-    "count": Annotated[int, Meta(ge=1, le=ahead.TICKS_MAX)],
+    "count": Annotated[int, Meta(ge=1, le=upcoming.TICKS_MAX)],
     "name": Annotated[list[Name], about("Only these jobs.")],
     "source": Annotated[str, about("Only the jobs that apply made for this source.")],
     "jobs": Annotated[bool, about("false leaves out the metrics of single jobs.")],

@@ -54,7 +54,7 @@ Address = tuple[str, str]
 """The name of a receiver, and an address instead of the receiver's own or "" (Message)."""
 
 
-class Waiting(Struct, frozen=True, array_like=True):
+class QueuedNotice(Struct, frozen=True, array_like=True):
     """A notice that waits for its message. Its number rises from notice to notice, also over queues."""
 
     number: int
@@ -105,7 +105,7 @@ class Queue(Struct):
     """All that waits for one address, oldest first."""
 
     head: Head
-    waiting: dict[int, Waiting] = {}
+    waiting: dict[int, QueuedNotice] = {}
 
     def due_us(self, *, alone: bool) -> int | None:
         """When the next message or try is due, in cluster time; None = there is nothing to send. `alone`: each notice
@@ -119,10 +119,10 @@ class Queue(Struct):
             return head.next_us
         return max(head.next_us, min(self._notice_due_us(one) for one in self.waiting.values()))
 
-    def _notice_due_us(self, one: Waiting) -> int:
+    def _notice_due_us(self, one: QueuedNotice) -> int:
         return max(one.due_cluster_us, self.head.calm_us if one.notice.occasion in TROUBLE else 0)
 
-    def untaken(self) -> Iterable[Waiting]:
+    def untaken(self) -> Iterable[QueuedNotice]:
         """The notices that are in no message yet, oldest first."""
         return list(self.waiting.values())[self.head.taken :]
 
@@ -150,7 +150,7 @@ class Queue(Struct):
 
 
 _head = msgspec.json.Decoder(Head)
-_waiting = msgspec.json.Decoder(Waiting)
+_waiting = msgspec.json.Decoder(QueuedNotice)
 _encode = msgspec.json.Encoder().encode
 
 
@@ -192,7 +192,7 @@ class NoticeQueues(Struct):
         queue.head = head
         return [MetaRow(f"{QUEUE}{head.receiver} {head.to}", _encode(head).decode())]
 
-    def _drop(self, queue: Queue, some: Iterable[Waiting]) -> list[Row]:
+    def _drop(self, queue: Queue, some: Iterable[QueuedNotice]) -> list[Row]:
         numbers = [one.number for one in some]
         for number in numbers:
             del queue.waiting[number]
@@ -206,7 +206,7 @@ class NoticeQueues(Struct):
 
     # notices in
 
-    def add(self, one: Waiting, *, alone: bool) -> list[Row]:
+    def add(self, one: QueuedNotice, *, alone: bool) -> list[Row]:
         """Let a notice wait. Trouble that goes on takes the place of its older notice, so a queue does not fill with
         one job."""
         rows: list[Row] = []

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from meshcron import entries
 from meshcron.core.catalog.fold import Ended, Fold
-from meshcron.core.catalog.notice_queues import TROUBLE, Waiting, is_alone, receivers_of
+from meshcron.core.catalog.notice_queues import TROUBLE, QueuedNotice, is_alone, receivers_of
 from meshcron.core.catalog.notice_tracks import DURATIONS_MAX, TRACK, Track
 from meshcron.core.catalog.state import JobState, State, json_text
 from meshcron.model import Execution, Job, Status
@@ -41,7 +41,7 @@ NUMBERS = 1 << 20
 """More than the notices that one entry stores."""
 
 
-class Told(Struct, frozen=True):
+class Subscription(Struct, frozen=True):
     """One receiver of a job, what it is told of, and at which address."""
 
     name: str
@@ -50,7 +50,7 @@ class Told(Struct, frozen=True):
     to: str
 
 
-def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Told]:
+def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Subscription]:
     """The receivers of a job. Who runs a command by hand looks at it himself."""
     if not job.listed:
         return
@@ -63,7 +63,7 @@ def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Told]:
             continue
         to = job.owner_email if receiver.kind == "mail" and not receiver.to else ""
         if to or receiver.to:
-            yield Told(name, receiver, receiver.on if rule is None or rule.on is None else rule.on, to)
+            yield Subscription(name, receiver, receiver.on if rule is None or rule.on is None else rule.on, to)
 
 
 def trouble_of(final: Execution) -> Literal["failure", "missed", ""]:
@@ -160,7 +160,7 @@ class Notifications:
             occasions.append("output")
         self._tell(ended, occasions, track, told, now_us)
 
-    def _went_well(self, ended: Ended, track: Track, told: list[Told], now_us: int) -> None:
+    def _went_well(self, ended: Ended, track: Track, told: list[Subscription], now_us: int) -> None:
         """One agent has succeeded. The run has gone well only if it is over, and has failed nowhere."""
         final, job = ended.final, ended.job
         occasions: list[Occasion] = ["output", "success"] if final.output_bytes else ["success"]
@@ -177,7 +177,9 @@ class Notifications:
             track = track.ended_well(now_us)
         self._tell(ended, occasions, track, told, now_us)
 
-    def _tell(self, ended: Ended, occasions: list[Occasion], track: Track, told: Iterable[Told], now_us: int) -> None:
+    def _tell(
+        self, ended: Ended, occasions: list[Occasion], track: Track, told: Iterable[Subscription], now_us: int
+    ) -> None:
         """Store a notice for each receiver: about the first of the occasions that it wants to be told of."""
         due_us = dict.fromkeys(occasions, now_us)
         for trouble in TROUBLE.intersection(occasions):
@@ -237,7 +239,7 @@ class Notifications:
             notices, rows = self._state.summaries.close(entry.receiver, entry.wall_us)
             self._fold.rows += rows
             if notices and receiver.to:
-                told = Told(entry.receiver, receiver, ("digest",), "")
+                told = Subscription(entry.receiver, receiver, ("digest",), "")
                 self._add(told, notices[0], entry.cluster_us, tuple(notices[1:]))
         return None
 
@@ -259,10 +261,10 @@ class Notifications:
 
     # storing
 
-    def _add(self, told: Told, notice: Notice, due_us: int, rest: tuple[Notice, ...] = ()) -> None:
+    def _add(self, told: Subscription, notice: Notice, due_us: int, rest: tuple[Notice, ...] = ()) -> None:
         self._fold.stored += 1
         number = self._fold.index * NUMBERS + self._fold.stored
-        waiting = Waiting(number, told.name, told.to, due_us, notice, rest)
+        waiting = QueuedNotice(number, told.name, told.to, due_us, notice, rest)
         self._store(self._state.notices.add(waiting, alone=is_alone(told.receiver)))
 
     def _store(self, rows: Sequence[Row]) -> None:

@@ -1,4 +1,4 @@
-"""Decides whether another attempt follows an execution, and when. leader/owed.py starts it."""
+"""Decides whether another attempt follows an execution, and when. leader/owed_runs.py starts it."""
 
 from __future__ import annotations
 

@@ -14,7 +14,7 @@ from meshcron.core.catalog.away import may_move, too_late
 from meshcron.core.catalog.locks import is_free
 from meshcron.core.catalog.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.intents import NO_MATCH, Intents
+from meshcron.core.leader.intents import NO_MATCH, IntentBuilder
 from meshcron.core.leader.selector import Candidate, Selected, matches
 from meshcron.entries import Intent
 from meshcron.model import SECOND_US, Instant, Job
@@ -38,7 +38,7 @@ Spread = Callable[[Job, int, int, Instant], int]
 class AwayRuns:
     """The runs of one term that wait for their machines."""
 
-    def __init__(self, state: State, clock: ClusterClock, intents: Intents, spread: Spread) -> None:
+    def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, spread: Spread) -> None:
         """`spread`: when a run that makes up for a missed one starts (Scheduler.spread)."""
         self._state = state
         self._clock = clock

@@ -26,7 +26,7 @@ NO_MATCH = "no agent matches its tags"
 NO_MEMBER = "its agent is no member any more"
 
 
-class Intents:
+class IntentBuilder:
     """Builds intents for the agents that are there now."""
 
     def __init__(self, state: State, clock: ClusterClock) -> None:

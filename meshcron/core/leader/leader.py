@@ -14,9 +14,9 @@ from meshcron.core.clocks import WrongClocks, agreed_wall_us
 from meshcron.core.effects import Alarm, Answer
 from meshcron.core.leader.calls import Asked, Calls
 from meshcron.core.leader.dispatch import Dispatch
-from meshcron.core.leader.intents import Intents
+from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.member_changes import MemberChanges
-from meshcron.core.leader.member_tags import MemberTags
+from meshcron.core.leader.member_tags import TagRecorder
 from meshcron.core.leader.notifier import Notifier
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.pruning import Pruning
@@ -57,9 +57,9 @@ class Leading:
         self._known = shared.known
         self._descriptions = shared.descriptions
         self._generation = shared.runner.obeyed.fence.generation
-        self._intents = Intents(shared.state, shared.clock)
+        self._intents = IntentBuilder(shared.state, shared.clock)
         self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.horizon_us)
-        self._member_tags = MemberTags(shared.state, shared.ledger)
+        self._member_tags = TagRecorder(shared.state, shared.ledger)
         self._reboots = Reboots(shared)
         self._dispatch = Dispatch(shared, self._start_of)
         self.upgrades = Upgrades(shared)

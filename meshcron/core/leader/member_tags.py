@@ -22,7 +22,7 @@ ENTRY_BYTES_MAX = 200_000
 """The most bytes of tags and facts in one entry. The members that do not fit into it follow in the next one."""
 
 
-class MemberTags:
+class TagRecorder:
     """One term's entries about tags. They never raise the protocol: an older agent can still join."""
 
     def __init__(self, state: State, ledger: Log) -> None:

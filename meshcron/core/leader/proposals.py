@@ -13,7 +13,7 @@ from meshcron import commands, entries
 from meshcron.core.catalog.locks import WAITING_MAX
 from meshcron.core.catalog.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.intents import Intents
+from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.overlap import OVERLAP, OVERLAP_WAITING, judge, make_way
 from meshcron.core.leader.scheduler import Scheduler, next_tick
 from meshcron.core.schedule import schedule as grammar
@@ -29,7 +29,7 @@ NAMES_MAX = 50
 class Proposals:
     """Turns commands into entries, given the committed state."""
 
-    def __init__(self, state: State, clock: ClusterClock, scheduler: Scheduler, intents: Intents) -> None:
+    def __init__(self, state: State, clock: ClusterClock, scheduler: Scheduler, intents: IntentBuilder) -> None:
         self._state = state
         self._clock = clock
         self._scheduler = scheduler

@@ -14,9 +14,9 @@ from meshcron.core.catalog.state import JobState, State
 from meshcron.core.chunks import json_bytes, pieces
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.away import AwayRuns
-from meshcron.core.leader.intents import INTENTS_BYTES_MAX, Intents
+from meshcron.core.leader.intents import INTENTS_BYTES_MAX, IntentBuilder
 from meshcron.core.leader.overlap import judge, make_way, may_arm
-from meshcron.core.leader.owed import OwedRuns
+from meshcron.core.leader.owed_runs import OwedRuns
 from meshcron.core.leader.quiet_times import Quiet
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
@@ -59,7 +59,7 @@ def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
 class Scheduler:
     """Decides ticks as they fall due within the horizon, in slices."""
 
-    def __init__(self, state: State, clock: ClusterClock, intents: Intents, horizon_us: int) -> None:
+    def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, horizon_us: int) -> None:
         self._state = state
         self._clock = clock
         self._intents = intents

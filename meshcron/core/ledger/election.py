@@ -10,8 +10,8 @@ from collections.abc import Callable
 from zlib import crc32
 
 from meshcron.core.effects import Send
+from meshcron.core.ledger.election_timeout import bounded
 from meshcron.core.ledger.interface import Clocks
-from meshcron.core.ledger.patience import bounded
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
 from meshcron.ledger_messages import PreVote, PreVoteReply, TakeOver, Vote, VoteReply

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.core.effects import Alarm, Send
-from meshcron.core.ledger.patience import bounded
+from meshcron.core.ledger.election_timeout import bounded
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
 from meshcron.ledger_messages import Append, Appended, Forgotten

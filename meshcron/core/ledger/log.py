@@ -16,7 +16,7 @@ HEAD_BYTES = 64
 frames; 300 KiB hold fewer entries, even of the smallest ones."""
 
 
-class Log:
+class MemoryLog:
     """The entries from `first_index` to `last_index`, without a gap. The base is the entry before the first one."""
 
     def __init__(self, base_index: int, base_term: int | None, base_crc: int | None) -> None:
@@ -28,17 +28,17 @@ class Log:
         self._bytes = 0
 
     @staticmethod
-    def load(rows: list[LogRow], applied: tuple[int, int, int]) -> Log:
+    def load(rows: list[LogRow], applied: tuple[int, int, int]) -> MemoryLog:
         """The log as the disk holds it, behind or around the entry up to which the catalog is complete."""
         if not rows:
-            return Log(*applied) if applied[0] else Log(0, 0, CHAIN_START)
+            return MemoryLog(*applied) if applied[0] else MemoryLog(0, 0, CHAIN_START)
         first = rows[0].index
         if first == 1:
-            log = Log(0, 0, CHAIN_START)
+            log = MemoryLog(0, 0, CHAIN_START)
         elif first == applied[0] + 1:
-            log = Log(*applied)
+            log = MemoryLog(*applied)
         else:
-            log = Log(first - 1, None, None)
+            log = MemoryLog(first - 1, None, None)
         for row in rows:
             log._push(row)
         return log

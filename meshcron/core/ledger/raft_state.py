@@ -8,7 +8,7 @@ from typing import Literal
 
 from meshcron import entries
 from meshcron.core.ledger.interface import Committed
-from meshcron.core.ledger.log import Log
+from meshcron.core.ledger.log import MemoryLog
 from meshcron.core.timing import Timing
 from meshcron.core.turn import Turn
 from meshcron.entries import Entry
@@ -54,8 +54,8 @@ class RaftState:
         self.heard_boot_us = 0
         """When the leader was last heard, or the timer was set anew."""
         self.patience_us = timing.sticky_us
-        """How long a silent leader is waited for (patience.py): as promised to the last one, or as we ask for."""
-        self.log = Log.load(rows, applied)
+        """How long this agent waits for a silent leader (election_timeout.py)."""
+        self.log = MemoryLog.load(rows, applied)
         self.commit_index = applied[0]
         self.applied_index = applied[0]
         self.durable_index = self.log.last_index

@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.core.effects import Alarm, Send, SendSnapshot
-from meshcron.core.ledger.patience import WINDOW_US, Slowest, disk_limit_for, lease_for, patience_for
+from meshcron.core.ledger.election_timeout import WINDOW_US, Slowest, disk_limit_for, lease_for, patience_for
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
 from meshcron.ledger_messages import Append, Appended, Forgotten, LogHead, TakeOver

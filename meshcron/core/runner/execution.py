@@ -29,7 +29,7 @@ this file draws them. A row in a last state (DEAD) is forgotten once nothing can
 DEAD: frozenset[SeenState] = frozenset({new for _, new in SEEN_CHANGES} - {old for old, _ in SEEN_CHANGES})
 
 
-class Seen(Struct):
+class LocalExecution(Struct):
     """What this agent knows of one execution."""
 
     execution_id: str
@@ -68,9 +68,9 @@ class Seen(Struct):
         )
 
     @staticmethod
-    def from_row(row: SeenRow) -> Seen:
+    def from_row(row: SeenRow) -> LocalExecution:
         """What an earlier start of this agent wrote down."""
-        return Seen(
+        return LocalExecution(
             row.execution_id,
             row.state,  # type: ignore[arg-type] # our own rows
             row.session,

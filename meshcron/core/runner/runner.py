@@ -21,8 +21,8 @@ from meshcron.core.events import (
     ProcessStarted,
 )
 from meshcron.core.runner.deadline_queue import Deadlines
-from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, Seen
-from meshcron.core.runner.obeyed import Obeyed
+from meshcron.core.runner.execution import DEAD, SEEN_CHANGES, LocalExecution
+from meshcron.core.runner.fencing import Obeyed
 from meshcron.core.runner.outbox import Outbox
 from meshcron.core.runner.slot_queue import SlotQueue
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
@@ -70,7 +70,7 @@ class Runner:
         """The random id of this start. An order for another start is not ours."""
         self._slots = slots
         self._specs = Specs(loaded.specs)
-        self._seen = {row.execution_id: Seen.from_row(row) for row in loaded.seen}
+        self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}
         self.obeyed = Obeyed(loaded.mark)
         """The leadership whose orders count."""
         self._clock = clock
@@ -171,7 +171,8 @@ class Runner:
                 return Ack(execution_id=order.execution_id, state="need_spec")
             self._specs.keep(order.digest, given[order.digest], turn)
         self._remember(
-            Seen(order.execution_id, "accepted", self._incarnation, order.start_by_cluster_us, order=order), turn
+            LocalExecution(order.execution_id, "accepted", self._incarnation, order.start_by_cluster_us, order=order),
+            turn,
         )
         self._queue.add(order.due_cluster_us, order.execution_id)
         return Ack(execution_id=order.execution_id, state="accepted")
@@ -189,12 +190,13 @@ class Runner:
     def _decline(self, order: Order, turn: Turn) -> Ack:
         """Refuse an order that comes too late. Every later copy gets the same answer."""
         self._remember(
-            Seen(order.execution_id, "late", self._incarnation, order.start_by_cluster_us, acknowledged=True), turn
+            LocalExecution(order.execution_id, "late", self._incarnation, order.start_by_cluster_us, acknowledged=True),
+            turn,
         )
         heapq.heappush(self._forgettable, (order.start_by_cluster_us, order.execution_id))
         return Ack(execution_id=order.execution_id, state="late")
 
-    def _remember(self, seen: Seen, turn: Turn) -> None:
+    def _remember(self, seen: LocalExecution, turn: Turn) -> None:
         known = self._seen.get(seen.execution_id)
         old = known.state if known else None
         assert (old, seen.state) in SEEN_CHANGES, f"{seen.execution_id}: {old} becomes {seen.state}"
@@ -220,7 +222,7 @@ class Runner:
             started += 1
         self.more = len(self._queue) > 0 and self._busy < self._slots
 
-    def _start(self, seen: Seen, order: Order, turn: Turn) -> None:
+    def _start(self, seen: LocalExecution, order: Order, turn: Turn) -> None:
         seen.become("starting")
         self._busy += 1
         turn.write(seen.row())
@@ -304,7 +306,7 @@ class Runner:
         self._busy -= 1
         self._finish(seen, item, turn)
 
-    def _finish(self, seen: Seen, item: ResultItem, turn: Turn) -> None:
+    def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
         """Put an outcome into the durable outbox. It is sent at the end of the turn, together with the other
         outcomes."""
         seen.become("ended")
@@ -371,7 +373,9 @@ class Runner:
         seen = self._seen.get(execution_id)
         if seen is None or seen.state in ("accepted", "stopped", "late"):
             if seen is None or seen.state == "accepted":
-                stopped = Seen(execution_id, "stopped", self._incarnation, start_by_cluster_us, acknowledged=True)
+                stopped = LocalExecution(
+                    execution_id, "stopped", self._incarnation, start_by_cluster_us, acknowledged=True
+                )
                 self._remember(stopped, turn)
                 heapq.heappush(self._forgettable, (start_by_cluster_us, execution_id))
             return "not_started"
@@ -381,7 +385,7 @@ class Runner:
             self._terminate(seen, "killed", turn)
         return "running"
 
-    def _terminate(self, seen: Seen, ending_as: Literal["timeout", "killed"], turn: Turn) -> None:
+    def _terminate(self, seen: LocalExecution, ending_as: Literal["timeout", "killed"], turn: Turn) -> None:
         seen.ending_as = ending_as
         if seen.state == "starting":
             return  # nobody is there to hear it yet

@@ -6,7 +6,7 @@ import heapq
 from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 
-from meshcron.core.runner.execution import Seen
+from meshcron.core.runner.execution import LocalExecution
 from meshcron.messages import AGENT_WAS_AWAY, Order
 
 GIVEN_UP_PER_TURN = 200
@@ -16,7 +16,7 @@ GIVEN_UP_PER_TURN = 200
 class SlotQueue:
     """The executions of this agent that wait. All times are in cluster time."""
 
-    def __init__(self, seen: Mapping[str, Seen], incarnation: int) -> None:
+    def __init__(self, seen: Mapping[str, LocalExecution], incarnation: int) -> None:
         """`seen`: what this agent knows of each execution. `incarnation`: the number of this start."""
         self._seen = seen
         self._incarnation = incarnation
@@ -57,7 +57,7 @@ class SlotQueue:
         self._waiting[execution_id] = cluster_us
         heapq.heappush(self._given_up, (until, execution_id))
 
-    def give_up(self, cluster_us: int) -> Iterator[tuple[Seen, str]]:
+    def give_up(self, cluster_us: int) -> Iterator[tuple[LocalExecution, str]]:
         """The executions that have waited for too long, and why, whether or not a slot is free by now."""
         for _ in range(GIVEN_UP_PER_TURN):
             if not self.is_late(cluster_us):
@@ -74,7 +74,7 @@ class SlotQueue:
         """Whether `give_up` has more to do."""
         return bool(self._given_up) and self._given_up[0][0] <= cluster_us
 
-    def take(self) -> tuple[Seen, Order] | None:
+    def take(self) -> tuple[LocalExecution, Order] | None:
         """The next execution to start; None = no other one waits for a slot."""
         while self._waiting:
             seen = self._seen.get(self._waiting.popitem(last=False)[0])

@@ -27,7 +27,7 @@ _DASHES = str.maketrans("\u2013\u2014\u2212", "---")
 
 
 @dataclass(frozen=True, slots=True)
-class Window:
+class BlackoutWindow:
     """A window on each of its days. One that ends at an earlier time than it begins lasts into the next day."""
 
     weekdays: frozenset[int]
@@ -63,7 +63,7 @@ def blackout_end(texts: tuple[str, ...], timezone: str, wall_us: int) -> tuple[s
 
 
 @lru_cache(maxsize=4096)
-def read_window(text: str) -> Window:
+def read_window(text: str) -> BlackoutWindow:
     """Read a window: days, times, or both. Raises InvalidRequest for the field `blackout`."""
     words = _JOINTS.sub(r"\1", text.translate(_DASHES).strip())
     times = _TIMES.fullmatch(words)
@@ -75,8 +75,8 @@ def read_window(text: str) -> Window:
         first, last = _day(dates[1], text), _day(dates[2] or dates[1], text)
         if last < first:
             raise _wrong(text, "ends before it begins")
-        return Window(frozenset(range(7)), first, last, begin, end)
-    return Window(_weekdays(days, text), 0, 1 << 62, begin, end)
+        return BlackoutWindow(frozenset(range(7)), first, last, begin, end)
+    return BlackoutWindow(_weekdays(days, text), 0, 1 << 62, begin, end)
 
 
 def _weekdays(words: str, text: str) -> frozenset[int]:

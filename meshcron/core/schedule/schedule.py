@@ -258,7 +258,7 @@ def explain(schedule: Schedule, after_us: int, count: int = 5) -> Explanation:
     )
 
 
-class Calendar:
+class CronMatcher:
     """Finds the times that match an expression, on a wall clock that is never put forward or back.
 
     A search changes a croniter object, and these are shared. So each search copies them, which takes 4 us. `fits` tells
@@ -310,11 +310,11 @@ def _next(timezone: str, expression: str, instant: int, *, fixed: bool, both_day
 
 
 @lru_cache(maxsize=_CALENDARS_MAX)
-def _calendar(expression: str, both_days: bool) -> Calendar:
+def _calendar(expression: str, both_days: bool) -> CronMatcher:
     fields = read_fields(expression)
     patterns = fields.wider_patterns() if both_days else fields.patterns()
     searches = (croniter(pattern, 0.0, max_years_between_matches=_YEARS_BETWEEN_MATCHES_MAX) for pattern in patterns)
-    return Calendar(tuple(searches), fields.has_day if both_days else None)
+    return CronMatcher(tuple(searches), fields.has_day if both_days else None)
 
 
 def _cut_prefix(text: str, timezone: str) -> tuple[CronToken, str]:

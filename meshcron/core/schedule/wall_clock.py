@@ -130,7 +130,7 @@ END_S: Final = 250_246_627_200
 _GAPS_IN_A_ROW_MAX: Final = 16
 
 
-class Calendar(Protocol):
+class ReadingFinder(Protocol):
     def next(self, reading: int) -> int | None:
         """The first matching reading after this one; None = nothing ever matches."""
 
@@ -138,14 +138,14 @@ class Calendar(Protocol):
         """The last matching reading before this one; None = nothing ever matches."""
 
 
-def next_slot(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+def next_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
     """The first tick of a fixed-time job after the instant. One search from what the clock shows is enough, as later
     slots never come at earlier instants. When the clock shows an hour again, all slots of that hour are over."""
     slot = calendar.next(_shown_so_far(clock, instant))
     return None if slot is None else clock.near(slot).first(slot)
 
 
-def latest_slot(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+def latest_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
     """The last tick of a fixed-time job at or before the instant."""
     slot = calendar.previous(_shown_so_far(clock, instant) + 1)
     return None if slot is None else clock.near(slot).first(slot)
@@ -159,7 +159,7 @@ def _shown_so_far(clock: WallClock, instant: int) -> int:
     return around.at + around.before - 1 if again else reading
 
 
-def next_match(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+def next_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
     """The first tick after the instant, for a job that follows real time. This is the next match, unless the clock
     skips it, or is put back before it and shows an earlier match again."""
     reading = clock.reading(instant)
@@ -178,7 +178,7 @@ def next_match(clock: WallClock, calendar: Calendar, instant: int) -> int | None
     return None
 
 
-def latest_match(clock: WallClock, calendar: Calendar, instant: int) -> int | None:
+def latest_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
     """The last tick at or before the instant, for a job that follows real time: the mirror image of `next_match`."""
     reading = clock.reading(instant)
     around = clock.near(reading)

@@ -15,7 +15,7 @@ import ujson
 
 from meshcron.core.agent import Agent
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
-from meshcron.forwarder_interface import USER_HEADER, VIA_HEADER, Told
+from meshcron.forwarder_interface import USER_HEADER, VIA_HEADER, ForwardedAnswer
 from meshcron.messages import Call
 from meshcron.model import Execution
 from meshcron.protocol import JOB_FIELDS, PROTOCOL
@@ -56,7 +56,7 @@ HOP_HEADERS = frozenset({"date", "server", "content-length", "connection", "tran
 ReadOutput = Callable[[str, int, int], OutputChunk]
 """(execution id, offset, most bytes) -> a piece of output that lies on this machine."""
 
-OwnApi = Callable[[str, str, Mapping[str, str], bytes], Awaitable[Told | None]]
+OwnApi = Callable[[str, str, Mapping[str, str], bytes], Awaitable[ForwardedAnswer | None]]
 """(method, uri, headers, body) -> what this agent's API answers to that request; None = it breaks off, or is more
 than fits into a call."""
 
@@ -101,7 +101,7 @@ class MeshForwarder:
             raise NoLeader("no leader at the moment; try again")
         return leader
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> Told | None:
+    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
         """Have the leader answer, a new one where it changes meanwhile and that is safe; this agent has applied the
         write when it returns. None: this agent leads by now, and may answer itself. Raises NoLeader, OutcomeUnknown,
         TooLarge."""
@@ -147,11 +147,11 @@ class MeshForwarder:
             why = f"{name} leads, and its version of meshcron does not know this field"
             raise Conflict(lost[0], why, f"upgrade {name} and start it again; nothing was changed")
 
-    async def _told(self, method: str, answer: Answered) -> Told:
+    async def _told(self, method: str, answer: Answered) -> ForwardedAnswer:
         shown = not self._agent.holds_log or await self._is_shown(answer.applied_index)
         if not shown and method not in READS:
             raise OutcomeUnknown(f"written, and not to be seen at this agent within {SHOWN_SECONDS:g} s")
-        return Told(answer.status, answer.headers, answer.body)
+        return ForwardedAnswer(answer.status, answer.headers, answer.body)
 
     def _new_leader(self, method: str) -> str:
         """As `where`, for what an earlier leader was asked, too: it may have done it."""

@@ -38,7 +38,7 @@ from meshcron.net.gate import Gate
 from meshcron.net.keys import ClusterKey, CurvePair
 from meshcron.net.link import Peer
 from meshcron.net.transport import Transport
-from meshcron.runtime.peers.names import Names
+from meshcron.runtime.peers.host_names import Names
 from meshcron.runtime.peers.own_addresses import OwnAddresses
 from meshcron.runtime.peers.rpc import RemoteCalls, Serve
 from meshcron.runtime.peers.snapshots import Snapshots

@@ -43,7 +43,7 @@ OUTPUT = "OUTPUT"
 """The method of a call that reads an execution's output: `path` is its id, the headers are offset and most."""
 
 TRIAL = "TRIAL"
-"""The method of a call that has an agent send a test notification (trials.py)."""
+"""The method of a call that has an agent send a test notification (receiver_tests.py)."""
 
 DIRECT_SECONDS: Mapping[str, float] = MappingProxyType({OUTPUT: CALL_SECONDS, TRIAL: 25.0})
 """Calls for one certain agent, whoever leads, and how long each is waited for."""
@@ -68,7 +68,7 @@ class Unanswered(Struct, frozen=True):
     moved: bool = False
 
 
-class Waiting(Struct):
+class PendingCall(Struct):
     """A call on its way."""
 
     to: str
@@ -116,7 +116,7 @@ class RemoteCalls:
         self._tasks = tasks
         self._incarnation = incarnation
         self._numbers = count(1)
-        self._waiting: dict[str, Waiting] = {}
+        self._waiting: dict[str, PendingCall] = {}
         self._incarnations: dict[str, int] = {}
         self._leader = ""
         self._taken = Taken()
@@ -166,7 +166,7 @@ class RemoteCalls:
 
     async def _answer_or_why(self, call: Call, to: str) -> Answered | Unanswered:
         seconds = DIRECT_SECONDS.get(call.method, CALL_SECONDS)
-        waiting = Waiting(to, call.method not in DIRECT_SECONDS, asyncio.get_running_loop().create_future())
+        waiting = PendingCall(to, call.method not in DIRECT_SECONDS, asyncio.get_running_loop().create_future())
         self._waiting[call.call_id] = waiting
         try:
             async with asyncio.timeout(seconds):
@@ -176,7 +176,7 @@ class RemoteCalls:
         finally:
             del self._waiting[call.call_id]
 
-    async def _answer_to(self, call: Call, waiting: Waiting) -> Answered | Unanswered:
+    async def _answer_to(self, call: Call, waiting: PendingCall) -> Answered | Unanswered:
         pause = REPEAT_SECONDS
         self._send(waiting.to, call)
         while call.incarnation or call.method in READS:

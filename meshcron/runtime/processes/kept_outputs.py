@@ -26,7 +26,7 @@ class _Left:
     """What its output takes of the disk, about."""
 
 
-class Outputs:
+class KeptOutputs:
     """The outputs of executions that are over. Something may still write them (`sleep 9 &`): then they stay bounded."""
 
     def __init__(self, folders: Folders, bytes_max: int) -> None:

@@ -19,7 +19,7 @@ from meshcron.model import Launch
 from meshcron.runtime.processes.agent_limits import go_before_jobs
 from meshcron.runtime.processes.disk import DataDisk
 from meshcron.runtime.processes.folder import Folders, Remains
-from meshcron.runtime.processes.kept_outputs import Outputs
+from meshcron.runtime.processes.kept_outputs import KeptOutputs
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.memory import Excess, Limited, MemoryWatch
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
@@ -91,7 +91,7 @@ class Processes:
         self._policy = policy
         self._open_files = open_files
         self._output_bytes_max = max(output_bytes_max, OUTPUT_BYTES_MIN)
-        self._outputs = Outputs(self._folders, self._output_bytes_max)
+        self._outputs = KeptOutputs(self._folders, self._output_bytes_max)
         self._wall_clock_us = wall_clock_us
         self._starts = Starts(self._folders, self._open_output, self._started, emit, wall_clock_us)
         self._running: dict[str, Process] = {}

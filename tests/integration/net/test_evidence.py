@@ -18,8 +18,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from meshcron.net import evidence as module
-from meshcron.net.evidence import BETWEEN_SECONDS, Evidence, Probe
+from meshcron.net import crash_evidence as module
+from meshcron.net.crash_evidence import BETWEEN_SECONDS, Evidence, Probe
 from tests.integration.net.net_stage import HOST, Station, stations, until
 
 ROOT = Path(__file__).parents[3]
@@ -139,9 +139,9 @@ async def test_two_refusals_in_a_row_are_needed(monkeypatch: pytest.MonkeyPatch)
     """A port that is there again every other time belongs to a live process; after some tries nobody looks any more."""
     gone: list[int] = []
     script = Scripted(monkeypatch, lambda number: number % 2 == 1)
-    evidence = Evidence(HOST, 1, lambda: gone.append(script.looks))
-    evidence.connection(False)
-    await until(lambda: evidence._tries == 0 and evidence._timer is None)
+    crash_evidence = Evidence(HOST, 1, lambda: gone.append(script.looks))
+    crash_evidence.connection(False)
+    await until(lambda: crash_evidence._tries == 0 and crash_evidence._timer is None)
     assert gone == []
     assert script.looks >= module.TRIES
 
@@ -151,12 +151,12 @@ async def test_words_heard_in_between_void_it(monkeypatch: pytest.MonkeyPatch) -
     gone: list[int] = []
 
     def look(number: int) -> bool:
-        evidence.silent = number > 6
+        crash_evidence.silent = number > 6
         return True
 
     script = Scripted(monkeypatch, look)
-    evidence = Evidence(HOST, 1, lambda: gone.append(script.looks))
-    evidence.connection(False)
+    crash_evidence = Evidence(HOST, 1, lambda: gone.append(script.looks))
+    crash_evidence.connection(False)
     await until(lambda: gone)
     assert gone == [7]
 
@@ -166,29 +166,29 @@ async def test_a_connection_that_is_back_ends_the_search(monkeypatch: pytest.Mon
     gone: list[int] = []
 
     def look(_number: int) -> bool:
-        asyncio.get_running_loop().call_soon(evidence.connection, True)
+        asyncio.get_running_loop().call_soon(crash_evidence.connection, True)
         return True
 
     script = Scripted(monkeypatch, look)
-    evidence = Evidence(HOST, 1, lambda: gone.append(script.looks))
-    evidence.connection(False)
-    await until(lambda: script.looks and evidence._timer is None)
-    assert (gone, script.looks, evidence._probe) == ([], 1, None)
+    crash_evidence = Evidence(HOST, 1, lambda: gone.append(script.looks))
+    crash_evidence.connection(False)
+    await until(lambda: script.looks and crash_evidence._timer is None)
+    assert (gone, script.looks, crash_evidence._probe) == ([], 1, None)
 
 
 async def test_it_is_said_once_for_a_lost_connection_and_not_in_haste(port: int) -> None:
     """A second loss right after is looked into only TRY_SECONDS after the first."""
     gone: list[float] = []
     loop = asyncio.get_running_loop()
-    evidence = Evidence(HOST, port, lambda: gone.append(loop.time()))
-    evidence.connection(False)
-    evidence.connection(False)
+    crash_evidence = Evidence(HOST, port, lambda: gone.append(loop.time()))
+    crash_evidence.connection(False)
+    crash_evidence.connection(False)
     await until(lambda: len(gone) == 1)
-    evidence.connection(True)
-    evidence.connection(False)
+    crash_evidence.connection(True)
+    crash_evidence.connection(False)
     await until(lambda: len(gone) == 2)
     assert gone[1] - gone[0] >= module.TRY_SECONDS - BETWEEN_SECONDS
-    evidence.close()
+    crash_evidence.close()
 
 
 @pytest.mark.parametrize("host", ["localhost", "no.such.host.invalid", "", "::1", "256.1.1.1", "h\0st"])

@@ -20,7 +20,7 @@ from meshcron.messages import GateMessage, Hello, MemberInfo, Profile, Refused, 
 from meshcron.net import gate as module
 from meshcron.net.address import endpoint
 from meshcron.net.codec import Header, encode
-from meshcron.net.curve import LAN, Patience, harden
+from meshcron.net.curve import LAN, SocketTimeouts, harden
 from meshcron.net.gate import Gate
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair, new_curve_pair
 from meshcron.runtime.processes.agent_limits import raise_limit
@@ -52,7 +52,7 @@ async def gate(
     key: ClusterKey | None = KEY,
     pair: CurvePair | None = None,
     gate_key: bytes = b"",
-    patience: Patience = LAN,
+    patience: SocketTimeouts = LAN,
 ) -> AsyncIterator[Gate]:
     pair = pair or new_curve_pair()
     made = Gate(key=key, pair=pair, bind=HOST, port=0, knocked=knocked, gate_key=gate_key, patience=patience)
@@ -96,7 +96,7 @@ async def test_a_large_cluster_fits() -> None:
 
 async def test_another_key_is_told_apart_from_nobody() -> None:
     """A gate that does not know our key, or is no gate, is counted; a host that is not there is not. All say None."""
-    async with gate() as server, gate(key=OTHER_KEY, patience=Patience(handshake_ms=1000)) as client:
+    async with gate() as server, gate(key=OTHER_KEY, patience=SocketTimeouts(handshake_ms=1000)) as client:
         began = time.monotonic()
         assert await client.knock(HOST, server.port, hello()) is None
         assert time.monotonic() - began < 1.0
@@ -115,7 +115,7 @@ async def test_another_key_is_told_apart_from_nobody() -> None:
 
 async def test_no_answer_is_none_within_its_time() -> None:
     """A gate that has nothing to say says nothing."""
-    async with gate(lambda _hello: None) as server, gate(patience=Patience(handshake_ms=100)) as client:
+    async with gate(lambda _hello: None) as server, gate(patience=SocketTimeouts(handshake_ms=100)) as client:
         assert await client.knock(HOST, server.port, hello()) is None
         assert client.counters == module.GateCounters()
 

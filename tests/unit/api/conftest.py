@@ -67,7 +67,7 @@ def settings() -> ApiSettings:
 
 
 Serve = Callable[..., int]
-"""(settings, elsewhere=None) -> port."""
+"""(settings, forwarder=None) -> port."""
 
 
 @pytest.fixture
@@ -75,13 +75,13 @@ def start(loop: asyncio.AbstractEventLoop, cluster: FakeCluster) -> Iterator[Ser
     """Starts servers with given settings; answers their ports."""
     servers: list[ApiServer] = []
 
-    async def listen(settings: ApiSettings, elsewhere: Forwarder | None = None) -> int:
+    async def listen(settings: ApiSettings, forwarder: Forwarder | None = None) -> int:
         app = make_app(
             cluster.service(),
             settings,
             wall_clock_us=lambda: cluster.wall_us,
             monotonic=lambda: cluster.monotonic_seconds,
-            elsewhere=elsewhere,
+            forwarder=forwarder,
             try_receiver=cluster.try_receiver,
         )
         servers.append(serve(app, "127.0.0.1", 0))

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from meshcron.api import crontab
 from meshcron.api.crontab import FIELDS, clock_change_differs, ignored_because, read
-from meshcron.cli.move_in import TAKEN_OVER
+from meshcron.cli.import_jobs import TAKEN_OVER
 from meshcron.core.schedule.schedule import parse
 from tests.debian_cron import SCHEDULES, STARTS, cron_ticks, our_ticks
 from tests.unit.api.api_client import Client

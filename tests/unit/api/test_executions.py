@@ -12,7 +12,7 @@ from meshcron.api.executions import OUTPUT_SHOWN_MAX
 from meshcron.api.handler import LIST_SLICE
 from meshcron.commands import StopRun
 from meshcron.errors import NoLeader, UnknownExecution
-from meshcron.forwarder_interface import Told
+from meshcron.forwarder_interface import ForwardedAnswer
 from meshcron.model import SECOND_US, Execution, Status
 from meshcron.runtime.peers.forwarding import OUTPUT_BYTES_MAX
 from meshcron.service_sources import OutputChunk
@@ -154,7 +154,7 @@ class AnotherAgent:
     def where(self) -> str:
         return "node-2"
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> Told | None:
+    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
         raise AssertionError("nothing is passed on")
 
     def ran_here(self, execution: Execution) -> bool:

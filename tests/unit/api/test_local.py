@@ -15,7 +15,7 @@ from meshcron.api.router import Route
 from meshcron.api.server import ApiServer, serve
 from meshcron.api.settings import ApiSettings
 from meshcron.errors import NoLeader
-from meshcron.forwarder_interface import VIA_HEADER, Told
+from meshcron.forwarder_interface import VIA_HEADER, ForwardedAnswer
 from meshcron.model import Status
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
@@ -53,8 +53,8 @@ class Both:
 
     def inside(
         self, method: str, uri: str, headers: Mapping[str, str] = ADMIN, body: bytes = b"", most: int = MOST
-    ) -> Told | None:
-        told: Told | None = self.run(ask_inside(self.api, method, uri, headers, body, most=most))
+    ) -> ForwardedAnswer | None:
+        told: ForwardedAnswer | None = self.run(ask_inside(self.api, method, uri, headers, body, most=most))
         return told
 
 
@@ -204,7 +204,7 @@ def test_an_answer_that_breaks_off_is_none(both: Both, cluster: FakeCluster) -> 
     running = cluster.add_execution("there", Status.RUNNING)
     cluster.outputs[running.id] = b"begun"
 
-    async def broken() -> Told | None:
+    async def broken() -> ForwardedAnswer | None:
         asked = asyncio.ensure_future(ask_inside(both.api, "GET", f"{OUTPUT}?follow=true", ADMIN, b"", most=MOST))
         await looked(cluster, 1)
         cluster.unread = NoLeader("the agent that ran it cannot show its output at the moment; try again")

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.api.query import Page, Query
+from meshcron.api.query import Paging, Query
 from meshcron.errors import InvalidRequest
 
 
@@ -27,10 +27,10 @@ def test_members() -> None:
 
 def test_page() -> None:
     """The whole list in its own order unless asked otherwise."""
-    assert Query({}).page() == Page(start=0, end=None, sort="", descending=False)
+    assert Query({}).page() == Paging(start=0, end=None, sort="", descending=False)
     assert Query({}).page(descending=True).descending
     page = Query({"_start": [b"5"], "_end": [b"15"], "_sort": [b"name"], "_order": [b"desc"]}).page()
-    assert page == Page(start=5, end=15, sort="name", descending=True)
+    assert page == Paging(start=5, end=15, sort="name", descending=True)
     assert page.length == 10
 
 

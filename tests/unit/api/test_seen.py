@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.api.marks import SEEN
+from meshcron.api.job_metadata import SEEN
 from meshcron.model import Status
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster

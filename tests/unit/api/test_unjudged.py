@@ -11,7 +11,7 @@ import pytest
 
 from meshcron.api.app import make_app
 from meshcron.api.server import serve
-from meshcron.forwarder_interface import VIA_HEADER, Told
+from meshcron.forwarder_interface import VIA_HEADER, ForwardedAnswer
 from meshcron.model import Execution
 from meshcron.service_sources import OutputChunk
 from tests.unit.api.api_client import Client
@@ -38,12 +38,12 @@ class Leader:
     def where(self) -> str:
         return "" if self.leads_here else "node-2"
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> Told | None:
+    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
         known = headers.get("Authorization") == f"Bearer {SECRETS['local']}"
         self.asked.append((to, method, uri))
         if self.gives_way:
             return None
-        return Told(200 if known else 401, {}, b"{}")
+        return ForwardedAnswer(200 if known else 401, {}, b"{}")
 
     def ran_here(self, execution: Execution) -> bool:
         return True
@@ -72,7 +72,7 @@ def port(loop: asyncio.AbstractEventLoop, cluster: FakeCluster, leader: Leader) 
             msgspec.structs.replace(SETTINGS, passing_secret="ours"),
             wall_clock_us=lambda: cluster.wall_us,
             monotonic=lambda: cluster.monotonic_seconds,
-            elsewhere=leader,
+            forwarder=leader,
         )
         return serve(app, "127.0.0.1", 0)
 

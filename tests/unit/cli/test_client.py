@@ -15,8 +15,8 @@ from meshcron.api.app import ROUTES
 from meshcron.api.router import Router
 from meshcron.cli import client as module
 from meshcron.cli.client import Client, url_path
-from meshcron.cli.failures import Failure, Refusal
-from meshcron.cli.local import Endpoint
+from meshcron.cli.failures import ApiFailure, Failure
+from meshcron.cli.local import ApiAccess
 
 
 @pytest.fixture(autouse=True)
@@ -26,7 +26,7 @@ def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 def client(agent: Any) -> Client:
-    return Client(Endpoint(agent.url, agent.token))
+    return Client(ApiAccess(agent.url, agent.token))
 
 
 def reply(status: int, value: Any) -> Any:
@@ -107,7 +107,7 @@ def chunked(*chunks: bytes, ended: bool = True) -> bytes:
 def test_exit_code_of_each_refusal(agent: Any, client: Client, status: int, code: str, exit_code: int) -> None:
     """The table of docs/CLI.md, one row each."""
     agent.will_answer("GET", "/v1/jobs", refused(status, code))
-    with pytest.raises(Refusal) as raised:
+    with pytest.raises(ApiFailure) as raised:
         client.get(url_path("jobs"))
     assert (raised.value.exit_code, raised.value.status, raised.value.code) == (exit_code, status, code)
 
@@ -116,14 +116,14 @@ def test_a_refusal_is_one_line_with_its_hint(agent: Any, client: Client) -> None
     """Field, message, hint; a message that tries to draw on the terminal is tamed."""
     error = refused(400, "invalid_request", "tags.role: bad\n\x1b[31mvalue", field="tags.role", hint="web:2")
     agent.will_answer("POST", "/v1/jobs", error)
-    with pytest.raises(Refusal) as raised:
+    with pytest.raises(ApiFailure) as raised:
         client.call("POST", url_path("jobs"), body={})
     assert str(raised.value) == "tags.role: bad  [31mvalue; web:2"
 
 
 def test_an_agent_that_wants_a_token(agent: Any) -> None:
     """401 is code 5: what to give, and why nothing was found."""
-    endpoint = Endpoint(agent.url, "", "there is no /x/local.token")
+    endpoint = ApiAccess(agent.url, "", "there is no /x/local.token")
     with pytest.raises(Failure) as raised:
         Client(endpoint).get(url_path("jobs"))
     assert raised.value.exit_code == 5
@@ -148,11 +148,11 @@ def test_no_leader_for_good_is_code_4(agent: Any, client: Client, monkeypatch: p
     """Patience ends; the impatient do not wait at all."""
     monkeypatch.setattr(module, "PATIENCE_SECONDS", 0.0)
     agent.will_answer("GET", "/v1/jobs", *[refused(503, "no_leader", "no leader at the moment; try again")] * 2)
-    with pytest.raises(Refusal) as raised:
+    with pytest.raises(ApiFailure) as raised:
         client.get(url_path("jobs"))
     assert str(raised.value) == 'no leader at the moment; try again; "meshcron status" says why'
     assert raised.value.exit_code == 4
-    with pytest.raises(Refusal):
+    with pytest.raises(ApiFailure):
         client.get(url_path("jobs"), patient=False)
 
 
@@ -168,7 +168,7 @@ def test_something_else_on_the_port(script: Any, answer: bytes) -> None:
     """Another web server answers: said so, code 4, and its redirects are not followed with our token."""
     server = script(answer)
     with pytest.raises(Failure, match="is not a meshcron agent") as raised:
-        Client(Endpoint(server.url, "t")).get(url_path("jobs"))
+        Client(ApiAccess(server.url, "t")).get(url_path("jobs"))
     assert raised.value.exit_code == 4
 
 
@@ -180,7 +180,7 @@ def test_an_answer_that_breaks_off(script: Any, answer: bytes) -> None:
     """No HTTP, or half of it: code 4, never a traceback."""
     server = script(answer)
     with pytest.raises(Failure, match="no agent answers at") as raised:
-        Client(Endpoint(server.url, "t")).get(url_path("jobs"))
+        Client(ApiAccess(server.url, "t")).get(url_path("jobs"))
     assert raised.value.exit_code == 4
 
 
@@ -188,14 +188,14 @@ def test_https_to_the_http_port(agent: Any) -> None:
     """Somebody types https:// out of habit. An agent runs there, so "start one" would be the wrong advice."""
     secured = agent.url.replace("http", "https")
     with pytest.raises(Failure) as raised:
-        Client(Endpoint(secured, "t")).get(url_path("jobs"))
+        Client(ApiAccess(secured, "t")).get(url_path("jobs"))
     assert str(raised.value) == f"{secured} does not speak https. Try: --url {agent.url}"
 
 
 def test_a_host_that_is_none() -> None:
     """A name nobody knows: the resolver's reason is passed on."""
     with pytest.raises(Failure, match=r"no agent answers at http://does-not-exist\.invalid") as raised:
-        Client(Endpoint("http://does-not-exist.invalid", "")).get(url_path("jobs"))
+        Client(ApiAccess("http://does-not-exist.invalid", "")).get(url_path("jobs"))
     assert raised.value.exit_code == 4
 
 
@@ -206,7 +206,7 @@ def test_following_goes_on_where_it_broke(script: Any) -> None:
         b"",
         chunked(b"o\n"),
     )
-    got = b"".join(Client(Endpoint(server.url, "t")).output("a b", "7-x", follow=True))
+    got = b"".join(Client(ApiAccess(server.url, "t")).output("a b", "7-x", follow=True))
     assert got == b"one\ntwo\n"
     assert [line.split(b" ")[1] for line in server.asked] == [
         b"/v1/executions/a%20b/7-x/output?offset=0&follow=true",
@@ -221,8 +221,8 @@ def test_following_goes_on_at_the_agents_new_port(script: Any) -> None:
     body = b'{"error": {"code": "no_leader", "message": "no"}}'
     head = b"HTTP/1.1 503 Service Unavailable\r\nContent-Length: %d\r\n\r\n"
     new = script(head % len(body) + body, chunked(b"two\n"))
-    found = iter([None, Endpoint(new.url, "t")])
-    client = Client(Endpoint(old.url, "t"), lambda before: next(found, before))
+    found = iter([None, ApiAccess(new.url, "t")])
+    client = Client(ApiAccess(old.url, "t"), lambda before: next(found, before))
     assert b"".join(client.output("a", "7-x", follow=True)) == b"one\ntwo\n"
     assert len(old.asked) == 1
 
@@ -239,14 +239,14 @@ def test_following_by_pieces(script: Any) -> None:
     server = script(
         piece(b"one\n", "false", 4), piece(b"", "false", 4), piece(b"[gap]", "false", 99), piece(b"z", "true", 100)
     )
-    assert b"".join(Client(Endpoint(server.url, "t")).output("a", "7-x", follow=True)) == b"one\n[gap]z"
+    assert b"".join(Client(ApiAccess(server.url, "t")).output("a", "7-x", follow=True)) == b"one\n[gap]z"
     assert [line.split(b"offset=")[1].split(b"&")[0] for line in server.asked] == [b"0", b"4", b"4", b"99"]
 
 
 def test_what_there_is_by_pieces(script: Any) -> None:
     """Until one is empty or the last, or from an older agent all at once; each with where the next begins."""
     server = script(piece(b"one\n", "false", 4), piece(b"[gap]", "false", 99), piece(b"", "false", 99), chunked(b"two"))
-    client = Client(Endpoint(server.url, "t"))
+    client = Client(ApiAccess(server.url, "t"))
     assert list(client.pieces("a", "7-x")) == [(b"one\n", 4), (b"[gap]", 99), (b"", 99)]
     assert list(client.pieces("a", "7-x", 99)) == [(b"two", 102)]
     assert [line.split(b" ")[1].partition(b"?")[2] for line in server.asked] == [
@@ -261,7 +261,7 @@ def test_an_output_that_is_not_followed_fails_at_once(script: Any) -> None:
     """Half an output is not passed off as the whole."""
     server = script(chunked(b"one\n", ended=False))
     with pytest.raises(Failure, match="no agent answers"):
-        list(Client(Endpoint(server.url, "t")).output("a", "7-x"))
+        list(Client(ApiAccess(server.url, "t")).output("a", "7-x"))
 
 
 def test_a_quiet_job_is_followed_on(script: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -270,7 +270,7 @@ def test_a_quiet_job_is_followed_on(script: Any, monkeypatch: pytest.MonkeyPatch
     quiet = chunked(b"one\n", ended=False), chunked(ended=False), chunked(ended=False)
     server = script(*quiet, chunked(b"two\n"), hold=True)
     monkeypatch.setattr(module, "PATIENCE_SECONDS", 0.0)
-    assert b"".join(Client(Endpoint(server.url, "t")).output("a", "7-x", follow=True)) == b"one\ntwo\n"
+    assert b"".join(Client(ApiAccess(server.url, "t")).output("a", "7-x", follow=True)) == b"one\ntwo\n"
 
 
 def test_paths_keep_their_parts() -> None:
@@ -295,7 +295,7 @@ def test_https_to_a_port_of_plain_http(monkeypatch: pytest.MonkeyPatch) -> None:
     with socket.create_server(("127.0.0.1", 0)) as plain:
         where = f"127.0.0.1:{plain.getsockname()[1]}"
         with pytest.raises(Failure) as failure:
-            Client(Endpoint(f"https://{where}", "")).get("/v1/")
+            Client(ApiAccess(f"https://{where}", "")).get("/v1/")
     assert str(failure.value) == (
         f"what listens at {where} does not answer in TLS within 0.2 s; "
         f"where it is an agent without tls_cert, say --url http://{where}"

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.cli.failures import Failure
-from meshcron.cli.local import URL_DEFAULT, Endpoint, Given, find, find_again
+from meshcron.cli.local import URL_DEFAULT, ApiAccess, Given, find, find_again
 
 
 def given(folder: Path, url: str | None = None, token_file: Path | None = None, **environment: str) -> Given:
@@ -66,7 +66,7 @@ def test_a_named_directory_without_an_agent_is_refused(tmp_path: Path, by_flag: 
 
 def test_a_restarted_agent_is_found_again(tmp_path: Path) -> None:
     """Where it is by now; it is nowhere while its record is gone, or is that of a dead process, which gets no token."""
-    before = Endpoint("http://127.0.0.1:1234", "local-secret")
+    before = ApiAccess("http://127.0.0.1:1234", "local-secret")
     (tmp_path / "local.token").write_text("local-secret\n", encoding="utf-8")
     assert find_again(given(tmp_path), before) is None
     with subprocess.Popen(["true"]) as dead:
@@ -74,8 +74,8 @@ def test_a_restarted_agent_is_found_again(tmp_path: Path) -> None:
     an_agent(tmp_path, pid=dead.pid)
     assert find_again(given(tmp_path), before) is None
     an_agent(tmp_path, "http://127.0.0.1:4321")
-    assert find_again(given(tmp_path), before) == Endpoint("http://127.0.0.1:4321", "local-secret")
-    assert find_again(given(tmp_path, "http://127.0.0.1:1"), Endpoint("http://127.0.0.1:1", "")) is not None
+    assert find_again(given(tmp_path), before) == ApiAccess("http://127.0.0.1:4321", "local-secret")
+    assert find_again(given(tmp_path, "http://127.0.0.1:1"), ApiAccess("http://127.0.0.1:1", "")) is not None
 
 
 @pytest.mark.parametrize("content", ["", "{", "[]", "null", '{"pid": 1}', '{"url": null}', '{"url": "ftp://x"}'])

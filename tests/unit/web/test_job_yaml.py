@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.api.forms import job_form
-from meshcron.api.marks import SOURCE
+from meshcron.api.job_metadata import SOURCE
 from meshcron.web import job_yaml
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.test_job_sets import EVERY_FIELD

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from meshcron.core.catalog.notice_queues import QUEUES_MAX, WAITING_IN_ALL_MAX, WAITING_MAX, NoticeQueues, Waiting
+from meshcron.core.catalog.notice_queues import QUEUES_MAX, WAITING_IN_ALL_MAX, WAITING_MAX, NoticeQueues, QueuedNotice
 from meshcron.notices import Notice, Occasion
 
 
 def add(queues: NoticeQueues, number: int, to: str = "", occasion: Occasion = "success") -> None:
     notice = Notice(occasion=occasion, job="backup", at_wall_us=number)
-    queues.add(Waiting(number, "ops", to, number, notice), alone=False)
+    queues.add(QueuedNotice(number, "ops", to, number, notice), alone=False)
 
 
 def test_so_many_notices_wait_in_all() -> None:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from meshcron import entries
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.away import LOOKS_PER_TURN, AwayRuns
-from meshcron.core.leader.intents import Intents
+from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.selector import Candidate
 from meshcron.entries import Intent
 from meshcron.messages import AGENT_WAS_AWAY
@@ -31,7 +31,7 @@ class Leader:
         self.book.launch(1, targets=(), down=(2,))
         clock = ClusterClock()
         clock.lead(self.now(100), (second(100), second(100), 0), (), second(100))
-        self.intents = Intents(self.book.state, clock)
+        self.intents = IntentBuilder(self.book.state, clock)
         self.candidates = [Candidate(n, {"role": "web"}, {}, node_id=member(n).node_id) for n in (1, 2, 3)]
         self.away = AwayRuns(self.book.state, clock, self.intents, lambda _job, _tick, _next, now: now.wall_us)
         self.away.lead()

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from meshcron import entries
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.intents import Intents
+from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.scheduler import Scheduler
 from meshcron.core.leader.selector import Candidate
 from meshcron.entries import Intent
@@ -26,11 +26,11 @@ def candidates(count: int) -> list[Candidate]:
     return [Candidate(n, {"role": "web"}, {}, node_id=member(n).node_id) for n in range(1, count + 1)]
 
 
-def leader(book: Book, *some: Candidate) -> tuple[Scheduler, Intents]:
+def leader(book: Book, *some: Candidate) -> tuple[Scheduler, IntentBuilder]:
     """One that takes over at second 100."""
     clock = ClusterClock()
     clock.lead(NOW, (second(100), second(100), 0), (), second(100))
-    intents = Intents(book.state, clock)
+    intents = IntentBuilder(book.state, clock)
     intents.candidates = list(some)
     scheduler = Scheduler(book.state, clock, intents, 3 * SECOND_US)
     scheduler.lead()

@@ -13,7 +13,7 @@ from cronsim import CronSim
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.schedule.schedule import Calendar, check_fires, crontab_days_matter, explain, next_n, parse
+from meshcron.core.schedule.schedule import CronMatcher, check_fires, crontab_days_matter, explain, next_n, parse
 from meshcron.errors import InvalidSchedule
 
 SECOND_US = 1_000_000
@@ -110,7 +110,7 @@ def test_counting_walks_no_further_than_it_may() -> None:
     assert schedule.count_between(start - 1, start, 1) == 1
     assert schedule.count_between(start, start, 1) == 0
     assert schedule.count_between(start + DAY_US, start, 1) == 0
-    with patch.object(Calendar, "next", autospec=True, side_effect=Calendar.next) as asked:
+    with patch.object(CronMatcher, "next", autospec=True, side_effect=CronMatcher.next) as asked:
         later = start + 5000 * DAY_US  # nobody has asked for a tick there yet, so nothing is remembered
         assert schedule.count_between(later, later + 1000 * DAY_US, 10) is None
     assert asked.call_count == 11

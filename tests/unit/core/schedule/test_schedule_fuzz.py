@@ -9,7 +9,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.core.schedule.schedule import Calendar, Schedule, check_fires, explain, parse
+from meshcron.core.schedule.schedule import CronMatcher, Schedule, check_fires, explain, parse
 from meshcron.errors import InvalidSchedule
 
 NOW_US = 1_780_000_000_000_000
@@ -102,7 +102,7 @@ def use(text: str, zone: str) -> Schedule | None:
 def test_any_text(text: str, zone: str) -> None:
     """Refused with a reason and a column inside the text, or accepted, and then it answers everything in order: the
     work is bounded by the number of searches, none of which goes further than 50 years."""
-    with patch.object(Calendar, "next", autospec=True, side_effect=Calendar.next) as asked:
+    with patch.object(CronMatcher, "next", autospec=True, side_effect=CronMatcher.next) as asked:
         schedule = use(text, zone)
         assert asked.call_count <= SEARCHES_MAX
     if schedule is None:
@@ -125,7 +125,7 @@ def test_any_text(text: str, zone: str) -> None:
 @pytest.mark.parametrize("text", WORST, ids=range(len(WORST)))
 def test_the_worst_texts_are_answered(text: str) -> None:
     """The ones made to hurt are refused or accepted like any other."""
-    with patch.object(Calendar, "next", autospec=True, side_effect=Calendar.next) as asked:
+    with patch.object(CronMatcher, "next", autospec=True, side_effect=CronMatcher.next) as asked:
         use(text, "")
     assert asked.call_count <= SEARCHES_MAX
 

@@ -13,7 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.api.seen import seen_of
-from meshcron.api.timeline import BAD, CLOSE_US, Run, runs_of
+from meshcron.api.timeline import BAD, CLOSE_US, RunSummary, runs_of
 from meshcron.errors import MeshcronError
 from meshcron.model import DAY_US, MINUTE_US, Execution, Job
 from meshcron.service import Service
@@ -47,7 +47,7 @@ EVENLY = re.compile(r"Every (?!.* from )[\w ]+")
 Value = TypeVar("Value")
 
 
-class Ahead(Struct, frozen=True):
+class ComingTicks(Struct, frozen=True):
     """A schedule in words, and its coming ticks."""
 
     words: str
@@ -75,9 +75,9 @@ class Ahead(Struct, frozen=True):
 
 
 class Older(Struct, frozen=True):
-    """What was read of a job's past (past.py)."""
+    """What was read of a job's past (recent_runs.py)."""
 
-    runs: list[Run]
+    runs: list[RunSummary]
     """Newest first. The first of them was among the newest runs of the job."""
     since_us: int
     """How far back they reach."""
@@ -106,13 +106,13 @@ class Memory(Generic[Value]):
         return value
 
 
-class Board:
+class JobCache:
     """The jobs of one agent's cluster, as the pages and the API show them."""
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._runs: Memory[list[Run]] = Memory(JOBS_MAX)
-        self._ahead: Memory[Ahead] = Memory(JOBS_MAX)
+        self._runs: Memory[list[RunSummary]] = Memory(JOBS_MAX)
+        self._ahead: Memory[ComingTicks] = Memory(JOBS_MAX)
         self.older: Memory[Older] = Memory(LONG_PASTS_MAX)
         self.pictures: Memory[str] = Memory(LONG_PASTS_MAX)
         """What the page draws of the day of a job."""
@@ -146,7 +146,7 @@ class Board:
             return "disabled"
         return facts.last_status or "new"
 
-    def runs(self, facts: JobFacts, now_us: int) -> list[Run]:
+    def runs(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
         name = facts.job.name
         made_of = (facts.success_count, facts.error_count, facts.last_status, facts.next_wall_us, facts.job)
@@ -165,11 +165,11 @@ class Board:
         _, kept = self._service.executions(facts.job.name, newest_first=True, limit=1)
         return facts.success_count + facts.error_count > kept
 
-    def begun(self, facts: JobFacts, now_us: int) -> list[Run]:
+    def begun(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
         """The runs of a job, without one whose time comes in a moment."""
         return [run for run in self.runs(facts, now_us) if run.has_begun]
 
-    def ahead(self, job: Job, until_us: int) -> Ahead:
+    def ahead(self, job: Job, until_us: int) -> ComingTicks:
         """What a job's schedule says, with the ticks until then or the next TICKS_MAX."""
         made_of = (job.schedule, job.timezone, job.crontab_days)
         known = self._ahead.get(job.name, made_of)
@@ -217,26 +217,26 @@ class Board:
             later = [tick for tick in found.next_wall_us if tick > next_us]
         return [next_us, *later][:count]
 
-    def _explained(self, job: Job, until_us: int) -> Ahead:
+    def _explained(self, job: Job, until_us: int) -> ComingTicks:
         try:
             found = self._explain(job, TICKS_FEW)
             ticks = found.next_wall_us
             if len(ticks) < TICKS_FEW:
-                return Ahead(found.words, ticks, complete=True)
+                return ComingTicks(found.words, ticks, complete=True)
             step_us = ticks[1] - ticks[0]
             if EVENLY.fullmatch(found.words) and ticks[2] - ticks[1] == step_us:
-                return Ahead(found.words, ticks, step_us)
+                return ComingTicks(found.words, ticks, step_us)
             if ticks[-1] < until_us:
                 count = min(TICKS_MAX, (until_us - ticks[0]) // step_us + TICKS_FEW)
                 ticks = self._explain(job, count).next_wall_us
-            return Ahead(found.words, ticks)
+            return ComingTicks(found.words, ticks)
         except MeshcronError:  # an older agent took a schedule that this one refuses
-            return Ahead(job.schedule, (), complete=True)
+            return ComingTicks(job.schedule, (), complete=True)
 
     def _explain(self, job: Job, count: int) -> Explained:
         return self._service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
 
-    def mended(self, run: Run, name: str) -> Run:
+    def mended(self, run: RunSummary, name: str) -> RunSummary:
         """A run with whether a later one of its job went well, or it can wait."""
         facts = self._service.job_facts(name)
         if facts is None or run.status not in BAD:
@@ -269,7 +269,7 @@ class Board:
         return self._service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
 
 
-def _as_seen(run: Run, facts: JobFacts) -> Run:
+def _as_seen(run: RunSummary, facts: JobFacts) -> RunSummary:
     """A failed run is as good as mended where somebody said that it can wait."""
     seen = seen_of(facts) if run.status in BAD else None
     return replace(run, mended=True) if seen and seen.run_id == run.run_id else run

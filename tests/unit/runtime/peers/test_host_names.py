@@ -7,8 +7,8 @@ import socket
 
 import pytest
 
-from meshcron.runtime.peers import names as module
-from meshcron.runtime.peers.names import Names
+from meshcron.runtime.peers import host_names as module
+from meshcron.runtime.peers.host_names import Names
 
 HOSTS = ("web1.lan", "192.0.2.7", "no such name")
 
@@ -28,15 +28,15 @@ def test_a_name_is_looked_up_again_when_its_address_has_changed(monkeypatch: pyt
 
     async def until_moved() -> None:
         monkeypatch.setattr(asyncio.get_running_loop(), "getaddrinfo", look_up)
-        names, moved = Names(), asyncio.Event()
-        assert names.addresses(HOSTS) == ("192.0.2.7",)
+        host_names, moved = Names(), asyncio.Event()
+        assert host_names.addresses(HOSTS) == ("192.0.2.7",)
 
         def changed() -> None:
-            found.append(names.addresses(HOSTS))
+            found.append(host_names.addresses(HOSTS))
             if len(found) == 2:
                 moved.set()
 
-        watching = asyncio.gather(names.watch(lambda: HOSTS, changed))
+        watching = asyncio.gather(host_names.watch(lambda: HOSTS, changed))
         await asyncio.wait_for(moved.wait(), 10)
         watching.cancel()
 

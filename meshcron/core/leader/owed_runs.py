@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from meshcron import entries
 from meshcron.core.catalog.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.intents import Intents
+from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.locks import LockQueue
 from meshcron.core.leader.overlap import judge, make_way, may_run
 from meshcron.entries import UNCHANGED, Entry, Intent
@@ -28,7 +28,7 @@ RUNS_PER_TURN = 100
 class OwedRuns:
     """The owed runs of one term, by the time when each is due."""
 
-    def __init__(self, state: State, clock: ClusterClock, intents: Intents) -> None:
+    def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder) -> None:
         self._state = state
         self._clock = clock
         self._intents = intents

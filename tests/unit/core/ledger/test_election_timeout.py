@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.ledger.patience import disk_limit_for, lease_for, patience_for
+from meshcron.core.ledger.election_timeout import disk_limit_for, lease_for, patience_for
 from meshcron.core.timing import LAN, MS, SLOW
 
 

@@ -18,7 +18,7 @@ a member."""
 log = structlog.get_logger("meshcron.net")
 
 
-class Complaints:
+class ThrottledLog:
     """Says what is wrong with a sender, now and then."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

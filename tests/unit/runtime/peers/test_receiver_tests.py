@@ -13,9 +13,9 @@ from meshcron.core.agent import Agent
 from meshcron.errors import OutcomeUnknown
 from meshcron.messages import Call, MemberInfo
 from meshcron.notices import Message, Notice, Receiver, Trial
-from meshcron.runtime.peers import trials
+from meshcron.runtime.peers import receiver_tests
+from meshcron.runtime.peers.receiver_tests import Trials
 from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls
-from meshcron.runtime.peers.trials import Trials
 
 RECEIVER = Receiver(kind="webhook", to="https://example.org/")
 MESSAGE = Message(id="m", receiver="ops", notices=(Notice(occasion="test", job="", at_wall_us=1, agent="one"),))
@@ -75,7 +75,7 @@ def test_a_silent_receiver_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) ->
         others.trials._send = never
         return await others.trials(MESSAGE, RECEIVER)
 
-    monkeypatch.setattr(trials, "SECONDS_MAX", 0.01)
+    monkeypatch.setattr(receiver_tests, "SECONDS_MAX", 0.01)
     found = {one.agent: one.said for one in asyncio.run(story(Others()))}
     assert found["one"] == found["two"] == "the receiver did not take the message within 0.01 s"
 

@@ -8,8 +8,8 @@ from itertools import islice
 from typing import ClassVar, NamedTuple
 
 from meshcron.api import fields
-from meshcron.api.board import Board
 from meshcron.api.handler import Handler
+from meshcron.api.job_cache import JobCache
 from meshcron.api.timeline import usual_us
 from meshcron.api.times import instant_text
 from meshcron.api.views import Shown
@@ -40,7 +40,7 @@ class Tick(NamedTuple):
 
 
 async def next_ticks(
-    board: Board,
+    job_cache: JobCache,
     now_us: int,
     until_us: int,
     most: int,
@@ -49,37 +49,37 @@ async def next_ticks(
     wanted: Callable[[Job], bool] = lambda _: True,
 ) -> list[Tick]:
     """The next ticks of all wanted jobs until then, in order. Looks only at the jobs that come first."""
-    comes = [facts for facts in board.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
+    comes = [facts for facts in job_cache.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
     comes.sort(key=lambda facts: facts.next_wall_us or 0)
     found: list[Tick] = []
     for at, facts in enumerate(comes):
         if len(found) >= most and (facts.next_wall_us or 0) >= found[-1].at_us:
             break
         if not facts.job.disabled and wanted(facts.job):
-            ticks = islice(board.coming(facts, now_us, until_us), same_job_max or most)
+            ticks = islice(job_cache.coming(facts, now_us, until_us), same_job_max or most)
             found = sorted([*found, *(Tick(at_us, facts.job.name) for at_us in ticks)])[:most]
         if at % SLICE == 0:
             await asyncio.sleep(0)
     return found
 
 
-class Upcoming(Handler):
+class UpcomingHandler(Handler):
     """`GET /v1/upcoming?hours=`: which jobs are due next."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self) -> None:
         """In order of time, each with how long the job usually takes."""
-        query, board, now_us = self.query, self.context.board, self.context.wall_clock_us()
+        query, job_cache, now_us = self.query, self.context.job_cache, self.context.wall_clock_us()
         hours = query.whole("hours", 1, HOURS_MAX) or HOURS_DEFAULT
         page = query.page({"at"})
         fields.whole(0, START_MAX)(page.start, "_start")
         most = min(TICKS_DEFAULT if page.length is None else page.length, TICKS_MAX)
-        ticks = await next_ticks(board, now_us, now_us + hours * HOUR_US, page.start + most)
+        ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
         usual_ms: dict[str, int] = {}
         for name in {tick.name for tick in ticks[page.start :]}:
             facts = self.context.service.job_facts(name)
-            usual_ms[name] = usual_us(board.runs(facts, now_us)) // 1000 if facts else 0
+            usual_ms[name] = usual_us(job_cache.runs(facts, now_us)) // 1000 if facts else 0
             await asyncio.sleep(0)  # the loop also schedules
         shown: list[Shown] = [
             {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
@@ -88,7 +88,7 @@ class Upcoming(Handler):
         await self.show_list([shown])
 
 
-class Match(Handler):
+class MatchHandler(Handler):
     """`GET /v1/match?tags[KEY]=VALUE`: where a job with these tags would run now."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -100,7 +100,7 @@ class Match(Handler):
         self.show({"agents": agents, "take": min(lowest_count(tags) or len(agents), len(agents))})
 
 
-class NextTicks(Handler):
+class NextTicksHandler(Handler):
     """`GET /v1/jobs/{name}/next?count=`: when a job really runs next."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
@@ -110,5 +110,5 @@ class NextTicks(Handler):
         job = self.context.service.job(fields.name(name, "name")).job
         facts = self.context.service.job_facts(job.name)
         count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT
-        ticks = self.context.board.next_ticks(facts, self.context.wall_clock_us(), count) if facts else []
+        ticks = self.context.job_cache.next_ticks(facts, self.context.wall_clock_us(), count) if facts else []
         await self.show_list([[{"at": instant_text(tick)} for tick in ticks]])

@@ -33,7 +33,7 @@ PROGRAM_LETTERS = 30
 _UNUSABLE = re.compile(r"[^A-Za-z0-9_]")
 
 
-class RunOn(Handler):
+class RunOnHandler(Handler):
     """`POST /v1/jobs/{name}/run-on`: runs a job on the agents that the body names.
 
     This is a path of its own, because a leader of an older version would ignore the names and run the job on all agents
@@ -49,7 +49,7 @@ class RunOn(Handler):
         await runs.start(self, name, agents)
 
 
-class Exec(Handler):
+class ExecHandler(Handler):
     """`POST /v1/exec`: runs a command at once on the agents that match.
 
     It is recorded as a run of a job of its own. No list shows that job, and it goes with its history.
@@ -107,7 +107,7 @@ def _program(command: str) -> str:
 def may_run_on(handler: Handler, job: Job) -> list[str]:
     """The names of the agents on which the caller may run a job. An operator runs a job only where its editor let it
     run; an editor could change the tags anyway."""
-    caller, wanted = handler.admission.caller, without_counts(job.tags)
+    caller, wanted = handler.clearance.caller, without_counts(job.tags)
     everywhere = caller is not None and caller.may("editor")
     members = handler.context.service.members()
     return [each.name for each in members if everywhere or has_tags(wanted, each.tags, each.facts)]

@@ -11,8 +11,8 @@ from typing import Any
 
 import pytest
 
-from meshcron.api import entrance as module
-from meshcron.api.entrance import Entrance
+from meshcron.api import connection_limit as module
+from meshcron.api.connection_limit import ConnectionLimit
 
 TURNS = 20
 """Of the loop: more than it takes to notice anything."""
@@ -25,7 +25,7 @@ class Building:
         self.listening = listening
         self.inside: list[socket.socket] = []
         self.said: list[tuple[str, str, str]] = []
-        self.entrance = Entrance(self._take, most=2, say=lambda *words: self.said.append(words))
+        self.entrance = ConnectionLimit(self._take, most=2, say=lambda *words: self.said.append(words))
 
     def _take(self, connection: socket.socket, address: Any) -> None:
         self.inside.append(connection)

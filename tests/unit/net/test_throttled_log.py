@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from structlog.testing import capture_logs
 
-from meshcron.net.complaints import OFTEN, REMEMBERED_MAX, SILENCE_SECONDS, Complaints
+from meshcron.net.throttled_log import OFTEN, REMEMBERED_MAX, SILENCE_SECONDS, ThrottledLog
 
 
 def test_once_a_minute_of_a_kind_and_sender() -> None:
     """The first is said at once, the next after a minute; another sender or kind is another line."""
     now = 100.0
-    complaints = Complaints(lambda: now)
+    complaints = ThrottledLog(lambda: now)
     with capture_logs() as lines:
         for _ in range(1000):
             complaints.say("malformed message", "a", "why")
@@ -31,7 +31,7 @@ def test_once_a_minute_of_a_kind_and_sender() -> None:
 def test_what_happens_a_few_times_when_agents_meet_is_not_said() -> None:
     """A plain start logs no warning about keys; a stranger who tries on and on is told of."""
     now = 0.0
-    complaints = Complaints(lambda: now)
+    complaints = ThrottledLog(lambda: now)
     with capture_logs() as lines:
         for _ in range(3):
             now += SILENCE_SECONDS + 1
@@ -45,7 +45,7 @@ def test_what_happens_a_few_times_when_agents_meet_is_not_said() -> None:
 def test_any_number_of_senders_is_a_bounded_number_of_lines() -> None:
     """Where anybody may be a sender, the surplus shares a line; a minute later the places are free again."""
     now = 0.0
-    complaints = Complaints(lambda: now)
+    complaints = ThrottledLog(lambda: now)
     with capture_logs() as lines:
         for number in range(3 * REMEMBERED_MAX):
             complaints.say("malformed knock", str(number))

@@ -9,7 +9,7 @@ import pytest
 
 from meshcron.cli.crontabs import Crontab, on_this_machine
 from meshcron.cli.failures import NO_AGENT, Failure
-from meshcron.cli.move_in import TAKEN_OVER, _from_dkron, _take_over
+from meshcron.cli.import_jobs import TAKEN_OVER, _from_dkron, _take_over
 
 PLAN = [{"line": number, "kind": "job", "job": {"name": f"job{number}"}} for number in (1, 2)]
 

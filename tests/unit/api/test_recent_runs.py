@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron.api.board import RUNS_MAX
+from meshcron.api.job_cache import RUNS_MAX
 from meshcron.model import HOUR_US, MINUTE_US, SECOND_US, Status
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster

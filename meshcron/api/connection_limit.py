@@ -20,7 +20,7 @@ Say = Callable[[str, str, str], None]
 """A line for the log: what is wrong, of whom ("" = nobody), and why. It may be said again and again."""
 
 
-class Entrance:
+class ConnectionLimit:
     """Accepts connections from listening sockets while fewer than `most` are open; others wait in the kernel's queue.
 
     `take` gets a connection and its address; `came` and `went` tell of each one that lives.

@@ -1,6 +1,6 @@
 """The runs of a job since some instant, however many they are: a job that runs each minute has a thousand in a day.
 
-The newest runs are at hand (board.py). Older ones are read piece by piece, and remembered until a hundred newer ones
+The newest runs are in job_cache.py. Older ones are read piece by piece, and remembered until a hundred newer ones
 have come.
 """
 
@@ -11,8 +11,8 @@ from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
-from meshcron.api.board import RUNS_MAX, Board, Older
-from meshcron.api.timeline import BAD, OPEN, Run, runs_of
+from meshcron.api.job_cache import RUNS_MAX, JobCache, Older
+from meshcron.api.timeline import BAD, OPEN, RunSummary, runs_of
 from meshcron.model import Execution
 from meshcron.service_sources import JobFacts
 
@@ -20,36 +20,36 @@ READ_MAX = 20_000
 """Executions looked at for one job: a run each minute on 18 agents, for 18 hours."""
 
 
-async def runs_since(board: Board, facts: JobFacts, since_us: int, now_us: int) -> list[Run]:
+async def runs_since(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int) -> list[RunSummary]:
     """The runs of a job that were due since then, and maybe some before, newest first. Older ones have no parts."""
-    newest = board.runs(facts, now_us)
+    newest = job_cache.runs(facts, now_us)
     if sum(len(run.parts) for run in newest) < RUNS_MAX or newest[-1].due_us < since_us:
         return newest
-    known = board.older.get(facts.job.name, None)
+    known = job_cache.older.get(facts.job.name, None)
     at = _place_of(known.runs[0], newest) if known and known.since_us <= since_us else None
     if known is None or at is None:
-        found = await _read(board, facts, since_us, now_us)
+        found = await _read(job_cache, facts, since_us, now_us)
         begin = _place_of(newest[len(newest) // 2], found)
         if begin is not None and not any(run.status in OPEN for run in found[begin:]):
-            board.older.put(facts.job.name, None, Older(found[begin:], since_us))
+            job_cache.older.put(facts.job.name, None, Older(found[begin:], since_us))
         return list(_mended(found))
     # A run that was tried again much later is in both.
     whole = {run.run_id for run in known.runs if run.status not in BAD}
     return list(_mended([*(run for run in newest[:at] if run.run_id not in whole), *known.runs]))
 
 
-def _place_of(wanted: Run, runs: Iterable[Run]) -> int | None:
+def _place_of(wanted: RunSummary, runs: Iterable[RunSummary]) -> int | None:
     return next((at for at, run in enumerate(runs) if run.run_id == wanted.run_id), None)
 
 
-async def _read(board: Board, facts: JobFacts, since_us: int, now_us: int) -> list[Run]:
+async def _read(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int) -> list[RunSummary]:
     """The runs of a job, without their parts."""
-    found: list[Run] = []
+    found: list[RunSummary] = []
     piece: list[Execution] = []
     rest: list[Execution] = []
     for offset in range(0, READ_MAX, RUNS_MAX):
         known = {one.id for one in piece}  # new executions have moved the old ones on
-        piece = board.executions(facts, offset)
+        piece = job_cache.executions(facts, offset)
         is_last = len(piece) < RUNS_MAX or piece[-1].scheduled_wall_us < since_us
         whole, rest = _whole([*rest, *(one for one in piece if one.id not in known)], is_last=is_last)
         found += (replace(run, parts=()) for run in runs_of(whole, now_us))
@@ -67,7 +67,7 @@ def _whole(executions: list[Execution], *, is_last: bool) -> tuple[list[Executio
     return [one for one in executions if one.run_id in whole], [one for one in executions if one.run_id not in whole]
 
 
-def _mended(runs: Iterable[Run]) -> Iterator[Run]:
+def _mended(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
     """A failed run is mended where a later one went well. `runs`: newest first."""
     good_since = False
     for run in runs:
