@@ -111,7 +111,9 @@ class JobLists:
     def show(self, view: JobView) -> Shown:
         """A job as every answer shows it, with what only its executions tell."""
         facts = self._service.job_facts(view.job.name)
-        last_run = self._last_runs.of(facts) if facts else None  # None: it was just deleted
+        last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
+        if facts and (facts.success_count, facts.error_count) == (view.success_count, view.error_count):
+            last_run = self._last_runs.of(facts)
         if (real := self._service.coming(view.job, 1)) is not None:
             view = replace(view, next_wall_us=next(iter(real), None))
         return views.job(

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from unittest.mock import AsyncMock
+
 import msgspec
 import pytest
 
 from meshcron.api.last_run import LastRun, summary
+from meshcron.commands import JobAnswer
 from meshcron.model import SECOND_US, Execution, Status
+from meshcron.service import Service
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 
@@ -104,3 +108,16 @@ def test_the_tick_that_is_about_to_run_is_the_next_one(admin: Client, cluster: F
     assert admin("GET", "/v1/jobs/soon").json["next"] == later  # its agent has died, and the tick stays armed
     cluster.end(armed.id)
     assert admin("GET", "/v1/jobs/soon").json["next"] == later
+
+
+def test_a_repeated_answer_does_not_show_a_later_run(
+    admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """The cluster answers a repeated write with the job as it was then. The job has run in between."""
+    first = JobAnswer(view=cluster.add_job("bk"))
+    monkeypatch.setattr(Service, "put_job", AsyncMock(return_value=first))
+    job = {"name": "bk", "schedule": "@daily", "command": "true"}
+    answer = admin("POST", "/v1/jobs", job)
+    assert answer.status == 201
+    run(cluster, "bk", "r1", one=Status.FAILED)
+    assert admin("POST", "/v1/jobs", job).json == answer.json
