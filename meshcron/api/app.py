@@ -1,4 +1,4 @@
-"""The API put together: which path goes to which handler, and which error becomes which answer. Both once, here."""
+"""Builds the API application: maps each path to its handler, and each error to its HTTP answer."""
 
 from __future__ import annotations
 
@@ -133,7 +133,7 @@ STATUS: Mapping[type[BaseException], int] = MappingProxyType(
         errors.SchedulesPaused: HTTPStatus.SERVICE_UNAVAILABLE,
     }
 )
-"""Error -> status; a class not in it counts as the nearest of its bases that is, at last as 500."""
+"""Error class -> status. An unlisted class gets the status of its nearest listed base class, or else 500."""
 
 HTTP_ERRORS: Mapping[int, tuple[str, str, str]] = MappingProxyType(
     {
@@ -145,7 +145,7 @@ HTTP_ERRORS: Mapping[int, tuple[str, str, str]] = MappingProxyType(
         HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE: ("headers_too_large", "the headers are too large", "send less"),
     }
 )
-"""What HTTP itself refuses: status -> code, message, hint."""
+"""Errors at the HTTP level: status -> code, message, hint."""
 
 NO_HEADERS: Mapping[str, str] = MappingProxyType({})
 
@@ -157,7 +157,7 @@ BROWSER = "Mozilla/"
 """How the User-Agent of every browser begins."""
 
 RETRY_SECONDS = 1
-"""When to try again while nobody leads: a fail-over takes 1.3 s at worst."""
+"""`Retry-After` while there is no leader. A failover takes at most 1.3 s."""
 
 LOGGED_CHARS_MAX = 200
 """Characters of a path in the access log."""
@@ -169,11 +169,11 @@ SECURITY_HEADERS = (
     # A job's ETag is its revision: counters change without it, so no answer may be taken from a cache.
     ("Cache-Control", "no-store"),
 )
-"""Sent with every answer. No CORS header is: other sites' pages have no business here."""
+"""Sent with every answer. There are no CORS headers, because pages of other sites must not call the API."""
 
 
 class Api(Application):
-    """The Tornado application: routes by our tree, takes requests in by our intake."""
+    """The Tornado application. It checks each request with `RequestGuard` and finds its handler with `Router`."""
 
     def __init__(self, context: Context, router: Router) -> None:
         super().__init__(default_headers=context.headers)
@@ -186,7 +186,7 @@ class Api(Application):
         return RequestGuard(self, server_conn, request_conn)
 
     def log_request(self, handler: RequestHandler) -> None:
-        """One line a request where that is wanted; Tornado would format one for every request."""
+        """Logs one line for a request if the access log is on. Tornado would always format the line."""
         if self.context.settings.access_log:
             request = handler.request
             milliseconds = 1000.0 * request.request_time()
@@ -202,7 +202,7 @@ class Api(Application):
     def plain_refusal(
         self, error: BaseException, asked: Mapping[str, str] = NO_HEADERS
     ) -> tuple[int, HTTPHeaders, bytes]:
-        """An error as status, headers and body, for where no handler answers. `asked`: the headers of the request."""
+        """Turns an error into status, headers and body without a handler. `asked`: the request headers."""
         refused = self.context.refusal(error, asked)
         body = encode(refused.body)
         now = format_timestamp(self.context.wall_clock_us() // SECOND_US)
@@ -211,7 +211,7 @@ class Api(Application):
 
 
 async def nobody_sends(message: Message, receiver: Receiver) -> Sequence[Trial]:  # noqa: ARG001
-    """For an API without a cluster."""
+    """Sends nothing: the default `try_receiver` for an API without a cluster."""
     return ()
 
 
@@ -225,10 +225,11 @@ def make_app(
     forwarder: Forwarder | None = None,
     try_receiver: TryReceiver = nobody_sends,
 ) -> Api:
-    """The API of one agent. `more_routes` are the page's; their callers are checked in the same way. `forwarder`: the
-    agents that answer what this one cannot. `try_receiver` sends test messages.
+    """Builds the API of one agent.
 
-    `wall_clock_us`: microseconds since 1970; `monotonic`: seconds that never step.
+    `more_routes` are the routes of the web page; their callers are checked in the same way. `forwarder` passes on the
+    requests that this agent cannot answer. `try_receiver` sends test messages. `wall_clock_us` gives microseconds since
+    1970, and `monotonic` gives seconds that never jump.
     """
     changes = Changes(service, wall_clock_us)
     router = Router((*ROUTES, *more_routes))
@@ -257,7 +258,7 @@ def make_app(
 
 
 def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> Refusal:
-    """The answer to an error: all of API.md's "Errors" is here. `asked`: the headers of the request."""
+    """Turns an error into its answer (API.md, Errors). `asked`: the request headers."""
     if isinstance(error, HTTPError):
         return _http_refusal(error.status_code)
     for kind in type(error).__mro__:
@@ -277,7 +278,7 @@ def _http_refusal(status_code: int) -> Refusal:
 def _shape(error: errors.MeshcronError) -> dict[str, object]:
     """`{code, message, field, hint}`, and the column of a wrong schedule."""
     why = getattr(error, "why", str(error))
-    # A schedule's error is a sentence of its own; those of other fields go on where the field's name stopped.
+    # A schedule error is a full sentence. Other errors need the name of the field in front.
     named = isinstance(error, errors.InvalidRequest) and not isinstance(error, errors.InvalidSchedule)
     shape: dict[str, object] = {
         "code": getattr(error, "code", "internal"),

@@ -1,4 +1,4 @@
-"""Who changed what, from where, with the old and new values."""
+"""Serves the audit log: who changed what, from where, with the old and new values."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ async def search(service: Service, query: Query, count: int) -> list[AuditEntry]
 
 
 def entry_of(record: Record) -> AuditEntry:
-    """A record in the words of the API."""
+    """Converts a stored record to its API form."""
     note = record.note
     who, _, where = note.actor.rpartition("@")
     address, _, agent = where.partition(VIA)

@@ -1,4 +1,4 @@
-"""Who is asking: the token of a request, found, compared and weighed; wrong ones counted. And how a token is made."""
+"""Authenticates requests by token, cookie or proxy. Also limits wrong guesses, and generates token secrets."""
 
 from __future__ import annotations
 
@@ -24,17 +24,17 @@ from meshcron.model import RANKS, Role, Token
 from meshcron.values import is_loopback
 
 Need = Role | Literal["open"]
-"""What a method of a route asks of its caller; `open` = not even a token."""
+"""The role that a method of a route requires; `open` = no token is needed."""
 
 WRONG_TOKENS_MAX = 10
 WINDOW_SECONDS = 60.0
-"""So many wrong tokens an address may send within so long (API.md, Who may)."""
+"""An address may send this many wrong tokens within this time (API.md, Who may)."""
 
 ADDRESSES_MAX = 4096
-"""Addresses remembered for that: the memory of the limit is bounded too; the one quiet for longest is forgotten."""
+"""How many addresses the throttle remembers. It first forgets the address that has been quiet the longest."""
 
 KNOWN_MAX = 1024
-"""Pairs of address and token remembered as right, so that somebody's guesses do not lock out who shares his address."""
+"""How many valid pairs of address and token are remembered. Wrong guesses from the same address do not block them."""
 
 SECRET_CHARS_MAX = 512
 """Longer secrets are refused unread; ours have 46 characters."""
@@ -47,7 +47,7 @@ IPV6_SITE_BITS = 64
 
 
 class Caller(Struct, frozen=True):
-    """Somebody let in. `actor` goes into the audit: who, from where."""
+    """An authenticated caller. `actor` is the name and address for the audit log."""
 
     role: Role
     token_id: str
@@ -56,7 +56,7 @@ class Caller(Struct, frozen=True):
     """The name of a person whom a reverse proxy has signed in."""
 
     def may(self, need: Need) -> bool:
-        """True where the role reaches."""
+        """Whether the caller has at least the needed role."""
         return need == "open" or RANKS.index(self.role) >= RANKS.index(need)
 
 
@@ -69,7 +69,7 @@ class Throttle:
         self._known: dict[tuple[str, str], None] = {}
 
     def check(self, address: str, digest: str) -> None:
-        """Raises TooManyAttempts where an address has used up its guesses; a token it used rightly before still may."""
+        """Raises TooManyAttempts if the address has no guesses left, unless the token worked from there before."""
         wrong = self._wrong.get(address)
         if not wrong or len(wrong) < WRONG_TOKENS_MAX or (address, digest) in self._known:
             return
@@ -78,7 +78,7 @@ class Throttle:
             raise TooManyAttempts(int(left_seconds) + 1)
 
     def wrong(self, address: str) -> None:
-        """One more wrong token from this address."""
+        """Counts a wrong token from this address."""
         times = self._wrong.pop(address, None) or deque(maxlen=WRONG_TOKENS_MAX)
         times.append(self._monotonic())
         self._wrong[address] = times
@@ -86,7 +86,7 @@ class Throttle:
             del self._wrong[next(iter(self._wrong))]
 
     def right(self, address: str, digest: str) -> None:
-        """This token is valid and came from this address."""
+        """Remembers that this address sent this valid token."""
         pair = (address, digest)
         if pair in self._known:
             return
@@ -112,12 +112,14 @@ class Authenticator:
         self.tickets = Tickets(settings.session_key)
         self.proxies = Proxies(settings.proxy)
         self.wrong_tokens = 0
-        """Since the start."""
+        """The number of wrong tokens since the agent started."""
 
     def admit(self, authorization: str | None, remote_ip: str, via: str = "", session: str = "") -> Caller:
-        """The caller with this `Authorization`, or without that the one with this `session`, the web page's cookie.
-        `via`: the node id of the agent that passed the request on; then a token is needed in any case, and that agent's
-        own one is valid. Raises Unauthenticated, TooManyAttempts, Forbidden."""
+        """Identifies the caller by `Authorization`, or else by `session`, the cookie of the web page.
+
+        `via` is the node id of the agent that forwarded the request. A forwarded request always needs a token, and that
+        agent's own token is valid for it. Raises Unauthenticated, TooManyAttempts, Forbidden.
+        """
         if not self._settings.auth_on and not via:
             return self._anybody(remote_ip)
         if authorization is None and session:
@@ -136,7 +138,7 @@ class Authenticator:
         return Caller(role=token.role, token_id=token.id, actor=f"{token.name}@{via[:8] or remote_ip}")
 
     def from_proxy(self, headers: HTTPHeaders, remote_ip: str, via: str = "") -> Caller | None:
-        """Somebody whom a reverse proxy has signed in, at this agent or at `via`, which passed his request on. Raises
+        """The user that a reverse proxy has signed in, at this agent or at the forwarding agent `via`. Raises
         Forbidden, Unauthenticated."""
         if via:
             return self._vouched_for(headers[USER_HEADER], via) if USER_HEADER in headers else None
@@ -152,8 +154,10 @@ class Authenticator:
         return _proxied(name, min(token.role, role, key=RANKS.index), via[:8])
 
     def _signed_in(self, session: str, remote: str) -> Caller:
-        """The caller of a cookie. Raises Unauthenticated where it has expired, or where its token has or is revoked. An
-        agent's own token is valid here, too: whoever may read it may read the cluster key."""
+        """Identifies the caller by a cookie. Raises Unauthenticated if the cookie or its token is no longer valid.
+
+        The own token of any agent is accepted, because a user who can read it can also read the cluster key.
+        """
         ticket = self.tickets.read_session(session, self._wall_clock_us())
         token = self._token_by_hash(ticket.token_sha256) if ticket else None
         if token is None or self._has_expired(token):
@@ -166,8 +170,8 @@ class Authenticator:
         return Caller(role="admin", token_id="", actor=f"anybody@{remote_ip}")
 
     def via(self, header: str | None) -> str:
-        """The node id of the agent that passed a request on, "" for one that came by itself: a VIA_HEADER that is not
-        ours says nothing."""
+        """The node id of the agent that forwarded a request, or "" for a direct request. A VIA_HEADER without our
+        secret is ignored."""
         secret, _, node_id = (header or "").partition(" ")
         ours = self._settings.passing_secret
         return node_id if ours and hmac.compare_digest(secret.encode(), ours.encode()) else ""

@@ -1,7 +1,7 @@
-"""Request bodies: bytes that anybody may have sent become plain JSON values, or InvalidRequest says what is wrong.
+"""Parses untrusted request bodies as strict JSON. InvalidRequest says what is wrong with a body.
 
-The stdlib's parser, because it can be strict: ujson takes NaN, 1e400, raw control characters and duplicate keys. Cost
-is bounded before parsing, so a refusal never takes more than a few milliseconds however the body is made.
+This uses the standard library's parser, because ujson accepts NaN, 1e400, raw control characters and duplicate keys.
+Size and depth are checked before parsing, so refusing any body takes at most a few milliseconds.
 """
 
 from __future__ import annotations
@@ -14,13 +14,14 @@ from meshcron.errors import InvalidRequest
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 
 DEPTH_MAX = 32
-"""Objects and arrays inside each other. A job needs three; the parser recurses."""
+"""The deepest nesting of objects and arrays, because the parser recurses. A job needs three levels."""
 
 VALUES_MAX = 20_000
-"""Values in one body, counted by commas and brackets. 64 KiB of the densest job are about 16,000 exit codes."""
+"""The most values in one body, counted by commas and brackets. A job of 64 KiB has at most about 16,000 (exit
+codes)."""
 
 DIGITS_MAX = 400
-"""Characters of one number; no field takes over 20, and converting is worse than linear."""
+"""The most characters of a number. No field needs over 20, and conversion takes more than linear time."""
 
 _STRINGS = re.compile(r'"[^"\\]*+(?:\\.[^"\\]*+)*+"?', re.DOTALL)
 _NOT_BRACKETS = re.compile(r"[^\[\]{}]+")
@@ -86,7 +87,7 @@ def merge_patch(target: object, patch: object) -> object:
 
 
 def _check_shape(text: str) -> None:
-    """Refuse what would make the parser recurse or build too much, looking only at what stands outside strings."""
+    """Refuses JSON that is nested too deeply or has too many values. Brackets and commas in strings do not count."""
     # Each value has at most a key and a text: four quotes. Half a million empty strings would take 40 ms to skip.
     if text.count('"') > 4 * VALUES_MAX:
         raise InvalidRequest("body", f"holds more than {VALUES_MAX} values", "send less")
@@ -112,7 +113,7 @@ def _pairs(pairs: list[tuple[str, object]]) -> JsonObject:
 
 
 class _UnfitNumber(Exception):
-    """A number that no field may hold; which field does is found out by reading again."""
+    """The body has an invalid number. A second parse finds its field."""
 
 
 def _decoded(text: str) -> object:
@@ -146,14 +147,14 @@ def _why_unfit(number: str) -> str:
 
 
 class _Written(str):
-    """A number as it was written: a string, but not the caller's."""
+    """The text of a number. The type tells it apart from a JSON string."""
 
     __slots__ = ()
 
 
 def _refuse_unfit(value: object, path: str = "") -> None:
-    """Refuse what no field may hold, naming the one that does: numbers that are none, and what escapes smuggle in that
-    UTF-8 and the parser refuse in the raw, NUL and halves of surrogate pairs."""
+    """Refuses invalid values and names their field: numbers that are too long or not finite, NUL, and lone surrogates.
+    The last two can get past the UTF-8 decoder and the parser as escapes."""
     if isinstance(value, dict):
         for key, item in value.items():
             where = f"{path}.{printable(key)}" if path else printable(key)
@@ -173,7 +174,7 @@ def _refuse_unfit(value: object, path: str = "") -> None:
 
 
 def printable(text: str, most: int = 60) -> str:
-    """Outside text as it may stand in a message: cut, and without characters that move or hide others."""
+    """Makes untrusted text safe for a message: shortens it and replaces unprintable characters."""
     cut = text if len(text) <= most else text[: most - 3] + "..."
     return "".join(c if c.isprintable() else "\ufffd" for c in cut)
 

@@ -21,7 +21,7 @@ class CalendarsHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self) -> None:
-        """With its days, and the jobs that skip them."""
+        """Lists each calendar with its days and the jobs that skip them."""
         await self.show_table([shown(self, each) for each in self.context.service.resources("calendar")])
 
 
@@ -31,7 +31,7 @@ class CalendarHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer", "PUT": "editor", "DELETE": "editor"}
 
     def get(self, name: str) -> None:
-        """Its days, and the jobs that skip them."""
+        """Shows the calendar with its days and the jobs that skip them."""
         found = (each for each in self.context.service.resources("calendar") if each.name == name)
         calendar = next(found, None)
         if calendar is None:
@@ -39,11 +39,11 @@ class CalendarHandler(Handler):
         self.show(shown(self, calendar))
 
     async def put(self, name: str) -> None:
-        """Creates or replaces it by the text of a file."""
+        """Creates or replaces the calendar from the text of a file."""
         self.show(shown(self, await store(self, name, self.body().get("text"))), HTTPStatus.CREATED)
 
     async def delete(self, name: str) -> None:
-        """Deletes it. 409 while jobs skip it."""
+        """Deletes the calendar. Answers 409 if a job uses it."""
         self.show(shown(self, await remove(self, name)))
 
 

@@ -1,7 +1,7 @@
-"""What has changed in the cluster, told once a second to everybody who follows `GET /v1/events`.
+"""Collects changes in the cluster, and sends them once a second to the clients of `GET /v1/events`.
 
-An event names a thing and says that it changed, not how: who wants to know asks for it. So many changes of one thing
-are one event, and a client that missed some only has to look again.
+An event says what changed, but not how: the client fetches the details. Therefore several changes of one object need
+only one event, and a client that missed events only has to fetch again.
 """
 
 from __future__ import annotations
@@ -19,45 +19,45 @@ from meshcron.rows import LOCK, Drop, DropHistory, ExecutionRow, JobRow, JobStat
 from meshcron.service import Service
 
 TURN_SECONDS = 1.0
-"""Between two messages to the clients. There is one timer for all of them, and none while there are none."""
+"""The time between two messages. All clients share one timer, which runs only while there are clients."""
 
 COMMENT_TURNS = 15
-"""Each so many turns every client hears something, or proxies take the stream for dead."""
+"""Every client gets a message at least once in this many turns. Otherwise proxies consider the stream dead."""
 
 COMMENT = b": nothing new\n\n"
 
 CLIENTS_MAX = 1000
 
 NAMED_MAX = 50
-"""Things of one kind that are named in a second. Where more have changed, one event without a name stands for all."""
+"""The most events of one kind in a second. If more objects changed, one event without a name replaces them all."""
 
 SLICE = 50
 """Clients written to in one turn of the loop, which also schedules: about 2 ms."""
 
 
 class Subscriber(Protocol):
-    """Somebody who follows the events."""
+    """A client of the event stream."""
 
     @property
     def token_id(self) -> str:
         """The id of the client's token, "" where none is needed."""
 
     def tell(self, data: bytes) -> None:
-        """Send him this, or drop him where he does not read."""
+        """Sends data, or disconnects the client if it does not read."""
 
     def end(self) -> None:
-        """Nothing more will come."""
+        """Ends the stream."""
 
 
 class Changes:
-    """Collects what changes, and tells it."""
+    """Collects changes and sends them to the subscribers."""
 
     def __init__(self, service: Service, wall_clock_us: Callable[[], int]) -> None:
         self._service = service
         self._wall_clock_us = wall_clock_us
         self._clients: dict[Subscriber, None] = {}
         self._changed: dict[str, dict[str, str]] = {}
-        """Kind -> id -> name. Too many of a kind are cut at NAMED_MAX + 1."""
+        """Kind -> id -> name. Holds at most NAMED_MAX + 1 entries of a kind."""
         self._names: Sequence[str] = ()
         self._members: dict[str, MemberView] = {}
         self._leader = ("", "")
@@ -67,7 +67,7 @@ class Changes:
         self.clients_max = CLIENTS_MAX
 
     def add(self, client: Subscriber) -> None:
-        """One more who wants to know. Raises NoEvents where there are too many."""
+        """Adds a subscriber. Raises NoEvents if there are too many."""
         if len(self._clients) >= self.clients_max:
             why = f"{len(self._clients)} clients follow the events of this agent already"
             raise NoEvents(why, "ask another agent, or ask for what you need every few seconds")
@@ -78,7 +78,7 @@ class Changes:
         self._clients[client] = None
 
     def remove(self, client: Subscriber) -> None:
-        """He is gone."""
+        """Removes a subscriber."""
         self._clients.pop(client, None)
         if not self._clients and self._timer is not None:
             self._timer.cancel()
@@ -90,7 +90,7 @@ class Changes:
         return len(self._clients)
 
     async def close(self) -> None:
-        """Every stream comes to its end: the agent stops."""
+        """Ends all streams when the agent stops."""
         self.clients_max = 0
         clients = list(self._clients)
         for at in range(0, len(clients), SLICE):
@@ -99,7 +99,7 @@ class Changes:
             await asyncio.sleep(0)
 
     def written(self, rows: Sequence[Row]) -> None:
-        """These rows of the catalog are on the disk. None at all: a snapshot took the place of everything."""
+        """Notes the catalog rows that were written to disk. No rows means that a snapshot replaced everything."""
         if not self._clients:
             return
         if not rows:
@@ -120,7 +120,7 @@ class Changes:
                         self._note_lock(str(dropped))
 
     def _note_lock(self, key: str) -> None:
-        """Another run holds a lock, or none: the jobs with that lock show it."""
+        """Notes all jobs that use a lock whose holder changed, because they show the holder."""
         if key.startswith(LOCK):
             for uid in self._service.jobs_with_lock(key.removeprefix(LOCK)):
                 self._note_job(uid)
@@ -149,7 +149,7 @@ class Changes:
             asyncio.get_running_loop().call_soon(self._tell, clients[SLICE:], message)
 
     def _end_revoked(self) -> None:
-        """A stream ends with the token that it was asked for with."""
+        """Ends the streams whose token has expired or was revoked."""
         now_us = self._wall_clock_us()
         valid = {one.id for one in self._service.tokens() if not 0 < one.expires_wall_us <= now_us}
         for client in [one for one in self._clients if one.token_id and one.token_id not in valid]:
@@ -158,7 +158,7 @@ class Changes:
     # What changed
 
     def _look(self) -> None:
-        """Notes what the log does not tell: who is heard, who leads, and which jobs are gone."""
+        """Notes the changes that the log does not report: member states, the leader, and deleted jobs."""
         names = self._service.job_names()
         if names is not self._names:  # the same list for as long as no job comes or goes
             for name in set(self._names).difference(names):
@@ -178,7 +178,7 @@ class Changes:
             self._members = known
 
     def _note_job(self, uid: int) -> None:
-        if name := self._service.job_name(uid):  # one that is gone is noted by _look
+        if name := self._service.job_name(uid):  # _look notes deleted jobs
             self._note("job", name, name)
 
     def _note(self, kind: str, id_: str, name: str) -> None:
@@ -192,7 +192,7 @@ class Changes:
 
 
 def _lasting(member: MemberView) -> MemberView:
-    """A member without what changes all the time, and without who leads, which is an event of its own."""
+    """A member without the fields that change all the time, and without `leader`, which has its own event."""
     return replace(member, running=0, clock_skew_ms=0, condition=None, silent_us=None, leader=False)
 
 

@@ -1,4 +1,4 @@
-"""The members of the cluster and who leads it."""
+"""Handlers for the cluster and this agent: members, leader, status, metrics, health, OpenAPI and `/v1/explain`."""
 
 from __future__ import annotations
 
@@ -24,12 +24,12 @@ class MembersHandler(Handler):
 
 
 class MemberHandler(Handler):
-    """`DELETE /v1/members/{name}`: it leaves for good; its seat as a voter is given to another one first."""
+    """`DELETE /v1/members/{name}`: removes a member permanently. A voter first hands its vote to another member."""
 
     NEEDS: ClassVar = {"DELETE": "admin"}
 
     async def delete(self, name: str) -> None:
-        """202: it has begun, and is over when the member is gone from the list."""
+        """Answers 202: the removal has begun. It is complete when the member is gone from the list."""
         member = await self.context.service.remove_member(RemoveMember(name, self.actor), self.key)
         self.show({"name": member.name, "id": member.node_id, "leaving": True}, HTTPStatus.ACCEPTED)
 
@@ -40,12 +40,14 @@ class LeaveHandler(Handler):
     NEEDS: ClassVar = {"POST": "admin"}
 
     def asked_as(self) -> tuple[str, str]:
-        """As `DELETE /v1/members/{own node id}`: there `leave` would be the other agent's. Not by name: after a long
-        silence it may be a newcomer's, and ours `name~4`."""
+        """Forwards the request as `DELETE /v1/members/{own node id}`, because `leave` would remove the other agent.
+
+        The name is not safe here: after a long absence a new member may have it, and this agent may be `name~4`.
+        """
         return "DELETE", f"/v1/members/{quote(self.context.settings.node_id, safe='')}"
 
     async def post(self) -> None:
-        """The same, where this agent leads."""
+        """Removes this agent if it is the leader. Otherwise the request is forwarded."""
         command = RemoveMember(self.context.settings.node_id, self.actor)
         member = await self.context.service.remove_member(command, self.key)
         self.show({"name": member.name, "id": member.node_id, "leaving": True}, HTTPStatus.ACCEPTED)
@@ -85,13 +87,13 @@ class StatusHandler(Handler):
 
 
 class MetricsHandler(Handler):
-    """`GET /metrics`: this agent for Prometheus."""
+    """`GET /metrics`: this agent's metrics for Prometheus."""
 
     NEEDS: ClassVar = {"GET": "local"}
     LOCAL: ClassVar = True
 
     async def get(self) -> None:
-        from meshcron.api.metrics import CONTENT_TYPE_LATEST, exposition  # noqa: PLC0415 - 1 MiB where nobody asks
+        from meshcron.api.metrics import CONTENT_TYPE_LATEST, exposition  # noqa: PLC0415 - saves 1 MiB until needed
 
         service = self.context.service
         ready = service.why_not_ready() is None
@@ -117,7 +119,7 @@ class OpenApiHandler(Handler):
 
 
 class VariablesHandler(Handler):
-    """`GET /debug/vars`: this agent for monitors that read Go's expvar."""
+    """`GET /debug/vars`: this agent's status in the format of Go's expvar."""
 
     NEEDS: ClassVar = {"GET": "local"}
     LOCAL: ClassVar = True
@@ -164,7 +166,7 @@ TICKS_MAX = 100
 
 
 class ExplainHandler(Handler):
-    """`GET /v1/explain?schedule=&timezone=&name=&count=`: in words, and the next ticks."""
+    """`GET /v1/explain?schedule=&timezone=&name=&count=`: a schedule in words, and its next ticks."""
 
     NEEDS: ClassVar = {"GET": "viewer"}
 

@@ -1,4 +1,4 @@
-"""Where connections come in: no more at a time than the agent has descriptors for."""
+"""Limits the number of open HTTP connections, so that the agent does not run out of file descriptors."""
 
 from __future__ import annotations
 
@@ -8,22 +8,22 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 CONNECTIONS_MAX = 2000
-"""HTTP connections open at a time, at most: header buffers of 64 KiB each are 128 MiB, and nobody needs as many."""
+"""The most open HTTP connections. Nobody needs more, and their header buffers of 64 KiB already take 128 MiB."""
 
 ACCEPTED_AT_ONCE = 128
 """Connections accepted in one turn of the loop, as Tornado does it: the length of the kernel's queue."""
 
 RETRY_SECONDS = 1.0
-"""Pause after an accept that failed, as asyncio's own (ACCEPT_RETRY_DELAY): a descriptor short stays so for a while."""
+"""The pause after a failed accept, like asyncio's ACCEPT_RETRY_DELAY. A shortage of descriptors lasts a while."""
 
 Say = Callable[[str, str, str], None]
-"""A line for the log: what is wrong, of whom ("" = nobody), and why. It may be said again and again."""
+"""Logs a problem: what is wrong, the sender ("" = none), and why. The same call may come very often."""
 
 
 class ConnectionLimit:
     """Accepts connections from listening sockets while fewer than `most` are open; others wait in the kernel's queue.
 
-    `take` gets a connection and its address; `came` and `went` tell of each one that lives.
+    `take` gets each connection and its address. The server calls `came` when a connection opens, `went` when it closes.
     """
 
     def __init__(self, take: Callable[[socket.socket, Any], None], *, most: int, say: Say) -> None:
@@ -34,26 +34,26 @@ class ConnectionLimit:
         self._listening = False
         self._retry: asyncio.TimerHandle | None = None
         self.connections = 0
-        """Open ones."""
+        """The number of open connections."""
 
     def open(self, sockets: Sequence[socket.socket]) -> None:
-        """From now on, until `close`."""
+        """Accepts connections on these sockets until `close`."""
         self._sockets = sockets
         self._listen()
 
     def close(self) -> None:
-        """Accept no more. The sockets are their owner's to close."""
+        """Stops accepting. The caller closes the sockets."""
         self._stand_still()
         self._sockets = ()
 
     def came(self) -> None:
-        """One connection more."""
+        """Counts a new connection."""
         self.connections += 1
 
     def went(self) -> None:
-        """One has closed: there is room."""
+        """Counts a closed connection, and accepts again."""
         self.connections -= 1
-        if self._retry is None:  # what an accept failed for may not be over
+        if self._retry is None:  # after a failed accept, wait for the timer
             self._listen()
 
     def _listen(self) -> None:
@@ -64,7 +64,7 @@ class ConnectionLimit:
                 asyncio.get_running_loop().add_reader(one, self._accept, one)
 
     def _stand_still(self) -> None:
-        """A socket that is ready and not accepted from would wake the loop in every turn."""
+        """Stops watching the sockets. Otherwise a waiting connection would wake the loop in every turn."""
         self._listening = False
         for one in self._sockets:
             asyncio.get_running_loop().remove_reader(one)

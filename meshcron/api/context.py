@@ -1,4 +1,4 @@
-"""What every handler of one agent shares; made once by app.py."""
+"""The objects that all handlers of an agent share. app.py creates them once."""
 
 from __future__ import annotations
 
@@ -32,18 +32,18 @@ class Refusal(Struct, frozen=True):
 
 
 TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[Trial]]]
-"""Has every agent that may lead send a test message."""
+"""Sends a test message from every agent that can become leader."""
 
 
 class Context(Struct, frozen=True, kw_only=True):
-    """The agent behind the API, and what the API decides with."""
+    """The service, settings, clocks and caches that handlers use."""
 
     router: Router
     service: Service
     settings: ApiSettings
     authenticator: Authenticator
     refusal: Callable[[BaseException, Mapping[str, str]], Refusal]
-    """Error and headers of the request -> answer, the one mapping (app.py)."""
+    """Turns an error and the request headers into an answer (app.py)."""
     wall_clock_us: Callable[[], int]
     monotonic: Callable[[], float]
     """Seconds."""
@@ -55,4 +55,4 @@ class Context(Struct, frozen=True, kw_only=True):
     """Sent with every answer."""
     try_receiver: TryReceiver
     forwarder: Forwarder | None = None
-    """Other agents; None where this one is alone for good (tests)."""
+    """Forwards requests to other agents; None in tests without a cluster."""

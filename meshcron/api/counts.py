@@ -1,4 +1,4 @@
-"""How many executions went well or not, in pieces of time of the same length."""
+"""Counts successful, failed and skipped executions in equal time intervals."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ ROWS_MAX = 1000
 DAYS_MAX = 90
 
 SLICE_US = HOUR_US
-"""Time whose executions are counted in one turn of the loop."""
+"""The time span that is counted in one turn of the loop."""
 
 READ_SLICE = 1000
 """Executions that did not go well, read in one turn of the loop. All jobs may have failed at once."""
@@ -32,29 +32,29 @@ AMISS = tuple(status for status in Status if status.final and status is not Stat
 
 
 class Count(Struct, frozen=True, kw_only=True):
-    """How what was due in a piece of time ended. What was killed or goes on is in no number."""
+    """The outcomes of the executions that were due in one interval. Killed and unfinished ones are not counted."""
 
     from_us: int
     success: int
     failed: int
     """Failed runs after which no run of the job went well."""
     mended: int
-    """Failed, too, and a later run went well."""
+    """Failed runs after which a run of the job succeeded."""
     skipped: int
 
 
 class Counting:
-    """Counts what was due in some hours, `step_us` by `step_us`."""
+    """Counts the executions that were due in a time window, in intervals of `step_us`."""
 
     def __init__(self, service: Service, window: Window, step_us: int) -> None:
         self._service = service
         self._window = window
         self._step_us = step_us
         self._good_since: dict[int, int] = {}
-        """When jobs went well last, as far as they were looked at."""
+        """Cache: job uid -> time of its last success."""
 
     async def count(self) -> list[Count]:
-        """Each piece begins at a multiple of its length, the first one before the hours where need be."""
+        """Counts each interval. Intervals begin at multiples of `step_us`, so the first may begin before the window."""
         step_us, until_us = self._step_us, self._window.to_us
         open_ones = Counter(tick_us // step_us * step_us for tick_us in self._service.open_ticks())
         found = []
@@ -69,7 +69,7 @@ class Counting:
         return found
 
     async def _add(self, sums: Counter[str], since_us: int, until_us: int) -> None:
-        """Only an index is asked how many there were; one by one those are read that did not go well."""
+        """Adds a time span to `sums`. An index gives the total; only unsuccessful executions are read one by one."""
         sums["due"] += self._service.count_due(since_us, until_us)
         for status in AMISS:
             offset, ended = 0, [(0, 0)] * READ_SLICE
@@ -96,7 +96,7 @@ class CountsHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self) -> None:
-        """The last day in half hours, or what is asked for."""
+        """Answers with the counts, by default for the last day in half hours."""
         window, step_us = _asked(self.query, self.context.wall_clock_us())
         found = await Counting(self.context.service, window, step_us).count()
         await self.show_list(
@@ -114,7 +114,7 @@ class CountsHandler(Handler):
 
 
 def _asked(query: Query, now_us: int) -> tuple[Window, int]:
-    """Raises InvalidRequest."""
+    """The requested window and step. Raises InvalidRequest."""
     until_us = query.instant("until") or now_us
     since_us = query.instant("since") or max(0, until_us - DAY_US)
     step_us = fields.duration(query.text("step") or STEP_DEFAULT, "step")

@@ -56,11 +56,11 @@ _COMMAND = re.compile(r"((?:[^\\%]|\\.?)*+)%?(.*)")
 
 
 class Line(Struct, frozen=True):
-    """One line of a crontab that says something."""
+    """A crontab line that is neither empty nor a plain comment."""
 
     number: int
     kind: Literal["job", "setting", "error", "off", "taken", "idle"]
-    """off: a job that somebody has commented out. taken: meshcron did that. idle: cron takes it and starts nothing."""
+    """off: a user commented the job out. taken: meshcron commented it out. idle: valid for cron, but never runs."""
     why: str = ""
     """What is wrong with an error or an idle line."""
     schedule: str = ""
@@ -154,9 +154,9 @@ def _schedule(words: list[str]) -> str:
         return words[0]
     found = list(map(read_field, words, FIELDS))
     minute, hour, day, month, weekday = (each.text for each in found)
-    if "*" not in minute + hour:  # a fixed time when the clocks change; to meshcron it is one only without steps
+    if "*" not in minute + hour:  # a fixed time at clock changes; meshcron sees that only without steps
         minute, hour = (_written(each.values) if "/" in each.text else each.text for each in found[:2])
-    if "*" not in day + weekday and (day or weekday):  # either day field is enough, so an empty one says nothing
+    if "*" not in day + weekday and (day or weekday):  # either day field is enough, so ignore an empty one
         day, weekday = day or "*", weekday or "*"
     if not all(texts := (minute, hour, day, month, weekday)):
         raise _Idle(f"cron never runs this line: the range {words[texts.index('')]} runs backward")
@@ -169,7 +169,7 @@ def read_field(text: str, field: Range) -> CrontabField:
     spelt: list[str] = []
     for word in text.split(","):
         item = _ITEM.match(word)
-        assert item is not None  # nothing matches, too
+        assert item is not None  # the pattern also matches ""
         numbers = _range(item, field)
         own = {number % 7 if field.words is DAYS else number for number in numbers}
         values |= own
@@ -252,7 +252,7 @@ def clock_change_differs(schedule: str, zone: str, year: int) -> str:
 
 @lru_cache(maxsize=64)
 def _skipped_minutes(zone: str, year: int) -> frozenset[int]:
-    """The minutes of the day that the clocks of a zone skip in a year, and the first minute behind them."""
+    """The minutes of the day that the clocks of a zone skip in a year, and the first minute after them."""
     step = timedelta(minutes=30)  # clocks change on the half hour at most
     start, info = datetime(year, 1, 1, tzinfo=UTC), ZoneInfo(zone)
     found: set[int] = set()

@@ -1,4 +1,4 @@
-"""Turns the lines of a crontab into jobs that run as they run today, and says what remains different."""
+"""Converts crontab lines into jobs that run as they do under cron, and reports the remaining differences."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ SYSTEM_SCRIPTS = re.compile(r"\brun-parts\s+(?:-\S+\s+)*/etc/cron\.|/usr/sbin/an
 """Jobs of the system itself, in the crontabs that Debian brings."""
 
 OBEYED = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
-"""Settings that become something else than a variable of the job."""
+"""Crontab settings that do not become environment variables of the job."""
 
 _UNUSABLE = re.compile(r"[^\w-]+")
 _BEFORE_PROGRAM = re.compile(
@@ -44,18 +44,18 @@ _BEFORE_PROGRAM = re.compile(
     r"|(?:(?:/usr)?/bin/)?(?:sudo(?:\s+-u\s*\S+)?|nice(?:\s+-n?\s*\d+)?|ionice(?:\s+-\S+)*|flock(?:\s+-\S+)*\s+\S+"
     r"|timeout\s+\S+|exec|time|env|bash|sh|python3?|perl|php)\s+"
 )
-"""What stands before the word that a job is named after."""
+"""A prefix of a command, such as `sudo` or `cd DIR &&`. The job is named after the word that follows."""
 
 
 class CrontabOrigin(NamedTuple):
-    """Where a crontab lies."""
+    """The machine and user that a crontab comes from."""
 
     agent: str
     user: str
     """The user whose crontab it is; "" = a system crontab, whose lines name the user."""
     timezone: str
     debian: bool
-    """Whether Debian's cron reads it. Others obey CRON_TZ, and only leave out a line that is wrong."""
+    """Whether Debian's cron reads the crontab. Other crons obey CRON_TZ, and skip a wrong line, not the whole file."""
     own_user: str
     """The user that the agent runs as; "" = the cluster has no such agent."""
     run_as: tuple[str, ...]
@@ -63,11 +63,11 @@ class CrontabOrigin(NamedTuple):
 
 
 class Planned(NamedTuple):
-    """What becomes of one line."""
+    """The import plan for one line."""
 
     number: int
     kind: str
-    """job, same (it is there), setting, off (commented out), left (to cron) or error."""
+    """job, same (already imported), setting, off (commented out), left (stays with cron) or error."""
     body: JsonObject
     remarks: tuple[str, ...]
     job: Job | None = None
@@ -76,7 +76,7 @@ class Planned(NamedTuple):
 
 
 class ImportPlan:
-    """What becomes of one crontab. The API and the page share this."""
+    """Plans the import of one crontab, for both the API and the web page."""
 
     def __init__(self, context: Context, body: JsonObject) -> None:
         """`body`: as `POST /v1/import` takes it. Raises InvalidRequest."""
@@ -100,7 +100,7 @@ class ImportPlan:
                 self._stored.setdefault((job.schedule, job.command), []).append(job)
 
     async def lines(self) -> list[Planned]:
-        """What becomes of each line."""
+        """The plan for each line."""
         lines = crontab.read(self._text, system=not self._origin.user, debian=self._origin.debian)
         ignored = self._ignored or (self._origin.debian and crontab.ignored_because(self._text, lines))
         of_file = []
@@ -251,12 +251,12 @@ def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
 
 
 class ImportHandler(Handler):
-    """`POST /v1/import`: the jobs of a crontab."""
+    """`POST /v1/import`: imports the jobs of a crontab."""
 
     NEEDS: ClassVar = {"POST": "editor"}
 
     async def post(self) -> None:
-        """Answers with what becomes of each line. With `dry_run` nothing is stored; else the new jobs are, disabled."""
+        """Answers with the plan for each line. Stores the new jobs as disabled, unless `dry_run` is set."""
         plan = ImportPlan(self.context, self.body())
         lines = await plan.lines()
         if not self.query.flag("dry_run"):

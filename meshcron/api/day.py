@@ -1,4 +1,4 @@
-"""The day of each job: what ran, and what comes."""
+"""Serves `GET /v1/day`: the past runs and upcoming ticks of each job in a time window."""
 
 from __future__ import annotations
 
@@ -27,23 +27,26 @@ JOBS_MAX = 500
 """Jobs in one answer. The runs of each are read from the disk: about 1 ms."""
 
 TICKS_MAX = 100
-"""Ticks to come that are told of one job."""
+"""The most upcoming ticks that are shown for one job."""
 
 
 class JobDay(Struct, frozen=True):
-    """What a job did and will do within some hours."""
+    """The runs and upcoming ticks of a job in a time window."""
 
     runs: Sequence[RunSummary]
-    """Newest first. Those that are long past have no parts."""
+    """Newest first. Older runs have no `parts`."""
     ticks: Sequence[int]
     usual_us: int
     kept_from_us: int = 0
-    """The first run of these hours that the history still has, 0 where none is gone."""
+    """The due time of the oldest run that the history still has; 0 if no run of the window was pruned."""
 
 
 def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobFacts], list[JobFacts]]:
-    """The jobs with anything in these hours: first those that need somebody or run now, then the others, the one that
-    ended last first. What ended in the same quarter of an hour stands by name: so an open page keeps its rows."""
+    """The jobs to show for a window, in two lists: jobs that need attention or run now, and the others.
+
+    The others are sorted by their last end, newest first. Jobs that ended in the same quarter hour are sorted by name,
+    so that the rows of an open page stay in place.
+    """
     needing = job_cache.needing()
     names = {facts.job.name for facts in needing}
     first, others = [*needing], list[JobFacts]()
@@ -95,7 +98,7 @@ class DayHandler(Handler):
 
 
 def _asked(query: Query, now_us: int) -> Window:
-    """The hours that are asked for: without any, those that the page shows. Raises InvalidRequest."""
+    """The requested window; by default the window that the web page shows. Raises InvalidRequest."""
     from_us, to_us = query.instant("from") or 0, query.instant("to") or 0
     if not from_us and not to_us:
         return hours_around(now_us)
@@ -119,7 +122,7 @@ def _row(name: str, day: JobDay, now_us: int) -> Shown:
 
 
 def _mark(mark: Mark) -> Shown:
-    """Good runs that lie close together are one mark; any other run stands for itself."""
+    """A mark as JSON. Successful runs that are close together share a mark; every other run has its own."""
     lasted: Shown = {"from": instant_text(mark.from_us), "to": instant_text(mark.to_us)}
     if mark.run is None:
         return lasted | {"runs": mark.runs, "status": "success"}

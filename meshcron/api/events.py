@@ -19,7 +19,7 @@ BEGIN = b": each event names what changed\n\n"
 """Sent at once, so that the client knows that the stream is open."""
 
 UNSENT_BYTES_MAX = 64 * 1024
-"""A client for which more than this waits here does not read: the kernel holds much more before that."""
+"""A client with more unsent bytes than this has stopped reading: the much larger kernel buffer is already full."""
 
 
 class EventsHandler(Handler):
@@ -34,7 +34,7 @@ class EventsHandler(Handler):
 
     async def get(self) -> None:
         """Goes on until the client leaves or the agent stops. Raises NoEvents."""
-        if self.clearance.via:  # by a call, which waits for the whole answer
+        if self.clearance.via:  # forwarding waits for the whole answer, so it cannot stream
             here = self.context.settings.agent
             raise NoEvents("the agent that you asked does not hold the log, and has no events", f"ask {here}")
         self.set_header("Content-Type", EVENTS_HEADER)
@@ -55,7 +55,7 @@ class EventsHandler(Handler):
     def tell(self, data: bytes) -> None:
         """Sends this, or closes the connection of a client that does not read."""
         connection = self.request.connection
-        assert isinstance(connection, HTTP1Connection)  # ours: what another agent passes on was refused
+        assert isinstance(connection, HTTP1Connection)  # forwarded requests were refused in get()
         stream = connection.stream
         if isinstance(stream, ApiStream) and stream.unsent_bytes > UNSENT_BYTES_MAX:
             stream.close()
@@ -64,7 +64,7 @@ class EventsHandler(Handler):
         self.flush()
 
     def end(self) -> None:
-        """Nothing more will come."""
+        """Ends the stream."""
         self._over.set()
 
     def on_connection_close(self) -> None:

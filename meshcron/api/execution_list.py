@@ -1,4 +1,4 @@
-"""Lists of executions: which part, in which order, read and rendered slice by slice."""
+"""Pages and sorts lists of executions, and reads and renders them slice by slice."""
 
 from __future__ import annotations
 
@@ -15,17 +15,17 @@ from meshcron.model import Execution
 from meshcron.service import Service
 
 NATURAL = frozenset({"id", "started_at", "scheduled_at", "group", "run_id"})
-"""Columns by which executions lie in order anyway: the order in which they were decided."""
+"""Columns that need no sorting: executions are stored in the order in which they were decided."""
 
 SORTED_MAX = 1000
-"""So many are sorted by another column; the usual history of a job is 100 runs."""
+"""The most executions that can be sorted by another column. A job usually keeps 100 runs."""
 
 COLUMNS = ("finished_at", "node_name", "status", "success", "attempt", "trigger", "duration_ms", "lateness_ms")
 """The other columns to sort by."""
 
 
 def slices(service: Service, executions: Sequence[Execution], limit: int | None) -> Iterator[list[Shown]]:
-    """Executions of any jobs as answers, `LIST_SLICE` at a time."""
+    """Renders executions of any jobs, `LIST_SLICE` at a time."""
     for at in range(0, len(executions), LIST_SLICE):
         yield [
             views.execution(each, service.job_name(each.uid), output_limit=limit)

@@ -1,4 +1,4 @@
-"""Executions: of one job, of all jobs, one of them; clear a history, kill what runs."""
+"""Handlers that list, show and kill executions, and clear the history of a job."""
 
 from __future__ import annotations
 
@@ -23,14 +23,13 @@ HISTORY_MAX = 1000
 """Executions of all jobs in one answer; there may be a million."""
 
 WAITING = "waiting"
-"""How an armed execution is shown that cannot start yet (`views.execution_status`)."""
+"""The status shown for an armed execution that cannot start yet (`views.execution_status`)."""
 
 OUTPUT_SHOWN_MAX = 1024 * 1024
 """Output shown within an execution; the rest is read at `.../output`."""
 
 OUTPUT_SECONDS = 3.0
-"""How long another agent may take to show it: whoever passed the request on waits for 6 s in all
-(runtime/peers/rpc)."""
+"""How long to wait for output from another agent. A forwarded request has 6 s in total (runtime/peers/rpc)."""
 
 
 class NewestFirstHandler(Handler):
@@ -48,13 +47,13 @@ class NewestFirstHandler(Handler):
         await self.show_list(found, total)
 
     async def delete(self, name: str) -> None:
-        """Forgets what has ended, and the counters, of exactly this job; answers with the job."""
+        """Clears the finished executions and the counters of this job only. Answers with the job."""
         command = ClearHistory(name=fields.name(name, "name"), actor=self.actor)
         job_writes.show_answer(self, await self.context.service.clear_history(command, self.key))
 
 
 class OldestFirstHandler(NewestFirstHandler):
-    """`/v1/executions/{name}`, the reference's place and order."""
+    """`/v1/executions/{name}`: the path and order of docs/reference/rest-api.md."""
 
     DESCENDING: ClassVar[bool] = False
 
@@ -72,19 +71,19 @@ class ExecutionHandler(Handler):
 
 
 class KillExecutionHandler(Handler):
-    """`POST .../executions/{id}/kill`: TERM to its process group, KILL after a grace."""
+    """`POST .../executions/{id}/kill`: sends TERM to the process group, and KILL after a grace period."""
 
     NEEDS: ClassVar = {"POST": "operator"}
 
     async def post(self, name: str, execution_id: str) -> None:
-        """Answers with the executions that were open, when the kill is committed: none where only its own retry was
-        given up. Raises Conflict where it has ended and is owed none."""
+        """Answers with the executions that were open, once the kill is committed. The list is empty if only a pending
+        retry was cancelled. Raises Conflict if the execution has ended and no retry is pending."""
         service = self.context.service
         found = _to_kill(service, fields.name(name, "name"), execution_id)
         command = StopRun(run_id=found.run_id, execution_id=found.id, actor=self.actor)
         try:
             answer = await service.stop_run(command, self.key)
-        except UnknownExecution:  # found above, it has ended; the core calls it by an id that is never shown
+        except UnknownExecution:  # it exists, so it has ended; the core's error would show an internal id
             raise Conflict("", f"the execution {execution_id!r} has ended") from None
         self.show({"run_id": answer.run_id, "executions": answer.public_ids})
 
@@ -155,7 +154,7 @@ def history_filters(service: Service, query: Query) -> dict[str, object]:
 
 
 async def _armed(service: Service, filters: dict[str, object], word: str, most: int) -> list[Execution]:
-    """The newest of the armed executions that are shown by this word: only the agent knows which of them wait."""
+    """The newest armed executions whose shown status is `word`. The history has no filter for `waiting`."""
     found: list[Execution] = []
     for offset in count(0, LIST_SLICE):
         some = service.history(filters=filters, offset=offset, limit=LIST_SLICE)
@@ -167,7 +166,7 @@ async def _armed(service: Service, filters: dict[str, object], word: str, most: 
 
 
 async def _whole_output(context: Context, found: Execution) -> str | None:
-    """All that an execution wrote, None where its record has it all or only its tail is to be had."""
+    """The whole output of an execution. None if its record holds all of it, or if only the tail is available."""
     if not found.status.final or found.output_bytes <= OUTPUT_TAIL_BYTES:
         return None
     try:
@@ -179,7 +178,7 @@ async def _whole_output(context: Context, found: Execution) -> str | None:
 
 
 async def _read_whole(context: Context, found: Execution) -> bytes:
-    """An output from its beginning to its end, nothing where it is longer than OUTPUT_SHOWN_MAX."""
+    """Reads a whole output. Returns no bytes if it is longer than OUTPUT_SHOWN_MAX."""
     content, offset = b"", 0
     while (left := OUTPUT_SHOWN_MAX - len(content)) > 0:
         chunk = await piece(context, found, offset, left)

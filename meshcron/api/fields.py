@@ -1,7 +1,7 @@
-"""Single values of a request: each check returns the typed value or raises InvalidRequest naming field and remedy.
+"""Validates single values of a request.
 
-A check is a function of (value, path); the path is dotted, e.g. `limits.memory`. The functions that take limits make
-checks.
+A check is a function of (value, path); the path is dotted, e.g. `limits.memory`. It returns the typed value, or raises
+InvalidRequest with the field and a remedy. The functions that take limits return checks.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ T = TypeVar("T")
 Check = Callable[[object, str], T]
 
 LINE_CHARS_MAX = 256
-"""Characters of a one-line text: owner, displayname, a tag. Also what a schedule may take before it is parsed."""
+"""The most characters of a one-line text, such as an owner, displayname, tag or schedule."""
 
 TEXT_CHARS_MAX = 1024 * 1024
-"""Characters of a command, a payload, a value of the environment: as many as a body has. What counts is the size of
-the whole job, which is refused as such (413)."""
+"""The most characters of a command, payload or environment value: as many as a body may have. The real limit is the
+size of the whole job (413)."""
 
 NAME_BYTES_MAX = 128
 """A job's name in UTF-8 (API.md, Fields)."""
@@ -37,7 +37,7 @@ DURATION_US_MAX = 366 * 86_400 * SECOND_US
 """The longest duration that any field takes: a leap year."""
 
 DURATION_CHARS_MAX = 64
-"""`365d23h59m59s999ms999us` and some blanks."""
+"""Enough for `365d23h59m59s999ms999us` and some spaces."""
 
 COUNT_MAX = 1_000_000
 """The largest count in a tag such as `web:2`."""
@@ -169,7 +169,7 @@ def duration(value: object, path: str) -> int:
 
 
 def deadline(value: object, path: str) -> int:
-    """A duration within which something has to start: with less than a second nothing ever would."""
+    """A start deadline. It must be at least a second, or no run would ever start in time."""
     span_us = duration(value, path)
     if span_us < SECOND_US:
         raise InvalidRequest(path, "is less than a second: no tick would ever start in time", 'at least "1s"')
@@ -187,7 +187,7 @@ def instant(value: object, path: str) -> int:
 
 
 def email(value: object, path: str) -> str:
-    """Addresses, separated by commas; "" is fine. Whether mail arrives there nobody can tell from the text."""
+    """Mail addresses, separated by commas; "" is fine. Only their form is checked."""
     found = line()(value, path)
     for address in found.split(",") if found.strip() else ():
         if not _ADDRESS.fullmatch(address.strip()):
@@ -238,7 +238,7 @@ def tags(value: object, path: str) -> dict[str, str]:
 
 
 def env(value: object, path: str) -> dict[str, str]:
-    """A map of environment variables; MESHCRON_ is ours."""
+    """A map of environment variables. The prefix MESHCRON_ is reserved."""
     found = texts(value, path)
     for key in found:
         variable(key, f"{path}.{printable(key)}")
@@ -246,7 +246,7 @@ def env(value: object, path: str) -> dict[str, str]:
 
 
 def variable(value: object, path: str) -> str:
-    """The name of an environment variable; MESHCRON_ is ours."""
+    """The name of an environment variable. The prefix MESHCRON_ is reserved."""
     found = _string(value, path, TEXT_CHARS_MAX)
     if not _VARIABLE.fullmatch(found):
         raise InvalidRequest(path, "is not the name of a variable", "letters, digits and _")

@@ -1,8 +1,8 @@
-"""What callers write: JSON objects become a Job, the parameters of a run, a token. Syntax only; no clock, no cluster.
+"""Converts JSON bodies into a Job, the parameters of a run, or a token. Checks only syntax, without clock or cluster.
 
-Both dialects are read at once (API.md, Fields). Where a body says one thing under two names, as a client does that
-changed one field of an answer and sent all of it back, the name whose value differs from the stored job counts.
-Unknown keys, counters and whatever else the server computes are ignored.
+Both API dialects are accepted (API.md, Fields), so some fields have two names. A client may edit one of them in an
+answer and send the whole answer back. Then the value that differs from the stored job wins. Unknown keys, counters and
+other computed fields are ignored.
 """
 
 from __future__ import annotations
@@ -35,23 +35,23 @@ PROCESSES_MAX = 2**22
 """Linux's own limit on process ids."""
 
 NICE_MAX = 19
-"""Linux's own. Nothing below 0: no job gets a better priority than its agent (runtime/processes/launch.py)."""
+"""Linux's limit. The minimum is 0, so no job gets a higher priority than its agent (runtime/processes/launch.py)."""
 
 HISTORY_RUNS_MAX = 100_000
 HISTORY_DAYS_MAX = 3660
-"""How much of a job's past may be asked for: ten years."""
+"""The longest history that a job may keep: ten years."""
 
 SECRETS_MAX = 16
 """Secrets of one job: with the largest values they still fit into one message."""
 
 WEEKS_MAX = 52
-"""A job that runs more rarely than once a year is better off with dates."""
+"""A job that runs less than once a year should use dates."""
 
 RUN_ENV_BYTES_MAX = 16 * 1024
 """Names and values that a manual run adds: they travel with every order of the run."""
 
 WITHOUT_SCHEDULE = "@manually"
-"""The schedule of a job that is given none because it runs after its parents."""
+"""The default schedule of a job that runs after its parents."""
 
 EXECUTORS = ("shell", "http")
 """Executors this version can run."""
@@ -103,7 +103,7 @@ def _exit_codes(value: object, path: str) -> tuple[int, ...]:
 
 
 def _several(check: Check[str]) -> Check[tuple[str, ...]]:
-    """A check for one text or a list of them. An empty text is none: `set --skip ''` takes all away."""
+    """A check for one text or a list of texts. Empty texts are dropped, so `set --skip ''` clears the list."""
 
     def found(value: object, path: str) -> tuple[str, ...]:
         if isinstance(value, str):
@@ -127,7 +127,7 @@ def _lock(value: object, path: str) -> str:
 
 
 def _secrets(value: object, path: str) -> dict[str, str]:
-    """Names, or an object with how the job gets each."""
+    """A list of secret names, or an object that maps each name to `variable` or `file`."""
     if isinstance(value, list):
         value = dict.fromkeys(fields.items(value, path, fields.variable), "variable")
     given = fields.members(value, path)
@@ -220,17 +220,17 @@ _CONFIG: dict[str, tuple[str, Check[Any]]] = {
 """The members of `executor_config` that have a field of their own."""
 
 MEM_LIMIT = "mem_limit"
-"""A member of `executor_config` that stays there and is obeyed (core/runner/specs.py)."""
+"""A member of `executor_config` that takes effect without a field of its own (core/runner/specs.py)."""
 
 _MAPS = ("tags", "metadata", "processors", "env", "limits", "history", "notify", "executor_config", "secrets")
 """Keys whose members RFC 7396 merges one by one."""
 
 _EMPTY: JsonObject = {"run_as_user": "", "cwd": "", "env": {}, "timeout": "", "payload": ""}
-"""The keys of a job that have a second name in `executor_config` and may be empty, with what says so."""
+"""Key -> its empty value, for the optional keys of a job that have a second name in `executor_config`."""
 
 
 def job_form(body: JsonObject, stored: Job | None = None, name: str | None = None) -> Job:
-    """The job that a body describes, anew: what it does not mention is at its default.
+    """Builds the job that a body describes. Missing fields get their defaults.
 
     `stored` is the job it replaces, `name` the name in the path. Raises InvalidRequest, TooLarge.
     """
@@ -257,12 +257,12 @@ def job_patch(body: JsonObject, stored: Job) -> Job:
 
 
 def with_fields(job: Job, body: JsonObject) -> Job:
-    """A job with some fields as a body has them, though the job may not be whole yet. Raises InvalidRequest."""
+    """Copies the non-empty fields of a body into a job, which may still be incomplete. Raises InvalidRequest."""
     return msgspec.structs.replace(job, **_changes({key: value for key, value in body.items() if value}, None))
 
 
 def without_effect(job: Job) -> list[str]:
-    """Warnings for what `executor_config` holds and nothing obeys."""
+    """Warnings for members of `executor_config` that have no effect."""
     known = sorted((*_CONFIG, MEM_LIMIT, *(http_jobs.KEYS if job.executor == "http" else ())))
     config = job.executor_config or {}
     told = [
@@ -305,7 +305,7 @@ def unknown_keys(body: JsonObject) -> list[str]:
 
 
 def _meant(key: str, names: list[str]) -> str:
-    """`; did you mean tags?` where a name is much like a key."""
+    """A hint such as `; did you mean tags?` if the key is close to a known name."""
     close = get_close_matches(printable(key).lower(), names, n=1)
     return f"; did you mean {close[0]}?" if close else ""
 
@@ -340,7 +340,7 @@ def token_form(body: JsonObject) -> TokenForm:
         raise InvalidRequest("expires_in", "stands beside expires_at", "send one of the two")
     expires_in_us = fields.duration(given.get("expires_in", 0), "expires_in")
     if "expires_in" in given and not expires_in_us:
-        # 0 is never here: whoever asks for no time at all must not get a key for all time.
+        # Internally 0 means "never". A request for a lifetime of zero must not get a token that never expires.
         raise InvalidRequest(
             "expires_in", "has a length of zero", "such as 90d; leave it out for a token that never expires"
         )
@@ -354,14 +354,14 @@ def token_form(body: JsonObject) -> TokenForm:
 
 
 def _changes(given: JsonObject, stored: Job | None) -> Changes:
-    """The fields of a job that a body sets, both dialects read and told apart."""
+    """The fields of a job that a body sets, in either dialect."""
     changes: Changes = {}
     for key, (field, check) in _JOB.items():
         if key in given:
             changes[field] = _absent_if_empty(check(given[key], key))
     if "parent_job" in given:
         parent = _parent(given["parent_job"], "parent_job")
-        # An answer shows the first of several parents as `parent_job`: sent back unchanged it is no wish for just one.
+        # An answer shows the first parent as `parent_job`. Sending it back unchanged must not drop the other parents.
         if parent != changes.get("parent_jobs", ())[:1] or "parent_jobs" not in changes:
             _settle(changes, "parent_jobs", parent, stored, "parent_job", "parent_jobs")
     if "executor_config" in given:
@@ -389,7 +389,7 @@ def _absent_if_empty(value: object) -> object:
 
 
 def _settle(changes: Changes, field: str, value: object, stored: Job | None, path: str, other: str) -> None:
-    """Set a field from its second name, unless the first says something else and is the one that was edited."""
+    """Sets a field from its second name. If the two names have different values, the edited value wins."""
     if field not in changes or changes[field] == value:
         changes[field] = value
         return
@@ -405,10 +405,10 @@ def _settle(changes: Changes, field: str, value: object, stored: Job | None, pat
 
 
 def _emptied(body: JsonObject, stored: Job) -> JsonObject:
-    """What a client emptied with null, while the old value still stands in the body under the field's other name.
+    """The fields that a client cleared with null, while the body still has the old value under their other name.
 
-    For `parent_job` the unchanged `parent_jobs` show that. For the keys of `executor_config` null counts only in a
-    whole answer that comes back: a job keeps its user when a program always sends `"run_as_user": null` beside
+    A null `parent_job` counts if `parent_jobs` is unchanged. For the keys of `executor_config`, null counts only if the
+    client sends a whole answer back. So a job keeps its user when a program always sends `"run_as_user": null` beside
     `executor_config.su`.
     """
     emptied: JsonObject = {}
@@ -426,7 +426,7 @@ def _emptied(body: JsonObject, stored: Job) -> JsonObject:
 
 
 def _resets(body: JsonObject) -> Changes:
-    """The fields that a patch puts back to their default by naming them null."""
+    """The fields that a patch sets to null, with their defaults."""
     config = body.get("executor_config", {})
     keys = [_JOB[key][0] for key, value in body.items() if value is None and key in _JOB]
     if isinstance(config, dict):
@@ -439,7 +439,7 @@ def _resets(body: JsonObject) -> Changes:
 
 
 def _whole_job(job: Job, name: str | None) -> Job:
-    """What can only be said of all fields together."""
+    """Checks the rules that need the whole job."""
     if not job.name:
         raise InvalidRequest("name", "is missing", 'e.g. "name": "backup"')
     if name is not None and job.name != name:

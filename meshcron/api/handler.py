@@ -1,4 +1,4 @@
-"""The base of all handlers: default deny, one way to read a body, one way to answer, one way to fail."""
+"""The base class of all handlers. It denies access by default, forwards requests, reads bodies and writes answers."""
 
 from __future__ import annotations
 
@@ -48,12 +48,12 @@ PASSED_ON = (
     "Prefer",
     "User-Agent",
 )
-"""Headers of a request that mean something to the agent it is passed on to."""
+"""The headers that are forwarded with a request."""
 
 ADDRESS = re.compile(r"[\w.:%-]{1,64}")
 
 JUDGED_BY = "/v1/leader"
-"""Opens to every role: whoever may see this may see what is told of one agent."""
+"""The path that is used to check a token at the leader. Every role may read it, like the status of an agent."""
 
 UNJUDGED = "this agent did not know the tokens when the request came; try again"
 
@@ -61,24 +61,24 @@ JSON_HEADER = "application/json; charset=UTF-8"
 
 
 class Clearance(Struct, frozen=True):
-    """What the intake found out about a request before its body was read: who sent it, or why it is refused."""
+    """What `RequestGuard` learned from the headers of a request: who sent it, or why it is refused."""
 
     caller: Caller | None = None
     error: MeshcronError | None = None
     via: str = ""
-    """Node id of the agent that passed the request on to us, "" where it came by itself."""
+    """The node id of the agent that forwarded the request; "" for a direct request."""
     judged: bool = True
-    """False: this agent does not know the cluster's tokens, another one has to judge."""
+    """False: this agent does not know the cluster's tokens, so another agent must check the token."""
 
 
 class Handler(RequestHandler):
-    """One path. `NEEDS` says for each method what its caller must be; a method that is not in it is refused."""
+    """Handles one path. `NEEDS` maps each method to the role that it requires. Other methods are refused."""
 
     NEEDS: ClassVar[Mapping[str, Need]] = {}
     LOCAL: ClassVar[bool] = False
-    """True: about this agent, so no other one ever answers."""
+    """True: the path is about this agent, so its requests are never forwarded."""
     TAKES_FORMS: ClassVar[bool] = False
-    """True: a page, which takes the forms of browsers, and checks their hidden field itself."""
+    """True for a web page. It accepts HTML forms, and checks their hidden field itself."""
 
     context: Context
     clearance: Clearance
@@ -86,18 +86,18 @@ class Handler(RequestHandler):
     # Tornado's hooks
 
     def initialize(self, context: Context, clearance: Clearance) -> None:
-        """Takes what all handlers share and what the intake found out."""
+        """Stores the shared context and the result of `RequestGuard`."""
         self.context = context
         self.clearance = clearance
         self._gone: asyncio.Event | None = None
 
     def set_default_headers(self) -> None:
-        """The headers of every answer, also of errors, which start over."""
+        """Sets the headers of every answer. Tornado calls this again for an error."""
         for name, value in self.application.settings["default_headers"]:
             self._headers[name] = value
 
     def prepare(self) -> Awaitable[None] | None:
-        """Refuses whoever may not, before any method runs; passes on what another agent has to answer."""
+        """Checks the caller's role before any method runs. Forwards the request if another agent must answer it."""
         need = self.need(self.request.method)
         if need is None:
             raise HTTPError(HTTPStatus.METHOD_NOT_ALLOWED)
@@ -118,16 +118,16 @@ class Handler(RequestHandler):
             return self.judged_by(forwarder)
         to = forwarder.where()
         if not to and not judged:
-            raise NoLeader(UNJUDGED)  # it has begun to lead since the request's headers came
+            raise NoLeader(UNJUDGED)  # this agent became leader after the headers arrived
         return self.pass_on(forwarder, to, *self.asked_as()) if to else None
 
     def asked_as(self) -> tuple[str, str]:
-        """By which method and path another agent is asked for the same."""
+        """The method and path to use when this request is forwarded."""
         return self.request.method or "", self.request.uri or "/"
 
     async def judged_by(self, forwarder: Forwarder) -> None:
-        """What only this agent can tell, asked for with a token that only others know: it must open the leader's own
-        page of that kind. Refuses with the leader's words."""
+        """Lets the leader check the token of a LOCAL request, because this agent does not know the tokens. If the
+        leader refuses JUDGED_BY with this token, the caller gets that refusal."""
         to = forwarder.where()
         if not to:
             raise NoLeader(UNJUDGED)
@@ -138,8 +138,8 @@ class Handler(RequestHandler):
             self._tell(told)
 
     async def pass_on(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
-        """Lets another agent answer. The token travels along and is judged there again. Where this agent leads by now
-        nothing is answered: the handler goes on itself."""
+        """Forwards the request to another agent, which checks the token again. If this agent has become leader in the
+        meantime, nothing is answered here and the handler continues."""
         told = await forwarder.ask(to, method, uri, self._passed_on(), self.request.body)
         if told is not None:
             self._tell(told)
@@ -159,27 +159,27 @@ class Handler(RequestHandler):
         self.finish(told.body)
 
     def head(self, *args: str) -> Awaitable[None] | None:
-        """HEAD wherever GET; Tornado leaves the body out."""
+        """Answers HEAD like GET; Tornado leaves the body out."""
         return self.get(*args)
 
     def compute_etag(self) -> None:
-        """No hash of each answer: an ETag here is a job's revision, and is set where a job is shown."""
+        """Turns off Tornado's hash of each answer. Our ETag is a job's revision, and is set when a job is shown."""
 
     def on_connection_close(self) -> None:
-        """The caller went away: wakes whoever waits on his behalf, or will."""
+        """Notes that the caller is gone, so that any current or later `pause` returns at once."""
         self._gone = self._gone or asyncio.Event()
         self._gone.set()
 
     def log_exception(
         self, _typ: type[BaseException] | None, value: BaseException | None, _tb: TracebackType | None
     ) -> None:
-        """Only what is our own fault is worth a log line with a stack."""
+        """Logs a traceback only for unexpected errors."""
         if not isinstance(value, MeshcronError | HTTPError | StreamClosedError):
             log.error("unexpected error at %s %s", self.request.method, printable(self.request.path), exc_info=value)
 
     def send_error(self, status_code: int = 500, **kwargs: object) -> None:
-        """An answer that has begun breaks off with its connection: Tornado would give it a proper end, and half an
-        output or list would look whole."""
+        """Sends an error, or closes the connection if the answer has already begun. Tornado would end that answer
+        normally, and half an output or list would look complete."""
         if not self._headers_written:
             super().send_error(status_code, **kwargs)
             return
@@ -190,7 +190,7 @@ class Handler(RequestHandler):
         self._log()
 
     def write_error(self, status_code: int, **kwargs: object) -> None:
-        """Every error in the one JSON shape."""
+        """Writes an error in the common JSON format."""
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else HTTPError(status_code)
         refusal = self.context.refusal(error, self.request.headers)
@@ -210,22 +210,22 @@ class Handler(RequestHandler):
 
     @classmethod
     def need(cls, method: str | None) -> Need | None:
-        """What a method asks of its caller, None for a method this path does not have."""
+        """The role that a method requires; None if this path does not have the method."""
         return cls.NEEDS.get("GET" if method == "HEAD" else method or "")
 
     @property
     def query(self) -> Query:
-        """The parameters behind the `?`."""
+        """The query parameters."""
         return Query(self.request.query_arguments)
 
     @property
     def pretty(self) -> bool:
-        """True when the answer is for reading: `?pretty`, with any value."""
+        """Whether to indent the answer: `?pretty`, with any value."""
         return "pretty" in self.request.query_arguments
 
     @property
     def actor(self) -> str:
-        """Who asks and from where, for the audit. Another agent that passed the request on names the address."""
+        """The caller's name and address for the audit log. For a forwarded request, a header gives the address."""
         caller, via = self.clearance.caller, self.clearance.via
         if caller is None or not via:
             return caller.actor if caller else ""
@@ -235,17 +235,17 @@ class Handler(RequestHandler):
 
     @property
     def key(self) -> str:
-        """What makes a repeated write the same write, "" without `Idempotency-Key`.
+        """The key that identifies a repeated write; "" without `Idempotency-Key`.
 
-        A digest of caller, method, path and header: a key that two callers, or one for two things, happen to use never
-        gets the other's answer.
+        It is a digest of caller, method, path and header. So another caller or path with the same header never gets
+        this request's answer.
         """
         given = self.request.headers.get("Idempotency-Key")
         if not given:
             return ""
         if len(given) > KEY_CHARS_MAX:
             raise InvalidRequest("Idempotency-Key", f"is longer than {KEY_CHARS_MAX} characters", "a UUID will do")
-        # With authentication off everybody is one caller; a token only says which agent passed his request on.
+        # With authentication off, all callers count as one. A token then only identifies the forwarding agent.
         asks = self.clearance.caller if self.context.settings.auth_on else None
         caller = asks.token_id if asks else ""
         parts = "\n".join((caller, self.request.method or "", self.request.path.rstrip("/"), given))
@@ -268,7 +268,7 @@ class Handler(RequestHandler):
         self.finish(encode(value, self.pretty))
 
     async def show_list(self, slices: Iterable[Sequence[Shown]], total: int | None = None) -> None:
-        """Answers with an array, slice by slice, so that neither the loop nor the memory feels its length."""
+        """Answers with an array, slice by slice, so that a long list neither blocks the loop nor fills the memory."""
         if total is not None:
             self.set_header("X-Total-Count", str(total))
         opening, joint, closing = (b"[\n", b",\n", b"\n]") if self.pretty else (b"[", b",", b"]")
@@ -282,13 +282,12 @@ class Handler(RequestHandler):
         self.finish(closing if begun else b"[]")
 
     async def show_table(self, rows: Sequence[Shown]) -> None:
-        """Answers with a short list, of which the caller may sort and page every column (react-admin sorts all by
-        `id`)."""
+        """Answers with a short list that the caller may page and sort by any column (react-admin sorts by `id`)."""
         chosen = self.query.page().of_rows(rows)
         await self.show_list((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))
 
     async def sent(self) -> bool:
-        """Hands what was written to the network, at the reader's pace. False when he is gone."""
+        """Flushes the output, as fast as the client reads. Returns False if the client is gone."""
         try:
             await self.flush()
             await asyncio.sleep(0)
@@ -297,7 +296,7 @@ class Handler(RequestHandler):
         return True
 
     async def pause(self, seconds: float) -> bool:
-        """Waits; True as soon as the caller is gone and nothing more is worth doing."""
+        """Waits for `seconds`. Returns True at once if the caller disconnects."""
         self._gone = self._gone or asyncio.Event()
         try:
             await asyncio.wait_for(self._gone.wait(), seconds)
@@ -310,12 +309,12 @@ class NoSuchPathHandler(Handler):
     """Answers for every path that has no handler."""
 
     def prepare(self) -> None:  # nothing here is ever passed on
-        """404, also for methods nobody knows; but first of all a stranger is a stranger."""
+        """Answers 404 for every method. A refusal by `RequestGuard` comes first."""
         if self.clearance.error is not None:
             raise self.clearance.error
         raise HTTPError(HTTPStatus.NOT_FOUND)
 
     def write_error(self, status_code: int, **_: object) -> None:  # noqa: ARG002 - Tornado's signature
-        """Answer where Tornado refuses the method before it asks us."""
+        """Gives the same answer when Tornado refuses an unknown method before it calls `prepare`."""
         error = self.clearance.error or HTTPError(HTTPStatus.NOT_FOUND)
         super().write_error(HTTPStatus.NOT_FOUND, exc_info=(type(error), error, None))

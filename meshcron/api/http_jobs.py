@@ -34,7 +34,7 @@ _VARIABLE = re.compile(r"\$\{\w+\}")
 
 
 def as_text(key: str, value: object) -> object:
-    """A member of `executor_config` as it is stored. Files may write headers and codes as YAML does."""
+    """Converts a member of `executor_config` to its stored form. Headers may come as a map or list, codes as a list."""
     if key == "headers" and isinstance(value, dict):
         value = [f"{name}: {text}" for name, text in fields.texts(value, HEADERS).items()]
     if key == "expectCode" and isinstance(value, list):
@@ -43,7 +43,7 @@ def as_text(key: str, value: object) -> object:
 
 
 def checked(job: Job) -> Job:
-    """The job with its headers as a JSON array. Raises InvalidRequest where no request can be made of it."""
+    """The job with its headers as a JSON array. Raises InvalidRequest if it does not describe a valid request."""
     config = job.executor_config or {}
     if job.command.strip():
         raise InvalidRequest("command", "does not run in a job with the executor http", "remove it, or the executor")
@@ -84,7 +84,7 @@ def _check_pattern(pattern: str, path: str) -> None:
 
 
 def _headers(text: str) -> str:
-    """A JSON array as it is; one header on each line becomes such an array."""
+    """The headers as a JSON array. `text` is such an array, or has one header on each line."""
     if not text.lstrip().startswith("["):
         text = json.dumps([line.strip() for line in text.splitlines() if line.strip()], ensure_ascii=False)
     try:

@@ -1,5 +1,7 @@
-"""What jobs did and will do, remembered from one request to the next: a page renews itself every few seconds, and of
-most jobs nothing has changed."""
+"""Caches the runs and upcoming ticks of jobs between requests.
+
+A page refreshes every few seconds, and most jobs do not change in that time.
+"""
 
 from __future__ import annotations
 
@@ -20,7 +22,7 @@ from meshcron.service import Service
 from meshcron.service_sources import Explained, JobFacts
 
 RUNS_MAX = 200
-"""Executions read of one job at once: its history keeps 100 runs unless somebody wants more."""
+"""How many executions of a job are read at once. By default a job keeps 100 runs."""
 
 JOBS_MAX = 500
 """Jobs whose runs or ticks are remembered: about 30 kB each."""
@@ -32,17 +34,17 @@ SCHEDULES_MAX = 10_000
 
 TICKS_FEW = 3
 TICKS_MAX = 100
-"""Ticks computed of one job. The first few cost 0.1 ms, each further one up to 0.4 ms: more are needed only where they
-do not lie evenly."""
+"""The most ticks that are computed for one job. The first few cost 0.1 ms, each further tick up to 0.4 ms. Evenly
+spaced ticks need only the first few."""
 
 QUARTER_US = 15 * MINUTE_US
 """Width of a bar in the line under the menu."""
 
 SETTLED_US = 2 * QUARTER_US
-"""After so long hardly any execution is added to a quarter of an hour."""
+"""After this time the execution count of a quarter hour hardly changes."""
 
 EVENLY = re.compile(r"Every (?!.* from )[\w ]+")
-"""What the words of a schedule say whose ticks lie evenly: nothing follows a comma."""
+"""Matches the description of a schedule with evenly spaced ticks. Such a description has no comma."""
 
 Value = TypeVar("Value")
 
@@ -53,9 +55,9 @@ class ComingTicks(Struct, frozen=True):
     words: str
     ticks: tuple[int, ...]
     step_us: int = 0
-    """The distance of ticks that lie evenly. Such ticks have no end."""
+    """The interval if the ticks are evenly spaced, else 0. Evenly spaced ticks never end."""
     complete: bool = False
-    """There are no ticks but these."""
+    """True if the schedule has no further ticks."""
 
     @property
     def is_frequent(self) -> bool:
@@ -63,7 +65,7 @@ class ComingTicks(Struct, frozen=True):
         return len(self.ticks) > 1 and self.ticks[1] - self.ticks[0] < CLOSE_US
 
     def between(self, now_us: int, until_us: int) -> Sequence[int]:
-        """The ticks after now and until then; those that lie evenly are not made before somebody takes them."""
+        """The ticks between `now_us` and `until_us`. Evenly spaced ticks come as a lazy range."""
         if self.step_us:
             first = self.ticks[0] + max(0, (now_us - self.ticks[0]) // self.step_us + 1) * self.step_us
             return range(first, until_us, self.step_us)
@@ -75,7 +77,7 @@ class ComingTicks(Struct, frozen=True):
 
 
 class Older(Struct, frozen=True):
-    """What was read of a job's past (recent_runs.py)."""
+    """The cached older runs of a job (recent_runs.py)."""
 
     runs: list[RunSummary]
     """Newest first. The first of them was among the newest runs of the job."""
@@ -84,14 +86,14 @@ class Older(Struct, frozen=True):
 
 
 class Memory(Generic[Value]):
-    """Values by name, each with what it was made of; those not used for longest are forgotten."""
+    """An LRU cache of values by name. Each value is stored with `made_of`, the inputs that it was computed from."""
 
     def __init__(self, most: int) -> None:
         self._most = most
         self._values: dict[str, tuple[object, Value]] = {}
 
     def get(self, name: str, made_of: object) -> Value | None:
-        """The value, None where it was made of something else."""
+        """The cached value; None if it is missing or its inputs have changed."""
         found = self._values.pop(name, None)
         if found is None or found[0] != made_of:
             return None
@@ -99,7 +101,7 @@ class Memory(Generic[Value]):
         return found[1]
 
     def put(self, name: str, made_of: object, value: Value) -> Value:
-        """Remembers a value, and answers it."""
+        """Stores a value and returns it."""
         self._values[name] = (made_of, value)
         if len(self._values) > self._most:
             del self._values[next(iter(self._values))]
@@ -115,11 +117,11 @@ class JobCache:
         self._ahead: Memory[ComingTicks] = Memory(JOBS_MAX)
         self.older: Memory[Older] = Memory(LONG_PASTS_MAX)
         self.pictures: Memory[str] = Memory(LONG_PASTS_MAX)
-        """What the page draws of the day of a job."""
+        """The rendered day chart of each job."""
         self._frequent: dict[tuple[str, str], bool] = {}
         self._quarters: dict[int, int] = {}
         self._jobs: tuple[int, Sequence[JobFacts], Sequence[JobFacts]] | None = None
-        """The index of the log that they were looked at, all jobs, and those that need somebody."""
+        """The log index of the last scan, all jobs, and the jobs that need attention."""
 
     def jobs(self) -> Sequence[JobFacts]:
         """Every job, by name."""
@@ -130,7 +132,7 @@ class JobCache:
         return self._looked()[1]
 
     def _looked(self) -> tuple[Sequence[JobFacts], Sequence[JobFacts]]:
-        """All jobs, and those that need somebody. They are looked through once for each entry of the log."""
+        """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
         index = self._service.index()
         if self._jobs is None or self._jobs[0] != index:
             found = self._service.all_job_facts()
@@ -139,7 +141,7 @@ class JobCache:
         return self._jobs[1:]
 
     def state(self, facts: JobFacts) -> str:
-        """The state of a job in a word (states.py)."""
+        """The state of a job in a word (web/states.py)."""
         if self._service.job_status(facts) == "running":
             return "running"
         if facts.job.disabled:
@@ -166,11 +168,11 @@ class JobCache:
         return facts.success_count + facts.error_count > kept
 
     def begun(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
-        """The runs of a job, without one whose time comes in a moment."""
+        """The runs of a job, except those that are only armed."""
         return [run for run in self.runs(facts, now_us) if run.has_begun]
 
     def ahead(self, job: Job, until_us: int) -> ComingTicks:
-        """What a job's schedule says, with the ticks until then or the next TICKS_MAX."""
+        """A job's schedule in words, with its ticks until `until_us`, but at most TICKS_MAX."""
         made_of = (job.schedule, job.timezone, job.crontab_days)
         known = self._ahead.get(job.name, made_of)
         if known is None or not known.reaches(until_us):
@@ -187,7 +189,7 @@ class JobCache:
         return self._frequent[schedule]
 
     def coming(self, facts: JobFacts, now_us: int, until_us: int) -> Sequence[int]:
-        """The ticks of a job after now and until then."""
+        """The ticks of a job between `now_us` and `until_us`."""
         next_us = facts.next_wall_us
         if facts.job.disabled or not next_us or next_us >= until_us:
             return []
@@ -195,7 +197,7 @@ class JobCache:
             return [tick for tick in real if now_us < tick < until_us]
         ticks = self.ahead(facts.job, until_us).between(now_us, until_us)
         if ticks and "@every" in facts.job.schedule:
-            # They are counted from the creation of the job, which a schedule alone does not know.
+            # `@every` counts from the creation of the job, and the schedule does not contain that time.
             step_us = ticks[1] - ticks[0] if len(ticks) > 1 else until_us
             ticks = range(next_us, until_us, step_us)
         return ticks[bisect_left(ticks, next_us) :] or [next_us]
@@ -237,7 +239,7 @@ class JobCache:
         return self._service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
 
     def mended(self, run: RunSummary, name: str) -> RunSummary:
-        """A run with whether a later one of its job went well, or it can wait."""
+        """Marks a failed run as mended if a later run succeeded, or if a user marked the failure as seen."""
         facts = self._service.job_facts(name)
         if facts is None or run.status not in BAD:
             return run
@@ -245,18 +247,18 @@ class JobCache:
         return replace(run, mended=True) if good else _as_seen(run, facts)
 
     def knows_the_day(self, now_us: int) -> bool:
-        """Whether `quarters` has little to count."""
+        """Whether most counts for `quarters` are already cached."""
         return (now_us - SETTLED_US) // QUARTER_US in self._quarters
 
     async def count_the_day(self, now_us: int) -> None:
-        """Counts what `quarters` needs, piece by piece: the loop also schedules."""
+        """Fills the cache for `quarters` step by step, so that the loop can schedule in between."""
         for quarter in range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US):
             if quarter not in self._quarters:
                 self._quarters[quarter] = self._count(quarter)
                 await asyncio.sleep(0)
 
     def quarters(self, now_us: int) -> list[int]:
-        """How many executions were due in each quarter of an hour of the last 24, the oldest first."""
+        """How many executions were due in each quarter hour of the last 24 hours, oldest first."""
         last = now_us // QUARTER_US
         first = (now_us - DAY_US) // QUARTER_US + 1
         for quarter in range(first, last + 1):
@@ -270,11 +272,11 @@ class JobCache:
 
 
 def _as_seen(run: RunSummary, facts: JobFacts) -> RunSummary:
-    """A failed run is as good as mended where somebody said that it can wait."""
+    """Marks a failed run as mended if a user marked it as seen."""
     seen = seen_of(facts) if run.status in BAD else None
     return replace(run, mended=True) if seen and seen.run_id == run.run_id else run
 
 
 def needs_somebody(facts: JobFacts) -> bool:
-    """Whether the last run of a job failed, and nobody switched the job off or said that this can wait."""
+    """Whether a job needs attention: it is enabled, its last run failed, and nobody marked the failure as seen."""
     return facts.last_status in BAD and not facts.job.disabled and seen_of(facts) is None

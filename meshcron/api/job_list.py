@@ -1,4 +1,4 @@
-"""Which jobs a list shows, and in which order. However many jobs and readers there are, no tick waits for them."""
+"""Filters, sorts and pages the list of jobs. Works in slices, so that many jobs or readers do not delay a tick."""
 
 from __future__ import annotations
 
@@ -28,10 +28,10 @@ READ_SLICE = 25
 """Jobs looked at in one turn of the loop where the last run of each may be on the disk."""
 
 UNTRIGGERED = "untriggered"
-"""How a query says "has no status yet", which is ""."""
+"""The query value for a job that has no status yet ("")."""
 
 STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))
-"""What a job's status may be asked to be: how its last run ended, or that one runs."""
+"""The values of the status filter: the outcome of the last run, `running`, or UNTRIGGERED."""
 
 Key = Callable[[JobFacts], Any]
 Test = Callable[[JobFacts], bool]
@@ -61,7 +61,7 @@ COLUMNS: Mapping[str, Key] = {
     "last_error": lambda facts: facts.last_error_wall_us,
     "next": lambda facts: facts.next_wall_us or 0,
 }
-"""Columns to sort by, beside `status`; what is a map or a list has no order."""
+"""Columns to sort by, besides `status`. Maps and lists have no order."""
 
 STATUS = "status"
 
@@ -69,15 +69,15 @@ PAGING = frozenset({"_start", "_end", "pretty", "recent"})
 """Parameters that only choose a part of an answer or its form."""
 
 SHARE = 10
-"""Readers together spend at most a part of so many of the time on looking through many jobs: what took 20 ms to find is
-shown for 200 ms."""
+"""A result is cached this many times as long as its search took: 200 ms for a search of 20 ms. This limits the share of
+time that all readers together spend on searching."""
 
 KEPT_MAX = 8
-"""Answers that are kept for that; of 100,000 jobs each takes 1 MB."""
+"""The most cached results. With 100,000 jobs each result takes 1 MB."""
 
 
 class CachedNames(NamedTuple):
-    """The names that a query chose, and until when (by the monotonic clock) others get the same answer."""
+    """The job names that a query found, and when this result expires (by the monotonic clock)."""
 
     names: list[str]
     until: float
@@ -90,8 +90,8 @@ NOT_FOUND = CachedNames([], -math.inf)
 class JobLists:
     """Finds the jobs that a query asks for.
 
-    By name a page costs what is on it. Every other order, and every filter, has to look through all jobs. Where they
-    are more than a slice, those who ask for the same at about the same time share the answer.
+    A page sorted by name reads only its own jobs. Any other order, and any filter, must scan all jobs. If there is more
+    than one slice of jobs, equal queries at about the same time share one result.
     """
 
     def __init__(self, service: Service, monotonic: Callable[[], float], wall_clock_us: Callable[[], int]) -> None:
@@ -103,13 +103,13 @@ class JobLists:
         self._turn = asyncio.Lock()
 
     async def turn(self) -> None:
-        """Waits until a reader of a long list may go on. Between the slices of two readers the loop does all else that
-        is due, so that a tick waits for one slice, not for one of each reader."""
+        """Waits until a reader of a long list may continue. The loop does its other work between any two slices, so a
+        tick waits for only one slice, however many readers there are."""
         async with self._turn:
             await asyncio.sleep(0)
 
     def show(self, view: JobView) -> Shown:
-        """A job as every answer shows it, with what only its executions tell."""
+        """Renders a job for an answer, including the fields that come from its executions."""
         facts = self._service.job_facts(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
         if facts and (facts.success_count, facts.error_count) == (view.success_count, view.error_count):
@@ -126,8 +126,8 @@ class JobLists:
         )
 
     def _armed_us(self, view: JobView) -> int | None:
-        """The tick that is decided and still to come: it is before the one that `next_wall_us` names. An agent that has
-        died keeps one armed whose time has passed."""
+        """The next tick that is already decided. It comes before `next_wall_us`. Past ticks are ignored, because they
+        stay armed on a dead agent."""
         if not view.open_runs or view.job.disabled:
             return None
         armed = self._service.history(filters={"uid": view.uid, "status": Status.ARMED})
@@ -157,12 +157,12 @@ class JobLists:
         if len(names) <= size:
             found = await self._find(wanted, page, size)
         else:
-            # A job that was just added or deleted makes it another question.
+            # The cache key includes the number of jobs, so adding or deleting a job starts a new search.
             found = await self._shared((query.without(PAGING), len(names)), wanted, page, size)
         return found.names[page.start : page.end], len(found.names)
 
     async def _shared(self, question: object, wanted: Test | None, page: Paging, size: int) -> CachedNames:
-        """The answer to a question, found once for all who ask it while it is fresh."""
+        """The result of a query. Equal queries share one search until its result expires."""
         while (known := self._kept.get(question)) is not None:
             if known.done() and self._monotonic() >= known.result().until:
                 break
@@ -176,7 +176,7 @@ class JobLists:
         try:
             found = await self._find(wanted, page, size)
         finally:
-            answer.set_result(found)  # where this one failed, the next one looks itself
+            answer.set_result(found)  # if this search failed, the next reader searches again
         return found
 
     async def _find(self, wanted: Test | None, page: Paging, size: int) -> CachedNames:
@@ -192,14 +192,14 @@ class JobLists:
         return CachedNames([name for _, name in ordered], now + SHARE * (now - began))
 
     def _sorted(self, names: Sequence[str], wanted: Test | None, page: Paging) -> list[tuple[Any, str]]:
-        """Those of a few jobs that pass, each behind what it is sorted by."""
+        """Filters one slice of jobs, and returns sorted pairs of sort key and name."""
         key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
         some = [(name, facts) for name in names if (facts := self._service.job_facts(name)) is not None]
         keys = [(key(facts), name) for name, facts in some if wanted is None or wanted(facts)]
         return sorted(keys, key=itemgetter(0), reverse=page.descending)
 
     def _filter(self, query: Query) -> Test | None:
-        """What a job must be to be shown (API.md, Lists), None where everything passes."""
+        """The test for the filters of a query (API.md, Lists); None if there are no filters."""
         tests: list[Test] = []
         if words := (query.text("q") or "").casefold():
             tests.append(lambda facts: words in facts.job.name.casefold() or words in facts.job.displayname.casefold())
@@ -232,7 +232,7 @@ def _by_name(page: Paging) -> bool:
 
 
 def _part(names: Sequence[str], page: Paging) -> Sequence[str]:
-    """A page of all names, of which only the page is copied."""
+    """One page of the names, without copying the whole list."""
     if not page.descending:
         return names[page.start : page.end]
     last = len(names) - page.start

@@ -1,6 +1,6 @@
-"""Marks that meshcron itself keeps in the metadata of a job: agents of every version store and pass on metadata.
+"""Reads and writes marks: meshcron's own entries in the metadata of a job.
 
-Answers do not show them there, and whoever edits a job does not see them.
+Marks are metadata because agents of every version store and pass on metadata. Answers and edit forms hide them there.
 """
 
 from __future__ import annotations
@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from meshcron.model import Job
 
 SEEN = "meshcron.seen"
-"""What somebody said of the last failure (seen.py)."""
+"""Who marked the last failure as seen (seen.py)."""
 
 SOURCE = "meshcron.source"
 """Which source of files made the job (job_sets.py)."""
 
 MARKS = frozenset({SEEN, SOURCE})
-"""All of them."""
+"""The keys of all marks."""
 
 
 def own_metadata(job: Job) -> dict[str, str]:

@@ -26,12 +26,15 @@ FAMILIES = {
 """Name without `meshcron_` -> type and help."""
 
 FROM_ZERO = {Status.SUCCESS: 0, Status.FAILED: 0}
-"""These counters are there before the first run: `increase()` does not see the step from nothing to 1."""
+"""These counters exist before the first run, because `increase()` does not see the step from nothing to 1."""
 
 
 async def job_metrics(service: Service, lists: JobLists) -> bytes:
-    """All jobs in Prometheus's text format. prometheus_client would write thousands of jobs in one turn of the loop.
-    Names of jobs hold nothing that needs an escape. The label is `job_name`, because Prometheus sets `job` itself."""
+    """The metrics of all jobs in Prometheus's text format.
+
+    This avoids prometheus_client, which would write thousands of jobs in one turn of the loop. Job names need no
+    escaping. The label is `job_name`, because Prometheus sets `job` itself.
+    """
     texts = {
         name: bytearray(f"# HELP meshcron_{name} {text}\n# TYPE meshcron_{name} {kind}\n".encode())
         for name, (kind, text) in FAMILIES.items()

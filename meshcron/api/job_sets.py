@@ -1,6 +1,6 @@
-"""Jobs as files: all jobs in their shortest form, and a set of jobs that is stored together.
+"""Exports jobs in their shortest form, and applies a set of jobs from files.
 
-A set is checked as a whole before anything is stored. So one wrong job keeps all others from being changed.
+The whole set is checked before anything is stored. If one job is wrong, no job is changed.
 """
 
 from __future__ import annotations
@@ -25,14 +25,14 @@ from meshcron.model import Job, ResourceKind
 from meshcron.service import Service
 
 SET_MAX = 200
-"""Jobs of one request. `meshcron apply` sends more in several."""
+"""The most jobs in one request. `meshcron apply` splits larger sets into several requests."""
 
 EXPORT_SLICE = 50
 CHECK_SLICE = 25
-"""Jobs that one turn of the loop puts into words, and reads."""
+"""How many jobs are exported, or checked, in one turn of the loop."""
 
 DERIVED = frozenset({"id", "parent_job", "executor_config", "executor", "paused_by"})
-"""Keys of a definition that repeat another key, that the agent sets, or that hold what no key has (see `compact`)."""
+"""Keys of a definition that repeat another key, that the agent sets, or that `compact` handles separately."""
 
 DURATIONS = frozenset({"timeout", "retry_delay", "start_deadline", "jitter"})
 """Keys whose values are written as `2h`, where the API says `2h0m0s`."""
@@ -41,7 +41,7 @@ _DEFAULTS = views.definition(Job(name="", schedule=""))
 
 
 class Change(Struct, frozen=True):
-    """What becomes of one job of a set."""
+    """How applying a set changes one job."""
 
     name: str
     action: str
@@ -66,7 +66,7 @@ def compact(job: Job) -> Shown:
 
 
 def _sorted(value: object) -> object:
-    """Equal maps give equal files, in whichever order somebody wrote their members."""
+    """Sorts maps by key, so that equal maps give equal files."""
     return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, dict) else value
 
 
@@ -97,7 +97,7 @@ def difference(old: Job | None, new: Job) -> Change:
 
 
 class Wanted(Struct, frozen=True):
-    """A job of a set as it is to be: `at` its place in the set, `revision` the one that it replaces."""
+    """A job to store. `at` is its index in the set, and `revision` is the revision that it replaces."""
 
     at: int
     job: Job
@@ -110,7 +110,7 @@ class ExportHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self) -> None:
-        """Sorted by name. `?name=` picks some, `?source=` those that `apply` made for that source."""
+        """Lists the jobs by name. `?name=` selects single jobs; `?source=` selects what `apply` made from a source."""
         source, service = self.query.text("source"), self.context.service
         names = sorted({fields.name(name, "name") for name in self.query.all("name")}) or service.job_names()
         slices = (
@@ -130,7 +130,7 @@ class ApplyHandler(Handler):
     NEEDS: ClassVar = {"POST": "editor"}
 
     async def post(self) -> None:
-        """Answers with what was changed. With `dry_run`: with what would be, and everything that is wrong."""
+        """Answers with the changes. With `dry_run` it stores nothing, and also lists all errors."""
         body = self.body()
         bodies = _bodies(body.get("jobs"))
         source = fields.line()(body.get("source") or "", "source")
@@ -159,7 +159,7 @@ class ApplyHandler(Handler):
         await self.context.service.put_job(PutJob(job, wanted.revision, actor=self.actor, from_file=True))
 
     async def _prune(self, left: set[str]) -> None:
-        """Delete jobs, those that run after others first."""
+        """Deletes jobs, children before their parents."""
         service = self.context.service
         while left:
             dependents = {name: left & set(service.job(name).dependents) for name in left}
@@ -172,7 +172,7 @@ class JobSet:
     """A set of jobs, each read, checked and compared with the stored one."""
 
     def __init__(self, service: Service, source: str, names: Collection[object]) -> None:
-        """`names`: of the jobs that will be there afterwards, so that others may run after them."""
+        """`names`: the jobs that will exist afterwards. Other jobs may name them as parents."""
         self._service = service
         self._source = source
         self._names = names
@@ -211,7 +211,8 @@ class JobSet:
         return with_source(job, self._source) if self._source and view is None else job
 
     def _check_resources(self, job: Job) -> None:
-        """The leader checks these, too, but only after it has stored the jobs before this one."""
+        """Checks that the job's secrets, calendars and receivers exist. The leader checks this too, but only after it
+        has stored the earlier jobs of the set."""
         named: tuple[tuple[str, ResourceKind, Iterable[str], str], ...] = (
             ("secrets", "secret", job.secrets or (), "meshcron secret set {}"),
             ("skip", "calendar", job.skip, "meshcron calendar set {} FILE"),
@@ -228,7 +229,7 @@ class JobSet:
             return None
 
     def refuse_circles(self) -> None:
-        """Note the jobs that would run after themselves, by way of others."""
+        """Notes an error for each job in a dependency cycle."""
         for name, wanted in self._jobs.items():
             if name in self._ancestors(name):
                 why = "the job would run after itself, by way of others"
@@ -263,7 +264,7 @@ class JobSet:
         return view.job.parent_jobs if view else ()
 
     def changed(self) -> list[list[Wanted]]:
-        """The jobs that have to be stored, in groups: the parents of each stand in a group before it."""
+        """The jobs to store, in groups. The parents of a job are in earlier groups."""
         left = {one.name: self._jobs[one.name] for one in self.changes if one.action != "same"}
         above = {name: self._ancestors(name) for name in left}
         groups: list[list[Wanted]] = []

@@ -88,7 +88,7 @@ def _revisions(headers: HTTPHeaders, header: str, *, weak: bool) -> set[int]:
         if _REVISION.fullmatch(tag[2]) and (weak or not tag[1]):
             found.add(int(tag[2]))
         separator = _SEPARATOR.match(text, tag.end())
-        assert separator is not None  # the pattern matches nothing, too
+        assert separator is not None  # the pattern also matches ""
         if separator.end() < len(text) and "," not in separator.group():
             break
         position = separator.end()
@@ -101,10 +101,10 @@ LEFT = 3
 """Status of a member that is gone for good (serf's number)."""
 
 TAGS_CHARS_MAX = 500
-"""Tags that a warning names."""
+"""The most characters of a list of tags in a warning."""
 
 OPEN_SHOWN_MAX = 50
-"""Executions named in `X-Meshcron-Open`: a header has its limits."""
+"""The most executions in `X-Meshcron-Open`, because the size of a header is limited."""
 
 
 def etag(view: JobView) -> str:
@@ -120,7 +120,7 @@ def show(handler: Handler, view: JobView, status: int = HTTPStatus.OK, warnings:
 
 
 def show_answer(handler: Handler, answer: JobAnswer, status: int = HTTPStatus.OK, warnings: Sequence[str] = ()) -> None:
-    """Answers a write: the job, since when an edit holds, what is still open, what the caller should know."""
+    """Answers a write with the job and warnings. Headers say when the edit takes effect and what is still open."""
     if answer.holds_from_wall_us:
         handler.set_header("X-Meshcron-From", instant_text(answer.holds_from_wall_us))
     if answer.open_executions:
@@ -131,25 +131,25 @@ def show_answer(handler: Handler, answer: JobAnswer, status: int = HTTPStatus.OK
 
 
 EDIT_TRIES = 5
-"""How often a change is made anew because somebody else's came in between."""
+"""How often an edit is tried when other edits get in first."""
 
 EDIT_PAUSE_SECONDS = 0.05
-"""Between two tries: this agent may still have to hear of the other change."""
+"""The pause between two tries, so that this agent can learn of the other edit."""
 
 
 def toggled(job: Job) -> Job:
-    """The job with its switch turned."""
+    """The job with `disabled` inverted."""
     return msgspec.structs.replace(job, disabled=not job.disabled)
 
 
 def switched(*, disabled: bool) -> Callable[[Job], Job]:
-    """The change of a job that switches it off or on."""
+    """A function that disables or enables a job."""
     return lambda job: msgspec.structs.replace(job, disabled=disabled)
 
 
 async def let_wait(handler: Handler, name: str, run_id: str = "") -> JobAnswer:
-    """Notes that the last failure of a job can wait. `run_id`: the run that somebody looked at. Raises Conflict where
-    there is no failure, or a newer one."""
+    """Marks the last failure of a job as seen. `run_id` is the run that the user looked at. Raises Conflict if there is
+    no failure, or a newer one."""
     context = handler.context
     facts = context.service.job_facts(name)
     if facts is None:
@@ -165,7 +165,7 @@ async def let_wait(handler: Handler, name: str, run_id: str = "") -> JobAnswer:
 
 
 async def put(handler: Handler, body: JsonObject, name: str | None) -> None:
-    """Stores the job of a body: 201, also where it replaces one."""
+    """Stores the job of a body. Answers 201, even if it replaces a job."""
     stored = current(handler, body.get("name") if name is None else name)
     store = _replace if must_exist(handler.request.headers) else _store
     answer = await store(handler, body, name, stored)
@@ -174,13 +174,13 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> None:
 
 
 def warnings(handler: Handler, body: JsonObject, job: Job) -> list[str]:
-    """What is stored as it was sent, and rarely meant."""
+    """Warnings for input that is accepted but is probably a mistake."""
     told = forms.unknown_keys(body) + forms.without_effect(job)
     return told + no_agent(job, handler.context.service.members())
 
 
 def no_agent(job: Job, members: Sequence[MemberView]) -> list[str]:
-    """A warning where no member has the tags of a job, with the tags that there are."""
+    """A warning if no member has the tags of a job. It lists the existing tags."""
     wanted = without_counts(job.tags)
     present = [member for member in members if member.status != LEFT]
     if any(has_tags(wanted, member.tags, member.facts) for member in present):
@@ -203,7 +203,7 @@ async def _store(handler: Handler, body: JsonObject, name: str | None, stored: J
 
 
 async def _replace(handler: Handler, body: JsonObject, name: str | None, stored: JobView | None) -> JobAnswer:
-    """As an edit, so that a job that is deleted in the same moment is not made again."""
+    """Replaces a job through `edit`, so that a job that is deleted at the same moment is not created again."""
     run_now = "runoncreate" in handler.query
     if stored is not None:
         try:
@@ -216,8 +216,8 @@ async def _replace(handler: Handler, body: JsonObject, name: str | None, stored:
 async def edit(
     handler: Handler, name: str, change: Callable[[Job], Job], *, run_now: bool = False, one_of_several: bool = False
 ) -> JobAnswer:
-    """Stores a change of a job, made anew where another change came in between. Raises Conflict where that persists.
-    `one_of_several`: the request changes other jobs, too."""
+    """Applies `change` to a job and stores it. Tries again if another edit gets in first, and raises Conflict after
+    EDIT_TRIES tries. `one_of_several`: the request changes other jobs, too."""
     key = f"{handler.key}+{name}" if handler.key and one_of_several else handler.key
     for _ in range(EDIT_TRIES):
         view = handler.context.service.job(name)
@@ -251,7 +251,7 @@ LOCAL = "local "
 
 
 def who(handler: Handler) -> str:
-    """The name of the caller's token. Where that says nothing, the machine that the request came from."""
+    """The name of the caller's token. Without a token, or with an agent's own token, names the caller's machine."""
     name, _, at = handler.actor.rpartition("@")
     if name == "anybody":
         return f"somebody at {at}"
@@ -263,7 +263,7 @@ def who(handler: Handler) -> str:
 
 
 def signed(handler: Handler, job: Job, stored: Job | None) -> Job:
-    """A new definition with the name of who paused the job."""
+    """Sets `paused_by` in a new definition of a job."""
     if stored and job.paused_until == stored.paused_until:
         return replace(job, paused_by=stored.paused_by)
     return replace(job, paused_by=who(handler) if job.paused_until else "")

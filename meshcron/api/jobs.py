@@ -1,4 +1,4 @@
-"""Jobs: list, show, create, replace, change, delete."""
+"""Handlers that list, show, create, replace, change and delete jobs."""
 
 from __future__ import annotations
 
@@ -37,7 +37,7 @@ RECENT_SLICE = 4
 
 
 class JobsHandler(Handler):
-    """`/v1/jobs`: all jobs. POST, and PATCH as Dkron has it, create or replace one."""
+    """`/v1/jobs`: GET lists the jobs. POST creates or replaces a job, and so does PATCH, as in Dkron."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "editor", "PATCH": "editor"}
 
@@ -54,7 +54,7 @@ class JobsHandler(Handler):
         await self.show_list(slices, total)
 
     def _recent(self, name: str, most: int) -> Shown:
-        """What the list on the web page shows besides: the schedule in words, and the last runs."""
+        """The extra fields that the job list of the web page shows: the schedule in words, and the last runs."""
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
         facts = self.context.service.job_facts(name)
         if not most or facts is None:
@@ -70,7 +70,7 @@ class JobsHandler(Handler):
         }
 
     async def sent(self) -> bool:
-        """Send the list once it is its turn among all readers of jobs."""
+        """Flushes the output, then waits for this reader's turn among all readers of job lists."""
         if not await super().sent():
             return False
         await self.context.job_lists.turn()
@@ -81,12 +81,12 @@ class JobsHandler(Handler):
         await put(self, self.body(), None)
 
     async def patch(self) -> None:
-        """The same, for Dkron's clients."""
+        """Works like POST, for Dkron's clients."""
         await put(self, self.body(), None)
 
 
 class JobHandler(Handler):
-    """`/v1/jobs/{name}`. POST runs it."""
+    """`/v1/jobs/{name}`. POST runs the job."""
 
     NEEDS: ClassVar = {"GET": "viewer", "PUT": "editor", "PATCH": "editor", "DELETE": "editor", "POST": "operator"}
 
@@ -101,7 +101,7 @@ class JobHandler(Handler):
             show(self, view)
 
     async def put(self, name: str) -> None:
-        """Creates or replaces it."""
+        """Creates or replaces the job."""
         await put(self, self.body(), fields.name(name, "name"))
 
     async def patch(self, name: str) -> None:
@@ -111,14 +111,14 @@ class JobHandler(Handler):
         show_answer(self, answer, warnings=warnings(self, body, answer.view.job))
 
     async def delete(self, name: str) -> None:
-        """Deletes it with its history; answers with the job as it was."""
+        """Deletes the job and its history. Answers with the deleted job."""
         stored = current(self, fields.name(name, "name"))
         wanted = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
         command = DeleteJob(name=name, if_revision=wanted, actor=self.actor)
         show_answer(self, await self.context.service.delete_job(command, self.key))
 
     async def post(self, name: str) -> None:
-        """Runs it now."""
+        """Runs the job now."""
         await runs.start(self, name)
 
 
@@ -133,11 +133,11 @@ class ToggleHandler(Handler):
 
 
 class SeenHandler(Handler):
-    """`POST /v1/jobs/{name}/seen`: the last failure can wait."""
+    """`POST /v1/jobs/{name}/seen`: marks the last failure as seen."""
 
     NEEDS: ClassVar = {"POST": "operator"}
 
     async def post(self, name: str) -> None:
-        """Answers with the job, which needs nobody until it fails again."""
+        """Answers with the job. It needs no attention until it fails again."""
         run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
         show_answer(self, await let_wait(self, fields.name(name, "name"), run_id))

@@ -1,4 +1,4 @@
-"""How the newest finished run of a job went on all its agents: the worst outcome, and where."""
+"""Finds the worst outcome of a job's last finished run, and the agents that had this outcome."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ LOOKED_AT = 20
 """Executions read at once in search of the newest finished run."""
 
 PAGES_MAX = 5
-"""A run that lies further back says little about how the job stands."""
+"""The search stops after this many pages. An older run says little about the state of the job."""
 
 KNOWN_MAX = 100_000
 """Answers that are kept; each takes about 300 bytes."""
@@ -42,7 +42,7 @@ class LastRuns:
         self._known: dict[str, tuple[object, LastRun]] = {}
 
     def of(self, facts: JobFacts) -> LastRun:
-        """The last run of a job. Its counters change with every run that ends, so the answer holds while they stay."""
+        """The last run of a job. The result is cached until the job's counters change, as they do after every run."""
         if not facts.error_count:
             return LastRun(facts.last_status)
         name, ended_us = facts.job.name, max(facts.last_success_wall_us, facts.last_error_wall_us)
@@ -61,7 +61,7 @@ class LastRuns:
         return found
 
     def _newest(self, facts: JobFacts) -> list[Execution]:
-        """The executions of the newest run of which nothing is open and no attempt is owed."""
+        """The executions of the newest run that has no open execution and no pending retry."""
         uid, going_on = self._service.job(facts.job.name).uid, set[str]()
         for page in range(PAGES_MAX):
             some = self._service.history(filters={"uid": uid}, offset=page * LOOKED_AT, limit=LOOKED_AT)

@@ -1,8 +1,7 @@
-"""A request of this process's own, without a socket: what another agent passes on to this one
-(runtime/peers/forwarding).
+"""Runs a request that another agent forwarded (runtime/peers/forwarding) through the API, without a socket.
 
-It comes in where every request does, so it is routed, judged and answered by the same code; only the connection is one
-in memory. The way over loopback cost as much processor time again as the request itself.
+The same code routes, checks and answers it as any other request. Only the connection is in memory, because a loopback
+connection would double the CPU time of the request.
 """
 
 from __future__ import annotations
@@ -29,25 +28,25 @@ if TYPE_CHECKING:
     from meshcron.api.app import Api
 
 HOST = "127.0.0.1"
-"""Under which name, and from which address, such a request comes."""
+"""The host name and client address of such a request."""
 
 FRAMING = frozenset({"host", "connection", "content-length", "transfer-encoding", "expect"})
-"""Headers that speak of the connection they were sent over, which this is not."""
+"""Headers that describe the original connection. They are dropped."""
 
 WITH_BODY = frozenset({"POST", "PUT", "PATCH"})
-"""Methods whose request says how long its body is, also where it has none (RFC 9110, 8.6)."""
+"""Methods that send `Content-Length` even for an empty body (RFC 9110, 8.6)."""
 
 
 class LocalPeer(Struct, frozen=True):
-    """What Tornado asks of a connection about its other end."""
+    """The facts about the client that Tornado reads from a connection."""
 
     remote_ip: str = HOST
     protocol: str = "http"
 
 
 class LocalConnection(HTTPConnection):
-    """A connection in memory. `told` is done once the answer is whole: None where it has more than `most` bytes, or
-    broke off."""
+    """A connection in memory. The future `told` gets the complete answer, or None if the answer has more than `most`
+    bytes or was aborted."""
 
     def __init__(self, most: int) -> None:
         self.context = LocalPeer()
@@ -60,44 +59,43 @@ class LocalConnection(HTTPConnection):
         self._on_close: Callable[[], None] | None = None
 
     def set_close_callback(self, callback: Callable[[], None] | None) -> None:
-        """Call this once the client is gone, until the handler has answered."""
+        """Sets the function to call if the client leaves before the handler has answered."""
         self._on_close = callback
 
     def set_max_body_size(self, _bytes: int) -> None:
-        """For the rest of a refused body: here it came in one piece."""
+        """Does nothing. The limit is for draining a refused body, and here the body arrives in one piece."""
 
     def set_body_timeout(self, _seconds: float) -> None:
-        """The same."""
+        """Does nothing, like `set_max_body_size`."""
 
     def write_headers(
         self, start_line: RequestStartLine | ResponseStartLine, headers: HTTPHeaders, chunk: bytes | None = None
     ) -> asyncio.Future[None]:
-        """The answer begins."""
+        """Begins the answer."""
         assert isinstance(start_line, ResponseStartLine)  # ours: this is the server's end
         self._status, self._headers = start_line.code, headers
         return self.write(chunk or b"")
 
     def write(self, chunk: bytes) -> asyncio.Future[None]:
-        """More of it. The future fails once nobody wants to know, as that of a broken connection does."""
+        """Appends to the answer. The future fails after `close`, as on a broken connection."""
         self._body += chunk
         if len(self._body) > self._most:
             self.close()
         written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         if self._closed:
             written.set_exception(StreamClosedError())
-            written.exception()  # who does not wait for it need not hear of it
+            written.exception()  # no warning if nobody awaits the future
         else:
             written.set_result(None)
         return written
 
     def finish(self) -> None:
-        """The answer is whole."""
+        """Completes the answer."""
         if not self.told.done():
             self.told.set_result(ForwardedAnswer(self._status, dict(self._headers.get_all()), bytes(self._body)))
 
     def close(self) -> None:
-        """Nobody wants to know any more, or the answer breaks off: whoever still works on it is told, and what he
-        writes is dropped."""
+        """Closes the connection. A handler that still works is notified, and its further output is dropped."""
         self._closed = True
         self._body.clear()
         if not self.told.done():
@@ -110,9 +108,11 @@ class LocalConnection(HTTPConnection):
 async def ask_inside(
     api: Api, method: str, uri: str, headers: Mapping[str, str], body: bytes, *, most: int
 ) -> ForwardedAnswer | None:
-    """What the API answers to a request. Nothing of it is trusted: it is checked like one that came over a socket.
-    None where the answer has more than `most` bytes, or broke off. The handler of a cancelled request hears that the
-    asker is gone."""
+    """Sends a request to the API and returns the answer. The request is checked like one from a socket.
+
+    Returns None if the answer has more than `most` bytes or was aborted. If this call is cancelled, the handler sees a
+    closed connection.
+    """
     connection = LocalConnection(most)
     try:
         start_line = parse_request_start_line(f"{method} {uri} HTTP/1.1")
@@ -132,7 +132,7 @@ async def ask_inside(
 
 
 def _checked(method: str, headers: Mapping[str, str], body: bytes) -> HTTPHeaders:
-    """Raises HTTPInputError for names and values that no socket would have let in."""
+    """Builds the headers. Raises HTTPInputError for names and values that Tornado would refuse on a socket."""
     checked = HTTPHeaders({"Host": HOST})
     for name, value in headers.items():
         if name.lower() not in FRAMING:

@@ -1,4 +1,4 @@
-"""Runs on machines that somebody chooses: a job on agents by name, and a command that is no job."""
+"""Handlers that run a job, or a one-off command, on agents that the caller chooses."""
 
 from __future__ import annotations
 
@@ -23,10 +23,10 @@ WHERE = ("agents", "tags", "all")
 TAKEN = frozenset(
     {*WHERE, *"command shell env cwd run_as_user payload timeout nice limits success_exit_codes secrets".split()}
 )
-"""Keys of a command. Others are refused: a mistyped one could mean all machines."""
+"""The allowed keys of a command. Others are refused, because a typo could run the command on all machines."""
 
 MARK_LETTERS = 8
-"""Letters in the name of a command's job that no other one has."""
+"""The length of the unique suffix in the name of a command's job."""
 
 PROGRAM_LETTERS = 30
 
@@ -43,7 +43,7 @@ class RunOnHandler(Handler):
     NEEDS: ClassVar = {"POST": "operator"}
 
     async def post(self, name: str) -> None:
-        """Runs it now; answers as a usual run does."""
+        """Runs the job now, and answers as for any manual run."""
         agents = agents_of(self.body().get("agents"))
         check_agents(self, fields.name(name, "name"), agents)
         await runs.start(self, name, agents)
@@ -52,7 +52,7 @@ class RunOnHandler(Handler):
 class ExecHandler(Handler):
     """`POST /v1/exec`: runs a command at once on the agents that match.
 
-    It is recorded as a run of a job of its own. No list shows that job, and it goes with its history.
+    The command is recorded as a run of a new job. No list shows that job, and it is deleted when its history expires.
     """
 
     NEEDS: ClassVar = {"POST": "editor"}
@@ -92,7 +92,7 @@ class ExecHandler(Handler):
             asked = ", ".join(f"{key}={value}" for key, value in wanted.items())
             raise InvalidRequest("tags", f"no agent has {printable(asked)}", '"meshcron members" shows their tags')
         if agents := body.get("agents"):
-            # Whoever runs it again without naming agents must not run it everywhere. No agent has the name of several.
+            # A later run that names no agents must not run everywhere. A tag with several names matches no agent.
             job = replace(job, tags={f"{FACT_PREFIX}host": ",".join(agents_of(agents))})
         return replace(job, listed=False, owner=self.actor, history=History(runs=forms.HISTORY_RUNS_MAX))
 
@@ -105,8 +105,8 @@ def _program(command: str) -> str:
 
 
 def may_run_on(handler: Handler, job: Job) -> list[str]:
-    """The names of the agents on which the caller may run a job. An operator runs a job only where its editor let it
-    run; an editor could change the tags anyway."""
+    """The names of the agents on which the caller may run a job. An operator may use only agents that match the job's
+    tags. An editor may use all agents, because an editor could change the tags anyway."""
     caller, wanted = handler.clearance.caller, without_counts(job.tags)
     everywhere = caller is not None and caller.may("editor")
     members = handler.context.service.members()

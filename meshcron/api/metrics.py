@@ -1,4 +1,4 @@
-"""What `/metrics` says, in Prometheus's text format."""
+"""Builds the agent and cluster metrics of `/metrics`, in Prometheus's text format."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def exposition(agent: AgentView, members: Sequence[MemberView], *, ready: bool, 
 
 
 class _Once(Collector):
-    """Values that are already there."""
+    """A collector for metrics that are already computed."""
 
     def __init__(self, metrics: Sequence[Metric]) -> None:
         self._metrics = metrics
@@ -35,7 +35,7 @@ class _Once(Collector):
 
 
 def _place(agent: AgentView, members: Sequence[MemberView], *, ready: bool) -> Iterable[Metric]:
-    """Gauges, each as it is now."""
+    """The current gauges of this agent and its cluster."""
     own = next((one for one in members if one.name == agent.name), None)
     names = {"name": agent.name, "version": agent.version, "cluster": agent.cluster, "fingerprint": agent.fingerprint}
     yield InfoMetricFamily("meshcron", "Which agent this is, and of which cluster.", names)

@@ -1,4 +1,4 @@
-"""Who is told when something happens to a job: receivers of notifications, and a test of each."""
+"""Handlers that list, add, remove and test the receivers of notifications."""
 
 from __future__ import annotations
 
@@ -31,7 +31,7 @@ NOBODY = "none"
 """What the command line calls an empty list of receivers."""
 
 PING_OCCASIONS = ("success", "failure", "missed")
-"""What a ping tells if nobody chooses: it says whether the last run was good."""
+"""The default occasions of a ping. A ping reports whether the last run succeeded."""
 
 ADDRESS_CHARS_MAX = 4096
 """A URL with a token in it may be long."""
@@ -78,7 +78,7 @@ class ReceiverHandler(Handler):
         self.show(shown(name, receiver, self.context.service.deliveries()), status)
 
     async def delete(self, name: str) -> None:
-        """Remove a receiver, and all that waits for it."""
+        """Remove a receiver and its pending messages."""
         self.show(shown(name, await remove(self, name), ()))
 
 
@@ -87,10 +87,10 @@ class ReceiverTestHandler(Handler):
 
     NEEDS: ClassVar = {"POST": "admin"}
     LOCAL: ClassVar = True
-    """The agent that is asked asks the others: a mail server may take longer than a request that is passed on."""
+    """This agent asks the others itself, because a mail server may be too slow for a forwarded request."""
 
     async def post(self, name: str) -> None:
-        """Answers what came of it on each agent."""
+        """Answers with the result from each agent."""
         to = fields.email(self.optional_body().get("to", ""), "to")
         trials = await try_out(self, name, to)
         self.show(
@@ -121,7 +121,7 @@ def found(service: Service, name: str) -> Receiver:
 async def add(handler: Handler, body: JsonObject) -> tuple[str, Receiver]:
     """Store the new receiver that a body describes. Raises InvalidRequest, Conflict."""
     name, receiver = _new_name(body.get("name", "")), receiver_form(body)
-    if known(handler.context.service).get(name, receiver) != receiver:  # a repeated request finds its own one
+    if known(handler.context.service).get(name, receiver) != receiver:  # repeating the same request is no conflict
         raise Conflict("name", f"there is a receiver named {name!r}", "choose another name, or replace it")
     await _store(handler, name, receiver)
     return name, receiver
@@ -146,7 +146,7 @@ async def remove(handler: Handler, name: str) -> Receiver:
 
 
 async def try_out(handler: Handler, name: str, to: str = "") -> Sequence[Trial]:
-    """Have every agent that may lead send a test message. `to`: an address instead of the receiver's own. Raises
+    """Send a test message from every agent that can become leader. `to` replaces the receiver's address. Raises
     NotFound, Conflict."""
     context = handler.context
     refuse_without_log(handler)
@@ -161,7 +161,7 @@ async def try_out(handler: Handler, name: str, to: str = "") -> Sequence[Trial]:
 
 
 def refuse_without_log(handler: Handler) -> None:
-    """Raise Conflict on an agent that knows no receivers."""
+    """Raise Conflict if this agent does not hold the log, and so knows no receivers."""
     context = handler.context
     if context.forwarder is not None and not context.forwarder.knows_tokens():
         leader = context.service.agent().leader or "another agent"
@@ -169,8 +169,8 @@ def refuse_without_log(handler: Handler) -> None:
 
 
 def receiver_form(body: JsonObject, stored: Receiver | None = None) -> Receiver:
-    """The receiver that a body describes. What no answer shows is kept where the body leaves it out. Raises
-    InvalidRequest."""
+    """The receiver that a body describes. Stored values that answers hide, such as the password, are kept if the body
+    omits them. Raises InvalidRequest."""
     given = {key: value for key, value in body.items() if value is not None}
     to = fields.line(ADDRESS_CHARS_MAX)(given.get("to", ""), "to").strip()
     if not to and given.get("kind") != "mail":
@@ -200,12 +200,12 @@ def receiver_form(body: JsonObject, stored: Receiver | None = None) -> Receiver:
 
 
 def _place(receiver: Receiver) -> tuple[str, str]:
-    """Where messages go. What no answer shows is sent to no other place."""
+    """The destination of messages. A stored password or template is kept only if the destination stays the same."""
     return receiver.kind, receiver.server if receiver.kind == "mail" else receivers.shown_address(receiver)
 
 
 def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery]) -> Shown:
-    """A receiver without what works like a password, and how the last try to reach it went."""
+    """A receiver without its secrets, and the result of its last delivery."""
     theirs = [one for one in deliveries if one.receiver == name]
     last = last_of(theirs)
     return {
@@ -228,7 +228,7 @@ def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery]) -> Show
 
 
 def last_of(deliveries: Sequence[Delivery]) -> Delivery | None:
-    """The last try of some, but one that failed before one that did not: a receiver may have several addresses."""
+    """The newest failed delivery, or else the newest delivery. A receiver may have several addresses."""
     return max(deliveries, key=lambda one: (bool(one.said), one.at_wall_us), default=None)
 
 

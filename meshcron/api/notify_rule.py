@@ -1,4 +1,4 @@
-"""The field `notify` of a job in JSON: who is told of the job, and of what."""
+"""Reads and shows the field `notify` of a job: which receivers are notified, and on which occasions."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from meshcron.model import Job
 from meshcron.notices import NotifyRule, Occasion, Receiver
 
 OF_A_JOB = tuple(word for word in get_args(Occasion) if word not in ("digest", "test"))
-"""What can be told of a single job."""
+"""The occasions that concern a single job."""
 
 AFTER_MAX = 1000
-"""More failures in a row than this mean that nobody wants to be told."""
+"""The limit of `after`. Waiting for more failures in a row would be the same as never notifying."""
 
 
 def read(value: object, path: str) -> NotifyRule | None:
-    """The rule that an object describes; an empty one is none. Raises InvalidRequest."""
+    """The rule that an object describes; None for an empty object. Raises InvalidRequest."""
     given = fields.members(value, path)
     found: dict[str, Any] = {}
     if given.get("on") is not None:
@@ -31,7 +31,7 @@ def read(value: object, path: str) -> NotifyRule | None:
 
 
 def shown(rule: NotifyRule | None) -> dict[str, object]:
-    """A rule as it was written; what it leaves to the receivers is missing."""
+    """A rule as JSON. Keys that the rule leaves to the receivers are omitted."""
     if rule is None:
         return {}
     written = {"on": rule.on, "to": rule.to, "after": rule.after}
@@ -39,7 +39,7 @@ def shown(rule: NotifyRule | None) -> dict[str, object]:
 
 
 def told(job: Job, receivers: Mapping[str, Receiver]) -> list[str]:
-    """The names of the receivers that are told of a job. Mail to its owner needs an address."""
+    """The receivers that are notified about a job, by name. Mail to the owner counts only with an `owner_email`."""
     named = job.notify.to if job.notify else None
     names = [name for name, one in receivers.items() if one.every_job] if named is None else named
     return [name for name in names if name in receivers and (receivers[name].to or job.owner_email)]

@@ -1,9 +1,8 @@
-"""Where a request comes from: a program, a page of ours, or a foreign page in somebody's browser, which is refused.
+"""Refuses requests that a page of another site makes through a user's browser.
 
-Three ways a web page can reach an agent on the LAN or on loopback, and what stops each: DNS rebinding (`Host` must be
-a name of ours, or the address that the request was sent to), a form or fetch from its own origin (`Origin` and
-`Sec-Fetch-Site` must say so), a "simple" request without preflight (a body that carries no token must be of type
-application/json).
+Such a page has three ways to reach an agent on the LAN or on loopback. Against DNS rebinding, `Host` must be one of our
+names, or the address that the request was sent to. Against a cross-site form or fetch, `Origin` and `Sec-Fetch-Site`
+must show our own origin. Against a "simple" request without preflight, a body without a token must be application/json.
 """
 
 from __future__ import annotations
@@ -18,7 +17,7 @@ from meshcron.api.settings import ApiSettings
 from meshcron.errors import Forbidden, Unsupported
 
 OWN_SITES = frozenset({"same-origin", "none"})
-"""`Sec-Fetch-Site` of requests that a page of ours, or the person at the address bar, made."""
+"""The values of `Sec-Fetch-Site` for requests from our own pages or from the address bar."""
 
 JSON_TYPE = "application/json"
 
@@ -40,18 +39,18 @@ def check_origin(request: HTTPServerRequest, settings: ApiSettings) -> None:
 
 
 def check_signed_in(request: HTTPServerRequest) -> None:
-    """Raises Forbidden for a write that has nothing but a cookie to show, and does not say which page made it. Browsers
-    send a cookie unasked, also with what a foreign page asks for; all of them tell the page of a write."""
+    """Raises Forbidden for a write that has only a cookie and does not name its origin. Browsers also send cookies with
+    requests from other sites, but they always name the origin of a write."""
     headers = request.headers
     if request.method not in ("GET", "HEAD") and "Origin" not in headers and "Sec-Fetch-Site" not in headers:
         raise Forbidden("a write with a cookie needs an Origin; programs send a token instead")
 
 
 def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
-    """Raises Unsupported for a body that a browser could have sent unasked, or that is packed.
+    """Raises Unsupported for a compressed body, or for a body that a page of another site could have sent.
 
-    A client with a token may give any type, as Dkron's own quick start does: a foreign page has no token. Without
-    authentication a request may, that shows neither a cookie nor an `Origin` (API.md, Who may).
+    A client with a token may use any media type, as Dkron's quick start does, because other sites have no token. With
+    authentication off, any type is allowed only without a cookie and without `Origin` (API.md, Who may).
     """
     if headers.get("Content-Encoding", "identity").lower() != "identity":
         raise Unsupported("Content-Encoding", "packed bodies are not read", "send the JSON as it is")
@@ -63,12 +62,12 @@ def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
 
 
 def _says_where_it_was_sent(request: HTTPServerRequest) -> bool:
-    """Whether `Host` is the address of this end of the connection, which nobody has to configure.
+    """Whether `Host` is the local address of the connection. That address is allowed without configuration.
 
-    A rebound page was loaded under a name of its own, and its browser says that name, whatever it resolves to by now.
-    Our address a browser says for a page that was loaded from our address, or for one of another origin, also at
-    another port of ours, which `Origin` and `Sec-Fetch-Site` tell. What is left, as with an address that is configured:
-    a page kept open from another network, in which this address was another machine's.
+    DNS rebinding cannot use this, because the browser sends the attacker's host name, whatever it resolves to. A
+    browser sends our address for our own pages and for cross-origin requests. `Origin` and `Sec-Fetch-Site` reveal the
+    latter, even from another port of this machine. One risk remains, as with a configured address: a page that is still
+    open from another network, where another machine had this address.
     """
     connection = request.connection
     if not isinstance(connection, HTTP1Connection) or connection.stream.socket is None:
@@ -89,7 +88,7 @@ def _is_own(origin: str, request: HTTPServerRequest) -> bool:
 
 
 def _is_link(request: HTTPServerRequest) -> bool:
-    """A person followed a link to us: nothing is changed and no page can read the answer."""
+    """Whether a user followed a link to us. Such a request changes nothing, and no other page can read the answer."""
     headers = request.headers
     return (
         request.method in ("GET", "HEAD")

@@ -1,4 +1,4 @@
-"""The output of an execution as it was written: all of it, from a byte on, or as it comes."""
+"""Serves the raw output of an execution: whole, from an offset, or live."""
 
 from __future__ import annotations
 
@@ -22,24 +22,24 @@ CHUNK_BYTES = 64 * 1024
 
 LOOK_SECONDS_MIN = 0.05
 LOOK_SECONDS_MAX = 0.5
-"""Pause between two looks at an output that is followed; the shorter one right after something came."""
+"""The polling interval while a client follows an output. It is shortest right after new output."""
 
 COMMENT_SECONDS = 15.0
-"""After so much silence an event stream gets a comment, or proxies take it for dead."""
+"""An event stream gets a comment after this much silence. Otherwise proxies consider it dead."""
 
 OFFSET = "X-Meshcron-Offset"
-"""On a piece of an output, with `X-Meshcron-Over`: where the next one begins."""
+"""The header with the offset of the next piece of output. It is sent with `X-Meshcron-Over`."""
 
 ENDED = "0"
-"""Stands in front of the offset that is the id of `end`: still the same number, and no `output` has such an id. An
-EventSource asks again whenever a stream has closed, and names the last id; this id says that it has the end."""
+"""The prefix for the id of the `end` event. The id is still the offset as a number, but differs from every `output` id.
+An EventSource reconnects after each close and sends its last id. The prefix shows that it has already seen the end."""
 
 TEXT_HEADER = "text/plain; charset=UTF-8"
 EVENTS_HEADER = "text/event-stream"
 
 
 async def piece(context: Context, found: Execution, offset: int, most: int) -> OutputChunk:
-    """A piece of an output from the machine on which it lies. Raises NoLeader where that is not reached."""
+    """Reads a piece of output from the machine that has it. Raises NoLeader if that machine is unreachable."""
     forwarder = context.forwarder
     if forwarder is None or forwarder.ran_here(found):
         return context.service.output(found, offset, most)
@@ -52,20 +52,20 @@ class OutputHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self, name: str, execution_id: str) -> None:
-        """The bytes as written; with `Accept: text/event-stream` as events, whose ids are where to go on."""
+        """Sends the raw bytes, or events for `Accept: text/event-stream`. An event's id is the offset to resume at."""
         found = self.context.service.execution(fields.name(name, "name"), execution_id)
         as_events = EVENTS_HEADER in self.request.headers.get("Accept", "")
         if as_events and self._has_the_end():
-            self.set_status(HTTPStatus.NO_CONTENT)  # an EventSource asks no more after this
+            self.set_status(HTTPStatus.NO_CONTENT)  # this stops an EventSource from reconnecting
             return
         offset = self._offset(as_events)
         follow = bool(self.query.flag("follow"))
-        # The first piece before any header, so that what goes wrong is still an answer of its own.
+        # Read the first piece before any header is sent, so that an error can still get a proper answer.
         first = await self._piece(found, offset)
         self.set_header("Content-Type", EVENTS_HEADER if as_events else TEXT_HEADER)
         if self.request.method == "HEAD":
             return
-        passed_on = bool(self.clearance.via)  # by a call, which waits for the whole answer
+        passed_on = bool(self.clearance.via)  # forwarding waits for the whole answer, so it cannot stream
         if as_events:
             await self._send_events(name, found, first, follow=follow and not passed_on)
         elif self.query.flag("piece") or (follow and passed_on):
@@ -110,7 +110,7 @@ class OutputHandler(Handler):
         while True:
             text = decoder.decode(chunk.data, final=chunk.ended)
             if text:
-                # Half a character stays in the decoder: who goes on from this id gets it whole.
+                # The id excludes an incomplete character, so a client that resumes there gets the whole character.
                 self._event("output", chunk.next_offset - len(decoder.getstate()[0]), {"output": text})
                 pause, silent_seconds = LOOK_SECONDS_MIN, 0.0
             elif silent_seconds >= COMMENT_SECONDS:
@@ -129,9 +129,11 @@ class OutputHandler(Handler):
             chunk = await self._piece(found, chunk.next_offset)
 
     async def _send_end(self, name: str, found: Execution, offset: int, *, follow: bool) -> None:
-        """How it ended, once that is committed and on this agent's disk: its process has ended before. Who follows
-        waits for it as long as a write does. Raises NoLeader where it does not come, so that the stream breaks off and
-        is asked for again."""
+        """Sends the `end` event once the result is committed and on this agent's disk. The process ends before that.
+
+        With `follow`, waits as long as a write would. Then raises NoLeader, so that the stream breaks off and the
+        client reconnects.
+        """
         deadline, pause = self.context.monotonic() + COMMIT_WAIT_SECONDS, LOOK_SECONDS_MIN
         while not (ending := self.context.service.execution(name, found.public_id)).status.final:
             if not follow or not await self.sent():

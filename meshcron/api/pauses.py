@@ -1,4 +1,4 @@
-"""Pauses: of all schedules, of the machines with a tag, of jobs."""
+"""Handlers that pause and resume the whole cluster, the machines with a tag, or single jobs."""
 
 from __future__ import annotations
 
@@ -27,8 +27,7 @@ class UnpauseHandler(Handler):
     PAUSED: ClassVar[bool] = False
 
     async def post(self) -> None:
-        """Answers with all that is paused then, also where it was so before. Without a body the whole cluster is
-        meant."""
+        """Answers with all active pauses, including earlier ones. Without a body it applies to the whole cluster."""
         body = self.optional_body()
         until_us = self._until_us(body) if self.PAUSED else 0
         jobs = fields.items(body.get("jobs") or [], "jobs", fields.name)
@@ -46,7 +45,7 @@ class UnpauseHandler(Handler):
         self.show(self._all())
 
     def _until_us(self, body: JsonObject) -> int:
-        """When a pause ends, 0 = nobody has said so. Raises InvalidRequest."""
+        """When the pause ends; 0 = no end was given. Raises InvalidRequest."""
         if body.get("until") and body.get("for"):
             raise InvalidRequest("for", "stands beside until", "send one of the two")
         now_us = self.context.wall_clock_us()
@@ -73,7 +72,7 @@ class UnpauseHandler(Handler):
 
 
 class PauseHandler(UnpauseHandler):
-    """`GET /v1/pause`: what is paused. POST: no job runs on its schedule from now on; a person may still run one."""
+    """`GET /v1/pause` lists the pauses. POST pauses scheduled runs; manual runs still work."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
     PAUSED: ClassVar = True
@@ -84,7 +83,7 @@ class PauseHandler(UnpauseHandler):
 
 
 def paused_until(until_us: int) -> Callable[[Job], Job]:
-    """The change of a job that pauses it until then; 0 = it goes on."""
+    """A function that pauses a job until `until_us`; 0 resumes the job."""
     return lambda job: replace(job, paused_until=until_us)
 
 

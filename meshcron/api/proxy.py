@@ -1,7 +1,7 @@
-"""People whom a reverse proxy has signed in: it asks them for a password, and names them in headers.
+"""Identifies users that a reverse proxy has signed in. The proxy checks the password and names the user in headers.
 
-Only headers from the addresses in `proxy` count. What this agent cannot answer itself it passes on, and vouches for the
-caller with its own token. So an agent can give nobody more than it has itself.
+Only headers from the addresses in `proxy` are trusted. When this agent forwards a request, it vouches for the user with
+its own token. So the user never gets a higher role than that token has.
 """
 
 from __future__ import annotations
@@ -18,10 +18,10 @@ from meshcron.errors import Forbidden
 from meshcron.model import RANKS, Role
 
 NAME_CHARS_MAX = 128
-"""Characters of a user's name; it stands in the audit."""
+"""The most characters of a user's name. The name goes into the audit log."""
 
 _BETWEEN = re.compile(r"[,;|]")
-"""What proxies write between two groups."""
+"""The separators that proxies put between groups."""
 
 
 class ProxyUser(Struct, frozen=True):
@@ -32,14 +32,14 @@ class ProxyUser(Struct, frozen=True):
 
 
 class Proxies:
-    """The reverse proxies whose headers count."""
+    """The trusted reverse proxies."""
 
     def __init__(self, settings: ProxySettings) -> None:
         self._settings = settings
         self._networks = tuple(map(ip_network, settings.networks))
 
     def sent(self, remote_ip: str) -> bool:
-        """Whether a request comes from one of them."""
+        """Whether a request comes from a trusted proxy."""
         if not self._networks:
             return False
         try:
@@ -50,8 +50,8 @@ class Proxies:
         return any(mapped in network for network in self._networks)
 
     def user(self, headers: HTTPHeaders, remote_ip: str) -> ProxyUser | None:
-        """Who sends a request, None where no proxy says so. Raises Forbidden for somebody without a role, and for a
-        header that came twice: one of the two may be the caller's own."""
+        """The user that a trusted proxy names, or None. Raises Forbidden if the user has no role, or if a header comes
+        twice: the caller may have forged one of the two."""
         if not self.sent(remote_ip):
             return None
         name = _only(headers, self._settings.user_header)
@@ -67,7 +67,7 @@ class Proxies:
 
 
 def scheme(headers: HTTPHeaders) -> str:
-    """`https` where the proxy was asked so, "" where it does not say."""
+    """The scheme that the client used to reach the proxy: `http`, `https`, or "" if unknown."""
     said = headers.get("X-Forwarded-Proto", "").lower()
     return said if said in {"http", "https"} else ""
 

@@ -1,4 +1,4 @@
-"""The parameters behind the `?` of a request, read one by one; a bad value is an InvalidRequest naming it."""
+"""Reads the query parameters of a request. A bad value raises InvalidRequest with the name of the parameter."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ class Paging(Struct, frozen=True):
         return None if self.end is None else max(0, self.end - self.start)
 
     def of(self, items: Sequence[Item]) -> Sequence[Item]:
-        """The part of a whole list, which lies in its own order."""
+        """The requested page of a list that is already in ascending order."""
         return (items[::-1] if self.descending else items)[self.start : self.end]
 
     def of_rows(self, rows: Sequence[Row]) -> Sequence[Row]:
-        """The part of a short list of answers, sorted by any key whose values are texts, numbers or flags; rows without
-        a value come first. Raises InvalidRequest for another key."""
+        """Sorts a short list and returns the requested page. Rows without a value come first. Raises InvalidRequest
+        unless the sort column holds texts, numbers or flags."""
         if not self.sort or not rows:
             return self.of(rows)
         columns = [key for key in rows[0] if any(isinstance(row[key], str | int | float) for row in rows)]
@@ -52,7 +52,7 @@ class Paging(Struct, frozen=True):
 
 
 class Query:
-    """Parameters by name. Of one given twice the last counts, unless `all` is asked."""
+    """Query parameters by name. If a parameter is repeated, the last value counts; `all` returns every value."""
 
     def __init__(self, arguments: Mapping[str, Sequence[bytes]]) -> None:
         self._arguments = arguments
@@ -98,13 +98,13 @@ class Query:
             match = _MEMBER.fullmatch(argument)
             if match and match[1] == name:
                 for value in self.all(argument):
-                    # Tornado decodes names as Latin-1: back to the bytes that came.
+                    # Tornado decodes names as Latin-1, so this restores the original bytes.
                     yield _text(name, match[2].encode("latin-1")), value
 
     def page(self, columns: Collection[str] | None = None, *, descending: bool = False) -> Paging:
-        """`_start`, `_end`, `_sort`, `_order` (API.md, Lists); `descending` is the default order.
+        """Reads `_start`, `_end`, `_sort` and `_order` (API.md, Lists); `descending` is the default order.
 
-        `columns`: of a list that has one order only, what that may be called; None where the caller checks.
+        `columns`: the allowed values of `_sort` for a list that has only one order. With None, the caller checks it.
         """
         start = self.whole("_start") or 0
         end = self.whole("_end")

@@ -1,7 +1,6 @@
-"""The runs of a job since some instant, however many they are: a job that runs each minute has a thousand in a day.
+"""Reads all runs of a job since a given time. A job that runs every minute has over a thousand a day.
 
-The newest runs are in job_cache.py. Older ones are read piece by piece, and remembered until a hundred newer ones
-have come.
+The newest runs come from job_cache.py. Older runs are read in batches, and cached until a hundred newer runs exist.
 """
 
 from __future__ import annotations
@@ -21,7 +20,7 @@ READ_MAX = 20_000
 
 
 async def runs_since(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int) -> list[RunSummary]:
-    """The runs of a job that were due since then, and maybe some before, newest first. Older ones have no parts."""
+    """The runs of a job due since `since_us`, and maybe some earlier ones, newest first. Older runs have no `parts`."""
     newest = job_cache.runs(facts, now_us)
     if sum(len(run.parts) for run in newest) < RUNS_MAX or newest[-1].due_us < since_us:
         return newest
@@ -33,7 +32,7 @@ async def runs_since(job_cache: JobCache, facts: JobFacts, since_us: int, now_us
         if begin is not None and not any(run.status in OPEN for run in found[begin:]):
             job_cache.older.put(facts.job.name, None, Older(found[begin:], since_us))
         return list(_mended(found))
-    # A run that was tried again much later is in both.
+    # A run that was retried much later is in both lists.
     whole = {run.run_id for run in known.runs if run.status not in BAD}
     return list(_mended([*(run for run in newest[:at] if run.run_id not in whole), *known.runs]))
 
@@ -48,7 +47,7 @@ async def _read(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int
     piece: list[Execution] = []
     rest: list[Execution] = []
     for offset in range(0, READ_MAX, RUNS_MAX):
-        known = {one.id for one in piece}  # new executions have moved the old ones on
+        known = {one.id for one in piece}  # new executions shift the offsets, so some are read twice
         piece = job_cache.executions(facts, offset)
         is_last = len(piece) < RUNS_MAX or piece[-1].scheduled_wall_us < since_us
         whole, rest = _whole([*rest, *(one for one in piece if one.id not in known)], is_last=is_last)
@@ -60,7 +59,7 @@ async def _read(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int
 
 
 def _whole(executions: list[Execution], *, is_last: bool) -> tuple[list[Execution], list[Execution]]:
-    """The executions of runs that are complete, and the others: the first attempt of a run is the oldest."""
+    """Splits executions into those of completely read runs and the rest. The first attempt of a run is read last."""
     if is_last or not executions:
         return executions, []
     whole = {one.run_id for one in executions if one.attempt == 1} - {executions[-1].run_id}
@@ -68,7 +67,7 @@ def _whole(executions: list[Execution], *, is_last: bool) -> tuple[list[Executio
 
 
 def _mended(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
-    """A failed run is mended where a later one went well. `runs`: newest first."""
+    """Marks each failed run as mended if a later run succeeded. `runs`: newest first."""
     good_since = False
     for run in runs:
         yield replace(run, mended=True) if good_since and run.status in BAD else run

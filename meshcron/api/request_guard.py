@@ -1,8 +1,8 @@
-"""A request on its way in: judged by its headers before a byte of its body is kept, then handed to its handler.
+"""Checks the headers of each request before its body is buffered, then passes the request to its handler.
 
-Tornado would buffer every body, read form types itself, and answer what is too large with an empty 400. Here a body is
-kept only for a caller who was let in; what is refused is read and dropped (bounded in bytes and time), because closing
-a connection with unread data resets it, and a client that is still sending would never see the answer.
+Tornado would buffer every body, parse forms itself, and answer an oversized body with an empty 400. The guard keeps a
+body only for an admitted caller. It reads and drops a refused body, within limits of size and time. Closing with unread
+data would reset the connection, and a client that is still sending would never see the answer.
 """
 
 from __future__ import annotations
@@ -37,7 +37,7 @@ if TYPE_CHECKING:
     from meshcron.api.local import LocalConnection
 
 DRAIN_BYTES_MAX = 1024**3
-"""Most that is read and dropped of a refused body. It costs no memory; who has more to send is cut off."""
+"""The most bytes of a refused body that are read and dropped. This costs no memory. A longer body is cut off."""
 
 DRAIN_SECONDS = 5.0
 """How long a refused body may take to arrive."""
@@ -46,7 +46,7 @@ _ABSOLUTE = re.compile(r"https?://([^/?#]*)", re.IGNORECASE)
 
 
 class RequestGuard(HTTPMessageDelegate):
-    """One request from its first header to its handler."""
+    """Checks one request and passes it to its handler."""
 
     def __init__(self, api: Api, server_connection: object, connection: HTTP1Connection | LocalConnection) -> None:
         self._api = api
@@ -57,12 +57,12 @@ class RequestGuard(HTTPMessageDelegate):
         self._answered = False
         self._received_bytes = 0
         self._head = False
-        """The method is HEAD: whatever is answered has no body."""
+        """True for HEAD, whose answer has no body."""
         self._headers = HTTPHeaders()
-        """Bytes of the request."""
+        """The headers of the request."""
 
     def headers_received(self, start_line: object, headers: HTTPHeaders) -> None:
-        """Judges the request: who sends it, from where, how much. What is clear already is answered at once."""
+        """Checks the caller, origin and size of the request. Some refusals are sent before the body arrives."""
         assert isinstance(start_line, RequestStartLine)  # ours: this is the server's end
         self._head = start_line.method == "HEAD"
         self._headers = headers
@@ -80,12 +80,12 @@ class RequestGuard(HTTPMessageDelegate):
         found = self._api.router.find(request.path)
         handler = found.handler if found else NoSuchPathHandler
         clearance = self._admit(request, handler)
-        # Read by its content alone (API.md, Who may); Tornado would parse a form type and refuse what is none.
+        # Only the content of a body counts (API.md, Who may). With a form type, Tornado would refuse other content.
         if "Content-Type" in headers:
             del headers["Content-Type"]
         early = self._early_refusal(request, headers, clearance) or _garbled(found, clearance)
         if early is not None:
-            # A client that waits for "100 Continue" sends no body after this; one with far too much is not waited for.
+            # Close at once if the client waits for "100 Continue" (no body follows), or if the body is far too large.
             self._answer(early, at_once="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
             return
         self._keep_body = clearance.error is None
@@ -107,7 +107,7 @@ class RequestGuard(HTTPMessageDelegate):
             self._handler.data_received(chunk)
 
     def finish(self) -> None:
-        """The body is whole: over to the handler."""
+        """Runs the handler once the body is complete."""
         if self._answered:
             self._connection.finish()
         elif self._handler is not None:
@@ -158,7 +158,7 @@ class RequestGuard(HTTPMessageDelegate):
         return TooLarge("body", f"is larger than {most} bytes", f"at most {most}")
 
     def _answer(self, error: Exception, *, at_once: bool = False) -> None:
-        """Answers now, without a handler; what still comes in is dropped. `at_once`: and the connection ends."""
+        """Sends an error without a handler, and drops the rest of the body. `at_once` also closes the connection."""
         self._answered = True
         self._handler = None
         status, headers, body = self._api.plain_refusal(error, self._headers)
@@ -174,8 +174,8 @@ class RequestGuard(HTTPMessageDelegate):
 
 
 def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> RequestStartLine:
-    """`GET http://host/health` as `GET /health` with that host, which counts instead of `Host` (RFC 9112, 3.2.2).
-    Clients write it so when they take an agent for a proxy."""
+    """Rewrites `GET http://host/health` as `GET /health`, and puts the host into `Host` (RFC 9112, 3.2.2). Clients send
+    this form when they treat an agent as a proxy."""
     absolute = _ABSOLUTE.match(start_line.path)
     if absolute is None:
         return start_line
@@ -185,7 +185,7 @@ def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> Request
 
 
 def _garbled(found: RouteMatch | None, clearance: Clearance) -> MeshcronError | None:
-    """Why a path cannot be read, None where it can; but a stranger is told first that he is one."""
+    """The error for a path that is not UTF-8, or None. A refused caller gets that refusal instead."""
     for name, argument in zip(found.names, found.arguments, strict=True) if found else ():
         try:
             argument.decode()
@@ -206,5 +206,5 @@ def _has_body(headers: HTTPHeaders) -> bool:
 
 def _declared_bytes(headers: HTTPHeaders) -> int:
     declared = headers.get("Content-Length", "")
-    # What is not a number Tornado refuses; nineteen digits are more than anybody has.
+    # Tornado refuses a length that is not a number. No real length has more than nineteen digits.
     return int(declared) if declared.isdecimal() and declared.isascii() and len(declared) < 20 else 0

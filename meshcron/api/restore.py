@@ -1,4 +1,4 @@
-"""Dkron's way to bring jobs back: a file with the answer of `GET /v1/jobs`."""
+"""Restores jobs as Dkron does, from a file with the answer of `GET /v1/jobs`."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ EXPORTS = "meshcron apply takes the files of meshcron export"
 
 
 class RestoreHandler(Handler):
-    """`POST /v1/restore`: creates or replaces the jobs of a file. One wrong job keeps all from being stored."""
+    """`POST /v1/restore`: creates or replaces the jobs of a file. If one job is wrong, no job is stored."""
 
     NEEDS: ClassVar = {"POST": "editor"}
 

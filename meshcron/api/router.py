@@ -1,4 +1,4 @@
-"""Paths to handlers: a tree of segments, walked once a request. Literal segments win over variable ones."""
+"""Finds the handler of a path in one walk through a tree of segments. Literal segments win over variable ones."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ class RouteMatch(NamedTuple):
     handler: type[Handler]
     arguments: list[bytes]
     names: list[str]
-    """What the route calls them."""
+    """The names of the variable segments."""
 
 
 class _Node:
@@ -59,7 +59,7 @@ class Router:
                 node = literal
             elif node.variable is not None and part:
                 node = node.variable
-                # Tornado hands the path over as Latin-1, which is every byte as it came.
+                # Tornado decodes the path as Latin-1, so this restores the original bytes.
                 arguments.append(unquote_to_bytes(part.encode("latin-1")))
                 names.append(node.name)
             else:

@@ -1,4 +1,4 @@
-"""Runs: start one, wait for it, look at one, kill one."""
+"""Handlers that start, wait for, show and kill runs."""
 
 from __future__ import annotations
 
@@ -15,20 +15,20 @@ from meshcron.commands import JobAnswer, RunJob, StopRun
 from meshcron.errors import Forbidden, InvalidRequest, UnknownJob
 
 WAIT_SECONDS_MAX = 3600.0
-"""How long `?wait=` may wait; longer than that nobody holds a connection open."""
+"""The limit of `?wait=`. No client holds a connection open for longer."""
 
 VIA_WAIT_SECONDS = 4.0
 """How long `?wait=` may wait in a request that was passed on. The other agent gives up after 6 s."""
 
 LOOK_SECONDS_MIN = 0.02
 LOOK_SECONDS_MAX = 0.5
-"""Pause between two looks at a run that is waited for, from the first to the usual."""
+"""The polling interval while waiting for a run. It grows from the minimum to the maximum."""
 
 DISK_SECONDS = 10.0
-"""How long the answer about one run waits for the disk to show its end; a write takes milliseconds."""
+"""How long an answer waits until the end of a run is on disk. A write takes milliseconds."""
 
 OVER = "X-Meshcron-Over"
-"""On a run, or a piece of an output: whether nothing more of it will come, and all of it is shown."""
+"""The header that says whether a run or an output has ended and is shown to its end."""
 
 INTERPRETED = re.compile(
     r"LD_|DYLD_|GCONV_|BASH_|PYTHON|PERL|RUBY|NODE_|_?JAVA_|JDK_|CLASSPATH$|LUA_|PHP|TCL|GIT_|OPENSSL_|XDG_|HOME$"
@@ -36,8 +36,8 @@ INTERPRETED = re.compile(
     r"|TAR_OPTIONS$|(GNU)?MAKEFLAGS$|MAKEFILES$|RCLONE_|RSYNC_CONNECT_PROG$|SVN_SSH$|\w+_RSH$|LESS(OPEN|CLOSE)$|VISUAL$"
     r"|\w*(EDITOR|PAGER|ASKPASS|PASSCOMMAND|PASSWORD_COMMAND)$"
 )
-"""Variables that make a shell, loader, interpreter or one of the usual tools run other code, by themselves or by the
-files that it then reads: to set them is to edit the command."""
+"""Variables that make a shell, loader, interpreter or common tool run other code, directly or through files. Setting
+one of them is as powerful as editing the command."""
 
 MENTIONED = re.compile(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)")
 """A variable in a command: `$NAME` or `${NAME...`."""
@@ -49,7 +49,7 @@ class StartRunHandler(Handler):
     NEEDS: ClassVar = {"POST": "operator"}
 
     async def post(self, name: str) -> None:
-        """Runs it now."""
+        """Runs the job now."""
         await start(self, name)
 
 
@@ -59,7 +59,7 @@ class OpenRunsHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self, name: str) -> None:
-        """Each with its open executions, as a kill answers them; one that only waits has none, and perhaps a reason."""
+        """Lists each run with its open executions, as a kill does. A waiting run has none, but may have a reason."""
         service, name = self.context.service, fields.name(name, "name")
         found, reasons = service.runs(name), service.wait_reasons(name)
         await self.show_table(
@@ -76,7 +76,7 @@ class RunHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self, run_id: str) -> None:
-        """Answers as the lists of executions do; a header says whether that is all."""
+        """Answers with a list of executions. The header OVER says whether the list is final."""
         service = self.context.service
         over = await is_over(self, run_id, DISK_SECONDS)
         found = service.run(run_id)
@@ -91,7 +91,7 @@ class KillRunHandler(Handler):
     NEEDS: ClassVar = {"POST": "operator"}
 
     async def post(self, run_id: str) -> None:
-        """Kills what runs of it and stops what is armed; answers with the executions that were open."""
+        """Kills the run's running executions and stops its armed ones. Answers with the executions that were open."""
         self.context.service.run(run_id)
         answer = await self.context.service.stop_run(StopRun(run_id=run_id, actor=self.actor), self.key)
         self.show({"run_id": answer.run_id, "executions": answer.public_ids})
@@ -118,7 +118,7 @@ async def launch(handler: Handler, command: RunJob, warnings: Sequence[str] = ()
 
 
 def _as_it_now_is(handler: Handler, answer: JobAnswer) -> JobAnswer:
-    """The answer with the job after the run; as it was where it is gone, as an ephemeral one is after a success."""
+    """Updates the job in the answer after the run, unless the job is gone, like an ephemeral job after a success."""
     try:
         return replace(answer, view=handler.context.service.job(answer.view.job.name))
     except UnknownJob:
@@ -126,7 +126,7 @@ def _as_it_now_is(handler: Handler, answer: JobAnswer) -> JobAnswer:
 
 
 async def _wait(handler: Handler, run_id: str, seconds: float) -> bool:
-    """Waits for the end of a run, looking less and less often. False: it goes on, or nobody waits any more."""
+    """Waits for the end of a run, polling less and less often. Returns False on timeout, or if the caller has left."""
     deadline = handler.context.monotonic() + seconds
     pause = LOOK_SECONDS_MIN
     while not await is_over(handler, run_id, deadline - handler.context.monotonic()):
@@ -138,9 +138,10 @@ async def _wait(handler: Handler, run_id: str, seconds: float) -> bool:
 
 
 async def is_over(handler: Handler, run_id: str, seconds: float) -> bool:
-    """Whether nothing more of a run will come. True only once its executions are shown as they ended: what is known
-    of them in memory may be a write ahead of the disk, and an attempt missing there would be missed by who asked.
-    `seconds`: how long it waits for that."""
+    """Whether a run has ended and all its executions are on disk. Waits up to `seconds` for the disk.
+
+    Memory may be one write ahead of the disk. Without the wait, the caller could miss an attempt.
+    """
     service = handler.context.service
     if service.run_goes_on(run_id):
         return False
@@ -162,8 +163,8 @@ def _wait_seconds(handler: Handler) -> float:
 
 
 def check_env(handler: Handler, name: str, env: Mapping[str, str]) -> list[str]:
-    """Refuses what an operator may not set: he may run what an editor wrote, not make it run something else. Returns
-    warnings. Raises Forbidden, UnknownJob."""
+    """Refuses variables that an operator may not set. An operator may run a job, but not change which code it runs.
+    Returns warnings. Raises Forbidden, UnknownJob."""
     if not env:
         return []
     job = handler.context.service.job(name).job

@@ -1,4 +1,4 @@
-"""Secrets: their values come in here and never go out. They are sealed before anything is stored."""
+"""Handlers that store, list and delete secrets. A value is encrypted before it is stored, and is never returned."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ VALUE_BYTES_MAX = 16 * 1024
 """A private key has 3 KiB at most. The sealed secrets of a job travel together in one message."""
 
 VALUE_CHARS_MIN = 4
-"""A shorter value stands in many a text by chance, so the output of jobs cannot be masked."""
+"""A shorter value appears in many texts by chance, so it cannot be masked in the output of jobs."""
 
 KEY_BYTES = 32
 
@@ -48,7 +48,7 @@ class SecretHandler(Handler):
     NEEDS: ClassVar = {"PUT": "editor", "DELETE": "editor"}
 
     async def put(self, name: str) -> None:
-        """Stores the value of the body: 201, also where it replaces one."""
+        """Stores the value of the body. Answers 201, even if it replaces a secret."""
         name, value = fields.variable(name, "name"), _value(self.body().get("value"))
         vault = Vault(self.context.settings.secrets_key)
         key = await self._data_key(vault)
@@ -59,8 +59,8 @@ class SecretHandler(Handler):
         self.show(show(answer), HTTPStatus.CREATED)
 
     async def _data_key(self, vault: Vault) -> Resource:
-        """The data key for new values. The first secret makes one, and so does the first one after a change of the
-        cluster key that the old data keys did not follow."""
+        """The data key for new values. Creates a key if the cluster key opens none: for the first secret, or if the
+        cluster key changed and the old data keys were not updated."""
         service = self.context.service
         for resource in service.resources("secret"):
             if resource.name.startswith(DATA_KEY) and vault.has_key_of(resource.body):
@@ -69,19 +69,19 @@ class SecretHandler(Handler):
         return await service.put_resource(PutResource(Resource("secret", name, body), self.actor))
 
     async def delete(self, name: str) -> None:
-        """Removes it. 409 while jobs use it."""
+        """Removes the secret. Answers 409 if a job uses it."""
         command = DeleteResource("secret", fields.variable(name, "name"), self.actor)
         self.show(show(await self.context.service.delete_resource(command, self.key)))
 
 
 class ProtectHandler(Handler):
-    """`POST /v1/secrets-key`: lets the holders of another cluster key open the secrets, too, and nobody else."""
+    """`POST /v1/secrets-key`: lets a second cluster key open the secrets, too. No further key can open them."""
 
     NEEDS: ClassVar = {"POST": "admin"}
 
     async def post(self) -> None:
-        """`{"key"}` is derived from that cluster key, in base64. Answers with how many data keys there are, and
-        how many of them were stored with a third cluster key and stay as they are."""
+        """Takes `{"key"}` in base64, derived from the second cluster key. Answers with the number of data keys, and how
+        many of them stay unchanged because they belong to a third cluster key."""
         try:
             key = base64.b64decode(fields.text(self.body().get("key"), "key"), validate=True)
         except ValueError:
@@ -109,7 +109,7 @@ def show(resource: Resource) -> Shown:
 
 
 def _value(value: object) -> str:
-    """Raises InvalidRequest, which never shows the value."""
+    """Checks the value of a secret. Raises InvalidRequest, which never shows the value."""
     if not isinstance(value, str):
         raise InvalidRequest("value", "is missing, or is not a text", '{"value": "..."}; write bytes in base64')
     if len(value.strip()) < VALUE_CHARS_MIN:

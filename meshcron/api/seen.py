@@ -1,6 +1,6 @@
-"""What somebody said of the last failure of a job: it can wait. The job needs nobody until it fails again.
+"""Records that a user has seen the last failure of a job. The job then needs no attention until it fails again.
 
-This is a mark of the job (job_metadata.py). Answers show it as `seen`.
+The record is a mark in the job's metadata (job_metadata.py). Answers show it as `seen`.
 """
 
 from __future__ import annotations
@@ -21,11 +21,11 @@ class Seen(msgspec.Struct, frozen=True):
     by: str
     at_us: int
     failed_us: int
-    """When the job had failed last. Another time means another failure."""
+    """The time of the failure that was seen. A different time means a new failure."""
 
 
 class FailedJob(Protocol):
-    """What is asked of a job."""
+    """The facts about a job that `seen_of` needs."""
 
     @property
     def job(self) -> Job: ...
@@ -36,13 +36,13 @@ class FailedJob(Protocol):
 
 
 def seen_of(facts: FailedJob) -> Seen | None:
-    """Who said that the last failure of a job can wait; None where nobody did, or the job ran well since."""
+    """The mark for the last failure of a job; None if there is no mark, or the job has succeeded since."""
     text = (facts.job.metadata or {}).get(SEEN)
     if text is None or facts.last_success_wall_us > facts.last_error_wall_us:
         return None
     try:
         found = msgspec.json.decode(text, type=Seen)
-    except msgspec.MsgspecError:  # somebody wrote it by way of an older agent
+    except msgspec.MsgspecError:  # a user wrote this key through an older agent
         return None
     return found if found.failed_us == facts.last_error_wall_us else None
 

@@ -1,4 +1,4 @@
-"""The listening end: sockets, limits of a connection, and JSON also where Tornado gives up before any handler."""
+"""The HTTP server: sockets, connection limits, and JSON errors for requests that never reach a handler."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ BODY_SECONDS = 30.0
 """How long a body may take: 1 MiB in 30 s is a slow modem."""
 
 HEADER_BUFFER_BYTES = 64 * 1024
-"""Headers beyond this are not read any further. From settings.HEADER_BYTES_MAX on the answer is 431."""
+"""Reading stops after this many bytes of headers. Headers over settings.HEADER_BYTES_MAX already get 431."""
 
 
 class ApiServer(HTTPServer):
@@ -38,8 +38,8 @@ class ApiServer(HTTPServer):
     _entrance: ConnectionLimit
 
     def admit(self, sockets: Sequence[socket.socket], most: int, say: Say) -> None:
-        """Listen on these sockets, with at most so many connections at a time. Instead of `add_sockets`, whose loop of
-        accepts takes every descriptor there is, and then fails in each turn with a traceback."""
+        """Listens on these sockets, with at most `most` connections at a time. This replaces `add_sockets`, which uses
+        up all file descriptors and then logs a traceback in each turn of the loop."""
         self.port = int(sockets[0].getsockname()[1])
         self._listening = sockets
         self._entrance = ConnectionLimit(self._take, most=most, say=say)
@@ -47,7 +47,7 @@ class ApiServer(HTTPServer):
 
     @property
     def api(self) -> Api:
-        """What answers."""
+        """The application that this server serves."""
         api = self.request_callback
         assert isinstance(api, Api)  # ours: serve() made this server
         return api
@@ -59,17 +59,17 @@ class ApiServer(HTTPServer):
             one.close()
 
     def handle_stream(self, stream: IOStream, address: tuple[Any, ...]) -> None:
-        """One connection."""
+        """Counts and serves a new connection."""
         self._entrance.came()
         super().handle_stream(stream, address)
 
     def on_close(self, server_conn: object) -> None:
-        """Tornado says that one has closed."""
+        """Counts a closed connection."""
         super().on_close(server_conn)
         self._entrance.went()
 
     def _take(self, connection: socket.socket, address: tuple[Any, ...]) -> None:
-        """Makes a stream of an accepted connection. Instead of Tornado's own, which ends some without a word."""
+        """Wraps an accepted connection in our stream class. Tornado's class closes some without an answer."""
         if self.ssl_options is None:
             self.handle_stream(ApiStream(connection, self._refusal), address)
             return
@@ -81,7 +81,7 @@ class ApiServer(HTTPServer):
         self.handle_stream(ApiTlsStream(secured, self._refusal), address)
 
     def _refusal(self, error: Exception) -> bytes:
-        """A whole answer, after which the connection ends."""
+        """An error as a complete HTTP answer with `Connection: close`."""
         status, headers, body = self.api.plain_refusal(error)
         headers["Connection"] = "close"
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.get_all())
@@ -116,17 +116,17 @@ def serve_on(
         idle_connection_timeout=IDLE_SECONDS,
         body_timeout=BODY_SECONDS,
         max_header_size=HEADER_BUFFER_BYTES,
-        # The intake refuses at settings.body_bytes_max, with an answer; this is how much of the rest it may drop.
+        # RequestGuard refuses bodies over settings.body_bytes_max. This limits how much it then reads and drops.
         max_body_size=DRAIN_BYTES_MAX,
     )
     changes = app.context.changes
-    changes.clients_max = min(changes.clients_max, connections_max // 2)  # each holds a connection for good
+    changes.clients_max = min(changes.clients_max, connections_max // 2)  # each keeps a connection open
     server.admit(sockets, connections_max, say)
     return server
 
 
 def listen(http: Address) -> list[socket.socket]:
-    """Sockets for `serve_on`: who connects now is answered once it is called. Raises StartRefused."""
+    """Binds the sockets for `serve_on`. Clients that connect before that call wait for it. Raises StartRefused."""
     try:
         return bind_sockets(http.port, http.host)
     except OSError as error:
@@ -146,7 +146,7 @@ def tls(certificate: Path, key: Path | None) -> ssl.SSLContext:
 
 
 async def close_server(server: ApiServer) -> None:
-    """Take no more requests, end those under way. Event streams end properly, all else breaks off."""
+    """Stops accepting requests and ends the open ones. Event streams end cleanly; other requests are aborted."""
     server.stop()
     await server.api.context.changes.close()
     await server.close_all_connections()

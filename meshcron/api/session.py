@@ -1,7 +1,7 @@
-"""Signed tickets of the web page: the cookie of somebody who is signed in, and the one-time link that signs in.
+"""Signs and checks the tickets of the web page: session cookies and one-time login links.
 
-No agent stores a session. A ticket names the token that it stands for, and carries a signature with a key that every
-member derives from the cluster key. So it is valid on each agent, and ends with its token.
+No agent stores a session. A ticket names its token, and is signed with a key that every member derives from the cluster
+key. So a session is valid on every agent, and ends with its token.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ class Ticket(Struct, frozen=True, array_like=True):
 
 
 class Tickets:
-    """Signs and checks tickets. Without a key there are none: nothing is signed, and every ticket is refused."""
+    """Signs and checks tickets. Without a key it signs nothing and refuses every ticket."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key
@@ -61,7 +61,7 @@ class Tickets:
         return self._sign("session", Ticket(bytes.fromhex(token_sha256), now_wall_us + SESSION_US))
 
     def read_session(self, text: str, now_wall_us: int) -> Ticket | None:
-        """What a cookie says; None where it is forged or too old."""
+        """The ticket in a cookie; None if it is forged or expired."""
         return self._read("session", text, now_wall_us)
 
     def link(self, token_sha256: str, node_id: str, nonce: bytes, now_wall_us: int) -> str:
@@ -69,7 +69,7 @@ class Tickets:
         return self._sign(f"link {node_id}", Ticket(bytes.fromhex(token_sha256), now_wall_us + LINK_US, nonce))
 
     def use_link(self, text: str, node_id: str, now_wall_us: int) -> Ticket | None:
-        """What a link says, the first time; None afterwards, and where the link is not valid here."""
+        """Uses up a link and returns its ticket; None if the link was already used or is not valid here."""
         ticket = self._read(f"link {node_id}", text, now_wall_us)
         self._used = {nonce: expires for nonce, expires in self._used.items() if expires > now_wall_us}
         if ticket is None or ticket.nonce in self._used or len(self._used) >= USED_LINKS_MAX:
@@ -94,7 +94,7 @@ class Tickets:
             if not hmac.compare_digest(signed[:MAC_BYTES], self._mac(purpose, signed[MAC_BYTES:])):
                 return None
             ticket = msgspec.msgpack.decode(signed[MAC_BYTES:], type=Ticket)
-        except (ValueError, binascii.Error, msgspec.MsgspecError):  # the last: signed by another version of meshcron
+        except (ValueError, binascii.Error, msgspec.MsgspecError):  # MsgspecError: signed by another version
             return None
         return ticket if ticket.expires_wall_us > now_wall_us else None
 

@@ -1,4 +1,4 @@
-"""What the HTTP side of an agent has to be told: who we are, who may come in, how much one request may bring."""
+"""The settings of the HTTP API: the agent's names, authentication, and request size limits."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ BODY_BYTES_MAX = 1024 * 1024
 """The largest request body of any route (API.md, Errors: 413)."""
 
 HEADER_BYTES_MAX = 16 * 1024
-"""Names and values of all headers of one request together, and the request target; nginx and node allow 8-16 KiB."""
+"""The limit for all header names and values together, and also for the URL. nginx and node allow 8-16 KiB."""
 
 EVERY_ADDRESS = frozenset({"", "0.0.0.0", "::", "[::]", "*"})
-"""Ways to say "listen everywhere": never a name of ours, since browsers reach loopback services as `0.0.0.0`."""
+"""Wildcard listen addresses. They are not allowed host names, because browsers reach loopback services as `0.0.0.0`."""
 
 
 class ProxySettings(Struct, frozen=True):
     """Reverse proxies that sign people in (proxy.py)."""
 
     networks: tuple[str, ...] = ()
-    """Where they are; none = no header counts."""
+    """The networks of the proxies. If empty, no proxy header is trusted."""
     user_header: str = ""
     groups_header: str = ""
     roles: Mapping[str, Role] = {}
@@ -37,23 +37,22 @@ class ApiSettings(Struct, frozen=True, kw_only=True):
     allowed_hosts: frozenset[str]
     """What a `Host` header may say, lower case, with or without port (see `allowed_hosts`)."""
     node_id: str = ""
-    """Our node id: a token that carries another one is not valid here."""
+    """This agent's node id. A token with another node id is not valid here."""
     auth_on: bool = True
     """False: everybody is admin. Host, Origin and media type are checked all the same."""
     trust_lan: bool = False
-    """With `auth_on` False: also those who do not come from this machine."""
+    """With `auth_on` False, also admits callers from other machines."""
     body_bytes_max: int = BODY_BYTES_MAX
     passing_secret: str = ""
-    """What this agent's own requests to itself carry, when it answers for another one (VIA_HEADER); "" = it never
-    does."""
+    """The secret in VIA_HEADER when this agent hands a forwarded request to its own API; "" = it accepts none."""
     session_key: bytes = b""
-    """What signs the cookies of the web page, the same on every member; empty = nobody can sign in there."""
+    """The key that signs the cookies of the web page, the same on every member; empty = nobody can sign in there."""
     secrets_key: bytes = b""
-    """What secrets are sealed with (vault.py)."""
+    """The key that protects the secrets (vault.py)."""
     output_max_bytes: int = 0
     output_total_max_bytes: int = 0
     output_orphan_age_us: int = 0
-    """How much of the jobs' output this agent keeps, for its page."""
+    """How much job output this agent keeps. The settings page shows these limits."""
     job_timezone: str = ""
     """The time zone that the page suggests for a new job; "" = UTC."""
     proxy: ProxySettings = ProxySettings()
@@ -62,10 +61,10 @@ class ApiSettings(Struct, frozen=True, kw_only=True):
 
 
 def allowed_hosts(names: Iterable[str], port: int = 0) -> frozenset[str]:
-    """The values of `Host` under which these names and addresses of ours are reached, for `ApiSettings`.
+    """The allowed values of `Host` for this agent's names and addresses, for `ApiSettings`.
 
-    A name without a port is allowed at every port: what DNS rebinding abuses is a foreign name. Port 0 adds no
-    variants with a port.
+    A name without a port is allowed on every port, because DNS rebinding needs a foreign name. Port 0 adds no variants
+    with a port.
     """
     hosts = set()
     for name in names:

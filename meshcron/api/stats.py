@@ -1,4 +1,4 @@
-"""`GET /v1/stats`: how the cluster does, in a handful of numbers."""
+"""`GET /v1/stats`: a summary of the cluster in a few numbers."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from meshcron.cluster_views import ALIVE
 from meshcron.model import MINUTE_US, SECOND_US, Status
 
 QUARTER_US = 15 * MINUTE_US
-"""In every time zone midnight is at such a quarter of an hour."""
+"""Midnight falls on a full quarter hour in every time zone."""
 
 
 class StatsHandler(Handler):
@@ -23,7 +23,7 @@ class StatsHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self) -> None:
-        """Numbers of one moment."""
+        """Answers with the current numbers."""
         context, now_us = self.context, self.context.wall_clock_us()
         service, jobs, members = context.service, context.job_cache.jobs(), context.service.members()
         self.show(

@@ -1,4 +1,7 @@
-"""Connections that say why they end. Tornado closes some without a word, and the client waits or sees a reset."""
+"""Streams that send an error before they close a bad connection.
+
+Tornado closes some connections without an answer, and the client waits or sees a reset.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +37,7 @@ Refusal = Callable[[Exception], bytes]
 
 
 class ApiStream(IOStream):
-    """A connection to the port of http://."""
+    """A plain HTTP connection."""
 
     def __init__(self, connection: socket.socket, refusal: Refusal, **limits: Any) -> None:
         super().__init__(connection, **limits)
@@ -44,7 +47,7 @@ class ApiStream(IOStream):
 
     @property
     def unsent_bytes(self) -> int:
-        """What waits here because the client does not read."""
+        """How many bytes are buffered because the client has not read them."""
         return 0 if self.closed() else len(self._write_buffer)
 
     def write(self, data: bytes | memoryview) -> asyncio.Future[None]:
@@ -62,7 +65,7 @@ class ApiStream(IOStream):
         return count
 
     def close(self, exc_info: Any = False) -> None:
-        """Ends the connection, and says why where the client can still be told."""
+        """Closes the connection. If the request was unreadable, sends the reason first."""
         if self.closed():
             return
         if isinstance(exc_info, UnsatisfiableReadError):
@@ -72,17 +75,17 @@ class ApiStream(IOStream):
         super().close(exc_info)
 
     def _say(self, answer: bytes) -> None:
-        """Sends a last answer around Tornado, which has given up on this connection."""
+        """Writes a last answer directly to the socket, because Tornado has given up on this connection."""
         with suppress(OSError):
             self.socket.send(answer)
         _linger(self.socket)
 
 
 class ApiTlsStream(ApiStream, SSLIOStream):
-    """A connection to the port of https://."""
+    """An HTTPS connection."""
 
     def close(self, exc_info: Any = False) -> None:
-        """Ends the connection; a client of http:// is told so in its own protocol."""
+        """Closes the connection. A client that spoke plain HTTP first gets an error in plain HTTP."""
         if not self.closed() and isinstance(exc_info, ssl.SSLError) and exc_info.reason == "HTTP_REQUEST":
             wrong = InvalidRequest("request", "this port speaks https, not http", "https:// in front of the address")
             with suppress(OSError):
@@ -96,7 +99,7 @@ def _malformed() -> InvalidRequest:
 
 
 def _linger(connection: socket.socket) -> None:
-    """Reads and drops what still comes, for a moment, on a second descriptor of the connection."""
+    """Reads and drops incoming data for up to LINGER_SECONDS, on a duplicate of the socket."""
     try:
         rest = socket.socket(fileno=os.dup(connection.fileno()))
     except OSError:

@@ -1,4 +1,4 @@
-"""Runs and coming ticks of a job, put together for the page and the API. No clock and no I/O: instants go in."""
+"""Groups the executions and upcoming ticks of a job for the web page and the API. Reads no clock and does no I/O."""
 
 from __future__ import annotations
 
@@ -15,28 +15,28 @@ from meshcron.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
 
 PAST_US = 18 * HOUR_US
 AHEAD_US = 6 * HOUR_US
-"""The day as every picture shows it: now stands always at the same place."""
+"""The range of every day chart. The current time is always at the same position."""
 
 CLOSE_US = 11 * MINUTE_US
-"""Runs or ticks that lie closer together become one band: a job each minute is one mark, not 1,080."""
+"""Runs or ticks that are closer than this merge into a band. A job that runs every minute gets one mark, not 1,080."""
 
 BAND_RUNS_MIN = 4
-"""A band of so many runs is drawn thin: it is not one long run."""
+"""A band of at least this many runs is drawn thin, so that it does not look like one long run."""
 
 LATE_US = 10 * SECOND_US
-"""From here on an execution that has not started is late."""
+"""An execution is late if it has not started this long after its due time."""
 
 DELAY_SHOWN_US = 2 * MINUTE_US
-"""How much later than due a run began before the day shows it."""
+"""The day chart shows a start delay only if it is longer than this."""
 
 USUAL_RUNS = 30
-"""The usual duration is the median of so many good runs."""
+"""The usual duration is the median of this many successful runs."""
 
 NAMED_MAX = 2
-"""Agents named one by one in a sentence; more are a number."""
+"""A sentence names at most this many agents. For more, it gives their number."""
 
 BAD = frozenset({"failed", "timeout", "lost"})
-"""How a run ends that somebody should look at."""
+"""The outcomes that count as failures."""
 
 CONTROL_SEQUENCE = re.compile(
     r"\x1b\[([\d;:]*)m"  # colours
@@ -45,25 +45,25 @@ CONTROL_SEQUENCE = re.compile(
     r"|\x1b[\x20-\x2f]*[\x30-\x7e]?"
     r"|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f]"
 )
-"""What a job writes to control a terminal. The first group holds the numbers of a colour, or None."""
+"""Matches a terminal control sequence. The first group holds the colour codes, or None."""
 
 OPEN = frozenset({"running", "armed", "waiting"})
-"""States of a run that goes on."""
+"""The states of an unfinished run."""
 
 LINE_CHARS_MAX = 300
-"""Letters of the last line of an output."""
+"""The last line of an output is cut to this many characters."""
 
 
 class Part(Struct, frozen=True, kw_only=True):
     """One execution of a run: an attempt on an agent."""
 
     id: str
-    """The one that people see."""
+    """The public id."""
     agent: str
     node_id: str
     attempt: int
     status: str
-    """As the API says it: `waiting` is an armed one whose time has come."""
+    """The status in the API's words. `waiting` means armed and already due."""
     started_us: int
     finished_us: int
     exit_code: int | None
@@ -71,7 +71,7 @@ class Part(Struct, frozen=True, kw_only=True):
     last_line: str
     """The last line of its output, or why it did not start."""
     awaits_agent: bool = False
-    """Its machine is down, and starts it when it is back."""
+    """True if the machine is down. It starts the execution when it is back."""
 
     @property
     def ended(self) -> str:
@@ -95,7 +95,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     parts: tuple[Part, ...]
     """Oldest first."""
     mended: bool = False
-    """It failed, and a later run went well or somebody said that it can wait."""
+    """True if the run failed, but a later run succeeded or a user marked the failure as seen."""
     ticks: int = 1
     """More than one: a range of ticks that was skipped for one reason."""
     started_us: int
@@ -109,7 +109,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def telling(self) -> Part:
-        """The execution that says why the run is as it is: the last with the state of the run."""
+        """The execution that explains the run's status: the last one with the same status."""
         return next((part for part in reversed(self.parts) if part.status == self.status), self.parts[-1])
 
     @property
@@ -125,7 +125,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def has_begun(self) -> bool:
-        """False for a run whose time comes in a moment: it stands in the log already."""
+        """False for a run that is already in the log but only armed."""
         return self.status != "armed"
 
     @property
@@ -135,12 +135,12 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def agents(self) -> list[str]:
-        """Where it ran, each once."""
+        """The agents that ran it, without duplicates."""
         return list(dict.fromkeys(part.agent for part in self.parts if part.agent and part.status != "skipped"))
 
 
 def runs_of(executions: Iterable[Execution], now_us: int) -> list[RunSummary]:
-    """The runs of one job's executions, both newest first."""
+    """Groups the executions of one job into runs. Input and result are newest first."""
     runs, good_since = [], False
     for _, group in groupby(_together(executions), key=lambda one: one.run_id):
         run = run_of(group, now_us)
@@ -167,8 +167,7 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
 
 
 def run_status(parts: Sequence[Part]) -> str:
-    """The state of a run. A failed attempt that was followed by another one does not count, and neither does a machine
-    that is down, while there are others."""
+    """The state of a run. Retried attempts do not count. Machines that are down count only if there are no others."""
     parts = [part for part in parts if not part.awaits_agent] or parts
     states = [part.status for part in parts]
     for state in ("running", "waiting", "armed"):
@@ -187,7 +186,7 @@ def usual_us(runs: Iterable[RunSummary]) -> int:
 
 
 class Window(NamedTuple):
-    """The hours of a picture, from left to right."""
+    """A time range, such as the x axis of a chart."""
 
     from_us: int
     to_us: int
@@ -202,17 +201,17 @@ class Window(NamedTuple):
 
 
 def hours_around(now_us: int) -> Window:
-    """The day as all pictures show it."""
+    """The window of all day charts."""
     return Window(now_us - PAST_US, now_us + AHEAD_US)
 
 
 def within(runs: Iterable[RunSummary], window: Window, now_us: int) -> list[RunSummary]:
-    """Those of some runs that were due or went on in these hours."""
+    """The runs that were due or running in the window."""
     return [run for run in runs if run.due_us < window.to_us and _end_us(run, now_us) > window.from_us]
 
 
 def _end_us(run: RunSummary, now_us: int) -> int:
-    """The last instant of a run: of one that never began the time when it was due."""
+    """When a run ended: now if it is still open, or its due time if it never began."""
     return now_us if run.status in OPEN else run.finished_us or run.due_us
 
 
@@ -223,13 +222,13 @@ class Mark(NamedTuple):
     to_us: int
     runs: int
     run: RunSummary | None = None
-    """The only run, where one can open it."""
+    """The run to link to; None for successful runs that started on time."""
     late_from_us: int = 0
-    """When it was due, where it began much later or has not begun; else 0."""
+    """The due time if the run began much later or is still overdue; else 0."""
 
 
 def marks(runs: Sequence[RunSummary], now_us: int) -> list[Mark]:
-    """What ran, oldest first. `runs`: newest first."""
+    """The chart marks for these runs, oldest first. `runs`: newest first."""
     found: list[Mark] = []
     band: Mark | None = None
     for run in reversed(runs):
@@ -248,7 +247,7 @@ def marks(runs: Sequence[RunSummary], now_us: int) -> list[Mark]:
 
 
 def bands(ticks: Sequence[int]) -> list[tuple[int, int]]:
-    """Coming ticks as (first, last): those that lie close together are one."""
+    """Merges ticks that are close together into bands of (first, last)."""
     if isinstance(ticks, range) and ticks and ticks.step < CLOSE_US:
         return [(ticks[0], ticks[-1])]
     found: list[tuple[int, int]] = []
@@ -261,8 +260,8 @@ def bands(ticks: Sequence[int]) -> list[tuple[int, int]]:
 
 
 def _together(executions: Iterable[Execution]) -> list[Execution]:
-    """Executions with those of each run side by side, in the order of the newest of each run. A retry may have been
-    made after the next run."""
+    """Sorts executions so that those of one run are adjacent, newest run first. This is needed because a retry may come
+    after the next run."""
     by_run: dict[str, list[Execution]] = {}
     for one in executions:
         by_run.setdefault(one.run_id, []).append(one)
@@ -287,14 +286,13 @@ def _part(one: Execution, now_us: int) -> Part:
 
 
 def is_late(one: Execution, now_us: int) -> bool:
-    """Whether an execution should have started on a machine that is there. Cluster time is within milliseconds of the
-    wall clocks."""
+    """Whether an execution is overdue on a machine that is up. Cluster time is within milliseconds of wall time."""
     late_us = now_us - (one.due_cluster_us or one.scheduled_wall_us)
     return one.status is Status.ARMED and not one.awaits_agent and late_us > LATE_US
 
 
 def last_line(output: str) -> str:
-    """The last line that says something, without colours."""
+    """The last non-empty line, without colours."""
     for line in reversed(output.rstrip().splitlines()[-5:]):
         if said := CONTROL_SEQUENCE.sub("", overwritten(line)).strip():
             return said[:LINE_CHARS_MAX]
@@ -302,12 +300,12 @@ def last_line(output: str) -> str:
 
 
 def overwritten(line: str) -> str:
-    """What is left of a line on which the cursor went back to the start, as progress bars do."""
+    """The text after the last carriage return of a line. Progress bars overwrite their line this way."""
     return line.rstrip("\r").rpartition("\r")[2]
 
 
 def _was_repeated(part: Part, parts: Sequence[Part]) -> bool:
-    """Whether another attempt took the place of a failed one: on the same agent, or on one that had none before."""
+    """Whether a failed attempt was retried, on the same agent or on an agent that had no part in that attempt."""
     before = {other.node_id for other in parts if other.attempt == part.attempt}
     later = [other for other in parts if other.attempt == part.attempt + 1]
     return any(other.node_id == part.node_id or other.node_id not in before for other in later)

@@ -8,10 +8,10 @@ from datetime import UTC, datetime, timedelta
 from meshcron.model import SECOND_US
 
 NEVER = "0001-01-01T00:00:00Z"
-"""An instant that has not come: Go's zero time, as in the reference."""
+"""The text for "never": Go's zero time, as in docs/reference/rest-api.md."""
 
 LAST = "9999-12-31T23:59:59Z"
-"""What a later instant is shown as: RFC 3339 has four digits for the year."""
+"""Later times are shown as this time, because an RFC 3339 year has four digits."""
 
 WALL_US_MAX = 253_402_300_799 * SECOND_US
 """LAST in microseconds."""

@@ -1,4 +1,4 @@
-"""The keys to the API: made here, shown once, stored as hashes."""
+"""Handlers that create, list and revoke API tokens. A token's secret is shown once, and only its hash is stored."""
 
 from __future__ import annotations
 
@@ -23,15 +23,15 @@ class TokensHandler(Handler):
         await self.show_table([views.token(each) for each in self.context.service.tokens()])
 
     async def post(self) -> None:
-        """Makes a token: the answer holds its secret as `token`, this once."""
+        """Creates a token. Only this answer holds its secret, as `token`."""
         stored, secret = await make(self, self.body())
         self.set_header("Location", f"/v1/tokens/{stored.id}")
         self.show(views.token(stored) | ({"token": secret} if secret else {}), HTTPStatus.CREATED)
 
 
 async def make(handler: Handler, body: JsonObject) -> tuple[Token, str]:
-    """Makes the token that a body describes, and answers with its secret. A repeated call is answered with the first
-    one's token, whose secret only the first answer held: then it is "". Raises InvalidRequest, Conflict."""
+    """Creates the token that a body describes, and returns it with its secret. A repeated request gets the same token,
+    but "" as the secret. Raises InvalidRequest, Conflict."""
     form = forms.token_form(body)
     now_us = handler.context.wall_clock_us()
     expires_us = form.expires_wall_us or (now_us + form.expires_in_us if form.expires_in_us else 0)
@@ -56,6 +56,6 @@ class TokenHandler(Handler):
     NEEDS: ClassVar = {"DELETE": "admin"}
 
     async def delete(self, token_id: str) -> None:
-        """Revokes it: from now on whoever holds it is refused."""
+        """Revokes the token, so that requests with it are refused."""
         revoked = await self.context.service.revoke_token(RevokeToken(id=token_id, actor=self.actor), self.key)
         self.show(views.token(revoked))

@@ -1,4 +1,4 @@
-"""What comes: the next ticks of all jobs, and the agents that a job would run on."""
+"""Handlers that list the upcoming ticks of jobs, and the agents that a job would run on."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ TICKS_MAX = 1000
 """Ticks in one answer. A job may have one each second."""
 
 START_MAX = 10_000
-"""Ticks before a page. Each of them is computed, and the loop also schedules."""
+"""The limit of `_start`. All ticks before the page must be computed, and the loop also has to schedule."""
 
 NEXT_DEFAULT = 5
 
@@ -33,7 +33,7 @@ SLICE = 10
 
 
 class Tick(NamedTuple):
-    """A job is due."""
+    """A time at which a job is due."""
 
     at_us: int
     name: str
@@ -48,7 +48,7 @@ async def next_ticks(
     same_job_max: int | None = None,
     wanted: Callable[[Job], bool] = lambda _: True,
 ) -> list[Tick]:
-    """The next ticks of all wanted jobs until then, in order. Looks only at the jobs that come first."""
+    """The next ticks of all wanted jobs until `until_us`, in order. Computes only the jobs that are due first."""
     comes = [facts for facts in job_cache.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
     comes.sort(key=lambda facts: facts.next_wall_us or 0)
     found: list[Tick] = []
@@ -69,7 +69,7 @@ class UpcomingHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self) -> None:
-        """In order of time, each with how long the job usually takes."""
+        """Lists the ticks in time order, each with the usual duration of its job."""
         query, job_cache, now_us = self.query, self.context.job_cache, self.context.wall_clock_us()
         hours = query.whole("hours", 1, HOURS_MAX) or HOURS_DEFAULT
         page = query.page({"at"})
@@ -106,7 +106,7 @@ class NextTicksHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer"}
 
     async def get(self, name: str) -> None:
-        """Outside of its blackouts, calendars and pauses."""
+        """Lists the next ticks that no blackout, calendar or pause excludes."""
         job = self.context.service.job(fields.name(name, "name")).job
         facts = self.context.service.job_facts(job.name)
         count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT

@@ -1,4 +1,4 @@
-"""What the API shows: values of the model as objects that JSON can hold, under the reference's keys and the later."""
+"""Converts model values to the API's JSON objects, with the keys of docs/reference/rest-api.md and of later Dkron."""
 
 from __future__ import annotations
 
@@ -30,7 +30,7 @@ PROTOCOL = {
     "DelegateMax": 4,
     "DelegateCur": 4,
 }
-"""serf's protocol versions as the reference shows them: clients expect integers, nobody speaks serf here."""
+"""serf's protocol versions as in the API reference. meshcron does not use serf, but clients expect these integers."""
 
 
 def encode(value: object, pretty: bool = False) -> bytes:
@@ -49,7 +49,7 @@ def job(
     wait_reason: str = "",
     waits_for: Sequence[str] = (),
 ) -> Shown:
-    """A job as GET shows it: its definition and what the cluster knows of it. Reads back as input unchanged.
+    """A job as GET shows it: its definition and its state. A client can send the result back unchanged.
 
     `armed_wall_us` is a tick that is decided already and has not started yet. `waits_for`: the machines that are down
     and will run what they missed.
@@ -129,7 +129,7 @@ def definition(job: Job) -> Shown:
 
 
 def executor_config(job: Job) -> dict[str, str]:
-    """The later dialect's place for what a process needs; texts only, nothing that is at its default but `shell`."""
+    """A job's process settings in Dkron's later dialect. All values are texts. Defaults are omitted, except `shell`."""
     config = {"command": job.command, "shell": "true" if job.shell else "false"} if job.executor == "shell" else {}
     if job.env and not any("," in key + value for key, value in job.env.items()):
         config["env"] = ",".join(f"{key}={value}" for key, value in job.env.items())
@@ -146,7 +146,7 @@ def executor_config(job: Job) -> dict[str, str]:
 
 
 def execution_status(found: Execution) -> str:
-    """Its state in a word. An armed one with a reason waits: its time has come, and it cannot start yet."""
+    """The status of an execution. An armed execution with a reason is `waiting`: it is due but cannot start yet."""
     return "waiting" if found.status is Status.ARMED and found.reason and not found.stop else str(found.status)
 
 
