@@ -1,4 +1,4 @@
-"""Every path of the web page, and its handler."""
+"""The routes of the web page: each path and its handler."""
 
 from __future__ import annotations
 

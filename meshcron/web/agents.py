@@ -1,4 +1,4 @@
-"""The agents: what may break? The votes as a ring, each agent with its load, and what kept it busy."""
+"""The Agents page: shows the voters as a ring, and each agent with its load and its recent runs."""
 
 from __future__ import annotations
 
@@ -20,21 +20,21 @@ from meshcron.web.markup import Markup, join, tag
 from meshcron.web.page import Page
 
 SKEW_MS_SHOWN = 250
-"""A clock that differs by more deserves a word."""
+"""The page reports a clock skew above this."""
 
 NEWEST_MAX = 400
-"""Executions of an agent looked at for its row of the day; those that failed are found further back, too."""
+"""How many executions are read for an agent's row in the day chart. Failures are read separately, further back."""
 
 LONG_US = MINUTE_US
-"""Good runs of a busy agent are shown from this duration on."""
+"""An agent's row shows a successful run only if it took at least this long."""
 
 RADIUS, WIDTH, HEIGHT = 92, 400, 290
 GAP = 0.07
-"""Between two votes, in radians."""
+"""The gap at each end of a voter's arc, in radians."""
 
 
 class Workload(Struct, frozen=True):
-    """What kept an agent busy."""
+    """An agent's row in the day chart."""
 
     name: str
     picture: Markup
@@ -73,7 +73,7 @@ class AgentsPage(Page):
         )
 
     async def post(self) -> None:
-        """Takes an agent out of the cluster for good, once it was asked whether that is meant."""
+        """Asks for confirmation, then removes an agent from the cluster permanently."""
         form = self.form()
         name = form.get("name", "")
         match form.get("do"):
@@ -86,7 +86,7 @@ class AgentsPage(Page):
                 raise InvalidRequest("do", "is not a button of this page")
 
     def _runs(self, agent: str, now_us: int) -> list[RunSummary]:
-        """What an agent ran for long, and what failed there, newest first."""
+        """The long runs and the failed runs of an agent, newest first."""
         service = self.context.service
         since = {"agent": agent, "since_wall_us": now_us - PAST_US}
         newest = service.history(filters=since, limit=NEWEST_MAX)
@@ -106,7 +106,7 @@ def _is_long(one: Execution, now_us: int) -> bool:
 
 
 def ring(members: Sequence[MemberView], needed: int) -> Markup:
-    """The voters as arcs, each a vote, the leader on top; a missing one leaves a gap. Other agents stand below."""
+    """Draws each voter as an arc of a ring, with the leader on top. A missing voter leaves a gap."""
     voters = [member for member in members if member.voter]
     first = next((at for at, member in enumerate(voters) if member.leader), 0)
     ordered = voters[first:] + voters[:first]

@@ -1,4 +1,4 @@
-"""What a job wrote for a terminal, as HTML: colours become classes, and other control sequences are left out."""
+"""Converts terminal output to HTML. Colours become CSS classes, and other control sequences are dropped."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from meshcron.api.timeline import CONTROL_SEQUENCE, overwritten
 from meshcron.web.markup import Markup, put
 
 _COLOURS = (30, 90)
-"""Where the numbers of the eight colours begin, and those of the light ones."""
+"""The first ANSI code of the eight normal colours, and of the eight bright colours."""
 
 
 def coloured(lines: str) -> Iterator[Markup]:
@@ -33,7 +33,7 @@ def _span(text: str, classes: tuple[str, ...]) -> str:
 
 
 def _changed(classes: tuple[str, ...], codes: str) -> tuple[str, ...]:
-    """The classes after a sequence: bold, dim, and the eight colours, light or not. Others are not shown."""
+    """The CSS classes after a colour sequence. Supports only bold, dim, and the eight colours, normal or bright."""
     numbers = [int(code) if code.isdecimal() else 0 for code in re.split("[;:]", codes)[:16]]
     if 38 in numbers or 48 in numbers:  # one of 256 colours or more: those numbers mean something else
         return classes

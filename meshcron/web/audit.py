@@ -1,4 +1,4 @@
-"""Who changed what: each change as a sentence, with the old and new values of a job below it."""
+"""The audit page: shows each change as a sentence, with the old and new values of a job below it."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class AuditPage(Page):
 
 
 def what_was_done(change: AuditEntry) -> str:
-    """The words between who did it and the name of the thing, such as `removed the token`."""
+    """The words between the user and the name of the object, such as `removed the token`."""
     kind, _, verb = change.action.partition(".")
     nouns = {"cluster": "machines with" if change.name else "cluster", "secrets_key": "key of all secrets"}
     return f"{VERBS.get(verb, verb)} the {nouns.get(kind, kind)}"

@@ -1,4 +1,4 @@
-"""Calendars: days on which jobs do not run, and a form to set them."""
+"""The Calendars page: lists the days on which jobs do not run, and has a form to set them."""
 
 from __future__ import annotations
 
@@ -26,9 +26,9 @@ class ShownCalendar(Struct, frozen=True):
 
     name: str
     count: int
-    """Its days, or ranges of days."""
+    """The number of days or ranges of days."""
     coming: list[str]
-    """The next of them."""
+    """The next few days or ranges."""
     jobs: list[str]
 
 

@@ -1,4 +1,4 @@
-"""Pictures of a job's runs: their durations, one bar a run."""
+"""Draws bar charts of a job's run durations, one bar for each run."""
 
 from __future__ import annotations
 
@@ -21,15 +21,15 @@ STEPS_SECONDS = (
     *(0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 15, 30),
     *(60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 43200, 86400),
 )
-"""Distances of the lines behind the durations: each reads well as text."""
+"""The possible distances between grid lines. Each gives round labels."""
 
 LINES_MAX = 4.5
 
 SHORT_US = SECOND_US // 20
-"""Runs shorter than this are all drawn flat: nothing but chance makes them differ."""
+"""The scale covers at least this duration, because shorter runs differ only by chance."""
 
 TIMEOUT_NEAR = 2.5
-"""The timeout is drawn where it is at most so many times the longest run: else all bars would be flat."""
+"""The timeout is drawn only if it is under this many times the longest run. Otherwise all bars would be flat."""
 
 HEADROOM = 1.08
 
@@ -41,7 +41,7 @@ LABELS_PERCENT = 50
 
 
 def bars(runs: Sequence[RunSummary], now_us: int) -> Markup:
-    """The last runs in a row of a table: height = duration against the longest. `runs`: newest first."""
+    """A small chart of the last runs for a table row. Heights are relative to the longest run. `runs`: newest first."""
     shown = runs[:BARS]
     top = max([run.took_us(now_us) for run in shown], default=0) or 1
     found = []
@@ -86,7 +86,7 @@ def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times:
 
 
 def _ends(shown: Sequence[RunSummary], times: Times) -> list[Markup]:
-    """When the first run was, and the last one where it stands far enough to the right."""
+    """The time labels of the first run and, if there is room, of the last run."""
     first_us, last_us, y = shown[0].due_us, shown[-1].due_us, CHART_HEIGHT + 17
     said = times.clock if times.date(first_us) == times.date(last_us) else times.date
     width = 100 * len(shown) / max(len(shown), BARS)
@@ -97,7 +97,7 @@ def _ends(shown: Sequence[RunSummary], times: Times) -> list[Markup]:
 
 
 def _scale(us: int) -> str:
-    """A duration beside a line. Next to whole minutes `2 min` would stand twice."""
+    """The label of a grid line. Between whole minutes it shows seconds, or `2 min` could appear twice."""
     return span(us) if us < 60 * SECOND_US or us % (60 * SECOND_US) == 0 else took(us)
 
 

@@ -1,4 +1,4 @@
-"""Pictures of the day: 18 hours back, 6 ahead, and now always at the same place."""
+"""Draws the day charts: 18 hours back and 6 ahead, with the current time always at the same position."""
 
 from __future__ import annotations
 
@@ -21,26 +21,26 @@ BUSY_HEIGHT = 13
 """The height of the busiest quarter of an hour, in pixels."""
 
 HALF_HOUR_US = 30 * MINUTE_US
-"""What a bar of the history stands for."""
+"""The time span of one bar on the History page."""
 
 COUNTS_HEIGHT = 64
 
 LONG_RUN_US = 5 * MINUTE_US
-"""A job that usually takes this long shows it ahead, too."""
+"""If a job usually takes longer than this, its upcoming ticks are drawn with that duration."""
 
 PERCENT_LAST = 99.6
-"""From here on a circle would stand out of the picture."""
+"""Beyond this position a circle would stick out of the chart."""
 
 DATE_GAP_US = 80 * MINUTE_US
 LABEL_GAP_US = 40 * MINUTE_US
 """Hours this close to now have no label: they would touch the time."""
 
 END_GAP_US = 20 * MINUTE_US
-"""Nor have hours this close to the right end: the label would stand out of the picture."""
+"""Hours this close to the right edge have no label: it would stick out of the chart."""
 
 
 def axis(times: Times) -> Markup:
-    """The hours above the day."""
+    """The hour labels above a day chart."""
     window, now_us = hours_around(times.now_us), times.now_us
     shown = [
         label(
@@ -56,7 +56,7 @@ def axis(times: Times) -> Markup:
 
 
 def grid(times: Times) -> Markup:
-    """A line for each hour, behind the rows; the hours to come lie in shade."""
+    """A line for each hour, behind the rows. The future is shaded."""
     window, now_us = hours_around(times.now_us), times.now_us
     ahead = rect("ahead", window.at(now_us), 0, window.wide(window.to_us - now_us), "100%")
     lines = [line("" if hour else "day", window.at(at), 0, window.at(at), "100%") for at, hour in _hours(window, times)]
@@ -66,8 +66,8 @@ def grid(times: Times) -> Markup:
 def row(
     runs: Sequence[RunSummary], ticks: Sequence[int], usual_us: int, times: Times, *, kept_from_us: int = 0
 ) -> Markup:
-    """The day of one job: what ran as long as it took, what failed, what was late, and what comes.
-    `kept_from_us`: older runs are gone from the history, 0 = none is."""
+    """Draws the day of one job: its runs with their durations, failures and delays, and its upcoming ticks.
+    `kept_from_us`: runs before this time were pruned from the history; 0 = none were."""
     window = hours_around(times.now_us)
     found = marks(within(runs, window, times.now_us), times.now_us)
     good = boxes(ROW_HEIGHT, _good([mark for mark in found if not mark.run], window))
@@ -77,7 +77,7 @@ def row(
 
 
 def pulse(quarters: Sequence[int], needing: Iterable[JobFacts], times: Times) -> Markup:
-    """The day of all jobs in one line: how much ran in each quarter of an hour, and what failed and is open."""
+    """Draws the day of all jobs in one row: executions per quarter hour, and the failures that need attention."""
     window, now_us = hours_around(times.now_us), times.now_us
     quarters = quarters[-(PAST_US // (15 * MINUTE_US) + 1) :]
     width = window.wide(15 * MINUTE_US)
@@ -103,8 +103,10 @@ def pulse(quarters: Sequence[int], needing: Iterable[JobFacts], times: Times) ->
 
 
 def counts(found: Sequence[Count], asked: Mapping[str, object], times: Times) -> Markup:
-    """How many executions each half hour had, as links to them; what failed lies on top. `asked`: the filters of the
-    page, which the links keep. `at` is the half hour that is shown, counted since 1970."""
+    """Draws a bar for each half hour that links to its executions. Failures are on top.
+
+    `asked` holds the page's filters, which the links keep. Its `at` is the selected half hour, counted since 1970.
+    """
     window = hours_around(times.now_us)
     top = max((one.success + one.skipped + one.mended + one.failed for one in found), default=0) or 1
     width = window.wide(HALF_HOUR_US) - 0.3
@@ -124,7 +126,7 @@ def counts(found: Sequence[Count], asked: Mapping[str, object], times: Times) ->
 
 
 def _hours(window: Window, times: Times) -> Iterator[tuple[int, int]]:
-    """Each full hour with its number on the clock. Zones with half hours have theirs at the half."""
+    """The time and number of each full local hour. This also works in zones with a half-hour offset."""
     half_us = HOUR_US // 2
     for at in range(-(-window.from_us // half_us) * half_us, window.to_us, half_us):
         local = times.local(at)
@@ -133,7 +135,7 @@ def _hours(window: Window, times: Times) -> Iterator[tuple[int, int]]:
 
 
 def _mark(mark: Mark, window: Window, times: Times) -> Markup:
-    """A run that one can open, with a whisker from when it was due."""
+    """Draws a run as a link. A late run gets a line from its due time to its start."""
     y, run = ROW_HEIGHT / 2, mark.run
     assert run is not None  # bands are drawn by _good
     waited = Markup("")
@@ -158,7 +160,7 @@ def _good(found: Iterable[Mark], window: Window) -> Iterator[tuple[str, float, f
 
 
 def _coming(ticks: Sequence[int], usual_us: int, window: Window) -> Iterator[Markup]:
-    """What comes is hollow: often as a dotted line, else as wide as it usually takes."""
+    """Draws upcoming ticks: frequent ticks as a dotted line, others as a hollow circle or a box of the usual length."""
     y = ROW_HEIGHT / 2
     for first, last in bands(ticks):
         x = window.at(first)

@@ -16,7 +16,7 @@ class DocsPage(Page):
     """Every request with its parameters, and every type with its fields."""
 
     def get(self) -> None:
-        """The same for every role."""
+        """Shows the reference, which is the same for every role."""
         reference = _reference(self.context.router, self.context.service.agent().version)
         self.show_page("docs.html", "API", reference=reference)
 

@@ -1,4 +1,4 @@
-"""The form of a job, new or known: what will it do? Whoever types sees when and where it would run."""
+"""The form that creates or edits a job. While the user types, it shows when and where the job would run."""
 
 from __future__ import annotations
 
@@ -51,10 +51,10 @@ from meshcron.web.text import Times
 NEXT_SHOWN = 5
 
 AGENTS_SHOWN = 30
-"""Agents of which the preview says whether the job runs there."""
+"""The most agents that the preview lists."""
 
 OTHERWISE = (Forbidden, Unauthenticated, UnknownJob)
-"""Errors that no change of the form mends."""
+"""Errors that the user cannot fix in the form."""
 
 NOTHING: Mapping[str, object] = MappingProxyType({})
 
@@ -62,48 +62,48 @@ BOTH = "Somebody else changed this, too. Stored is now: "
 
 
 class Stored(Struct, frozen=True):
-    """What a form starts from: the job that is there, or what a new one is made of."""
+    """The job that a form starts from: the stored job, or the template for a new job."""
 
     job: Job
     revision: int = 0
 
 
 class Draft(Struct, frozen=True):
-    """A form as somebody has filled it in, and what he was given."""
+    """A form as the user filled it in, with checksums of its original values."""
 
     texts: Texts
     revision: str
     """The revision of the job that the form was filled with; 0 for a new job."""
     began_with: str
-    """The prints of its texts."""
+    """The checksums (`prints`) of the original texts."""
     keys_began_with: str
-    """The prints of all its keys, also of those that only the YAML shows."""
+    """The checksums of all original keys, including those that only the YAML shows."""
     yaml: str
     yaml_said: str
-    """The prints of the texts that the YAML stood for when it was last shown. They tell what was changed in it."""
+    """The checksums of the field values in the YAML when it was last shown. They reveal edits to the YAML."""
 
 
 class JobPreview(Struct, frozen=True):
-    """What the job would do."""
+    """When and where the job would run."""
 
     explained: Explained | None
     times: Times
     """In the time zone of the job."""
     place: str
     agents: list[tuple[MemberView, bool]]
-    """Each with whether the job can run there."""
+    """Each agent, and whether the job can run there."""
     more: int
 
 
 class JobForm(Page):
-    """What both forms share."""
+    """The base class of `NewJob` and `EditJob`."""
 
     NEEDS: ClassVar = {"GET": "editor", "POST": "editor"}
     HERE = "Jobs"
     _is_saved = False
 
     def stored(self) -> Stored:
-        """Raises UnknownJob."""
+        """The job that the form starts from. Raises UnknownJob."""
         raise NotImplementedError
 
     def get(self, *_: str) -> None:
@@ -139,14 +139,14 @@ class JobForm(Page):
         self.go(links.page_url("runs", started.run_id, job=name))
 
     def write_error(self, status_code: int, **kwargs: object) -> None:
-        """The form again, with all that was typed and what is wrong."""
+        """Shows the form again, with the user's input and the error."""
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else None
         if isinstance(error, Unauthenticated) and self.request.method == "POST":
             self.go(links.page_url("login", next=self.request.uri))  # edit.js brings back what was typed
             return
         if isinstance(error, MeshcronError) and not isinstance(error, OTHERWISE) and self._is_unsaved_form():
-            with suppress(MeshcronError):  # it is no form of ours, or its job is gone
+            with suppress(MeshcronError):  # the form is not ours, or its job is gone
                 self.set_status(self.context.refusal(error, self.request.headers).status)
                 self._show_wrong(self._sent(), error)
                 return
@@ -162,7 +162,7 @@ class JobForm(Page):
         return Draft(typed(form | name), **rest)
 
     def _yaml_to_form(self, draft: Draft) -> tuple[Draft, Job]:
-        """The form with what was changed in the YAML, and the job of the YAML. Raises InvalidRequest."""
+        """Copies edits from the YAML to the form. Returns the form and the YAML's job. Raises InvalidRequest."""
         if not draft.yaml.strip():
             return draft, self.stored().job
         job = job_yaml.read(draft.yaml, self.stored().job)
@@ -170,7 +170,7 @@ class JobForm(Page):
         return replace(draft, texts=merged(said, draft.texts, draft.yaml_said)[0], yaml_said=prints(said)), job
 
     def _in_step(self, draft: Draft, wrong: dict[str, object]) -> tuple[Draft, Job]:
-        """Form and YAML, each with the changes of the other, and their job. An error is noted in `wrong`."""
+        """Syncs the form and the YAML both ways. Returns the draft and its job, and notes an error in `wrong`."""
         before = self.stored().job
         try:
             draft, before = self._yaml_to_form(draft)
@@ -195,7 +195,7 @@ class JobForm(Page):
             self._show(draft, {}, f"{said[:1].upper()}{said[1:]}. Nothing that you typed is lost.")
 
     def _show_other(self, draft: Draft) -> None:
-        """Somebody else stored the job meanwhile. That version counts until this form is sent once more."""
+        """Shows the form after another user saved the job first. That version stays until the form is sent again."""
         stored = self.stored()
         try:
             draft, mine = self._yaml_to_form(draft)
@@ -239,7 +239,7 @@ class JobForm(Page):
         )
 
     def _ahead(self, texts: Texts, job: Job, wrong: dict[str, object]) -> JobPreview:
-        """What the job would do. What is wrong with its schedule or its tags is noted."""
+        """Builds the preview. Notes errors in the schedule or the tags in `wrong`."""
         explained, place, members = None, "", self.context.service.members()
         fit: list[MemberView] = []
         try:
@@ -262,7 +262,7 @@ class JobForm(Page):
         if not texts["schedule"]:
             return None
         zone, schedule = fields.timezone(texts["timezone"], "timezone"), fields.line()(texts["schedule"], "schedule")
-        days = job.crontab_days or schedule != job.schedule  # as job_fields.body has it
+        days = job.crontab_days or schedule != job.schedule  # the same rule as in job_fields.body
         service = self.context.service
         explained = service.explain(schedule, zone, texts["name"], NEXT_SHOWN, crontab_days=days)
         if not any(texts[key] for key in TIMES_OFF):
@@ -272,7 +272,7 @@ class JobForm(Page):
         return replace(explained, next_wall_us=service.coming_of(made, NEXT_SHOWN))
 
     def _places(self, chosen: str) -> dict[str, str]:
-        """Where a job can run, as the form names it."""
+        """The form's choices for where a job runs: value -> label."""
         names = {member.name for member in self.context.service.members()}
         if chosen.startswith(ONLY):
             names.add(chosen.removeprefix(ONLY))
@@ -284,7 +284,7 @@ class JobForm(Page):
 
 
 def _draft(stored: Stored) -> Draft:
-    """The form as it is given to somebody."""
+    """The form with its initial values."""
     texts = shown(stored.job)
     keys = prints(job_yaml.by_key(stored.job))
     return Draft(texts, str(stored.revision), prints(texts), keys, job_yaml.written(stored.job), prints(texts))
@@ -307,6 +307,6 @@ class EditJob(JobForm):
     """`/ui/jobs/{name}/edit`."""
 
     def stored(self) -> Stored:
-        """The job as it is."""
+        """The stored job."""
         view = self.context.service.job(fields.name(self.path_args[0], "name"))
         return Stored(view.job, view.revision)

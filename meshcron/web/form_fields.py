@@ -1,4 +1,4 @@
-"""Fields of a form as HTML: each with its label, with what was typed, and with what is wrong or a hint below it."""
+"""Renders form fields as HTML: each with its label, its value, and an error or a hint below it."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from meshcron.web.markup import Markup, join, tag
 
 
 class FormFields:
-    """The fields of one form. `texts`: what stands in them; `wrong`: what is wrong with some of them."""
+    """The fields of one form. `texts` holds their values and `wrong` their errors, by field name."""
 
     def __init__(self, texts: Mapping[str, str], wrong: Mapping[str, object]) -> None:
         self._texts = texts
@@ -27,14 +27,14 @@ class FormFields:
         return self._labelled(name, title, hint, tag("textarea", content, **given, **(self._described(name) | more)))
 
     def choice(self, name: str, title: str, options: Mapping[str, str], hint: object = "") -> Markup:
-        """One of a few values, each with what the page calls it."""
+        """A drop-down list. `options` maps each value to its label."""
         shown = [
             tag("option", said, value=value, selected=value == self._texts[name]) for value, said in options.items()
         ]
         return self._labelled(name, title, hint, tag("select", shown, name=name, **self._described(name)))
 
     def any_wrong(self, *names: str) -> bool:
-        """Whether something is wrong with one of these fields, or with any."""
+        """Whether one of the named fields has an error. Without names, checks all fields."""
         return any(name in self._wrong for name in names or self._wrong)
 
     def _described(self, name: str) -> dict[str, object]:
@@ -48,7 +48,7 @@ class FormFields:
 
 
 def message(wrong: object) -> Markup:
-    """What is wrong, what to do, and the place in a schedule."""
+    """An error as HTML: what is wrong, and what to try."""
     if not isinstance(wrong, InvalidRequest | Conflict):
         return join(wrong)
     inner = wrong.field.partition(".")[2]  # such as the name of a variable

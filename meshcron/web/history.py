@@ -1,4 +1,4 @@
-"""The history: what happened then? Runs of all jobs, newest first; routine successes only where somebody asks."""
+"""The History page: lists the runs of all jobs, newest first. It hides routine successes by default."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ from meshcron.web.page import Page
 
 ROWS_MAX = 100
 LOOKED_MAX = 2000
-"""Runs looked at for one page. Where more would be needed, the page ends, and a link goes on from there."""
+"""The most runs that are scanned for one page. Then the page ends with a link to the next page."""
 
 BATCH = 100
 """Executions read at once: about 1 ms."""
@@ -57,7 +57,7 @@ class Listed(Struct):
     last_us: int = 0
     """The tick of the last run, 0 where the history ends there."""
     at_last: int = 0
-    """How many runs of that tick were looked at: thousands of jobs may have the same."""
+    """How many runs of that tick were scanned. Thousands of jobs may share a tick."""
 
 
 class HistoryPage(Page):
@@ -115,7 +115,7 @@ class HistoryPage(Page):
         return listed
 
     def _filters(self, asked: dict[str, str], at: int, before_us: int) -> dict[str, object]:
-        """As `service.history` takes them. Raises UnknownJob."""
+        """The filters for `service.history`. Raises UnknownJob."""
         filters: dict[str, object] = {}
         if asked["agent"]:
             filters["agent"] = asked["agent"]
@@ -128,7 +128,7 @@ class HistoryPage(Page):
         return filters
 
     def _runs(self, filters: dict[str, object], states: frozenset[str]) -> Iterator[list[Execution]]:
-        """The executions of each run, newest tick first, read as far as somebody goes on."""
+        """Yields the executions of each run, newest tick first. Reads the history lazily."""
         sources = [filters | {"status": Status(state)} for state in sorted(states)] or [filters]
         executions = merge(*map(self._executions, sources), key=lambda one: -one.scheduled_wall_us)
         for _, tick in groupby(executions, key=lambda one: one.scheduled_wall_us):
@@ -145,7 +145,7 @@ class HistoryPage(Page):
                 return
 
     def _is_routine(self, name: str, run: list[Execution]) -> bool:
-        """Whether a job that runs every few minutes went well, as ever."""
+        """Whether this is a successful run of a job that runs every few minutes."""
         facts = self.context.service.job_facts(name)
         went_well = all(one.status is Status.SUCCESS for one in run)
         return went_well and facts is not None and self.job_cache.is_frequent(facts.job)

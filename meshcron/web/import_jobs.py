@@ -1,4 +1,4 @@
-"""The page Import: what becomes of my crontab? It shows the plan first, and then adds the jobs, switched off."""
+"""The Import page: shows the import plan for a crontab, and then adds its jobs as disabled."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class ImportPage(Page):
         self._show(dict.fromkeys(NAMES, "") | given, {})
 
     async def post(self) -> None:
-        """Shows the plan. Adds the jobs only of a plan that was shown; a second time it finds them there."""
+        """Shows the plan, or adds the jobs of a plan that was already shown. A repeated request adds no duplicates."""
         form = self.form()
         texts = {key: form.get(key, "").strip() for key in NAMES}
         texts["crontab"] = form.get("crontab", "").replace("\r\n", "\n")
@@ -43,7 +43,7 @@ class ImportPage(Page):
         try:
             if texts["crontab"].count("\n") > LINES_MAX:
                 raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "meshcron import crontab FILE")
-            plan = ImportPlan(self.context, {**texts, "crontab": texts["crontab"] + "\n"})  # pasting loses the last one
+            plan = ImportPlan(self.context, {**texts, "crontab": texts["crontab"] + "\n"})  # pasting drops the last LF
             lines = await plan.lines()
             wrong = self._rename(lines, form) if was_shown else {}
             if add and was_shown and not wrong:

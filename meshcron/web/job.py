@@ -1,4 +1,4 @@
-"""One job: is it healthy, and when does it run next?"""
+"""The page of one job: shows its state, its last runs and its next ticks."""
 
 from __future__ import annotations
 
@@ -66,7 +66,7 @@ class JobPage(Page):
         )
 
     async def post(self, name: str) -> None:
-        """The buttons: run it now, switch it off or on, pause it, let its failure wait."""
+        """Handles the buttons: run, enable, disable, pause, resume, and mark the failure as seen."""
         form, name = self.form(), self._facts(name).job.name
         match form.get("do"):
             case "run":
@@ -89,14 +89,14 @@ class JobPage(Page):
                 raise InvalidRequest("do", "is not a button of this page")
 
     def _variables(self, name: str, text: str) -> dict[str, str] | None:
-        """What a run gets besides the job's own variables: a line each. Raises InvalidRequest, Forbidden."""
+        """Reads the extra variables for a run, one on each line. Raises InvalidRequest, Forbidden."""
         env = forms.run_form({"env": variables(text)})
         if env and not self.may("editor"):
             check_env(self, name, env)
         return env
 
     def _facts(self, name: str) -> JobFacts:
-        """Raises UnknownJob."""
+        """The facts of a job. Raises UnknownJob."""
         found = self.context.service.job_facts(fields.name(name, "name"))
         if found is None:
             raise UnknownJob(name)

@@ -1,6 +1,6 @@
-"""A job as the texts of a form, and what was typed into the form as the body that the API takes. Pure.
+"""Converts a job to form values, and form values to a body for the API. Does no I/O.
 
-The form shows a part of a job. Only what was changed in it is written, so the rest of the job stays as it is.
+The form shows only a part of a job. Only changed fields are written, so the rest of the job stays as it is.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from meshcron.model import Job, on_one_agent, tag_and_count
 from meshcron.web.where import HOST, SYSTEM
 
 Texts = dict[str, str]
-"""What stands in the fields of the form, by name."""
+"""The values of the form, by field name."""
 
 ALL, ONE, ONLY = "all", "one", "="
 """Where a job runs: on every agent that fits, on one of them, or only on the one whose name follows."""
@@ -34,7 +34,7 @@ TIMES_OFF = ("blackout", "skip", "weeks", "jitter")
 """The fields that `times_off` reads."""
 
 PLACE = ("on", "tags")
-"""The two fields that are `tags` of the job."""
+"""The two fields that together give the job's `tags`."""
 
 _LINE_END = re.compile(r"\r\n?")
 _ZERO_PARTS = re.compile(r"(?<=[hm])(0m)?0s$")
@@ -79,14 +79,13 @@ def shown(job: Job) -> Texts:
 
 
 def typed(form: Mapping[str, str]) -> Texts:
-    """What was typed, as a job has it: browsers end lines with CR and LF. A field that was not sent is empty."""
+    """Normalizes the values of a form. The browser's CR LF becomes LF, and a missing field becomes ""."""
     texts = {key: _LINE_END.sub("\n", form.get(key, "")) for key in NAMES}
     return {key: text if key == "payload" else text.strip() for key, text in texts.items()}
 
 
 def body(texts: Texts, stored: Job, systems: Iterable[str]) -> JsonObject:
-    """The changes of a job that somebody typed, as PATCH takes them. `systems`: those of the agents. Raises
-    InvalidRequest."""
+    """The user's changes as a PATCH body. `systems`: the operating systems of the agents. Raises InvalidRequest."""
     before = shown(stored)
     changed = {key: text or None for key, text in texts.items() if text != before[key]}
     made: JsonObject = {key: text for key, text in changed.items() if key not in {"name", "runs", "days", *PLACE}}
@@ -106,12 +105,12 @@ def body(texts: Texts, stored: Job, systems: Iterable[str]) -> JsonObject:
     if kept := {key: _number(changed[key]) for key in ("runs", "days") if key in changed}:
         made["history"] = kept
     if "schedule" in changed:
-        made["crontab_days"] = True  # whoever types a schedule means it as cron reads it
+        made["crontab_days"] = True  # users expect a typed schedule to work as in cron
     return made
 
 
 def times_off(texts: Texts) -> JsonObject:
-    """When a job does not run although its schedule says so, as the API takes it; None = not set."""
+    """The fields that skip or shift scheduled runs, as the API takes them; None = not set."""
     return {
         "blackout": [line.strip() for line in texts["blackout"].splitlines() if line.strip()] or None,
         "skip": _names(texts["skip"]) or None,
@@ -168,13 +167,13 @@ def wanted_tags(texts: Texts, systems: Iterable[str]) -> dict[str, str]:
 
 
 def prints(texts: Texts) -> str:
-    """A short print of each field, by which `merged` finds out what somebody changed."""
+    """A short checksum of each field. `merged` uses the checksums to find the changed fields."""
     return " ".join(f"{crc32(text.encode('utf-8', 'replace')):x}" for text in texts.values())
 
 
 def merged(mine: Texts, theirs: Texts, began_with: str) -> tuple[Texts, set[str]]:
-    """What I typed, with what somebody else stored meanwhile where I changed nothing; and the fields that we both
-    changed. `began_with`: the prints of the form that I was given."""
+    """Merges this user's values with those that another user stored meanwhile. A field that this user changed keeps its
+    value. Also returns the fields that conflict. `began_with`: the checksums of the original form."""
     before = began_with.split()
     my_prints, their_prints = prints(mine).split(), prints(theirs).split()
     if len(before) != len(my_prints):  # another version of meshcron made the form
@@ -221,5 +220,5 @@ def _duration(us: int) -> str:
 
 
 def _number(text: str | None) -> int | str | None:
-    """A number where it is one; the API says what is wrong with other texts."""
+    """Converts a text of digits to a number. Other texts stay as they are, and the API reports the error."""
     return int(text) if text and text.isdecimal() and text.isascii() and len(text) < 10 else text

@@ -1,4 +1,4 @@
-"""A job as the YAML beside its form. The job may still lack its name, its schedule or its command. Pure."""
+"""Reads and writes the YAML beside the job form, without I/O. The job may still lack a name, schedule or command."""
 
 from __future__ import annotations
 
@@ -17,10 +17,10 @@ from meshcron.model import Job
 from meshcron.web.job_fields import Texts, body, merged
 
 VALUES_MAX = 10_000
-"""Values of one text: the agent reads them between its heartbeats."""
+"""The most values in one YAML text, because the agent must parse it between two heartbeats."""
 
 STAND_INS = MappingProxyType({"name": "job", "schedule": "@manually", "command": "true"})
-"""These take the place of what nobody has typed yet, so that the API checks the rest."""
+"""Placeholders for required fields that are still empty, so that the API can check the other fields."""
 
 
 def written(job: Job) -> str:
@@ -30,7 +30,7 @@ def written(job: Job) -> str:
 
 
 def read(text: str, stored: Job) -> Job:
-    """The job of a text. Raises InvalidRequest for the field `yaml`, with the line."""
+    """Parses YAML into a job. Raises InvalidRequest for the field `yaml`, with the line number."""
     try:
         documents = yaml_text.read(text, VALUES_MAX) or [({}, {})]
     except yaml_text.YamlError as error:
@@ -51,7 +51,7 @@ def read(text: str, stored: Job) -> Job:
 
 
 def with_texts(job: Job, texts: Texts, systems: Sequence[str]) -> Job:
-    """The job with what the fields of the form say. Raises InvalidRequest."""
+    """Applies the form values to a job. Raises InvalidRequest."""
     changes, named = body(texts, job, systems), replace(job, name=texts["name"] or STAND_INS["name"])
     return replace(_unfinished(lambda more: forms.job_patch(changes | more, named)), name=texts["name"])
 
@@ -74,6 +74,6 @@ def by_key(job: Job) -> Texts:
 
 
 def together(mine: Job, theirs: Job, began_with: str) -> tuple[str, set[str]]:
-    """My YAML with what somebody else stored meanwhile, and the keys that we both changed."""
+    """Merges this user's job with the job that another user stored. Returns the YAML and the keys that conflict."""
     values, both = merged(by_key(mine), by_key(theirs), began_with)
     return yaml_text.write({key: json.loads(text) for key, text in values.items() if text != "null"}), both

@@ -1,4 +1,4 @@
-"""The list of jobs: which one? Filtered by state, place and words; buttons for many at once."""
+"""The Jobs page: lists jobs, filters them by state, tag and search words, and acts on many jobs at once."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ PAGE_JOBS = 100
 GROUPS = MappingProxyType(
     {"": "All", "failed": "Need you", "late": "Late", "running": "Running", "ok": "Ok", "disabled": "Off"}
 )
-"""What one can filter by; jobs that never ran are only among all."""
+"""State filter -> label. Jobs that never ran appear only under "All"."""
 
 ORDER = ("failed", "late", "running", "new", "ok", "disabled")
-"""Groups as the list shows them."""
+"""The order of the groups in the list."""
 
 OPEN_MAX = 1000
 
@@ -61,7 +61,7 @@ class ListedJob(Struct, frozen=True):
     usual_us: int
     next_us: int
     can_wait: bool
-    """Its failure, as somebody said."""
+    """True if a user marked the last failure as seen."""
 
 
 class JobsPage(Page):
@@ -109,7 +109,7 @@ class JobsPage(Page):
         )
 
     async def post(self) -> None:
-        """Does one thing to all jobs that were picked: one write a job. An error names those that failed."""
+        """Applies one action to all selected jobs, with one write for each. An error names the jobs where it failed."""
         form = self.form()
         names, action = form.all("pick"), form.get("do", "")
         if action in {"delete", "ask"}:

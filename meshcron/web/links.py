@@ -1,4 +1,4 @@
-"""URLs of the page's own pages, and links to them."""
+"""Builds URLs and links for the web pages."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ def page_url(*parts: str, **query: object) -> str:
 
 
 def _part(part: str) -> str:
-    """A name of dots alone would lead to another folder."""
+    """Percent-encodes a path segment. A segment of only dots is encoded too, or it would lead to another folder."""
     return quote(part, safe="") if part.strip(".") else part.replace(".", "%2E")
 
 

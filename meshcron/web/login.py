@@ -19,13 +19,13 @@ OLD_LINK = "This link was used already, or is too old. Type meshcron ui again."
 
 
 class TokenKeeper(Handler):
-    """Answered by this agent, also while nobody leads. An agent that holds no log knows no token: there the leader
-    answers."""
+    """A handler that needs the tokens. This agent answers, even without a leader. An agent without the log knows no
+    tokens, so it forwards the request to the leader."""
 
     LOCAL = True
 
     def prepare(self) -> Awaitable[None] | None:
-        """As for all handlers, or passed on."""
+        """Forwards the request if this agent knows no tokens. Otherwise runs the usual checks."""
         forwarder = self.context.forwarder
         if forwarder is None or self.clearance.via or forwarder.knows_tokens():
             return super().prepare()
@@ -35,12 +35,12 @@ class TokenKeeper(Handler):
 
 
 class Login(TokenKeeper, Page):
-    """`/ui/login`: the form, and the end of a one-time link."""
+    """`/ui/login`: the login form, and the target of one-time links."""
 
     NEEDS: ClassVar = {"GET": "open", "POST": "open"}
 
     def get(self) -> None:
-        """The form; with `?link=` nobody has to fill it in."""
+        """Shows the form, or signs in directly with `?link=`."""
         link = self.query.text("link")
         if not link:
             self.show_page("login.html", "Sign in", wrong="")
@@ -97,12 +97,12 @@ class LogoutPage(Page):
 
 
 class LoginLinks(TokenKeeper):
-    """`POST /v1/login-links`: what `meshcron ui` asks for."""
+    """`POST /v1/login-links`: creates the one-time link for `meshcron ui`."""
 
     NEEDS: ClassVar = {"POST": "viewer"}
 
     def post(self) -> None:
-        """A path that signs in whoever opens it first, with the token of this request."""
+        """Answers with a path that signs in its first visitor with the token of this request."""
         now_us, authorization = self.context.wall_clock_us(), self.request.headers.get("Authorization", "")
         if not self.context.settings.auth_on:
             self.show({"path": links.HOME, "valid_seconds": 0}, HTTPStatus.CREATED)

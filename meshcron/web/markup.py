@@ -1,4 +1,4 @@
-"""HTML as a type of its own: templates and functions escape every other text, so nothing is escaped twice or never."""
+"""Builds safe HTML. The type `Markup` marks finished HTML, and all other text is escaped exactly once."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ class Markup(str):
 
 
 def put(value: object) -> str:
-    """A value as HTML: Markup as it is, a list one after the other, None as nothing, all other text escaped. Every
-    expression of a template goes through here."""
+    """Converts a value to HTML. Markup stays as it is, a list is joined, None becomes "", and other text is escaped.
+    Every expression of a template goes through here."""
     if isinstance(value, Markup):
         return str(value)
     if value is None:
@@ -49,7 +49,7 @@ def tag(name: str, /, *content: object, **attributes: object) -> Markup:
 
 
 def join(*parts: object) -> Markup:
-    """Values one after the other."""
+    """Joins values into one piece of HTML."""
     return Markup(put(parts))
 
 

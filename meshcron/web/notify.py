@@ -1,4 +1,4 @@
-"""Who is told when something happens to a job: a part of the settings, and a page for each receiver."""
+"""Shows the receivers of notifications: a list for the Settings page, and a page for each receiver."""
 
 from __future__ import annotations
 
@@ -52,7 +52,7 @@ def listed(service: Service) -> list[ShownReceiver]:
 
 
 def body_of(form: Mapping[str, str]) -> dict[str, object]:
-    """What was typed into the form, as the API takes it. What was left empty is left out."""
+    """Converts the form to a body for the API. Empty fields are left out."""
     return {
         "name": form.get("receiver", ""),
         **{key: form[key] for key in BLANK if key != "receiver" and form.get(key)},
@@ -77,7 +77,7 @@ class ReceiverPage(Page):
     NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
     HERE = "Settings"
     LOCAL = True
-    """As in the API: the agent that is asked asks the others."""
+    """This agent asks the other agents itself, as in `ReceiverTestHandler`."""
 
     def get(self, name: str) -> None:
         """The receiver."""
@@ -85,7 +85,7 @@ class ReceiverPage(Page):
         self._show(name)
 
     async def post(self, name: str) -> None:
-        """Sends a test, and shows what came of it. Nothing is sent when the page is loaded again."""
+        """Sends a test message and shows the results. A later GET of the page sends nothing."""
         form = self.form()
         try:
             trials = await notify.try_out(self, name, fields.email(form.get("to", ""), "to"))

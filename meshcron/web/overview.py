@@ -1,4 +1,4 @@
-"""The Overview: must I do something? Who needs somebody and why, what runs, what comes, and the day."""
+"""The Overview page: shows which jobs need attention and why, running jobs, upcoming ticks, and the day chart."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ from meshcron.web.page import STATE_HEADER, Page, part
 from meshcron.web.text import Times, end_of_pause
 
 NEEDS_MAX = 10
-"""Failed jobs told in full; the others are a link."""
+"""The most failed jobs that are shown in detail. A link leads to the others."""
 
 OPEN_MAX = 200
-"""Executions looked at for what runs, and for what is late."""
+"""The most executions that are read to find running jobs, and to find late jobs."""
 
 RUNNING_MAX = 8
 MENDED_MAX = 200
@@ -42,11 +42,11 @@ TAGS_SLICE = 1000
 """Jobs whose tags are compared in one turn of the loop."""
 
 ROWS_MAX = 60
-"""Rows of the day."""
+"""The most rows of the day chart."""
 
 
 class Need(Struct, frozen=True):
-    """A failed job, with all one has to know to decide."""
+    """A job that needs attention, with its last failed run."""
 
     facts: JobFacts
     run: RunSummary | None
@@ -73,10 +73,10 @@ class Row(Struct, frozen=True):
 
 
 class JobsSummary(Struct, frozen=True, kw_only=True):
-    """What the page tells of the jobs, which is the same for everybody."""
+    """The page's data about jobs. It is the same for all users."""
 
     state: str
-    """The state of the cluster before somebody looked."""
+    """The state of the cluster before this data was collected."""
     job_count: int
     on_count: int
     day_count: int
@@ -123,7 +123,7 @@ class OverviewPage(Page):
         )
 
     async def _jobs(self) -> JobsSummary:
-        """Looks at all jobs, piece by piece: the loop also schedules."""
+        """Collects the summary step by step, so that the loop can schedule in between."""
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         state, now_us, needing, jobs = self.made_of, times.now_us, job_cache.needing(), job_cache.jobs()
         running = self._open(Status.RUNNING)
@@ -184,7 +184,7 @@ class OverviewPage(Page):
         return Running(name, one, usual_us(self.job_cache.runs(facts, now_us)) if facts else 0)
 
     async def _mended(self, now_us: int) -> list[str]:
-        """Jobs that failed in these hours, and ran well since."""
+        """The jobs that failed within PAST_US and have succeeded since."""
         service, names = self.context.service, set[str]()
         for status in BAD:
             filters = {"status": Status(status), "since_wall_us": now_us - PAST_US}
@@ -211,7 +211,8 @@ class OverviewPage(Page):
         )
 
     async def _rows(self, late: Collection[str], times: Times) -> list[Row]:
-        """The day: those that need somebody and those that run, then those that ran last, by name."""
+        """The rows of the day chart. Jobs that need attention or run now come first. The jobs that ran most recently
+        follow, sorted by name."""
         job_cache, now_us = self.job_cache, times.now_us
         window = hours_around(now_us)
         first, others = jobs_of_day(job_cache, window)
@@ -232,7 +233,7 @@ class OverviewPage(Page):
 
 
 async def _next(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:
-    """The next ticks of all jobs but those that run every few minutes, and whether there are such."""
+    """The next ticks, without jobs that run every few minutes. Also returns whether it left out such a job."""
     frequent = set[str]()
 
     def is_rare(job: Job) -> bool:

@@ -31,19 +31,19 @@ HEADERS = MappingProxyType(
         "Referrer-Policy": "same-origin",
     }
 )
-"""Only files of our own are loaded, nothing inside a page is run, and no other site shows it in a frame."""
+"""A page loads only our own files, runs no inline code, and cannot be framed by another site."""
 
 READING = frozenset({"local", "viewer"})
-"""Roles that only look."""
+"""The read-only roles."""
 
 FORM_KEY = "form_key"
 """Name of the hidden field that a page of another site cannot know."""
 
 STATE_HEADER = "X-Page-State"
-"""With it a page asks whether it is still true (static/frame.js)."""
+"""An open page sends this header to ask whether it is still up to date (static/frame.js)."""
 
 OTHERS_MAX = 3
-"""Agents whose pages are offered instead of one that is silent."""
+"""How many other agents the page links to when its own agent does not answer."""
 
 FIELDS_MAX = 1000
 """Fields of one form."""
@@ -55,7 +55,7 @@ TITLES = MappingProxyType(
         HTTPStatus.SERVICE_UNAVAILABLE: "This does not work at the moment.",
     }
 )
-"""Headline of an error page; others say that it did not work."""
+"""The headline of an error page by status. Other statuses get a general headline."""
 
 
 class MenuEntry(NamedTuple):
@@ -74,11 +74,11 @@ MENU = (
     MenuEntry(links.page_url("agents"), "Agents"),
     MenuEntry(links.page_url("settings"), "Settings", "admin"),
 )
-"""The pages that one can choose from everywhere."""
+"""The menu of every page."""
 
 
 class Form(dict[str, str]):
-    """The fields of a form by name; of one given twice the last value."""
+    """The fields of a form by name. If a field is repeated, the last value counts."""
 
     def __init__(self, given: Sequence[tuple[str, str]]) -> None:
         super().__init__(given)
@@ -96,7 +96,7 @@ class Page(Handler):
     TAKES_FORMS = True
     HERE: ClassVar[str] = ""
     made_of = ""
-    """The state of the cluster before the page looked at it. What happens meanwhile makes another page."""
+    """The state of the cluster before the page was built. Any later change makes the page out of date."""
 
     def set_default_headers(self) -> None:
         """The headers of every page, also of errors and redirects."""
@@ -105,7 +105,7 @@ class Page(Handler):
             self.set_header(name, value)
 
     def prepare(self) -> Awaitable[None] | None:
-        """Answers 204 to a page that asks whether anything has happened since it was made, and nothing has."""
+        """Answers 204 if an open page asks for changes and there are none."""
         passed_on = super().prepare()
         self.made_of = self._state()
         if passed_on is None and self.request.headers.get(STATE_HEADER) == self.made_of:
@@ -121,12 +121,12 @@ class Page(Handler):
     # What a page uses
 
     def may(self, role: Role) -> bool:
-        """Whether the caller's role reaches. What he may not do is not shown."""
+        """Whether the caller has at least this role. Pages hide the actions that the caller may not use."""
         caller = self.clearance.caller
         return caller is not None and caller.may(role)
 
     def check_role(self, role: Role) -> None:
-        """Raises Forbidden where the caller's role does not reach."""
+        """Raises Forbidden unless the caller has at least this role."""
         if not self.may(role):
             raise Forbidden(f"this needs a token with the role {role}")
 
@@ -146,22 +146,22 @@ class Page(Handler):
         return given
 
     def go(self, url: str) -> None:
-        """Ends a form: the browser goes on with GET, and a reload sends nothing twice."""
+        """Redirects after a POST. The browser continues with GET, so a reload does not send the form again."""
         self.redirect(url, status=HTTPStatus.SEE_OTHER)
 
     def times(self) -> text.Times:
-        """Times as text, as of now."""
+        """A formatter for times, relative to now."""
         return text.Times(self.context.wall_clock_us())
 
     @property
     def job_cache(self) -> JobCache:
-        """The jobs, and what the pages remember of them."""
+        """The cache of jobs that all pages share."""
         return self.context.job_cache
 
     # The frame
 
     def _state(self) -> str:
-        """Changes with everything that happens in the cluster, once all of it can be read."""
+        """A text that changes with the leader, and with each change in the cluster once that change is on disk."""
         service = self.context.service
         return f"{service.index_on_disk()} {service.agent().leader}"
 
@@ -170,7 +170,7 @@ class Page(Handler):
         return tickets.form_key(self.get_cookie(tickets.cookie) or (caller.user if caller else ""))
 
     def _frame(self, title: str) -> dict[str, object]:
-        """The facts of every page."""
+        """The template variables of the common frame."""
         signed_in, times = self.clearance.caller is not None, self.times()
         needing = self.job_cache.needing() if signed_in else []
         agent = self.context.service.agent()
@@ -186,14 +186,14 @@ class Page(Handler):
             "page_state": (self.made_of or self._state()) if signed_in else "",
             "has_events": signed_in and not self.clearance.via,  # an agent without the log has none
             "pulse": lambda: day.pulse(self.job_cache.quarters(times.now_us), needing, times),
-            # Without a leader nobody can write: those buttons are gone, too.
+            # Without a leader nobody can write, so the buttons that write are hidden.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),
             "static": static_url,
         }
 
     def _others(self) -> list[MemberView]:
-        """Agents whose pages a browser reaches, for somebody whose agent has died under the open page."""
+        """Other agents that a browser can reach. The open page offers them if its own agent dies."""
         asked = self.clearance.via or self.context.settings.node_id
         members = self.context.service.members()
         return [one for one in members if one.url and one.status == ALIVE and one.node_id != asked][:OTHERS_MAX]
@@ -201,7 +201,7 @@ class Page(Handler):
     # Errors
 
     def write_error(self, status_code: int, **kwargs: object) -> None:
-        """An error as a page: what is wrong, then what to do. Who is not signed in goes there first."""
+        """Shows an error page: what is wrong, then what to do. A visitor who is not signed in gets the login page."""
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else None
         if isinstance(error, Unauthenticated) and self.request.method in {"GET", "HEAD"}:
@@ -217,14 +217,14 @@ class Page(Handler):
         self.show_page("error.html", headline, message=refusal.error["message"], hint=refusal.error["hint"])
 
     def _tell(self, told: ForwardedAnswer) -> None:
-        """What another agent answered. An older one knows no pages: it answers in JSON."""
+        """Relays the answer of another agent. A JSON answer means that the agent is too old to have this page."""
         if told.headers.get("Content-Type", "").startswith("application/json"):
             raise Forbidden("the agent that leads does not have this page yet. Try: upgrade meshcron on all machines")
         super()._tell(told)
 
 
 def part(template: str, times: text.Times, **facts: object) -> Markup:
-    """A part of a page that is the same for everybody: its template knows neither the caller nor what he may do."""
+    """Renders a part of a page that is the same for all users. Its template gets neither the caller nor the role."""
     return Markup(templates().load(template).generate(**_tools(times), **facts).decode())
 
 
@@ -244,7 +244,7 @@ class NoSuchPage(Page):
 
 
 class HomeHandler(Handler):
-    """`GET /`: a browser finds the page there. Programs are told, as ever, that there is nothing."""
+    """`GET /`: redirects browsers to the web page. Other clients get 404."""
 
     NEEDS: ClassVar = {"GET": "open"}
     LOCAL = True

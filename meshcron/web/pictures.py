@@ -1,4 +1,4 @@
-"""Pictures as SVG: x in percent, y in pixels. So they fit every width, and need neither styles nor scripts."""
+"""Draws SVG shapes, with x in percent and y in pixels. So charts fit every width without styles or scripts."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ NARROWEST = 0.15
 """The least width of a run in the picture of a day, in percent: 1.5 pixels."""
 
 FINE = 100
-"""Units of a percent in which `boxes` draws."""
+"""`boxes` divides each percent into this many units."""
 
 
 def svg(kind: str, height: float | str, marks: object, says: str = "", *, links: bool = False) -> Markup:
-    """A picture as wide as its place. `says`: the picture in a sentence; "" where the text beside it says the same."""
+    """A full-width SVG. `says` describes it for screen readers; "" if the text beside it says the same."""
     described = {"role": "group" if links else "img", "aria_label": says} if says else {"aria_hidden": "true"}
     return tag("svg", marks, class_=kind or None, width="100%", height=height, **described)
 
@@ -31,7 +31,7 @@ def rect(kind: str, x: float, y: float, width: float, height: float | str) -> Ma
 
 
 def boxes(height: int, marks: Iterable[tuple[str, float, float, float, float]]) -> Markup:
-    """Many rectangles in little space, each as (kind, x, y, width, height): those of one kind are one shape."""
+    """Draws many rectangles in few bytes, with one path for each kind. A mark is (kind, x, y, width, height)."""
     paths: dict[str, list[str]] = {}
     for kind, x, y, width, high in marks:
         wide = round(max(width, NARROWEST) * FINE)
@@ -55,12 +55,12 @@ def label(kind: str, x: float, y: float, said: str) -> Markup:
 
 
 def number(value: float) -> str:
-    """At most two decimals: 100 kB are not much."""
+    """Formats a number with at most two decimals, to stay within the size limit of 100 kB."""
     return f"{value:.2f}".rstrip("0").rstrip(".")
 
 
 def progress(ran_us: int, usual_us: int) -> Markup:
-    """How far a run is, against its usual time (the mark)."""
+    """A progress bar for a run, with a mark at the usual duration."""
     full = max(ran_us, usual_us) / 95
     marks = [rect("off", 0, 3, 100, 4), rect("run", 0, 3, ran_us / full, 4), rect("mark", usual_us / full, 0, 0.7, 10)]
     return svg("progress", 10, marks)

@@ -1,4 +1,4 @@
-"""One run: what did it say? A bar for each agent and attempt, and the output of one of them, live while it runs."""
+"""The page of one run: a bar for each agent and attempt, and the output of one execution, live while it runs."""
 
 from __future__ import annotations
 
@@ -18,15 +18,15 @@ from meshcron.web.markup import Markup
 from meshcron.web.page import Page
 
 OUTPUT_BYTES = 256 * 1024
-"""Bytes of an output on the page: its end. The rest is a download."""
+"""The page shows this many bytes from the end of an output. The rest is a download."""
 
 READ_BYTES_MAX = 8 * 1024 * 1024
-"""Read of an output under way, whose length nobody knows, to find its end."""
+"""The most bytes that are read to find the end of a running output, whose length is unknown."""
 
 PIECE_BYTES = 256 * 1024
 
 DISK_SECONDS = 2.0
-"""How long the page waits for the disk to show the end of a run. After that it renews itself."""
+"""How long the page waits until the end of a run is on disk. If that takes longer, the page refreshes itself later."""
 
 
 class ShownOutput(Struct, frozen=True):
@@ -34,7 +34,7 @@ class ShownOutput(Struct, frozen=True):
 
     lines: list[Markup]
     next_offset: int
-    """Where what comes later begins."""
+    """The offset at which further output begins."""
     is_cut: bool
     """True where its beginning is left out."""
     why_not: str = ""
@@ -48,7 +48,7 @@ class RunPage(Page):
     HERE = "History"
 
     async def get(self, run_id: str) -> None:
-        """The run, with the output of the execution that says most."""
+        """Shows the run, by default with the output of the execution that explains its status."""
         over = await is_over(self, run_id, DISK_SECONDS)
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         executions = service.run(run_id)
@@ -79,7 +79,7 @@ class RunPage(Page):
         )
 
     async def post(self, run_id: str) -> None:
-        """The buttons: kill it, or run its job again."""
+        """Handles the buttons: kill the run, or run its job again."""
         service, form = self.context.service, self.form()
         match form.get("do"):
             case "kill":
@@ -93,7 +93,7 @@ class RunPage(Page):
                 raise InvalidRequest("do", "is not a button of this page")
 
     async def _output(self, execution: Execution) -> ShownOutput:
-        """The end of an output, from the agent on which it lies."""
+        """Reads the end of an output from the agent that has it."""
         offset = max(0, execution.output_bytes - OUTPUT_BYTES)
         content, read, is_cut = b"", 0, offset > 0
         try:

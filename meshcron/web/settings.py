@@ -1,4 +1,4 @@
-"""Settings: who is told, who may do what, how much is kept, and which version each agent has."""
+"""The Settings page: receivers, tokens, retention limits, and the version of each agent."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ MAY = MappingProxyType(
 """Role -> what somebody with it may do."""
 
 ENDS = MappingProxyType({"": "never", "1d": "tomorrow", "7d": "in a week", "90d": "in 90 days", "365d": "in a year"})
-"""When a new token ends -> what the page calls it."""
+"""Lifetime of a new token -> its label."""
 
 BLANK = MappingProxyType({"name": "", "role": "viewer", "expires_in": ""})
 
@@ -47,8 +47,7 @@ class SettingsPage(Page):
         self._show(BLANK)
 
     async def post(self) -> None:
-        """Makes a token, and shows it this once; adds a receiver; takes either away, once it was asked whether that is
-        meant."""
+        """Creates a token and shows it once, or adds a receiver. Removes a token or a receiver after confirmation."""
         form = self.form()
         match form.get("do"):
             case "make":

@@ -1,4 +1,7 @@
-"""States of jobs and runs as a mark, a word and a colour: ink is done, blue moves, ochre can wait, red is for you."""
+"""Shows the state of a job or run as an icon, a word and a colour.
+
+The text colour means done, blue means running, ochre is a warning that can wait, and red needs attention.
+"""
 
 from __future__ import annotations
 
@@ -48,24 +51,24 @@ _SHAPES = MappingProxyType(
         "ok": Markup('<circle cx="6" cy="6" r="2"/>'),
     }
 )
-"""Shapes differ, so that the colour is never alone."""
+"""Each colour has its own shape, so that colour is never the only signal."""
 
 
 def tone(state: str, *, mended: bool = False) -> str:
-    """The class that gives a state its colour. `mended`: a later run made the failure good."""
+    """The CSS class that gives a state its colour. `mended`: the failure no longer needs attention."""
     if state in BAD:
         return "warn" if mended else "act"
     return _TONES.get(state, "ok")
 
 
 def mark(state: str, *, mended: bool = False) -> Markup:
-    """The small picture of a state."""
+    """The icon of a state."""
     kind = tone(state, mended=mended)
     size = {"viewBox": "0 0 12 12", "width": 12, "height": 12}
     return tag("svg", _SHAPES[kind], class_=f"mark {kind}", aria_hidden="true", **size)
 
 
 def status(state: str, *, mended: bool = False) -> Markup:
-    """Mark and word."""
+    """The icon and the word for a state."""
     word = WORDS.get(state, state)
     return tag("span", join(mark(state, mended=mended), word), class_=f"status {tone(state, mended=mended)}")

@@ -1,4 +1,4 @@
-"""The style sheet, scripts and icons of the page. Their URL holds a digest of all of them, so browsers keep them."""
+"""Serves the style sheet, scripts and icons. Each URL holds a digest of all files, so browsers can cache them."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ TYPES = MappingProxyType(
 """File name extension -> media type."""
 
 KEPT = "private, max-age=31536000, immutable"
-"""A changed file has another URL."""
+"""Browsers may cache a file for a year, because a changed file has another URL."""
 
 VERSION_DIGITS = 12
 
@@ -34,7 +34,7 @@ class StaticFiles(Struct, frozen=True):
 
 @cache
 def static_files() -> StaticFiles:
-    """Read once: they are small."""
+    """Reads all files once and keeps them in memory. They are small."""
     folder = files("meshcron.web").joinpath("static")
     contents = {file.name: file.read_bytes() for file in folder.iterdir() if file.name.rpartition(".")[2] in TYPES}
     digest = hashlib.sha256()
@@ -44,15 +44,15 @@ def static_files() -> StaticFiles:
 
 
 def static_url(name: str) -> str:
-    """Where a file is."""
+    """The URL of a file."""
     found = static_files()
     assert name in found.contents, name
     return f"/ui/static/{found.version}/{name}"
 
 
 class StaticFileHandler(Handler):
-    """`GET /ui/static/{version}/{name}`. An agent of another version may have made the page: it gets our file, and the
-    browser does not keep that."""
+    """`GET /ui/static/{version}/{name}`. The page may come from an agent of another version. Then the browser gets our
+    version of the file, but must not cache it."""
 
     NEEDS: ClassVar = {"GET": "open"}
     LOCAL = True

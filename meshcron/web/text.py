@@ -1,4 +1,4 @@
-"""Times and numbers as a person reads them on the page: near times relative, far ones absolute."""
+"""Formats times and numbers for the web page. Near times are relative, and distant times are absolute."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ ALMOST_AN_HOUR_US = 3570 * SECOND_US
 """From here on minutes would round to 60."""
 
 LONG_HOURS = 10
-"""From so many hours on their minutes say nothing."""
+"""Durations of at least this many hours are shown without minutes."""
 
 WEEKDAY_US = 5 * DAY_US
-"""So far ahead the name of a weekday says which day is meant."""
+"""Up to this far ahead, the weekday is enough to name a day."""
 
 
 class Times:
-    """Instants as text, seen from `now_us` in one time zone; `zone` None is that of this machine."""
+    """Formats times relative to `now_us` in one time zone. `zone` None means the zone of this machine."""
 
     def __init__(self, now_us: int, zone: tzinfo | None = None) -> None:
         self.now_us = now_us
@@ -47,7 +47,7 @@ class Times:
         return self.clock(wall_us, seconds=wall_us // SECOND_US % 60 != 0)
 
     def date(self, wall_us: int) -> str:
-        """`Fri 18 Dec`, with the year where it is another one."""
+        """`Fri 18 Dec`, with the year unless it is the current year."""
         local = self.local(wall_us)
         year = "" if local.year == self.local(self.now_us).year else f" {local.year}"
         return f"{local:%a} {local.day} {local:%b}{year}"
@@ -57,7 +57,7 @@ class Times:
         return f"{self.date(wall_us)}, {self.clock(wall_us)}"
 
     def full(self, wall_us: int) -> str:
-        """What hovering shows: the second and the zone, too."""
+        """The tooltip text: date and time, with seconds and zone."""
         return f"{self.date(wall_us)}, {self.clock(wall_us, seconds=True)} {self.zone_name(wall_us)}"
 
     def zone_name(self, wall_us: int = 0) -> str:
@@ -90,7 +90,7 @@ class Times:
         return self._time(wall_us, self.clock(wall_us) if same_day else self.stamp(wall_us))
 
     def until(self, paused: Paused) -> Markup:
-        """` until Fri 18 Dec, 14:00 by anna`, without what nobody has said."""
+        """` until Fri 18 Dec, 14:00 by anna`. Parts that are not set are left out."""
         end = join(" until ", self.at(paused.until_wall_us)) if paused.until_wall_us else ""
         return join(end, f" by {paused.by}" if paused.by else "")
 
@@ -142,7 +142,7 @@ def schedule_words(words: str, job: Job) -> str:
 
 
 def end_of_pause(text: str, times: Times) -> int:
-    """The instant that somebody chose; nothing = until somebody resumes. Raises InvalidRequest."""
+    """Parses the end of a pause. An empty text means until a user resumes. Raises InvalidRequest."""
     try:
         end_us = times.instant(text) if text else FOR_GOOD_US
     except (ValueError, OverflowError):

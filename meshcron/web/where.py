@@ -1,4 +1,4 @@
-"""Where a job runs, in words."""
+"""Describes in words where a job runs."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ HOST = f"{FACT_PREFIX}host"
 SYSTEM = f"{FACT_PREFIX}os"
 
 NAMED_MAX = 4
-"""Agents named one by one; more are a number."""
+"""A sentence names at most this many agents. For more, it gives their number."""
 
 
 def wanted(job: Job) -> str:
@@ -36,7 +36,7 @@ def found(job: Job, members: Sequence[MemberView]) -> str:
 
 
 def _own_tags(job: Job) -> str:
-    """The tags that somebody gave; the operating system says only "any agent"."""
+    """The job's tags as text, without the operating system tag, which only means "any agent"."""
     tags = without_counts(job.tags)
     return " ".join(value if key == HOST else f"{key}={value}" for key, value in tags.items() if key != SYSTEM)
 
