@@ -1,4 +1,4 @@
-"""Who changed what: the note that an entry carries, and the record that is kept of it (core/catalog/audit_log.py)."""
+"""The types of the audit log, which records who changed what (core/catalog/audit_log.py)."""
 
 from __future__ import annotations
 
@@ -7,14 +7,14 @@ from msgspec import Struct
 from meshcron.model import Job
 
 KEY = "audit "
-"""The rows of `meta` that hold a record begin with this; the index of its entry follows."""
+"""The prefix of an audit record's key in `meta`. The index of the record's entry follows."""
 
 VIA = " via "
-"""In an actor it stands between the caller's address and the agent that was called."""
+"""Separates the caller's address from the called agent in `Note.actor`."""
 
 
 class Note(Struct, frozen=True, array_like=True):
-    """Who asked for a change, and for which."""
+    """Who asked for which change. A log entry carries this note."""
 
     actor: str
     """`TOKEN@ADDRESS via AGENT`."""

@@ -1,4 +1,4 @@
-"""What an agent says of itself and of the other members, for the API and the pages."""
+"""Views of this agent and the other members, for the API and the web pages."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ class MemberView(Struct, frozen=True, kw_only=True):
     url: str = ""
     """The address of its API and its web page, without a slash at the end; "" = only its own machine reaches them."""
     condition: Condition | None = None
-    """None where this agent was not told: it never heard the member, or the member has an older version."""
+    """None if this agent never heard the member, or the member has an older version."""
     silent_us: int | None = None
     """How long ago this agent heard the member last. None = never since its own start."""
 
@@ -54,7 +54,7 @@ class AgentView(Struct, frozen=True, kw_only=True):
     term: int
     generation: int
     protocol: int
-    """What the cluster speaks (protocol.py)."""
+    """The protocol version of the cluster (protocol.py)."""
     leader: str
     """Name of the leader, "" when nobody leads."""
     commit_index: int
@@ -67,4 +67,4 @@ class AgentView(Struct, frozen=True, kw_only=True):
     warnings: tuple[str, ...] = ()
     """What the operator should know, e.g. that the API is open."""
     refused: Mapping[tuple[str, str], int] = {}
-    """How often somebody was not let in since the start: (where, why) -> times."""
+    """How many connections or messages were refused since the start: (where, why) -> count."""

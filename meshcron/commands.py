@@ -1,6 +1,6 @@
-"""What may be asked of the cluster: the one vocabulary of writes, spoken by the API and understood by the leader.
+"""The write commands that the API sends to the leader, and their answers.
 
-A command is a request; the leader turns it into entries (entries.py) which carry every decision already taken.
+A command is a request. The leader makes all decisions and writes them into log entries (entries.py).
 """
 
 from __future__ import annotations
@@ -11,18 +11,18 @@ from meshcron.model import Job, Resource, ResourceKind, Status, Token
 
 
 class PutJob(Struct, frozen=True, tag="put_job"):
-    """Create or replace a job. `if_revision` None = whatever is there; 0 = only if there is none."""
+    """Create or replace a job. `if_revision`: None = any revision; 0 = only if the job does not exist."""
 
     job: Job
     if_revision: int | None = None
     run_on_create: bool = False
     actor: str = ""
     from_file: bool = False
-    """A saved job may be over: then it is created although its `@at` time has passed."""
+    """True: the job comes from a saved file, and is created even if its `@at` time has passed."""
 
 
 class DeleteJob(Struct, frozen=True, tag="delete_job"):
-    """Delete a job and its history; stops what is armed, leaves running processes."""
+    """Delete a job and its history. Armed executions are stopped; running processes continue."""
 
     name: str
     if_revision: int | None = None
@@ -40,8 +40,10 @@ class RunJob(Struct, frozen=True, tag="run_job"):
 
 
 class StopRun(Struct, frozen=True, tag="stop_run"):
-    """Kill what runs of one run, stop what is armed, give up what is owed. With `execution_id` only that execution, and
-    its retry."""
+    """Stop a run: kill its processes, stop its armed executions and cancel its owed attempts.
+
+    With `execution_id`, stop only that execution and its retry.
+    """
 
     run_id: str
     execution_id: str = ""
@@ -58,7 +60,7 @@ class SetPaused(Struct, frozen=True, tag="set_paused"):
     tag: str = ""
     """`role=web`; "" = the whole cluster."""
     by: str = ""
-    """Who, in the words of a record."""
+    """Who paused, as the record of a skipped tick shows it."""
 
 
 class ClearHistory(Struct, frozen=True, tag="clear_history"):
@@ -98,8 +100,11 @@ class DeleteResource(Struct, frozen=True, tag="delete_resource"):
 
 
 class RemoveMember(Struct, frozen=True, tag="remove_member"):
-    """A member leaves for good, or is removed: a voter's seat is given to another one first, and what is open on
-    it may end within ten minutes. Answered once that has begun; it is over when the member is gone from the list."""
+    """Remove a member permanently.
+
+    A voter first hands its seat to another member. Open executions get ten minutes to end. The answer comes when the
+    removal begins. The removal is complete when the member is gone from the list.
+    """
 
     name: str
     actor: str = ""
@@ -151,7 +156,7 @@ class RunCounts(Struct):
     late_us: int = 0
     """How many runs have a lateness, and the sum of these."""
     missed_wall_us: int = 0
-    """When a tick was last given up, though nobody wanted that."""
+    """When a tick was last missed. Ticks that were skipped on purpose do not count."""
 
 
 class JobAnswer(Struct, frozen=True):
@@ -161,9 +166,9 @@ class JobAnswer(Struct, frozen=True):
     created: bool = False
     run_id: str = ""
     holds_from_wall_us: int = 0
-    """The first tick for which an edit holds."""
+    """The first tick to which an edit applies."""
     open_executions: tuple[str, ...] = ()
-    """Public ids of executions that were open when a delete, disable or stop was answered; the first of very many."""
+    """Public ids of the executions open when a delete, disable or stop was answered. A very long list is cut."""
 
 
 class StopAnswer(Struct, frozen=True):

@@ -1,8 +1,8 @@
-"""An agent's configuration: one table of keys, from which the flags, the variables, the file and the help come.
+"""An agent's configuration: one table of keys defines the flags, the variables, the file and the help.
 
-A flag is its key with `-` for `_`; a variable is `MESHCRON_` and the key in upper case, lists with commas. A flag
-beats a variable, that beats the files, a later file beats an earlier one, all beat the defaults; a list replaces a
-list. Nothing is passed over in silence: an unknown key or a wrong value is refused with its place and the remedy.
+A flag is its key with `-` for `_`. A variable is `MESHCRON_` and the key in upper case; commas separate list items.
+Flags override variables, variables override files, and files override the defaults. A later file overrides an earlier
+one. Lists are replaced, not merged. An unknown key or a wrong value is refused with its place and the remedy.
 """
 
 from __future__ import annotations
@@ -25,10 +25,10 @@ from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.values import Address, Reader
 
 DEFAULT_FILE = Path("/etc/meshcron/meshcron.toml")
-"""Read where it exists; then `conf.d/*.toml` beside it, in the order of their names."""
+"""This file is read if it exists. Then `conf.d/*.toml` beside it are read in the order of their names."""
 
 ROOT_DATA_DIR = Path("/var/lib/meshcron")
-"""Where a service of root's keeps its state (FHS 3.0, 5.8)."""
+"""The data directory of an agent that runs as root (FHS 3.0, 5.8)."""
 
 GATE_PORT = 8946
 """The default of `gate_port`, and what a `join` without a port means."""
@@ -37,40 +37,40 @@ HORIZON_US_MIN = 1_500_000
 """Ticks are armed ahead to outlast the leader's death, and a fail-over may take 1.3 s."""
 
 HORIZON_US_MAX = 60_000_000
-"""An edit of a job holds from beyond the horizon on: a minute is the longest that people take for granted."""
+"""An edit of a job takes effect only beyond the horizon, and people accept at most a minute of delay."""
 
 MEMBERS_MAX = 100
-"""For `expect`: a cluster of a hundred is more than was ever run for real (fifty, tests/README.md)."""
+"""The limit of `expect`. The largest real cluster so far had fifty members (tests/README.md)."""
 
 ORPHAN_AGE_US_MAX = 365 * 86_400 * 10**6
-"""A year: longer nobody looks for what a damaged database has forgotten."""
+"""One year. After that, nobody looks for output whose record a damaged database has lost."""
 
 EVERYWHERE = ("0.0.0.0", "::")
-"""To listen on every address."""
+"""The wildcard addresses: a socket bound to one listens on all addresses."""
 
 Role = Literal["viewer", "operator", "editor", "admin"]
 ROLES: tuple[Role, ...] = ("viewer", "operator", "editor", "admin")
-"""What somebody may do whom a reverse proxy has signed in (API.md, Who may)."""
+"""The roles for users that a reverse proxy has signed in (API.md, Who may)."""
 
 SLOTS_MAX = 10_000
 """Processes at once; more would meet the system's own limits on processes and open files first."""
 
 PRIORITY_MAX = 1_000_000
-"""Priorities are only compared; the bound catches a slip."""
+"""Priorities are only compared. The limit catches typing errors."""
 
 OTHER_VARIABLES = frozenset(
     f"MESHCRON_{word}"
     for word in (
-        *("KEY", "URL", "TOKEN"),  # a secret is never part of a Config; where the command line finds its agent
-        *("JOB", "RUN", "EXECUTION", "SCHEDULED_AT", "ATTEMPT", "AGENT"),  # what a job sees: it may start an agent
-        *("FAIL", "SEEDS"),  # the tests'
+        *("KEY", "URL", "TOKEN"),  # the key is never in a Config; the other two are for the command line
+        *("JOB", "RUN", "EXECUTION", "SCHEDULED_AT", "ATTEMPT", "AGENT"),  # set for jobs, which may start an agent
+        *("FAIL", "SEEDS"),  # used by the tests
     )
 )
-"""Variables with our prefix that are no keys."""
+"""Variables that have our prefix but are not configuration keys."""
 
 
 class Key(Struct, frozen=True, kw_only=True):
-    """One row of the table: what a key is called everywhere, how it is read, what it says in the help."""
+    """One configuration key: its names, its parser and its help text."""
 
     name: str
     """As in a file; `flag` and `variable` follow from it."""
@@ -105,19 +105,19 @@ class Key(Struct, frozen=True, kw_only=True):
 
 
 UNITS = ("_us", "_bytes")
-"""An attribute's unit, which a key does without: a value brings its own."""
+"""Unit suffixes of attributes. Keys omit them, because each value names its own unit."""
 
 
 def _key(
     read: Reader, written_default: str | int | bool | list[str], help_: str, metavar: str = "", **more: Any
 ) -> Any:
-    """A field of Config that is a key. Its default is the written one, read as a file's would be."""
+    """Declare a field of Config as a key. `written_default` is parsed like a value in a file."""
     row = {"read": read, "written_default": written_default, "help": help_, "metavar": metavar, **more}
     return dataclasses.field(default_factory=lambda: read("default", written_default), metadata=row)
 
 
 def _machine_key(read: Reader, help_: str, metavar: str) -> Any:
-    """A key whose default is the machine's own: a field that must be given, written as empty."""
+    """Declare a key whose default depends on the machine. The field is required; its written default is empty."""
     return dataclasses.field(metadata={"read": read, "written_default": "", "help": help_, "metavar": metavar})
 
 
@@ -128,7 +128,7 @@ def _choice(words: tuple[str, ...], help_: str) -> Any:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Config:
-    """What one agent was told. From `load` it is complete and has passed `validate`."""
+    """The configuration of one agent. `load` returns it complete and validated."""
 
     config: Path | None = _key(
         values.path,
@@ -287,7 +287,7 @@ class Config:
         return f"{'http' if self.tls_cert is None else 'https'}://{Address(host, self.http.port)}"
 
     def warnings(self) -> list[str]:
-        """What is allowed but must be said loudly at each start."""
+        """Warnings about settings that are allowed but risky. They are logged at each start."""
         said = []
         if self.adopt_data_dir:
             said.append("adopt_data_dir is set: leave it out next time, or a copy of data_dir goes on unasked")
@@ -315,7 +315,7 @@ KEYS: Mapping[str, Key] = {key.name: key for key in _table()}
 
 
 class Machine(Struct, frozen=True):
-    """What the machine says where nobody says anything."""
+    """The defaults that depend on the machine."""
 
     host_name: str
     data_dir: Path
@@ -327,7 +327,7 @@ def this_machine() -> Machine:
 
 
 def _default_data_dir() -> Path:
-    """The system's for root, and for a user without a home: a container may run under any user id."""
+    """The user's state folder, or ROOT_DATA_DIR for root and for a user without a home (as in a container)."""
     if os.geteuid() == 0:
         return ROOT_DATA_DIR
     try:
@@ -337,8 +337,11 @@ def _default_data_dir() -> Path:
 
 
 def config_files(flags: Mapping[str, object], env: Mapping[str, str]) -> list[Path]:
-    """The files to hand to `load`: the one named by flag or variable, else the default one where it exists; then
-    `conf.d/*.toml` beside it by name. Raises StartRefused when a named file does not exist."""
+    """The files to pass to `load`: the main file, then `conf.d/*.toml` beside it, sorted by name.
+
+    A flag or variable may name the main file; otherwise it is the default file, if that exists. Raises StartRefused if
+    a named file does not exist.
+    """
     named = values.path("--config", flags.get("config") or env.get(KEYS["config"].variable) or "")
     if named and not named.is_file():
         raise StartRefused(f"{named} is not a file: correct --config or {KEYS['config'].variable}")

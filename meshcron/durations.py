@@ -1,7 +1,7 @@
-"""How a duration is written: numbers with units, as Go does it, and days. `1h30m`, `1.5s`, `20ms`, `2d`.
+"""Parses and formats durations in Go's syntax, extended by days: `1h30m`, `1.5s`, `20ms`, `2d`.
 
-Everybody reads durations with this file. `microseconds` is for what people type; a schedule, which points at the very
-letter that is wrong, takes the parts one by one.
+All durations are parsed here. `microseconds` parses a whole text. The schedule parser uses `parts`, so that it can
+point at the character that is wrong.
 """
 
 from __future__ import annotations
@@ -23,12 +23,12 @@ UNITS_NS: Final = {
 
 _PART: Final = re.compile(r"([0-9]*)(?:\.([0-9]*))?([A-Za-z]*)")
 
-# Nine digits of days are more than anybody waits; six after the point are a microsecond of a second.
+# Nine digits of days are more than anybody waits. Six decimal places of a second give microseconds.
 _TYPED: Final = re.compile(r"(?:(?:[0-9]{1,9}(?:\.[0-9]{0,6})?|\.[0-9]{1,6})(?:us|ms|s|m|h|d))+")
 _MICRO: Final = str.maketrans({"\u00b5": "u", "\u03bc": "u"})
 """The micro sign and the Greek letter mu: Go writes 100 microseconds with the first and reads both."""
 _SMALLEST_SHARE: Final = 10**6
-"""Every fraction that `_TYPED` lets through is a whole number of these."""
+"""A common denominator of all fractions that `_TYPED` accepts."""
 
 
 class DurationPart(NamedTuple):
@@ -40,20 +40,20 @@ class DurationPart(NamedTuple):
     digits: str
     """The digits of the number, without its point; "" = there is none."""
     scale: int
-    """What the digits are to be divided by: 10 for each behind the point."""
+    """The divisor of `digits`: 10 to the power of the number of decimal places."""
     unit: str
 
     def shares_ns(self) -> int:
-        """Its length in nanoseconds times `scale`: whole, however many digits it has. Its number and unit are there."""
+        """The length in nanoseconds times `scale`, always an integer. Requires a number and a known unit."""
         return int(self.digits) * UNITS_NS[self.unit]
 
 
 def parts(text: str) -> Iterator[DurationPart]:
-    """The parts of a text up to its end, or to the first without a number, with which it stops."""
+    """Yield the parts of a text. A part without a number is the last that is yielded."""
     position = 0
     while position < len(text):
         match = _PART.match(text, position)
-        assert match is not None  # the pattern matches nothing, too
+        assert match is not None  # the pattern also matches the empty string
         whole, fraction, unit = match.group(1), match.group(2) or "", match.group(3)
         yield DurationPart(position, match.group(), whole + fraction, 10 ** len(fraction), unit)
         if not whole + fraction:

@@ -1,6 +1,7 @@
-"""The records of the replicated log. An entry carries every decision; applying it asks no clock, no die.
+"""The entries of the replicated log.
 
-Each applies as nothing where what it assumed no longer holds; then the leader decides again.
+An entry contains all its decisions, so applying it needs no clock and no random numbers. An entry has no effect if its
+assumptions no longer hold. Then the leader decides again.
 """
 
 from __future__ import annotations
@@ -17,29 +18,31 @@ from meshcron.messages import ResultItem, StartedItem
 from meshcron.model import Job, Member, Resource, ResourceKind, Token, Trigger
 
 ENTRY_BYTES_MAX = 256 * 1024
-"""An entry as JSON, checked before it enters the log."""
+"""The largest size of an entry as JSON. It is checked before the entry enters the log."""
 
 UNCHANGED = -1
 """In `next_wall_us`: this entry does not touch the job's cursor."""
 
 
 class Once(Struct, frozen=True, array_like=True):
-    """What makes a repeated call the same call: with a key that was answered less than ten minutes before, an entry
-    applies as nothing and is answered with the first answer."""
+    """The idempotency key of a call.
+
+    If this key was answered less than ten minutes ago, the entry has no effect and the call gets the first answer.
+    """
 
     key: str
     cluster_us: int
 
 
 class Noted(Struct, frozen=True, kw_only=True):
-    """An entry that somebody may have asked for."""
+    """An entry that may carry an audit note."""
 
     note: Note | None = None
-    """Who did. It changes nothing of what the entry comes to, so it needs no protocol of its own."""
+    """Who asked for the entry. The note does not change the entry's effect, so it needs no new protocol."""
 
 
 class Noop(Struct, frozen=True, tag="noop"):
-    """First entry of a term. Carries cluster time and the wall clock it was read beside."""
+    """First entry of a term. Carries cluster time and wall time, read at the same moment."""
 
     cluster_us: int
     wall_us: int
@@ -55,8 +58,11 @@ class Formed(Struct, frozen=True, tag="formed"):
 
 
 class Recovered(Struct, frozen=True, tag="recovered"):
-    """An operator brought the cluster back from what was left of it: this member alone votes, the others that may hold
-    the log are members no more. What was open is lost, and so is every tick up to an instant, for it may have run."""
+    """An operator recovered the cluster.
+
+    `member` becomes the only voter, and all other members that may hold the log are removed. Open executions become
+    `lost`. So does every tick up to `until_wall_us`, because it may have run.
+    """
 
     member: Member
     until_wall_us: int
@@ -64,9 +70,12 @@ class Recovered(Struct, frozen=True, tag="recovered"):
 
 
 class MemberPut(Noted, frozen=True, tag="member_put", omit_defaults=True):
-    """A member is added, or its committed facts change. `tokens`: its own local token. `replaces`: the number of a
-    silent member whose name it takes, and which leaves with that, at `cluster_us`; -1 = none. A voter only loses its
-    name, and leaves once its seat is gone."""
+    """Add a member, or change its committed facts.
+
+    `tokens`: the member's local token. `replaces`: the number of a silent member whose name the new member takes; -1 =
+    none. The silent member leaves at `cluster_us`. If it is a voter, it first loses only its name, and leaves once its
+    seat is gone.
+    """
 
     member: Member
     tokens: tuple[Token, ...] = ()
@@ -84,15 +93,19 @@ class Described(Struct, frozen=True, array_like=True):
 
 
 class MemberTags(Struct, frozen=True, tag="member_tags"):
-    """The tags and facts of members, so that a new leader knows what a member that it has not heard should run. Since
-    protocol 2."""
+    """The tags and facts of members.
+
+    They tell a new leader which jobs a member should run, before the leader has heard that member. Since protocol 2.
+    """
 
     items: tuple[Described, ...]
 
 
 class MemberStarted(Struct, frozen=True, tag="member_started", kw_only=True):
-    """A start of a member: each of these `@reboot` jobs is owed a run on it. Applies as nothing where that start, or a
-    later one, is known."""
+    """A member has started, and each of these `@reboot` jobs must run on it.
+
+    The entry has no effect if that start, or a later one, is already known.
+    """
 
     number: int
     start: int
@@ -102,7 +115,7 @@ class MemberStarted(Struct, frozen=True, tag="member_started", kw_only=True):
 
 
 class MemberRemove(Struct, frozen=True, tag="member_remove"):
-    """A member has left or was removed; what is open on it is lost. It is no voter any more by then."""
+    """A member has left or was removed, and its open executions are lost. It has already stopped being a voter."""
 
     number: int
     cluster_us: int
@@ -110,22 +123,26 @@ class MemberRemove(Struct, frozen=True, tag="member_remove"):
 
 
 class Roster(Struct, frozen=True, tag="roster"):
-    """Who votes from this entry on, by node id (Raft, section 6: it holds as soon as it stands in a log)."""
+    """The node ids of the voters. The change takes effect as soon as the entry is in a log (Raft, section 6)."""
 
     voters: tuple[str, ...]
 
 
 class HandOver(Struct, frozen=True, tag="hand_over"):
-    """The leader makes way for a voter of higher priority. In the log, so that every leader knows when the last one
-    was."""
+    """The leader hands over to a voter of higher priority.
+
+    The entry tells every later leader when the last hand-over happened.
+    """
 
     to: str
     cluster_us: int
 
 
 class Dissolve(Struct, frozen=True, tag="dissolve"):
-    """This cluster, still without a job, ends; its members join another one of the same key. Applies as nothing once it
-    has a job."""
+    """Dissolve a cluster that has no job yet: its members join another cluster with the same key.
+
+    The entry has no effect once the cluster has a job.
+    """
 
     into: str
 
@@ -175,7 +192,7 @@ class Intent(Struct, frozen=True, array_like=True):
     run_id: str = ""
     """"" = the run of (uid, epoch, tick)."""
     owed_key: str = ""
-    """The owed row this intent consumes; it applies as nothing without that row."""
+    """The owed row that this intent consumes. Without that row the intent has no effect."""
     reason: str = ""
     env: dict[str, str] | None = None
     down: tuple[int, ...] = ()
@@ -199,22 +216,22 @@ class Intents(Noted, frozen=True, tag="intents", omit_defaults=True):
 
 
 class Started(Struct, frozen=True, tag="started"):
-    """Processes that run. Lazily logged, never waited for."""
+    """Processes have started. This entry is logged lazily, and nothing waits for it."""
 
     items: tuple[StartedItem, ...]
 
 
 class Results(Struct, frozen=True, tag="results"):
-    """Final words about executions, with the instant from which retries count."""
+    """The final results of executions, with the instant from which retry delays count."""
 
     cluster_us: int
     items: tuple[ResultItem, ...]
     sender: str = ""
-    """The agent whose outbox they came from; it is acknowledged once this is applied."""
+    """The agent that sent the results. It gets an acknowledgement once this entry is applied."""
 
 
 class Joined(Struct, frozen=True, array_like=True):
-    """The last record of a job, of ticks that were skipped for the same reason."""
+    """Identifies a job's last record, which holds ticks that were skipped for the same reason."""
 
     index: int
     """The log index of the entry that made it."""
@@ -240,8 +257,11 @@ class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
 
 
 class Queued(Noted, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
-    """A tick that waits until the open run of its job is final (`queue`), until that was killed (`replace`), or until
-    the lock of its job is free (`lock`, since protocol 3)."""
+    """A tick that has to wait.
+
+    It waits until the job's open run is final (`queue`), until that run is killed (`replace`), or until the job's lock
+    is free (`lock`, since protocol 3).
+    """
 
     uid: int
     revision: int
@@ -252,11 +272,10 @@ class Queued(Noted, frozen=True, tag="queued", kw_only=True, omit_defaults=True)
     trigger: Trigger = "schedule"
     run_id: str = ""
     owed_key: str = ""
-    """The owed row whose place it takes (a child's); it applies as nothing without that row."""
+    """The owed row of a child that this entry replaces. Without that row the entry has no effect."""
     env: dict[str, str] | None = None
     node_id: str = ""
-    """The node id of the agent whose start it is for (`@reboot`). With `named`: of the chosen agents, with spaces
-    between them."""
+    """For `@reboot`: the agent that started. With `named`: the chosen agents' node ids, separated by spaces."""
     call: str = ""
     once: Once | None = None
     named: bool = False
@@ -270,8 +289,11 @@ class Reseat(Struct, frozen=True, tag="reseat"):
 
 
 class StopEntry(Noted, frozen=True, tag="stop", omit_defaults=True):
-    """Stop executions: `kill` also ends what runs. What is owed to `run_ids`, and the retries of the executions, become
-    `skipped: stopped`."""
+    """Stop executions.
+
+    With `kill`, running processes are ended too. The owed attempts of `run_ids` and the retries of the executions
+    become `skipped: stopped`.
+    """
 
     execution_ids: tuple[str, ...]
     run_ids: tuple[str, ...]
@@ -290,15 +312,19 @@ class Pause(Noted, frozen=True, tag="pause", omit_defaults=True):
     call: str = ""
     once: Once | None = None
     until_wall_us: int = 0
-    """When it ends by itself, 0 = never. In the entry that ends such a pause: the end that the leader saw. Since
-    protocol 3, as all that follows."""
+    """When the pause expires; 0 = never. An entry that ends such a pause holds the expiry that the leader saw.
+
+    This field and the following ones exist since protocol 3.
+    """
     tag: str = ""
     by: str = ""
 
 
 class Prune(Noted, frozen=True, tag="prune", omit_defaults=True):
-    """Forget all but the newest final executions of one job, and older ones than an instant; `clear` also zeroes its
-    counters."""
+    """Delete old final executions of one job.
+
+    The newest `keep_newest` stay, unless they are older than `before_wall_us`. `clear` also resets the job's counters.
+    """
 
     uid: int
     keep_newest: int
@@ -346,7 +372,7 @@ class OverdueItem(Struct, frozen=True, array_like=True):
 
 
 class Overdue(Struct, frozen=True, tag="overdue"):
-    """Open executions that somebody wants to be told of. Since protocol 3."""
+    """Open executions that are late or slow and need a notification. Since protocol 3."""
 
     cluster_us: int
     items: tuple[OverdueItem, ...]
@@ -369,7 +395,7 @@ class NoticeTry(Struct, frozen=True, tag="notice_try"):
 
 
 class NoticeOutcome(Struct, frozen=True, tag="notice_outcome"):
-    """What became of tries: (message, receiver, address, why it failed or ""). Since protocol 3."""
+    """The results of delivery attempts: (message, receiver, address, error or ""). Since protocol 3."""
 
     cluster_us: int
     items: tuple[tuple[str, str, str, str], ...]
@@ -444,12 +470,12 @@ def encode(entry: Entry) -> bytes:
 
 
 def decode(body: bytes) -> Entry:
-    """The entry of logged bytes. Raises msgspec.ValidationError for a kind this version does not know."""
+    """Decode a logged entry. Raises msgspec.ValidationError for a kind this version does not know."""
     return _decoder.decode(body)
 
 
 CHAIN_START = 0
-"""What the first entry of a log chains to."""
+"""The `previous_crc` of the first entry of a log."""
 
 _HEAD = struct.Struct(">QQ")
 

@@ -1,4 +1,4 @@
-"""Every error meshcron raises on purpose: its name says whose fault it is, its docstring whether state changed.
+"""The errors that meshcron raises on purpose. Each docstring says whether any state has changed.
 
 `api/app.py` maps them to a status once; `cli/` maps them to an exit code once.
 """
@@ -102,7 +102,7 @@ class Unauthenticated(MeshcronError):
 
 
 class Forbidden(MeshcronError):
-    """The token is known, its role does not reach; or Host/Origin is not ours. Nothing was stored."""
+    """The token's role does not allow the request, or Host/Origin is not ours. Nothing was stored."""
 
     code = "forbidden"
 
@@ -130,8 +130,10 @@ class NoLeader(MeshcronError):
 
 
 class RefusedByMembers(NoLeader):
-    """The members do not let this agent in, or know it no more: there is no leader for it until somebody does what the
-    text says. Nothing was stored."""
+    """The members refuse this agent, or no longer know it.
+
+    Nothing was stored. The agent has no leader until an operator does what the message says.
+    """
 
     code = "refused_by_members"
 
@@ -173,6 +175,6 @@ class NewerProtocol(StartRefused):
 
 
 class DamagedStore(StartRefused):
-    """The database or its log is damaged. Nothing was overwritten; `meshcron recover --salvage` goes on."""
+    """The database or its log is damaged. Nothing was overwritten. The remedy is `meshcron recover --salvage`."""
 
     code = "damaged_store"

@@ -1,7 +1,7 @@
-"""Files that both the agent and the command line use: their names, text that people saved, and safe writing.
+"""File names and file helpers that the agent and the command line share.
 
-A file that is written here is whole or not there: it is written beside its place, synced and renamed, and the folder is
-synced after."""
+A file is replaced atomically: a temporary file beside it is written, synced and renamed. Then the folder is synced.
+"""
 
 from __future__ import annotations
 
@@ -9,10 +9,10 @@ import os
 from pathlib import Path
 
 AGENT_FILE = "agent.json"
-"""Where the running agent is reached."""
+"""Holds the address of the running agent."""
 
 LOCAL_FILE = "local.token"
-"""The token for programs on its machine."""
+"""Holds the API token for programs on the agent's machine."""
 
 SAVE_AS_UTF_8 = "save it as UTF-8"
 
@@ -23,7 +23,7 @@ PRIVATE_FOLDER_MODE = 0o700
 def saved_text(data: bytes) -> str:
     """The text of a file or a body as an editor saved it: UTF-8, with or without the byte order mark that Windows puts
     first. Raises ValueError, whose text says what is wrong; the remedy is SAVE_AS_UTF_8."""
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")) or data[:2].count(0) == 1:  # without the mark, half of a letter is 0
+    if data.startswith((b"\xff\xfe", b"\xfe\xff")) or data[:2].count(0) == 1:  # UTF-16 without a BOM has 0 bytes
         raise ValueError("is saved as UTF-16")
     try:
         return data.decode("utf-8-sig")

@@ -1,4 +1,4 @@
-"""What the API passes on to other agents: requests that the leader must answer, and reads of an output elsewhere."""
+"""The interface through which the API forwards requests to the leader and reads output from other agents."""
 
 from __future__ import annotations
 
@@ -11,20 +11,24 @@ from meshcron.model import Execution
 from meshcron.service_sources import OutputChunk
 
 VIA_HEADER = "X-Meshcron-Via"
-"""`SECRET NODE_ID` on a request that another agent passed on to this one: it is not passed on again, and a token of
-that agent's own is valid."""
+"""Marks a forwarded request with `SECRET NODE_ID`.
+
+The request is not forwarded again, and the local token of the forwarding agent is valid for it.
+"""
 
 
 USER_HEADER = "X-Meshcron-User"
-"""`SECRET ROLE NAME` on such a request of somebody whom a reverse proxy has signed in. The agent that passed it on
-vouches for him with its own token, and can give him no more than that token opens."""
+"""`SECRET ROLE NAME` on a forwarded request of a user that a reverse proxy has signed in.
+
+The forwarding agent vouches for the user with its own token, so the user gets at most the rights of that token.
+"""
 
 ADDRESS_HEADER = "X-Meshcron-Address"
-"""The address of the caller on such a request, for the audit."""
+"""The caller's address on a forwarded request, for the audit log."""
 
 
 class ForwardedAnswer(Struct, frozen=True):
-    """What another agent answered to a request that was passed on to it."""
+    """Another agent's answer to a forwarded request."""
 
     status: int
     headers: Mapping[str, str]
@@ -32,20 +36,23 @@ class ForwardedAnswer(Struct, frozen=True):
 
 
 class Forwarder(Protocol):
-    """Other agents that answer for this one: the leader for writes, whoever ran a command for its output."""
+    """Forwards writes to the leader, and reads of output to the agent that ran the command."""
 
     def knows_tokens(self) -> bool:
-        """Whether this agent holds the log: if not, it can judge no token and answer nothing by itself."""
+        """Whether this agent holds the log. Without the log it cannot check tokens or answer requests itself."""
 
     def where(self) -> str:
         """Node id of the agent that takes writes, "" = this one. Raises NoLeader."""
 
     async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
-        """Have that agent answer, or whoever leads instead of it meanwhile; a write is shown here, too, once this
-        returns. None: this agent leads meanwhile, and may do it itself. Raises NoLeader, OutcomeUnknown, TooLarge."""
+        """Forward a request to the agent `to`, or to a new leader if the leader changes.
+
+        When this returns, a write is visible on this agent too. None means that this agent has become the leader and
+        may handle the request itself. Raises NoLeader, OutcomeUnknown, TooLarge.
+        """
 
     def ran_here(self, execution: Execution) -> bool:
         """Whether this agent holds the output of an execution."""
 
     async def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
-        """A piece of it from the agent that does. Raises NoLeader where that is not reached."""
+        """Read a chunk of output from the agent that holds it. Raises NoLeader if that agent is unreachable."""

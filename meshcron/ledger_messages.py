@@ -1,4 +1,4 @@
-"""The messages about the log and its leader (Raft, figure 2), and who may lead: the fence."""
+"""The Raft messages for elections and log replication (Raft, figure 2), and the leader's fence."""
 
 from __future__ import annotations
 
@@ -18,9 +18,11 @@ _NUMBER_SHIFT = 32
 
 
 def next_generation(after: int, node_id: str) -> int:
-    """The generation that a recovery by this agent opens after another one: the next number and a hash of the node id,
-    as one integer that fits 63 bits and keeps the order. So two agents that recover one cluster apart open two
-    generations."""
+    """The generation that follows `after` when this agent recovers the cluster.
+
+    It packs the next number and a hash of the node id into 63 bits, and keeps the order. So two agents that recover the
+    same cluster separately open different generations.
+    """
     return generation_number(after) + 1 << _NUMBER_SHIFT | crc32(node_id.encode())
 
 
@@ -38,10 +40,14 @@ class PreVote(Struct, frozen=True, tag="pre_vote", kw_only=True):
 
 
 class PreVoteReply(Struct, frozen=True, tag="pre_vote_reply", kw_only=True):
-    """`standing`: I am higher, my log is as complete and I stand myself: wait one timeout (bully's ANSWER)."""
+    """The answer to a PreVote.
+
+    `standing` is the ANSWER of the bully election: the sender ranks higher, has an equally complete log and is a
+    candidate itself. The receiver waits for one timeout.
+    """
 
     term: int
-    """The term that was asked about; where not granted, the answerer's own."""
+    """The requested term if granted, otherwise the sender's own term."""
     granted: bool
     standing: bool = False
 
@@ -56,7 +62,7 @@ class Vote(Struct, frozen=True, tag="vote", kw_only=True):
 
 
 class VoteReply(Struct, frozen=True, tag="vote_reply", kw_only=True):
-    """Sent once the vote is durable. Carries the clocks a new leader goes on from."""
+    """Sent once the vote is durable. Carries the clock readings from which a new leader continues."""
 
     term: int
     granted: bool
@@ -73,7 +79,7 @@ class LogHead(Struct, frozen=True, array_like=True):
 
 
 class Append(Struct, frozen=True, tag="append", kw_only=True):
-    """The leader's entries after (prev_index, prev_term); without entries: I lead still."""
+    """The leader's entries after (prev_index, prev_term). An Append without entries is a heartbeat."""
 
     term: int
     prev_index: int
@@ -83,34 +89,36 @@ class Append(Struct, frozen=True, tag="append", kw_only=True):
     """The leader's own clock; comes back in Appended, for the lease."""
     cluster_us: int
     patience_us: int = 0
-    """How long the voters are asked to wait for this leader once it is silent. 0 = as long as they always do."""
+    """How long the voters should wait for this leader once it is silent. 0 = their usual timeout."""
     heads: tuple[LogHead, ...] = ()
     payload: tuple[bytes, ...] = ()
 
 
 class Appended(Struct, frozen=True, tag="appended", kw_only=True):
-    """`ok`: durable here up to `match_index`. Not ok: `match_index` is where to try next."""
+    """The answer to an Append. If `ok`, the log is durable up to `match_index`; otherwise retry from there."""
 
     term: int
     ok: bool
     match_index: int
     sent_boot_us: int
     last_index: int = -1
-    """Where the sender's log ends; it shows nothing durable and proves nothing but a loss. -1 = not told."""
+    """The last index of the sender's log, perhaps not durable. It only serves to detect a loss. -1 = not sent."""
     patience_us: int = 0
-    """How long the sender waits for this leader once it is silent. 0 = an older release: as long as it always does."""
+    """How long the sender waits for a silent leader. 0 = an older release, which uses its usual timeout."""
 
 
 class Forgotten(Struct, frozen=True, tag="forgotten", kw_only=True):
-    """The leader tells a follower that its log ends before `match_index`, which it has acknowledged in this term. So it
-    has lost entries that were counted on, and perhaps a vote, too."""
+    """Leader to follower: your log ends before `match_index`, which you acknowledged in this term.
+
+    The follower has lost entries that the leader relied on, and perhaps a vote too.
+    """
 
     term: int
     match_index: int
 
 
 class TakeOver(Struct, frozen=True, tag="take_over"):
-    """The leader to a caught-up voter: stand now; I have stopped."""
+    """Leader to an up-to-date voter: start an election now; I have stopped leading."""
 
     term: int
 

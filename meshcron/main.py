@@ -1,4 +1,4 @@
-"""The one place that builds everything, in order, and closes it in reverse."""
+"""Runs an agent: builds and starts its parts in order, and closes them in reverse order."""
 
 from __future__ import annotations
 
@@ -79,23 +79,25 @@ SWITCH_SECONDS = 0.0005
 """How long a thread may hold the interpreter: at the default 5 ms a busy loop turns 0.2 ms commits into 20-40 ms."""
 
 HTTP_PARTS = 4
-"""HTTP connections get one of so many parts of what may still be opened: runs and the mesh need the rest."""
+"""HTTP connections get 1/HTTP_PARTS of the free file descriptors. Runs and the mesh need the rest."""
 
 START_ID_DIGITS = 12
 """48 random bits: enough to tell the starts of one node id apart."""
 
 SESSION_KEY = "web session"
-"""What the key of the web page's cookies is derived from the cluster key for."""
+"""The label with which the key for web session cookies is derived from the cluster key."""
 
 HANG_UP = frozenset({signal.SIGHUP})
-"""Blocked from the first moment of the process (cli/__init__.py) until there is something that can obey it."""
+"""SIGHUP is blocked from the start of the process (cli/__init__.py) until its handler is installed."""
 
 log = structlog.get_logger("meshcron")
 
 
 def run(config: Config, reread: Callable[[], Config]) -> int:
-    """Be an agent until TERM. Returns the exit code; raises StartRefused where the operator has to act. `reread` gives
-    the configuration anew (HUP)."""
+    """Run an agent until SIGTERM and return the exit code.
+
+    `reread` loads the configuration again on SIGHUP. Raises StartRefused if the operator has to act.
+    """
     sys.setswitchinterval(SWITCH_SECONDS)
     fill_standard()
     configure_logs(config.log_level, config.log_format)
@@ -104,7 +106,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     open_files = raise_limit()
     code = START_OVER
     while code == START_OVER:
-        signal.pthread_sigmask(signal.SIG_BLOCK, HANG_UP)  # once more: a loop that closes leaves the default
+        signal.pthread_sigmask(signal.SIG_BLOCK, HANG_UP)  # again: closing a loop restores the default handler
         quarantine.finish(Path(config.data_dir))
         code = asyncio.run(AgentProcess(config, reread, open_files=open_files).live())
     return code
@@ -143,14 +145,14 @@ class AgentProcess:
         self._invitation = ""
 
     async def live(self) -> int:
-        """Start, serve until asked to end, close in reverse.
+        """Start, serve until asked to end, and close in reverse order.
 
-        What an operator can mistype is refused before a byte of the directory changes but its lock's.
+        Wrong settings are refused before anything in the data directory changes, except the lock file.
         """
         loop, config = asyncio.get_running_loop(), self._config
         self._shutdown = Shutdown(loop)
         loop.add_signal_handler(signal.SIGHUP, self._reload.hang_up)
-        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANG_UP)  # what came before counts from here on
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, HANG_UP)  # a pending SIGHUP is delivered now
         try:
             self._store.directory.lock()
             found = self._found_key()
@@ -177,13 +179,13 @@ class AgentProcess:
             self._store.close()
 
     def _start_anew(self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False) -> int:
-        """Before anything else was begun."""
+        """Close the HTTP sockets and start over as a new agent. Call this before any part has started."""
         for one in sockets:
             one.close()
         return self._start_over(why, loud=loud)
 
     async def _with_store(self, parts: Parts, sockets: Sequence[socket.socket], secured: ssl.SSLContext | None) -> int:
-        """The processes and the writer first, the API last; closed in reverse."""
+        """Start the parts and serve. Processes and writer start first, the API last. They close in reverse order."""
         parts.processes.start()
         parts.writer.start()
         parts.cleanup.start()
@@ -211,7 +213,7 @@ class AgentProcess:
                 await close_server(server)
             await self._close(parts)
 
-    # in order
+    # the steps from start to close
 
     def _build(self, loaded: Loaded) -> Parts:
         identity, wall_us = self._store.identity, wall_clock_us()
@@ -253,7 +255,7 @@ class AgentProcess:
     def _start(self, parts: Parts) -> None:
         parts.driver.start()
         parts.mesh.start(parts.driver, parts.agent.known.tags)
-        # Without mDNS nobody else may tell where they are, once this machine has another address.
+        # Contact the remembered gates. If our address has changed, the others cannot find us without mDNS.
         for host, port in voter_note.gates(self._folder):
             parts.driver.handle(Found(host, port))
 
@@ -264,7 +266,7 @@ class AgentProcess:
         self._reload.start(tell)
 
     async def _serve(self, parts: Parts, status: AgentStatus, port: int) -> int:
-        """From the first answer to the last. Returns the exit code."""
+        """Wait until the agent is ready, announce that, and serve until shutdown. Returns the exit code."""
         url, node_id = self._url(port), self._store.identity.node_id
 
         def prepared() -> Callable[[], None]:
@@ -278,13 +280,13 @@ class AgentProcess:
         readiness = Readiness(self._folder, parts.agent, parts.driver, status, parts.local)
         await readiness.wait(self._shutdown, lambda: reachable(prepared()))
         if not self._shutdown.decided:
-            show = prepared()  # first: who is said to be ready finds its disk full no more
+            show = prepared()  # write first, so that a full disk cannot fail us after we said "ready"
             marker.drop(self._folder)
             print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._folder})")
             if self._invitation:
                 print_line(self._invitation)
-            reachable(show)  # last: who waits for agent.json finds done and said what a start does and says
-        gc.freeze()  # a search for garbage among 5,000 jobs would hold up the loop for 50 ms
+            reachable(show)  # last, so that the start is complete when agent.json appears
+        gc.freeze()  # a garbage collection over 5,000 jobs would block the loop for 50 ms
         code = await self._shutdown.code()
         if self._shutdown.failure:
             log.error(self._shutdown.failure)
@@ -305,7 +307,7 @@ class AgentProcess:
         await asyncio.get_running_loop().run_in_executor(None, parts.writer.close)
         withdraw(self._folder)
 
-    # one by one
+    # builders of the single parts
 
     def _processes(self, happened: Callable[[Event], None]) -> Processes:
         return Processes(
@@ -343,7 +345,7 @@ class AgentProcess:
         )
 
     async def _asked(self, sender: str, call: Call) -> Answered:
-        """Another agent asks us, for itself or for somebody at its API."""
+        """Answer a call from another agent: its own request, or one that it forwards from its API."""
         if self._answering is None:
             raise NoLeader("this agent is starting")
         return await self._answering(sender, call)
@@ -447,7 +449,7 @@ class AgentProcess:
         return found
 
     def _new_key(self) -> FoundKey:
-        """A first start without one works at once."""
+        """Create and save a cluster key, so that a first start without a key works at once."""
         key, file = new_key(), self._folder / FILE_NAME
         write_private(file, key.text + "\n")
         self._made_key = True
@@ -456,12 +458,12 @@ class AgentProcess:
 
 
 def recover(config: Config) -> str:
-    """Offline: go on alone (runtime/recovery/commands.py). Returns what to tell; raises StartRefused."""
+    """Recover the cluster offline, with this agent as its only voter. Returns a report; raises StartRefused."""
     configure_logs(config.log_level, config.log_format)
     interfaces = None if config.no_mdns else config.mdns_interface
     return commands.recover(Path(config.data_dir), config.key_file, config.join, interfaces)
 
 
 def salvage(config: Config) -> str:
-    """Offline: go on with what is whole (runtime/recovery/commands.py). Returns what to tell; raises StartRefused."""
+    """Salvage the intact parts of a damaged database, offline. Returns a report; raises StartRefused."""
     return commands.salvage(Path(config.data_dir))

@@ -46,8 +46,7 @@ class Order(Struct, frozen=True, kw_only=True, omit_defaults=True):
     timeout_us: int = 0
     env: dict[str, str] | None = None
     start_id: str = ""
-    """The newest start of that agent that the sender has heard. Another start does not obey. "" = the sender heard
-    none."""
+    """The target agent's newest start that the sender has heard; "" = none. Any other start refuses the order."""
 
 
 class Run(Struct, frozen=True, tag="run"):
@@ -94,11 +93,11 @@ ResultKind = Literal["ended", "timeout", "killed", "failed", "lost", "skipped"]
 
 AGENT_WAS_AWAY = "late: the agent was away"
 ORDER_TOO_LATE = "late"
-"""The reasons of what never started because its machine or its network was away when it was due."""
+"""The reasons for an execution that never started because its machine or network was down when it was due."""
 
 
 class ResultItem(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The final word of an agent about one execution, kept in its outbox until acknowledged."""
+    """The final result of one execution. The agent keeps it in its outbox until the leader acknowledges it."""
 
     execution_id: str
     kind: ResultKind
@@ -143,12 +142,12 @@ class StopAckItem(Struct, frozen=True):
 
 
 class StopAck(Struct, frozen=True, tag="stop_ack"):
-    """Agent to leader: what a Stop met."""
+    """Agent to leader: the state of each execution when the Stop arrived."""
 
     items: tuple[StopAckItem, ...]
 
 
-# who is there: heartbeats on PUB, admission at the gate
+# membership: heartbeats on PUB, admission at the gate
 
 ADDRESSES_MAX = 8
 """The most addresses that an agent names for itself, more than the networks of a usual machine."""
@@ -174,7 +173,7 @@ class Profile(Struct, frozen=True, kw_only=True, omit_defaults=True):
     tags: dict[str, str]
     facts: dict[str, str]
     incarnation: int = field(name="session")
-    """The number of this start of the agent. A message of a lower one is old."""
+    """The number of this start of the agent. Messages with a lower number are stale."""
     priority: int = 100
     can_vote: bool = field(default=True, name="eligible")
     """False: `voter = never`, this agent neither votes nor holds the log."""
@@ -194,7 +193,7 @@ class Profile(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
-    """Each agent tells all that listen that it lives. This shows nothing durable and never waits."""
+    """Tells all subscribers that the sender is alive. It promises nothing durable and never waits for the disk."""
 
     profile: Profile
     fence: Fence
@@ -213,7 +212,7 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
     """The protocol that the cluster speaks, as far as the sender knows. The profile tells the highest that the sender
     speaks."""
     digest_index: int = 0
-    """The index at which rows are compared, as the leader has named it. `digest`: the sender's there, 0 = none."""
+    """The index at which agents compare their rows, set by the leader. `digest`: the sender's there, 0 = none."""
     digest: int = 0
     suspects: tuple[str, ...] = ()
     """The node ids that the sender has not heard for too long."""
@@ -240,9 +239,9 @@ class Hello(Struct, frozen=True, tag="hello"):
     token: Token | None = None
     """The sender's own local token (the hash), committed with its admission."""
     echo: str = ""
-    """What the gate said last (`Wait.nonce`). A Hello that hung in a queue cannot know it."""
+    """The gate's last `Wait.nonce`. An old Hello that was stuck in a queue cannot contain it."""
     remembers: str = ""
-    """The cluster whose orders the sender obeyed before this start, under this node id, if it belongs to none now."""
+    """If the sender has no cluster: the cluster whose orders it obeyed before this start, under this node id."""
 
 
 class MemberInfo(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -286,10 +285,10 @@ class Wait(Struct, frozen=True, tag="wait"):
     why: str
     unused: bool = field(default=True, name="virgin")
     gates: tuple[Endpoint, ...] = ()
-    """The gates that can do more for the newcomer: the answering agent has no say in who becomes a member."""
+    """Other gates that the newcomer should try, because the answering agent cannot admit members."""
     led: bool = False
     nonce: str = ""
-    """Knock again with this in `Hello.echo`: it shows that you speak now."""
+    """The newcomer sends this back in `Hello.echo`, to prove that its Hello is fresh."""
     remembers: str = ""
     """As in Hello, where the answerer looks for a cluster, too."""
 
@@ -299,9 +298,9 @@ class Refused(Struct, frozen=True, tag="refused"):
 
     why: str
     is_copy: bool = False
-    """Another start of the same data directory lives. The agent that hears this must end."""
+    """Another agent is running with a copy of the same data directory. The receiver must exit."""
     cluster: str = ""
-    """The answerer's cluster, where it was recovered without the agent that knocked, in this generation."""
+    """Set if the sender's cluster was recovered without the receiver. That recovery opened `generation`."""
     generation: int = 0
 
 
@@ -311,8 +310,10 @@ class Admit(Struct, frozen=True, tag="admit"):
     profile: Profile
     token: Token | None = None
     roster_index: int = -1
-    """The last change of members that the gate knew. If a removal came later, the leader admits nobody by this. -1 = an
-    older release."""
+    """The last change of members that the gate knew; -1 = an older release.
+
+    The leader ignores this Admit if a member was removed after that change.
+    """
 
 
 class RosterNews(Struct, frozen=True, tag="roster_news", kw_only=True):
@@ -328,7 +329,7 @@ class RosterNews(Struct, frozen=True, tag="roster_news", kw_only=True):
 
 
 class Call(Struct, frozen=True, tag="call", kw_only=True):
-    """An HTTP request that another agent must answer. Its token is checked again there: no agent's word counts."""
+    """An HTTP request that another agent must answer. The receiver checks the token again and trusts no agent."""
 
     call_id: str
     """Rises with each call and each start of the asking agent, so that a forgotten call is not done again."""
@@ -336,20 +337,24 @@ class Call(Struct, frozen=True, tag="call", kw_only=True):
     path: str
     headers: dict[str, str]
     incarnation: int = field(default=0, name="session")
-    """The incarnation of the asked agent, as the asker knows it. No other one answers. 0 = not known; such a write is
-    sent only once."""
+    """The receiver's incarnation, as the caller knows it.
+
+    Only that incarnation answers. 0 = unknown; then a write is sent only once.
+    """
     payload: tuple[bytes, ...] = ()
 
 
 class Reply(Struct, frozen=True, tag="reply", kw_only=True):
-    """A piece of the answer, numbered from 0. `applied_index`: the asker shows a write only once it has applied that
-    itself."""
+    """A chunk of the answer to a Call, numbered from 0.
+
+    The caller confirms a write only after it has applied `applied_index` itself.
+    """
 
     call_id: str
     number: int
     last: bool
     status: int = 0
-    """The HTTP status, in the first piece. 0 there: it is not known (any more) what became of the call."""
+    """The HTTP status, in the first chunk. A 0 in that chunk means that the outcome of the call is unknown."""
     headers: dict[str, str] = {}
     applied_index: int = 0
     payload: tuple[bytes, ...] = ()

@@ -1,4 +1,4 @@
-"""What the cluster talks about: jobs, executions, members, tokens. Frozen values, no behaviour beyond deriving a name.
+"""The data model: jobs, executions, members and tokens, as frozen values with a few small helpers.
 
 Times are integers in microseconds: `_wall_us` is wall time since the Unix epoch, `_cluster_us` is cluster time (never
 steps, never falls), a plain `_us` is a duration or, where a docstring says so, an instant.
@@ -24,13 +24,13 @@ SECOND_US = 1_000_000
 MINUTE_US = 60 * SECOND_US
 HOUR_US = 60 * MINUTE_US
 DAY_US = 24 * HOUR_US
-"""Microseconds in a second."""
+"""Microseconds in a second, a minute, an hour and a day."""
 
 OUTPUT_TAIL_BYTES = 4096
 """How much of an execution's output its record carries; the rest stays on the agent that ran it."""
 
 JOB_BYTES_MAX = 64 * 1024
-"""A job definition as JSON; a larger one is refused with 413."""
+"""The largest size of a job definition as JSON. A larger definition is refused with 413."""
 
 
 class Instant(Struct, frozen=True):
@@ -58,7 +58,7 @@ class Status(StrEnum):
 
     @property
     def final(self) -> bool:
-        """True when nothing more happens to an execution in this state, except that `lost` may turn into the truth."""
+        """Whether the status never changes again. Only `lost` may still be replaced by the real result."""
         return self not in OPEN_STATUSES
 
 
@@ -84,8 +84,10 @@ STATUS_CHANGES: dict[tuple[Status | None, Status], str] = {
     **{(Status.LOST, new): f"after all {why}" for new, why in _ENDED.items()},
     (Status.LOST, Status.SKIPPED): "after all it was never started",
 }
-"""Every change of an execution's status in the catalog, and what it means; None = no record. The runner page draws it.
-What is not here is not applied. Records go with their history."""
+"""The allowed changes of an execution's status, with their meaning; None = no record yet.
+
+The catalog applies no other change. The runner's design page draws this table. Records are deleted with their history.
+"""
 
 Trigger = Literal["schedule", "manual", "parent", "retry", "catch_up", "reboot"]
 Concurrency = Literal["allow", "forbid", "queue", "replace"]
@@ -96,10 +98,13 @@ SecretForm = Literal["variable", "file"]
 """How a job gets a secret: as a variable, or as a file whose path the variable holds."""
 Role = Literal["local", "viewer", "operator", "editor", "admin"]
 RANKS: tuple[Role, ...] = ("local", "viewer", "operator", "editor", "admin")
-"""Weakest first; a role may do all that the ones before it may. `local` is the own token of an agent that only runs
-jobs: it sees the agents and who leads, no job."""
+"""All roles, weakest first.
+
+Each role includes the rights of the roles before it. `local` is the role of a worker's own token: it sees the agents
+and the leader, but no jobs.
+"""
 ROLES = RANKS[1:]
-"""What a person's token may be."""
+"""The roles that a person's token may have."""
 
 
 class Limits(Struct, frozen=True, omit_defaults=True):
@@ -134,7 +139,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     processors: dict[str, dict[str, str]] | None = None
     executor: str = "shell"
     executor_config: dict[str, str] | None = None
-    """Only keys that no field of ours holds (`command`, `env`, `cwd`, `timeout`, `shell`, `payload`, `su` do)."""
+    """Only the keys without a field in Job. `command`, `env`, `cwd`, `timeout`, `shell`, `payload`, `su` have one."""
     concurrency: Concurrency = "allow"
     on_lost: OnLost = "lost"
     retries: int = 0
@@ -163,11 +168,11 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     crontab_days: bool = False
     """The two day fields of the schedule follow crontab(5). True only where that makes a difference."""
     parameters: tuple[str, ...] | None = None
-    """Environment variables that an operator may set when he runs it; None: nobody has said so."""
+    """Environment variables that an operator may set for a manual run. None = not declared."""
     secrets: dict[str, SecretForm] | None = None
-    """The names of its secrets, which are also those of their variables."""
+    """The job's secrets by name. Each name is also the name of an environment variable."""
     listed: bool = True
-    """False: a command that somebody ran by hand (`exec`). It has a history, and stands in no list of jobs."""
+    """False: a command that somebody ran with `exec`. It has a history, but job lists do not show it."""
     lock: str = ""
     """Runs of jobs that name the same lock never run together."""
     paused_until: int = 0
@@ -273,15 +278,15 @@ class Member(Struct, frozen=True, kw_only=True):
     number: int
     """The roster number: small, never reused; intents name their targets by it."""
     public_key: str = ""
-    """CURVE, Z85: what every connection of this member is checked against."""
+    """The CURVE key (Z85). Every connection of this member is checked against it."""
     priority: int = 100
     can_vote: bool = field(default=True, name="eligible")
     """False: `voter = never`, it neither votes nor holds the log."""
     voter: bool = True
     leaving: bool = False
-    """It was asked to go: it gets no new runs, and its seat to another one."""
+    """The member was asked to leave. It gets no new runs, and its seat goes to another member."""
     started: int = 0
-    """The number of its last start of which `@reboot` jobs were told."""
+    """The number of the member's last start that triggered the `@reboot` jobs."""
 
 
 class Token(Struct, frozen=True, kw_only=True):
@@ -301,7 +306,7 @@ class Token(Struct, frozen=True, kw_only=True):
 ResourceKind = Literal["calendar", "receiver", "secret"]
 
 RESOURCE_BYTES_MAX = 64 * 1024
-"""The body of a resource as JSON; a larger one is refused with 413."""
+"""The largest size of a resource's body as JSON. A larger body is refused with 413."""
 
 
 class Resource(Struct, frozen=True):
@@ -361,7 +366,7 @@ class Execution(Struct, frozen=True, kw_only=True):
 
     @property
     def public_id(self) -> str:
-        """The id people and clients see: looks like Dkron's, stable from the intent on, unlike for every attempt."""
+        """The id that people and clients see. It looks like Dkron's, never changes and differs for each attempt."""
         return f"{self.scheduled_wall_us // SECOND_US}{self.index % 10**9:09d}-{self.agent or 'none'}"
 
 
@@ -385,7 +390,7 @@ def has_tags(wanted: Mapping[str, str], tags: Mapping[str, str], facts: Mapping[
 
 
 def without_counts(tags: Mapping[str, str] | None) -> dict[str, str]:
-    """The tags of a job, `web` for `web:2`."""
+    """The tags of a job without their counts: `web:2` becomes `web`."""
     return {key: tag_and_count(value)[0] for key, value in (tags or {}).items()}
 
 
@@ -403,9 +408,9 @@ def lowest_count(tags: Mapping[str, str] | None) -> int:
 
 
 def on_one_agent(tags: Mapping[str, str], systems: Iterable[str]) -> dict[str, str]:
-    """The tags of a job, narrowed so that one agent runs it: the lowest count wins, so one tag with `:1` is enough.
+    """Narrow the tags of a job so that one agent runs it. The lowest count wins, so one tag with `:1` is enough.
 
-    A job without tags gets the operating system that most agents have. `systems`: theirs; without any the answer is {}.
+    `systems` lists the agents' operating systems. A job without tags gets the most common one, or {} if there is none.
     """
     if tags:
         key = min(tags)
@@ -423,7 +428,7 @@ def size_bytes(text: str) -> int:
 
 
 class Condition(Struct, frozen=True, array_like=True):
-    """What an agent can do at once, and how busy its machine is."""
+    """The capacity of an agent and the load of its machine."""
 
     slots: int
     """Processes that the agent runs at once."""

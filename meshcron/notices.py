@@ -1,4 +1,4 @@
-"""Notifications as plain values: what happened, and who is told how."""
+"""The types of notifications: events, receivers, rules and messages."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from typing import Literal
 from msgspec import Struct
 
 Occasion = Literal["failure", "recovery", "missed", "late", "long", "success", "output", "digest", "test"]
-"""What somebody may want to be told of."""
+"""The kinds of events that can cause a notification."""
 
 TOLD_BY_DEFAULT: tuple[Occasion, ...] = ("failure", "recovery", "missed")
 
@@ -20,7 +20,7 @@ class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """A mail address, or a URL."""
     on: tuple[Occasion, ...] = TOLD_BY_DEFAULT
     every_job: bool = True
-    """Told of all jobs that name no receiver of their own."""
+    """True: the receiver is notified of all jobs that name no receiver of their own."""
     digest: str = ""
     """When a daily summary is sent, as `07:00`; "" = never."""
     timezone: str = ""
@@ -39,11 +39,11 @@ class NotifyRule(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Who is told of one job, and of what: the job's field `notify`."""
 
     on: tuple[Occasion, ...] | None = None
-    """None = what each receiver wants to be told of."""
+    """None = use the `on` of each receiver."""
     to: tuple[str, ...] | None = None
-    """Names of receivers. None = those that are told of every job."""
+    """Names of receivers. None = all receivers with `every_job`."""
     after: int = 1
-    """After how many failures in a row."""
+    """Notify only after this many failures in a row."""
 
 
 class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -58,7 +58,7 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     at_wall_us: int
     run_id: str = ""
     execution_id: str = ""
-    """The id that people see, of the execution with this end and output."""
+    """The public id of the execution whose result and output this notice shows."""
     agent: str = ""
     status: str = ""
     reason: str = ""
@@ -74,7 +74,7 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class Message(Struct, frozen=True, kw_only=True):
-    """What one receiver is sent at once. A repeated try has the same id, so the receiver can recognize it."""
+    """A batch of notices for one receiver. A retry has the same id, so the receiver can recognize it."""
 
     id: str
     receiver: str
@@ -104,7 +104,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
 
 
 class Trial(Struct, frozen=True, kw_only=True):
-    """How one agent fared with a test message."""
+    """The result of a test message sent by one agent."""
 
     agent: str
     said: str

@@ -1,4 +1,4 @@
-"""Times at which no job runs on its schedule because somebody paused it, and what a record says of that."""
+"""Pauses of a job, a tag or the whole cluster, and their text in the records of skipped ticks."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from msgspec import Struct
 from meshcron.model import SECOND_US, Job
 
 FOR_GOOD_US = 253_402_300_799 * SECOND_US
-"""The end of the year 9999. A job is paused until then where nobody has said how long."""
+"""The end of the year 9999. A job's pause without an end lasts until then."""
 
 _EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
 

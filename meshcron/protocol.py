@@ -1,4 +1,4 @@
-"""The protocols of a cluster: what an agent can read and write in the log.
+"""Protocol versions: which entries and fields an agent can read and write in the log.
 
 Agents of protocol n and n + 1 work together. Each agent announces in its profile the highest protocol that it speaks.
 The cluster speaks the protocol of the last `ProtocolVersion` entry, which a leader writes once all members announced
@@ -20,30 +20,31 @@ from meshcron.model import Job
 from meshcron.rows import Loaded
 
 FIRST = 1
-"""What a cluster speaks before any `ProtocolVersion`."""
+"""The protocol of a cluster before its first `ProtocolVersion` entry."""
 
 REMEDY = "upgrade meshcron on this machine; nothing was changed here"
 
 
 class Vocabulary(Struct, frozen=True):
-    """What one build of the agent speaks."""
+    """The protocols, entry kinds and fields that one build of the agent knows."""
 
     protocol: int
-    """The highest, and all below."""
+    """The highest protocol of the build. It also speaks all lower ones."""
     read: Callable[[bytes], Entry]
     """Raises MsgspecError for a kind that this build does not know."""
     kinds: Mapping[type[Struct], int] = {}
-    """Kinds that came after the first protocol, and with which."""
+    """Entry kinds added after the first protocol, each with the protocol that added it."""
     fields: Mapping[type[Struct], Mapping[str, int]] = {}
-    """The protocol of each field that an older kind of entry, or a job, got later. An entry without one means its
-    default."""
+    """Fields added later to an entry kind or to Job, each with its protocol. A missing field has its default."""
 
     unasked: int = FIRST
-    """The last protocol that also changes what older entries come to. No request asks for that, so the leader raises
-    the protocol up to this one by itself."""
+    """The last protocol that also changes the effect of older entries.
+
+    No request needs such a change, so the leader raises the cluster to this protocol by itself.
+    """
 
     def decode(self, body: bytes) -> Entry:
-        """The entry of logged bytes. Raises NewerProtocol."""
+        """Decode a logged entry. Raises NewerProtocol."""
         try:
             entry = self.read(body)
         except MsgspecError as error:
@@ -53,7 +54,7 @@ class Vocabulary(Struct, frozen=True):
         return entry
 
     def needs(self, entry: Entry) -> int:
-        """The first protocol that has all of an entry."""
+        """The lowest protocol that has the entry's kind and all the fields that it uses."""
         fields = self._fields_need(entry)
         if isinstance(entry, JobPut):
             fields = max(fields, self._fields_need(entry.job))
@@ -68,12 +69,12 @@ class Vocabulary(Struct, frozen=True):
         return max([FIRST, *(since for name, since in later.items() if getattr(value, name) != defaults[name])])
 
     def refuse_newer(self, protocol: int) -> None:
-        """The cluster speaks this. Raises NewerProtocol where this build does not."""
+        """Raise NewerProtocol if this build does not speak `protocol`, the protocol of the cluster."""
         if protocol > self.protocol:
             raise NewerProtocol(f"the cluster speaks protocol {protocol}, this agent only {self.protocol}: {REMEDY}")
 
     def refuse_newer_disk(self, loaded: Loaded) -> None:
-        """Check what an earlier start left: a later version may have written it. Raises NewerProtocol."""
+        """Raise NewerProtocol if the stored state needs a newer build."""
         self.refuse_newer(protocol_of(loaded.meta))
         applied = int(loaded.meta.get("applied", "0").split()[0])
         for row in loaded.log:
@@ -83,17 +84,17 @@ class Vocabulary(Struct, frozen=True):
 
 @cache
 def _defaults(kind: type[Struct]) -> Mapping[str, object]:
-    """The defaults of the fields of an entry or a job. To look them up takes longer than to apply an entry."""
+    """The field defaults of an entry or a job. Cached, because the lookup is slower than applying an entry."""
     return {field.name: field.default for field in structs.fields(kind)}
 
 
 def protocol_of(meta: Mapping[str, str]) -> int:
-    """What the cluster of a catalog speaks, by the catalog's scalars."""
+    """The cluster's protocol, read from the catalog's `meta` rows."""
     return int(meta.get("protocol", FIRST))
 
 
 PROTOCOL = 3
-"""The highest that this build speaks."""
+"""The highest protocol that this build speaks."""
 
 KINDS: dict[type[Struct], int] = {
     entries.MemberTags: 2,
@@ -104,14 +105,14 @@ KINDS: dict[type[Struct], int] = {
     entries.NoticeTry: 3,
     entries.NoticeOutcome: 3,
 }
-"""Kinds of entries that came after the first protocol, and with which."""
+"""Entry kinds added after the first protocol, each with the protocol that added it."""
 
 JOB_FIELDS: dict[str, int] = {
     **dict.fromkeys(("crontab_days", "parameters"), 2),
     **dict.fromkeys(("listed", "lock", "secrets", "notify", "paused_until", "paused_by"), 3),
     **dict.fromkeys(("blackout", "skip", "weeks", "jitter", "executor"), 3),
 }
-"""Fields of a job that came after the first protocol, and with which. JSON has the same names."""
+"""Job fields added after the first protocol, each with the protocol that added it. JSON has the same names."""
 
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Intents: {"named": 3},
@@ -120,10 +121,10 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Skip: {"joins": 3},
     entries.StopEntry: {"reason": 3},
 }
-"""Fields of entries that came after the first protocol, and with which."""
+"""Entry fields added after the first protocol, each with the protocol that added it."""
 
 UNASKED = 3
 """With protocol 3, runs wait for machines that are down (core/catalog/away.py)."""
 
 VOCABULARY = Vocabulary(PROTOCOL, entries.decode, KINDS, {Job: JOB_FIELDS, **ENTRY_FIELDS}, UNASKED)
-"""This build's."""
+"""The vocabulary of this build."""

@@ -1,4 +1,4 @@
-"""How people write a receiver of notifications: mail server, URL and template; and what of it others may see."""
+"""Parses and checks the mail server, URL and template of a notification receiver, and hides its secrets."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ MAIL_PORTS = {"smtp": 25, "smtps": 465}
 """The default port of a mail server. `smtps` begins with TLS; `smtp` changes to TLS where the server offers it."""
 
 SMTPS_PORT = 465
-"""Whatever listens here begins with TLS."""
+"""A server on this port always begins with TLS."""
 
 WEB_SCHEMES = frozenset({"http", "https"})
 
@@ -30,7 +30,7 @@ _PLACEHOLDER = re.compile(r"\{([a-z_]+)\}")
 
 
 class MailServer(Struct, frozen=True):
-    """Where mail is handed over."""
+    """The address and user of an SMTP server."""
 
     host: str
     port: int
@@ -74,7 +74,7 @@ def kind_of(to: str) -> str:
 
 
 def shown_address(receiver: Receiver) -> str:
-    """The address of a receiver without what works like a password: in the URLs of chat services that is most of it."""
+    """The address of a receiver with its secret parts hidden. Most of a chat service's URL is secret."""
     if receiver.kind == "mail":
         return receiver.to
     scheme = receiver.to.partition("://")[0]
@@ -86,7 +86,7 @@ def shown_address(receiver: Receiver) -> str:
 
 
 def check_template(template: str) -> None:
-    """Raise InvalidRequest for a template that is not JSON, or names what no message has."""
+    """Raise InvalidRequest if a template is not JSON or has an unknown placeholder."""
     try:
         left = json.dumps(fill(template, dict.fromkeys(PLACEHOLDERS, "")))
     except ValueError as error:
@@ -99,7 +99,7 @@ def check_template(template: str) -> None:
 
 
 def fill(template: str, values: Mapping[str, str]) -> object:
-    """The JSON value that a template describes. A value is put into texts only, so it stays a text."""
+    """Parse a JSON template and fill its placeholders. Values go only into strings, so they stay text."""
 
     def filled(value: object) -> object:
         match value:

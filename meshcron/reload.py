@@ -1,4 +1,4 @@
-"""HUP: the configuration is read again while the agent runs."""
+"""Reloads the configuration on SIGHUP while the agent runs."""
 
 from __future__ import annotations
 
@@ -11,32 +11,32 @@ from meshcron.config import KEYS, Config
 from meshcron.errors import MeshcronError
 
 RELOADED = frozenset({"tag"})
-"""The keys that count at once; all others need a start."""
+"""The keys that take effect at once. All others need a restart."""
 
 Tell = Callable[[dict[str, str]], None]
-"""What is to be done with new tags."""
+"""The callback that receives the new tags."""
 
 log = structlog.get_logger("meshcron")
 
 
 class Reload:
-    """The configuration as it holds, and the way to a newer one."""
+    """Holds the current configuration and reloads it."""
 
     def __init__(self, config: Config, reread: Callable[[], Config]) -> None:
-        """`reread` gives the configuration anew."""
+        """`reread` loads the configuration again."""
         self._config = config
         self._reread = reread
         self._tell: Tell | None = None
         self._waiting = False
 
     def start(self, tell: Tell) -> None:
-        """There is an agent to tell now; a HUP that came before is done."""
+        """Set the callback once the agent runs, and handle a SIGHUP that came earlier."""
         self._tell = tell
         if self._waiting:
             self.hang_up()
 
     def hang_up(self) -> None:
-        """Read it again. What is wrong with it is said, and changes nothing."""
+        """Reload the configuration. If it is invalid, log the error and keep the old one."""
         if self._tell is None:
             self._waiting = True
             return

@@ -1,7 +1,7 @@
-"""What an agent keeps on disk, one Struct a table row. The core says which rows to write; `store/` writes them.
+"""The rows that an agent keeps on disk, as Structs. The core chooses the rows; `store/` writes them.
 
-A `Put…`-less row is an upsert by its key; `Drop` removes by key. Rows of the catalog are a function of the log; the
-runner's own rows (Seen, Mark) and the ballot are this agent's alone and never part of a snapshot.
+Writing a row is an upsert by its key; `Drop` deletes by key. The catalog's rows are derived from the log. The runner's
+rows (SeenRow, MarkRow) and the ballot belong to this agent alone and are never part of a snapshot.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ class LogRow(Struct, frozen=True, array_like=True):
 
 
 class LogCut(Struct, frozen=True):
-    """Forget the log up to and including `index`: the catalog's rows stand for it."""
+    """Delete the log up to and including `index`. The catalog's rows already contain its effects."""
 
     index: int
 
@@ -43,7 +43,7 @@ class MetaRow(Struct, frozen=True, array_like=True):
 
 
 LOCK = "lock "
-"""The key of the meta row that names the holder of a lock begins with this; the name of the lock follows."""
+"""The key prefix of the meta row that names a lock's holder. The name of the lock follows."""
 
 
 class JobRow(Struct, frozen=True, array_like=True):
@@ -81,11 +81,16 @@ class ExecutionRow(Struct, frozen=True):
 
 
 class OwedRow(Struct, frozen=True, array_like=True):
-    """A run that must still be decided: a retry, a child, a queued or replacing run, that of an agent's start
-    (`reboot`), one that waits for the lock of its job (`lock`). `join`: a child that waits for its other parents.
-    `late`: an execution recorded as lost, whose result may still come (`env` = the Execution). `away`: a run that
-    waits for a machine which is down (catalog/away.py; `env` = index and `env` of its record, and
-    since when it is down)."""
+    """A run that the leader must still decide.
+
+    - `retry`, `child`, `queued`, `replace`: a retry, a child's run, a queued run, a replacing run.
+    - `reboot`: the run for an agent's start.
+    - `lock`: a run that waits for its job's lock.
+    - `join`: a child that waits for its other parents.
+    - `late`: a lost execution whose result may still come. `env` holds the Execution.
+    - `away`: a run that waits for a machine that is down (core/catalog/away.py). `env` holds the index and `env` of the
+      run's record, and the time since which the machine is down.
+    """
 
     key: str
     uid: int
@@ -101,7 +106,7 @@ class OwedRow(Struct, frozen=True, array_like=True):
 
 
 class CallRow(Struct, frozen=True, array_like=True):
-    """What a call was answered with that may be repeated, for ten minutes after its entry. `answer` is JSON."""
+    """The answer to a repeatable call, kept for ten minutes after the call's entry. `answer` is JSON."""
 
     key: str
     entry_index: int
@@ -153,23 +158,28 @@ class MarkRow(Struct, frozen=True):
     generation: int
     term: int
     cluster: str = ""
-    """In which cluster; "" = none that it was told of."""
+    """The cluster to which these values belong; "" = the runner knows none."""
 
 
 Table = Literal["jobs", "job_states", "executions", "owed", "members", "tokens", "calls", "seen", "specs", "meta"]
 
 
 class Drop(Struct, frozen=True):
-    """Remove the rows with these keys. Keys: jobs (uid, revision), owed, calls, seen, specs and meta text,
-    executions text id."""
+    """Delete the rows with these keys.
+
+    A key is (uid, revision) for jobs, the id for executions, and a string for owed, calls, seen, specs and meta.
+    """
 
     table: Table
     keys: tuple[str | int | tuple[int, int], ...]
 
 
 class DropHistory(Struct, frozen=True):
-    """Remove final executions of one job: all but the `keep_newest` newest by index, and those of them whose last
-    instant (`finished_wall_us`, else `scheduled_wall_us`) lies before `before_wall_us`. Open ones are never touched."""
+    """Delete old final executions of one job. Open executions always stay.
+
+    The `keep_newest` newest by index stay, unless their last instant is before `before_wall_us`. The last instant is
+    `finished_wall_us`, or else `scheduled_wall_us`.
+    """
 
     uid: int
     keep_newest: int
@@ -198,7 +208,7 @@ class Loaded(Struct, kw_only=True):
 
     ballot: BallotRow
     log: list[LogRow]
-    """Entries after the applied index, and as far before it as they are kept."""
+    """The entries after the applied index, and the earlier entries that are still kept."""
     meta: dict[str, str]
     jobs: list[JobRow]
     job_states: list[JobStateRow]

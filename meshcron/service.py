@@ -1,6 +1,6 @@
-"""What the API may ask of the cluster. Writes are proposed to the leader; reads never enter the core.
+"""The service layer between the API and the cluster. Writes go to the leader; reads never enter the core.
 
-Every method may raise the errors of errors.py and nothing else on purpose.
+The only errors that its methods raise on purpose are those of errors.py.
 """
 
 from __future__ import annotations
@@ -49,17 +49,17 @@ from meshcron.service_sources import (
 Outcome = TypeVar("Outcome")
 
 COMMIT_WAIT_SECONDS = 5.0
-"""A write not seen committed within this answers 503 `outcome_unknown` (API.md, Errors)."""
+"""A write that is not seen committed within this time gets 503 `outcome_unknown` (API.md, Errors)."""
 
 STOP_WAIT_SECONDS = 0.5
-"""For the word of the agents on what was armed at a delete or disable."""
+"""How long a delete or disable waits for the agents to report on the job's armed executions."""
 
 STOP_LOOK_SECONDS = 0.01
-"""Between two looks; a word takes some milliseconds."""
+"""The polling interval during that wait. A report takes a few milliseconds."""
 
 
 class Service:
-    """The whole of what HTTP handlers, pages and the command line may do."""
+    """All operations that HTTP handlers, web pages and the command line can use."""
 
     def __init__(
         self,
@@ -86,8 +86,11 @@ class Service:
         self._cluster.check_job(command)
 
     async def put_job(self, command: PutJob, key: str = "") -> JobAnswer:
-        """Create or replace a job. Of a disabled one the answer names what still runs. Raises InvalidRequest,
-        PreconditionFailed, NoLeader, OutcomeUnknown, SchedulesPaused (a new job while the whole cluster is paused)."""
+        """Create or replace a job. If the job is disabled, the answer lists the executions that still run.
+
+        Raises InvalidRequest, PreconditionFailed, NoLeader, OutcomeUnknown, SchedulesPaused (a new job while the whole
+        cluster is paused).
+        """
         if self._catalog.paused and command.job.listed and self._catalog.named(command.job.name) is None:
             raise SchedulesPaused("the whole cluster is paused, and takes no new jobs")
         self._cluster.check_job(command)
@@ -115,7 +118,7 @@ class Service:
         return await self._write(command, key, bool)
 
     async def remove_member(self, command: RemoveMember, key: str = "") -> Member:
-        """Have a member leave for good; answers when that has begun. Raises NotFound, Conflict (the last one)."""
+        """Begin to remove a member permanently. Raises NotFound, Conflict (it is the last member)."""
         return await self._write(command, key, Member)
 
     async def put_token(self, command: PutToken, key: str = "") -> Token:
@@ -139,8 +142,7 @@ class Service:
         return [one for (of_kind, _), one in sorted(self._catalog.resources.items()) if of_kind == kind]
 
     def deliveries(self) -> Sequence[Delivery]:
-        """How the last try to send a notification went, for each address. A receiver that was never told anything has
-        none."""
+        """The last delivery attempt for each address. A receiver that was never notified has none."""
         return self._catalog.deliveries()
 
     def coming(self, job: Job, count: int) -> tuple[int, ...] | None:
@@ -153,17 +155,17 @@ class Service:
         return self._cluster.coming_of(job, count)
 
     def calendar_body(self, text: str) -> str:
-        """The days of a file as a calendar is stored. Raises InvalidRequest."""
+        """Convert a file of days into the stored form of a calendar. Raises InvalidRequest."""
         return self._cluster.calendar_body(text)
 
     def pauses(self) -> tuple[Paused | None, list[Paused]]:
-        """The pause of the whole cluster, None = there is none; those of tags, which may be over."""
+        """The pause of the whole cluster (or None), and the pauses of tags, which may have expired."""
         parts = self._catalog.paused_parts
         whole = parts.get("", Paused()) if self._catalog.paused else None
         return whole, [part for tag, part in sorted(parts.items()) if tag]
 
     async def _once_stopped(self, answer: JobAnswer) -> JobAnswer:
-        """Once the agents have said whether what was armed has started: names what is open then."""
+        """Wait briefly for reports on the armed executions. The returned answer lists only those still open."""
         named, waited = set(answer.open_executions), 0.0
         while named:
             found = [each for each in self._catalog.open.values() if each.uid == answer.view.uid]
@@ -201,7 +203,7 @@ class Service:
         return self._names
 
     def job_facts(self, name: str) -> JobFacts | None:
-        """What a job is filtered and sorted by, None where it is gone."""
+        """The values by which a job is filtered and sorted. None if the job is gone."""
         return self._catalog.named(name)
 
     def all_job_facts(self) -> list[JobFacts]:
@@ -238,8 +240,7 @@ class Service:
         return found[0]
 
     def wait_reason(self, uid: int) -> str:
-        """Why the next run of a job that is due does not start, `lock db is held by backup on db1`; "" where none
-        waits."""
+        """Why a due run of a job waits, such as `lock db is held by backup on db1`; "" if no run waits."""
         return next(iter(self._catalog.lock_waits(uid).values()), "")
 
     def wait_reasons(self, name: str) -> Mapping[str, str]:
@@ -300,15 +301,19 @@ class Service:
         return self._with_reasons(found)
 
     def run_goes_on(self, run_id: str) -> bool:
-        """Whether an execution of a run is open, or another attempt or the run itself is still to be decided. What
-        waits for a machine that is down does not count: the run is over on all others."""
+        """Whether a run has an open execution, or an attempt that is still to be decided.
+
+        An attempt that waits for a machine that is down does not count: the run is over on all other machines.
+        """
         if self._catalog.run_open.get(run_id):
             return True
         return any(owed.run_id == run_id and owed.kind != "away" for owed in self._owed())
 
     def runs(self, name: str) -> dict[str, list[str]]:
-        """The runs of a job that go on, and the public ids of what is open of each: oldest first, those that only wait
-        at the end. Raises UnknownJob."""
+        """The unfinished runs of a job, each with the public ids of its open executions.
+
+        The oldest run comes first. Runs that only wait come last. Raises UnknownJob.
+        """
         uid, found = self.job(name).uid, dict[str, list[str]]()
         for execution in sorted(self._catalog.open.values(), key=lambda each: each.index):
             if execution.uid == uid:
@@ -321,11 +326,11 @@ class Service:
         return (owed for owed in self._catalog.owed.values() if owed.kind not in START_NOTHING)
 
     def index(self) -> int:
-        """The index of the last log entry that jobs, tokens and `run_goes_on` are told from."""
+        """The index of the last entry applied in memory. Jobs, tokens and `run_goes_on` reflect this index."""
         return self._catalog.applied[0]
 
     def index_on_disk(self) -> int:
-        """The index of the last entry that executions are told from: a write behind, at most."""
+        """The index of the last entry applied on disk, where executions are read. It lags by at most one write."""
         return self._tables.applied_index()
 
     def audit(self, before_index: int, limit: int) -> list[Record]:
@@ -343,20 +348,20 @@ class Service:
     def ended_amiss(
         self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
     ) -> list[tuple[int, int]]:
-        """A page of what was due in that time and ended in this way, which is not success: uid of the job, and when."""
+        """A page of (job uid, time) for the executions due in that period that ended with `status` (not success)."""
         return self._tables.ended_amiss(status, since_wall_us, until_wall_us, offset, limit)
 
     def open_executions(self) -> Collection[Execution]:
-        """What runs or is about to, as the catalog in memory has it."""
+        """The running and armed executions, from the catalog in memory."""
         return self._catalog.open.values()
 
     def open_ticks(self) -> list[int]:
-        """When each execution was due that runs, is about to, or waits for its machine."""
+        """The due times of the executions that run, are armed, or wait for their machine."""
         waiting = [owed.scheduled_wall_us for owed in self._catalog.owed.values() if owed.kind == "away"]
         return [one.scheduled_wall_us for one in self._catalog.open.values()] + waiting
 
     def _with_reasons(self, executions: list[Execution]) -> list[Execution]:
-        """An armed execution whose time has come and that cannot start yet has the reason: it waits."""
+        """Add the reason for waiting to each armed execution that is due but cannot start yet."""
         return [
             replace(each, reason=why)
             if each.status is Status.ARMED and (why := self._cluster.why_waiting(each))
@@ -365,7 +370,7 @@ class Service:
         ]
 
     def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
-        """A piece of an execution's output from the agent that holds it; the recorded tail where that is gone."""
+        """Read a chunk of an execution's output on this agent. If the output is gone, return the recorded tail."""
         chunk = self._read_output(execution.id, offset, most)
         if chunk.ended and not chunk.data and offset == 0 and execution.status.final:
             return OutputChunk(execution.output_tail.encode(), len(execution.output_tail.encode()), True)

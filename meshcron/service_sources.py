@@ -1,4 +1,4 @@
-"""What the service reads of the rest of the agent, named as Protocols. `main` passes the real ones in."""
+"""The Protocols through which the service reads the rest of the agent. `main` passes in the implementations."""
 
 from __future__ import annotations
 
@@ -46,11 +46,11 @@ class Owed(Protocol):
 
 
 START_NOTHING = frozenset({"late", "join"})
-"""Kinds of Owed that are no run: a lost execution whose result may still come, a child that waits for more parents."""
+"""Kinds of Owed that are not runs: a lost execution that may still report, a child that waits for more parents."""
 
 
 class JobFacts(Protocol):
-    """What lists of jobs are filtered and sorted by: a part of a JobView that costs nothing to make."""
+    """The values by which job lists are filtered and sorted: the part of a JobView that needs no computing."""
 
     @property
     def job(self) -> Job: ...
@@ -98,7 +98,7 @@ class CatalogSource(Protocol):
     def paused(self) -> bool: ...
     @property
     def paused_parts(self) -> Mapping[str, Paused]:
-        """What is known of the pause of the whole cluster, under "", and the pauses of machines by their tag."""
+        """The pauses by tag. The key "" holds the details of the pause of the whole cluster."""
 
     @property
     def owed(self) -> Mapping[str, Owed]: ...
@@ -132,7 +132,7 @@ class TableSource(Protocol):
 
 
 class ClusterSource(Protocol):
-    """What the agent says of itself and its peers."""
+    """The agent's view of itself and its peers."""
 
     def agent_view(self) -> AgentView: ...
     def member_views(self) -> Sequence[MemberView]: ...

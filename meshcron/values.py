@@ -1,8 +1,8 @@
-"""How a person writes a value: a duration, a size, an address, a name. The config reads its keys with these.
+"""Parsers ("readers") for configuration values such as durations, sizes, addresses and names.
 
-Each reader takes the place a value stands at (for the error) and the value as a flag, a variable or a TOML file may
-hold it; it returns the typed value or raises InvalidRequest with the place and the remedy. Nothing here reads a file,
-a clock or the network.
+A reader takes the value's place (for error messages) and the raw value from a flag, a variable or a TOML file. It
+returns the typed value, or raises InvalidRequest with the place and the remedy. No reader uses a file, a clock or the
+network.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from meshcron import durations
 from meshcron.errors import InvalidRequest
 
 NAME_BYTES_MAX = 128
-"""The names of agents obey the rule of the names of jobs (API.md, Fields)."""
+"""Agent names have the same limit as job names (API.md, Fields)."""
 
 TAG_BYTES_MAX = 255
-"""`K=V` in all. Tags travel in every heartbeat and name topics; what is longer is a slip."""
+"""The limit for a whole `K=V`. Tags travel in every heartbeat and name topics, so a longer tag is a mistake."""
 
 TAGS_BYTES_MAX = 64 * 1024
-"""All tags of an agent: each of its heartbeats, four a second, carries them in one message."""
+"""The limit for all tags of an agent. Each heartbeat, four a second, carries them in one message."""
 
 PORT_MAX = 65535
 """Ports have 16 bits."""
@@ -87,7 +87,7 @@ def path(place: str, value: object) -> Path | None:
     given = text(place, os.fspath(value) if isinstance(value, Path) else value)
     try:
         return Path(given).expanduser().absolute() if given else None
-    except RuntimeError as error:  # pathlib's word for a home it cannot find
+    except RuntimeError as error:  # pathlib cannot find the home folder
         raise InvalidRequest(place, f"{given!r}: there is no such home", "write the whole path") from error
 
 
@@ -165,7 +165,7 @@ def agent_name(place: str, value: object) -> str:
 
 
 def user_name(place: str, value: object) -> str:
-    """A name as in /etc/passwd; whether there is such a user shows when a job needs it."""
+    """A name as in /etc/passwd. Whether the user exists is checked only when a job needs it."""
     name = text(place, value)
     if not re.fullmatch(r"[^\s:/]+", name):
         raise InvalidRequest(place, f"{name!r} is not a user name", "a name as in /etc/passwd")
@@ -208,7 +208,7 @@ def host(place: str, value: object) -> str:
         raise InvalidRequest(place, f"nobody can dial {given}", "the address under which other machines reach this one")
     labels = given.removesuffix(".").split(".")
     well_formed = all(re.fullmatch(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)", label) for label in labels)
-    if not is_ip(given) and (not well_formed or labels[-1].isdigit()):  # 192.168.1.300 is a slip, not a name
+    if not is_ip(given) and (not well_formed or labels[-1].isdigit()):  # 192.168.1.300 is a typo, not a name
         raise InvalidRequest(place, f"{given!r} is neither an address nor a host name", "192.168.1.5 or host.example")
     return given
 
@@ -286,7 +286,7 @@ def mapped(item: Reader) -> Reader:
 
 
 def tags(place: str, value: object) -> dict[str, str]:
-    """`K=V` texts or a TOML table. `meshcron.*` is what a machine says of itself and cannot be set (API.md, Jobs)."""
+    """`K=V` texts or a TOML table. `meshcron.*` is reserved for the facts of a machine (API.md, Jobs)."""
     found: dict[str, str] = {}
     for name, content in _tag_pairs(place, value):
         if not name or len(f"{name}={content}".encode()) > TAG_BYTES_MAX:

@@ -19,10 +19,10 @@ if TYPE_CHECKING:
     from nacl.secret import Aead
 
 LABEL = "secrets"
-"""What the key of a vault is derived from the cluster key for."""
+"""The label with which the vault's key is derived from the cluster key."""
 
 DATA_KEY = ".key-"
-"""How the names of data keys begin. They are stored beside the secrets, and no secret has such a name."""
+"""The prefix of the names of data keys. They are stored beside the secrets, and no secret has such a name."""
 
 
 class Locked(Conflict):
@@ -33,13 +33,13 @@ class Locked(Conflict):
 
 
 class DataKey(Struct, frozen=True):
-    """What is stored of a data key: itself, sealed with each cluster key that may open it, by the name of that key."""
+    """A stored data key: one sealed copy for each cluster key that may open it, by the name of that cluster key."""
 
     sealed: dict[str, str]
 
 
 class Vault:
-    """Opens what the holders of one cluster key may read."""
+    """Seals and opens secrets for the holders of one cluster key."""
 
     def __init__(self, key: bytes) -> None:
         """`key`: 32 bytes, derived from the cluster key for LABEL."""
@@ -48,7 +48,7 @@ class Vault:
         """The name of the key. It says nothing about the key."""
 
     def new_data_key(self) -> tuple[str, str]:
-        """A fresh data key: its name and what is stored of it."""
+        """Create a data key. Returns its name and its stored form."""
         from nacl.utils import random  # noqa: PLC0415 - the library takes 20 ms to load, and few clusters have secrets
 
         name = DATA_KEY + random(8).hex()
@@ -59,8 +59,7 @@ class Vault:
         return self.name in _sealed(data_key)
 
     def protected_for(self, name: str, data_key: str, other: Vault) -> str:
-        """A data key as it is stored when the holders of this and of another cluster key may open it, and nobody else.
-        Raises Locked."""
+        """Seal a data key again, for this vault and `other` only. Returns its stored form; raises Locked."""
         plain = self._data_key(name, data_key)
         return _stored({vault.name: vault.wrapped(name, plain) for vault in (self, other)})
 

@@ -12,12 +12,12 @@ RELEASE = "0.1.0"
 
 ROOT = Path(__file__).parent.parent
 GIT_SECONDS_MAX = 5
-"""For one question to git; a checkout on a dead network mount must not hold up an agent."""
+"""The timeout of one git command. A checkout on a dead network mount must not block an agent."""
 
 
 @functools.cache
 def version() -> str:
-    """The version of this build: asked of git in a checkout, else what was installed."""
+    """The version of this build: from git in a checkout, otherwise from the installed package."""
     if (ROOT / ".git").exists():
         return _of_checkout()
     from importlib import metadata  # noqa: PLC0415 - takes 0.1 s, which short commands need not pay
@@ -39,7 +39,7 @@ def _of_checkout() -> str:
 
 
 def _git(*words: str) -> str:
-    """What git prints. It may read a checkout of another user: `sudo pip install .` is one."""
+    """Run git and return its output. The checkout may belong to another user, as with `sudo pip install .`."""
     command = ["git", "-c", "safe.directory=*", "-C", str(ROOT), *words]
     done = subprocess.run(command, capture_output=True, text=True, check=True, timeout=GIT_SECONDS_MAX)
     return done.stdout.strip()

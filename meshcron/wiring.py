@@ -1,4 +1,4 @@
-"""What each room is told of the configuration, in that room's own terms."""
+"""Builds the settings of each package from the agent's configuration."""
 
 from __future__ import annotations
 
@@ -34,7 +34,7 @@ def core_settings(
     endpoint: Endpoint,
     made_key: bool,
 ) -> Settings:
-    """For the core.
+    """The settings of the core.
 
     `boot_start` is the number of the first start since the machine booted. `cluster` and `tokens` are those of the
     cluster that this agent forms, if it forms one. `generation` is the one that this start opens, 0 = none. With
@@ -68,7 +68,7 @@ def core_settings(
 
 
 def mesh_settings(config: Config) -> MeshSettings:
-    """For the mesh: where this agent listens and looks."""
+    """The settings of the mesh: where this agent listens, and where it looks for peers."""
     return MeshSettings(
         bind=config.bind,
         advertise=config.advertise,
@@ -83,7 +83,7 @@ def mesh_settings(config: Config) -> MeshSettings:
 
 
 def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) -> Facts:
-    """What this agent says of itself. `fingerprint`: the cluster key's."""
+    """The facts that this agent shows in its status. `fingerprint` identifies the cluster key."""
     return Facts(
         node_id=node_id,
         name=config.name,
@@ -97,7 +97,7 @@ def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) 
 
 
 def sender(config: Config, page: Callable[[], str], wall_clock_us: Callable[[], int], tasks: Tasks) -> Sender:
-    """What sends notifications. `page`: the address of this agent's web page, where nobody has configured one."""
+    """Build the sender of notifications. `page` gives the URL of this agent's web page if `public_url` is unset."""
     return Sender(
         agent=config.name,
         page=lambda: config.public_url or page(),
@@ -121,8 +121,11 @@ def machine_names(name: str) -> set[str]:
 def api_settings(
     config: Config, node_id: str, passing_secret: str, session_key: bytes = b"", secrets_key: bytes = b""
 ) -> ApiSettings:
-    """For the API. `passing_secret`: what tells it that a request was passed on. `session_key`: signs the cookies of
-    the web page. `secrets_key`: seals secrets."""
+    """The settings of the API.
+
+    `passing_secret` marks forwarded requests. `session_key` signs the cookies of the web page. `secrets_key` seals
+    secrets.
+    """
     names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, *config.api_names}
     names |= machine_names(config.name) | machine_names(this_machine().host_name)
     return ApiSettings(

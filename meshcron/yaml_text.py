@@ -1,7 +1,7 @@
-"""YAML as people write it for jobs: read by the rules of YAML 1.2, with the line of each key.
+"""Reads and writes YAML for jobs. Reading follows YAML 1.2 and records the line of each key.
 
-PyYAML follows YAML 1.1, where `yes` is a boolean and `07:00` is a number. So it only splits the text here, and what a
-plain word means is decided below.
+PyYAML follows YAML 1.1, where `yes` is a boolean and `07:00` is a number. So PyYAML only parses the structure, and this
+module decides what an unquoted value means.
 """
 
 from __future__ import annotations
@@ -12,10 +12,10 @@ from typing import Any
 import yaml
 
 VALUES_MAX = 2_000_000
-"""Values in one file. A few aliases can name billions."""
+"""The most values in one file. A few aliases can expand to billions."""
 
 VALUES_PER_CHAR = 50
-"""Jobs that share their keys stay far below this. So a small file is refused quickly."""
+"""Stops a small file with too many aliases quickly. Jobs that share their keys stay far below this limit."""
 
 DEPTH_MAX = 32
 
@@ -36,7 +36,7 @@ _HINTS = (
     (r"did not find expected", "Indent all keys of a job alike"),
     (r"expected <block end>", "Indent all keys of a job alike"),
 )
-"""What PyYAML says of the usual slips, and the remedy."""
+"""PyYAML's messages for common mistakes, each with its remedy."""
 
 _NULL = re.compile(r"~|null|Null|NULL|")
 _BOOL = {"true": True, "True": True, "TRUE": True, "false": False, "False": False, "FALSE": False}
@@ -107,7 +107,7 @@ def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
 
 
 def json_lines(text: str) -> Lines:
-    """The line of each key of a text that is JSON, which is YAML but for its tabs."""
+    """The line of each key in a JSON text. JSON is valid YAML once its tabs are replaced."""
     try:
         return read(text.replace("\t", " "))[0][1]
     except (YamlError, IndexError):
@@ -181,7 +181,7 @@ def _scalar(node: Any, *, as_text: bool) -> Any:
 
 
 def _text(dumper: Any, text: str) -> yaml.ScalarNode:
-    """Several lines stand as they are, below a `|`. Empty lines at the end need quotes: they would end the document."""
+    """Write a multi-line string as a `|` block. Empty lines at the end need quotes: they would end the document."""
     style = '"' if re.search(r"(^|\n)\n\Z|[\x85\u2028\u2029]", text) else "|" if "\n" in text else None
     node: yaml.ScalarNode = dumper.represent_scalar(_STRING, text, style=style)
     return node
