@@ -1,4 +1,4 @@
-"""Hosts and ports, as sockets take them."""
+"""Checks, formats and resolves hosts and ports."""
 
 from __future__ import annotations
 
@@ -12,17 +12,17 @@ NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 
 
 def is_address(host: str) -> bool:
-    """An IP address, of either version, and no name: nothing has to be looked up to reach it."""
+    """Whether `host` is an IPv4 or IPv6 address, which needs no lookup."""
     return any(_parses(host, family) for family in (socket.AF_INET, socket.AF_INET6))
 
 
 def is_name(host: str) -> bool:
-    """A name that a machine may have, to be looked up."""
+    """Whether `host` is a valid host name, which needs a lookup."""
     return NAME.fullmatch(host) is not None and not host.rstrip(".").rpartition(".")[2].isdecimal()
 
 
 def are_ports(*ports: int) -> bool:
-    """Real port numbers: 0 stands for an unknown one."""
+    """Whether all are real port numbers. 0 means an unknown port and does not count."""
     return all(0 < port <= PORT_MAX for port in ports)
 
 

@@ -1,11 +1,11 @@
-"""Messages as frames and back: JSON in the first frame, the bytes of `payload` in frames behind it.
+"""Encodes and decodes messages: JSON in the first frame, and the bytes of `payload` in the following frames.
 
-The first frame is one flat object: `v`, `cluster` and `generation` are the header, `type` is the message's tag, the
-rest its fields. A message that has a field `cluster` or `generation` of its own says it once, so it must be the
-header's. Unknown fields are ignored, so that a later protocol may add some.
+The first frame is one flat object. `v`, `cluster` and `generation` are the header, `type` is the message's tag, and the
+other keys are its fields. A message's own field `cluster` or `generation` shares the header's key, so the values must
+be equal. Unknown fields are ignored, so that a later protocol may add some.
 
-Of duplicate keys the last counts, and no other parser reads the message. What would hurt further in is refused here,
-also in fields that are not known: integers beyond 63 bits (SQLite has no more) and lone surrogates (not UTF-8).
+If a key appears twice, the last value counts; no other parser reads the message. Two kinds of values would break other
+code and are refused, even in unknown fields: integers beyond 63 bits (SQLite's limit) and lone surrogates (not UTF-8).
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ VERSION = 1
 """The version of the framing itself; what a message means is negotiated by `protocol` in the profile."""
 
 MESSAGE_BYTES_MAX = 512 * 1024
-"""All frames of a message together. Half of what a socket takes, so ours is never what closes it."""
+"""The limit for all frames of a message. It is half the socket's limit, so our messages never close a socket."""
 
 FRAMES_MAX = 4096
 """More entries than this in one Append save nothing, and each frame costs a microsecond or two."""
@@ -32,10 +32,10 @@ INTEGER_MAX = 2**63 - 1
 """The largest integer of either sign: what SQLite stores."""
 
 CLUSTER_LETTERS_MAX = 64
-"""A cluster id has 32; it is compared, so it needs no more than a bound."""
+"""A cluster id has 32 characters. It is only compared, so a length limit is the only check."""
 
 ERROR_CHARS_MAX = 200
-"""Letters of an error text: it may quote what was sent."""
+"""The longest error text. It needs a limit because it may quote the received message."""
 
 PAYLOAD = "payload"
 
@@ -45,11 +45,11 @@ _DIGITS = bytes(ord("0") if byte in b"0123456789" else ord(" ") for byte in rang
 
 
 class Malformed(Exception):
-    """These frames are no message; or this message has no frames that a peer would take. The text says why."""
+    """Received frames are not a valid message, or a peer would refuse a message to send. The text says why."""
 
 
 class Header(NamedTuple):
-    """Which cluster a message is about, and which generation of it its sender lives in. "" = none yet."""
+    """The cluster of a message ("" = none yet), and the sender's generation."""
 
     cluster: str
     generation: int
@@ -67,7 +67,7 @@ class Envelope(Struct):
 
 
 class Kind(NamedTuple):
-    """What one tag stands for."""
+    """The message type and the decoder for one tag."""
 
     message: type[Message]
     has_payload: bool
@@ -75,7 +75,7 @@ class Kind(NamedTuple):
 
 
 def kinds(*messages: type[Message]) -> dict[str, Kind]:
-    """The table of tags that a socket reads; what is not in it is malformed there."""
+    """Build the table of the tags that a socket accepts. Any other tag is malformed on that socket."""
     return {
         str(message.__struct_config__.tag): Kind(
             message, PAYLOAD in message.__struct_fields__, msgspec.json.Decoder(message)
@@ -89,7 +89,7 @@ _envelopes = msgspec.json.Decoder(Envelope)
 
 MESH = kinds(*get_args(MeshMessage))
 PUBLISHED = kinds(Heartbeat, Run)
-"""What is read from a PUB: all else has one addressee and comes to the ROUTER."""
+"""The kinds accepted from a PUB socket. All other messages have one receiver and arrive at its ROUTER."""
 
 KNOCKS = kinds(Hello)
 GATE_ANSWERS = kinds(Welcome, Wait, Refused)
@@ -97,7 +97,7 @@ ALL = MESH | KNOCKS | GATE_ANSWERS
 
 
 def encode(header: Header, message: Message) -> list[bytes]:
-    """The frames of a message. Raises Malformed where they would be more or larger than a peer takes."""
+    """Encode a message as frames. Raises Malformed if they are too many or too large for a peer."""
     fields: dict[str, Any] = msgspec.to_builtins(message, builtin_types=(bytes,))
     payload: tuple[bytes, ...] = fields.pop(PAYLOAD, ())
     if fields.setdefault("cluster", header.cluster) != header.cluster:
@@ -115,7 +115,7 @@ def encode(header: Header, message: Message) -> list[bytes]:
 
 
 def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[Header, Message]:
-    """The message that frames hold, one of the `known` kinds. Raises Malformed, and nothing else, on whatever bytes."""
+    """Decode a message of one of the `known` kinds. Invalid input of any form raises only Malformed."""
     if not frames:
         raise Malformed("no frames")
     _refuse_size(frames)
@@ -143,7 +143,7 @@ def _refuse_size(frames: Sequence[bytes]) -> None:
 
 
 def _refuse_unsafe(raw: bytes, text: str) -> None:
-    """Refuse what must not get further in, wherever it stands."""
+    """Refuse oversized integers and lone surrogates anywhere in the message."""
     # Both searches run at memory speed; a walk through every message would cost more than all the rest.
     if _LONG_INTEGER in raw.translate(_DIGITS) or any(escape in text for escape in _ESCAPED_SURROGATES):
         _walk(msgspec.json.decode(text))

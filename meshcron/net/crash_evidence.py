@@ -1,6 +1,7 @@
-"""Evidence that a process is gone: its host itself closed our connection and refuses new ones.
+"""Detects that a peer's process has died: its host closed our connection and refuses new ones.
 
-A cut or an overloaded machine looks different: there nobody refuses. So a voter with this evidence need not wait.
+A network partition or an overloaded machine does not refuse connections. So a voter with this evidence need not wait
+for a timeout.
 """
 
 from __future__ import annotations
@@ -11,23 +12,26 @@ import socket
 from collections.abc import Callable
 
 SETTLE_SECONDS = 0.005
-"""Before the first look. The kernel closes a dead process's connections a moment before its port, and its last words
-are still on their way; a look too early costs BETWEEN_SECONDS."""
+"""The delay before the first probe.
+
+The kernel closes a dead process's connections just before its port, and the last messages are still in transit. A probe
+that comes too early costs BETWEEN_SECONDS.
+"""
 
 BETWEEN_SECONDS = 0.02
-"""Between two refusals: a port that is only bound anew is back by then."""
+"""The delay between two probes. A port that is only being rebound is open again by then."""
 
 REFUSALS = 2
-"""In a row, with nothing heard from the peer in between."""
+"""This many refusals in a row are evidence, if nothing is heard from the peer between them."""
 
 PROBES = 5
-"""In one try: some for the moment of dying, two for the evidence."""
+"""Probes in one try: some may come while the process is still dying, and two are the evidence."""
 
 TRY_SECONDS = 0.25
-"""A try begins at most so often."""
+"""The shortest time between the starts of two tries."""
 
 TRIES = 4
-"""1 s long: whoever is not refused by then was not killed, and whatever is refused later needs no haste."""
+"""The tries take 1 s. A peer that has not refused by then was not killed, and a later refusal is not urgent."""
 
 CONNECT_SECONDS = 0.2
 """A host on the same network answers or refuses within milliseconds; a silent one is no evidence."""
@@ -78,12 +82,15 @@ class Probe:
 
 
 class Evidence:
-    """Watches the place where a peer was connected. `gone` is called once for each connection lost, when its process is
-    gone. No other address of the peer proves that: one may belong to another machine."""
+    """Probes the address at which a peer was connected.
+
+    `gone` is called once per lost connection if the peer's process has died. The peer's other addresses prove nothing:
+    they may belong to another machine.
+    """
 
     def __init__(self, address: str, port: int, gone: Callable[[], None]) -> None:
         self.silent = True
-        """Set to False with everything heard from the peer."""
+        """Set to False whenever a message from the peer arrives."""
         self.place = address, port
         """Where the last connection led."""
         self._gone = gone
@@ -95,7 +102,7 @@ class Evidence:
         self._began = 0.0
 
     def connection(self, up: bool) -> None:
-        """Our connection to the peer is there, or was there and is lost."""
+        """Report that our connection to the peer is up or lost. A loss starts the probes."""
         busy = self._probe is not None or self._timer is not None
         if up:
             self.close()
@@ -104,7 +111,7 @@ class Evidence:
             self._book()
 
     def close(self) -> None:
-        """Stop looking."""
+        """Stop probing."""
         if self._probe is not None:
             self._probe.close()
         if self._timer is not None:
@@ -115,7 +122,7 @@ class Evidence:
         self._timer = asyncio.get_running_loop().call_later(max(0.0, seconds), what)
 
     def _book(self) -> None:
-        """The next try, at its time."""
+        """Schedule the next try."""
         self._tries -= 1
         self._after(max(SETTLE_SECONDS, self._began + TRY_SECONDS - asyncio.get_running_loop().time()), self._try)
 

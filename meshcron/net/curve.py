@@ -1,4 +1,4 @@
-"""What every socket of ours on the network has in common: CURVE, a ZAP domain, and limits."""
+"""The options that all our network sockets share: CURVE, a ZAP domain, timeouts and limits."""
 
 from __future__ import annotations
 
@@ -8,36 +8,41 @@ from msgspec import Struct
 from meshcron.net.keys import CurvePair
 
 DOMAIN = b"meshcron"
-"""The ZAP domain. It must not be empty, or libzmq asks nobody."""
+"""The ZAP domain. If it is empty, libzmq does not ask the ZAP handler."""
 
 MESSAGE_PART_BYTES_MAX = 1024 * 1024
 """libzmq closes a connection that brings a larger frame; twice what a message may have in all."""
 
 
 class SocketTimeouts(Struct, frozen=True):
-    """How long the other end of a connection is waited for."""
+    """The timeouts of a connection."""
 
     connect_ms: int = 500
-    """An attempt is given up before the kernel repeats its SYN (1 s, then doubling), so a healed cut is found
-    quickly."""
+    """A connection attempt ends before the kernel repeats its SYN (1 s, then doubling).
+
+    So an agent notices quickly that a network partition has ended.
+    """
     handshake_ms: int = 2000
-    """A connection on which nobody says anything is cut off after this. A knock is given up, too: on a LAN a gate
-    answers within milliseconds."""
+    """The timeout of a handshake, and of a knock. On a LAN a gate answers within milliseconds."""
     ping_ms: int = 1500
-    """How often the end that dialled asks whether the other end is there. This is most of the traffic of a large
-    cluster, so only one end asks, and tells the other end when to give up."""
+    """The interval between the client's pings.
+
+    Pings are most of the traffic of a large cluster. So only the client pings, and it tells the server when to give up.
+    """
     silence_ms: int = 2500
-    """A connection on which such a question has no answer for so long is closed, and what waits in it dropped: after a
-    cut, old messages would otherwise arrive up to 13 s late."""
+    """If a ping has no answer for this long, the connection is closed and its queue is dropped.
+
+    Otherwise old messages would arrive up to 13 s late after a network partition.
+    """
 
 
 LAN = SocketTimeouts()
 SLOW = SocketTimeouts(connect_ms=2000, handshake_ms=8000, ping_ms=6000, silence_ms=10_000)
-"""Four times as long, as all of `timing = slow` (core/timing.py): a handshake crosses the link six times."""
+"""Four times the LAN values, like all of `timing = slow` (core/timing.py). A handshake crosses the link six times."""
 
 RECONNECT_MS = 50
 RECONNECT_MAX_MS = 1000
-"""Doubling from the first to the second: a restarted agent is back at once, a dead one costs a SYN a second."""
+"""The reconnect delay doubles up to this limit. A restarted agent is back at once; a dead one costs a SYN a second."""
 
 BACKLOG = 512
 """Connections the kernel holds until they are accepted: a whole cluster may come back in one instant."""

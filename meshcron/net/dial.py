@@ -1,4 +1,4 @@
-"""A client socket that is connected to one of several places, and is connected again whatever ended it."""
+"""Keeps a client socket connected to one of several addresses, and reconnects after any failure."""
 
 from __future__ import annotations
 
@@ -17,21 +17,27 @@ TCP_RTO_MIN_US = 45
 """Linux 6.16, tcp(7); Python does not know it yet."""
 
 RTO_MIN_US = 50_000
-"""How soon TCP repeats what was lost; the kernel waits 200 ms. The wait doubles each time, so two losses in a row make
-150 ms of silence and not 600, which is a leader's whole lease. At a fifth of all packets lost: 9 changes of leader in
-100 s before, 1 or 2 now."""
+"""The shortest TCP retransmission timeout; the kernel's default is 200 ms.
+
+The timeout doubles each time. So two losses in a row cause 150 ms of silence instead of 600 ms, a leader's whole lease.
+With 20% packet loss the leader changes once or twice in 100 s, and 9 times with the default.
+"""
 
 REDIAL_SECONDS = 0.1
 REDIAL_SECONDS_MAX = 1.0
-"""After a refused handshake, doubling from the first to the second: the other side may learn our key any moment."""
+"""The delay after a refused handshake doubles up to this limit. The peer may learn our key at any moment."""
 
 ELSEWHERE_SECONDS_MAX = 5.0
-"""The pause where somebody with another key answers, and there are other places to try: most likely another machine has
-that address, and each attempt costs it a handshake."""
+"""The longest delay if a server with another key answers and there are other places to try.
+
+The address probably belongs to another machine, and each attempt costs that machine a handshake.
+"""
 
 NEXT_SECONDS = 0.25
-"""The next place is tried so long after the one before it: one that works answers within milliseconds on a LAN, and is
-then the only one that is troubled."""
+"""The delay before the next place is tried.
+
+On a LAN a working place answers within milliseconds, so the places after it are never contacted.
+"""
 
 WATCHED = zmq.EVENT_CONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | HANDSHAKE_FAILED
 
@@ -40,14 +46,13 @@ Place = tuple[str, int]
 
 
 class Dial:
-    """Keeps `socket` connected to one place. `changed(place)` tells of each connection that is made, `changed(None)` of
-    each that is lost.
+    """Keeps `socket` connected to one place. Calls `changed(place)` on connecting and `changed(None)` on a loss.
 
-    A place works if the holder of the socket's server key answers there. All places are tried until one works, and the
-    others are left alone for as long as it does.
+    A place works if the holder of the socket's server key answers there. All places are tried until one works. The
+    others are not contacted while it works.
 
-    libzmq repeats lost connections by itself. It never repeats a refused handshake, and an unfinished one as fast as it
-    can; both are disconnected and connected again here.
+    libzmq restores lost connections by itself. But it never retries a refused handshake, and it retries an unfinished
+    one without a pause. In both cases this class disconnects and connects again.
     """
 
     def __init__(
@@ -70,7 +75,7 @@ class Dial:
         self._next: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Begin; there is nothing to connect to before `dial`."""
+        """Start monitoring the socket. Connecting begins with `dial`."""
         self._monitor.start()
 
     def dial(self, places: Sequence[Place]) -> None:
@@ -83,7 +88,7 @@ class Dial:
             self._try_next()
 
     def close(self) -> None:
-        """Give up; the socket is its owner's to close."""
+        """Stop connecting. The owner of the socket closes it."""
         self.connected = None
         self._monitor.close()
         self._cancel()
@@ -125,7 +130,7 @@ class Dial:
             resend_soon(value)
         place = self._tried.get(where)
         if place is None:
-            return  # it was left meanwhile
+            return  # we have disconnected from it since
         if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
             self._works(place)
         elif event == zmq.EVENT_DISCONNECTED:
@@ -144,7 +149,7 @@ class Dial:
             self._changed(place)
 
     def _lost(self, place: Place) -> None:
-        """libzmq connects there again; the other places get their turn if that takes long."""
+        """Handle a lost connection. libzmq reconnects to `place`; the other places are tried if that takes long."""
         self.connected = None
         if place in self._places:
             self._next = asyncio.get_running_loop().call_later(NEXT_SECONDS, self._try_next)
@@ -166,15 +171,17 @@ class Dial:
 
 
 def resend_soon(descriptor: int) -> None:
-    """For a TCP connection; for a listening socket: for all that it will accept. Where the kernel is older than that,
-    or the connection gone already, nothing happens."""
+    """Lower the retransmission timeout of a TCP connection, or of all that a listening socket will accept.
+
+    Does nothing if the kernel lacks the option or the connection is already closed.
+    """
     try:
         ours = os.dup(descriptor)
     except OSError:
         return
     try:
         connection = socket.socket(fileno=ours)
-    except OSError:  # somebody else's by now: a file's, a pipe's
+    except OSError:  # the descriptor was reused for a file or a pipe
         os.close(ours)
         return
     with connection, suppress(OSError):

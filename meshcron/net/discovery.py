@@ -1,7 +1,7 @@
-"""mDNS: announce this agent's gate and hear of others. Trusted for nothing but an address to knock at.
+"""Announces this agent's gate by mDNS and discovers the gates of other agents.
 
-Anybody on the network may announce anything, and a killed agent stays announced for over an hour: mDNS neither says who
-is a member nor who lives.
+An announcement is only an address to try. Anybody on the network can announce anything, and a killed agent stays
+announced for over an hour. So mDNS does not tell who is a member or who is alive.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ log = structlog.get_logger("meshcron.net")
 
 
 class Discovery:
-    """Announces the gate at `addresses` and calls `found(node id, host, gate port)` for others' of our `fingerprint`.
+    """Announces our gate, and calls `found(node id, host, gate port)` for other agents with our `fingerprint`.
 
-    `addresses` are this machine's own, on the interfaces to use (`interface_addresses`). `incarnation` tells this start
-    from earlier ones: those may still be announced. `found` hears of an address once while it stays announced, and with
-    each `tell_again`.
+    `addresses` are this machine's addresses on the interfaces to use (`interface_addresses`). `incarnation` separates
+    this start from earlier ones, which may still be announced. `found` is called once for each announced address, and
+    again on each `tell_again`.
     """
 
     def __init__(
@@ -58,7 +58,7 @@ class Discovery:
         self._found = found
         self._heard: dict[str, frozenset[tuple[str, str, int]]] = {}
         self._strangers: dict[str, str] = {}
-        """Agents of other keys, by the name of their announcement: where each of them is."""
+        """The addresses of agents with other keys, by the name of their announcement."""
         self._zeroconf: AsyncZeroconf | None = None
         self._service: AsyncServiceInfo | None = None
         self._failed = False
@@ -72,7 +72,7 @@ class Discovery:
             return
         try:
             await self._start()
-        except (OSError, Error, RuntimeError) as error:  # the last: zeroconf's word for no such IPv6 address here
+        except (OSError, Error, RuntimeError) as error:  # RuntimeError: this machine lacks that IPv6 address
             if not self._failed:
                 log.warning("no mDNS: other agents are found by --join only", why=str(error), addresses=self._addresses)
             await self.close()
@@ -81,8 +81,10 @@ class Discovery:
             self._failed = False
 
     async def move(self, addresses: Sequence[str], *, anew: bool = False) -> None:
-        """Go on at these addresses of this machine. Where they are the same nothing happens, unless the last start
-        failed, as without a free descriptor, or `anew` asks for another start."""
+        """Restart mDNS on these addresses of this machine.
+
+        If they are unchanged, restart only if `anew` is set or the last start failed (e.g. without a free descriptor).
+        """
         if anew or self._failed or list(addresses) != self._addresses:
             await self.close()
             self._addresses = list(addresses)
@@ -94,13 +96,13 @@ class Discovery:
         return sorted(set(self._strangers.values()))
 
     def tell_again(self) -> None:
-        """Tell again of everything that is announced now."""
+        """Call `found` again for every address that is announced now."""
         for places in list(self._heard.values()):
             for place in sorted(places):
                 self._found(*place)
 
     async def close(self) -> None:
-        """Say goodbye; takes a quarter of a second."""
+        """Withdraw the announcement and stop. Takes a quarter of a second."""
         zeroconf, self._zeroconf = self._zeroconf, None
         service, self._service = self._service, None
         self._heard.clear()
@@ -156,8 +158,11 @@ class Discovery:
             self._found(*place)
 
     def _read(self, zeroconf: Zeroconf, service_type: str, name: str) -> frozenset[tuple[str, str, int]]:
-        """What an announcement says, as far as it has arrived (an agent's comes in one packet; what comes later is
-        reported as a change). Nothing where it is not ours to know or makes no sense."""
+        """The (node id, host, port) triples of an announcement.
+
+        Empty if it is incomplete, invalid, our own, or has another key. An agent's announcement comes in one packet;
+        later parts are reported as a change.
+        """
         try:
             service = AsyncServiceInfo(service_type, name)
             complete = service.load_from_cache(zeroconf)
@@ -188,7 +193,7 @@ class Discovery:
 
 
 def _reachable(host: str) -> bool:
-    """False for what is no machine's address. A link-local IPv6 address means nothing without its network card."""
+    """Whether `host` can be a peer's address. A link-local IPv6 address is useless without its interface."""
     address = ipaddress.ip_address(host)
     if address.version == 6 and address.is_link_local:
         return False

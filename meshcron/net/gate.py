@@ -1,7 +1,7 @@
-"""The gate: where newcomers knock, and how we knock at others' gates.
+"""The gate: the port where new agents ask to be admitted ("knock"). Also knocks at other agents' gates.
 
-It has a zmq context of its own: whatever floods it shares neither thread nor ZAP handler with the mesh. Who holds the
-cluster key derives both the gate's key pair and the one that clients show; members may show their own instead.
+The gate has its own zmq context, so a flood does not reach the thread or the ZAP handler of the mesh. The key pairs of
+the gate and of its clients are both derived from the cluster key. Members may use their own pair instead.
 """
 
 from __future__ import annotations
@@ -26,16 +26,18 @@ from meshcron.net.throttled_log import ThrottledLog
 from meshcron.net.zap import Zap
 
 UNREAD_KNOCKS_MAX = 16
-"""From one client, which needs one."""
+"""The most unread knocks from one client. A client needs only one."""
 
 CONNECTIONS_MAX = 1000
-"""Open at once. Beyond it the gate drops them all and shuts for a moment: better no newcomers than an agent that has
-no descriptors left to start a job."""
+"""The most open connections.
+
+Above this limit the gate drops them all and closes for a moment, so that the agent keeps descriptors to start jobs.
+"""
 
 SHUT_SECONDS = 1.0
 
 REFUSALS_SURE = 3
-"""After so many refusals in a row a gate has another key. A single one may come from an agent that is ending."""
+"""This many refusals in a row mean that a gate has another key. A single one may come from a stopping agent."""
 
 ANOTHER_KEY = "the gate at {}:{} does not accept this key: another cluster's?"
 
@@ -48,13 +50,13 @@ WATCHED = HANDSHAKE_FAILED | zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
 
 
 class GateCounters(Struct):
-    """What the gate met, since the start."""
+    """Counts of the problems at the gate since the start."""
 
     refused: int = 0
     """Handshakes that failed: another key, none at all, or broken off."""
     malformed: int = 0
     uninvited: int = 0
-    """Knocks with a member's key about another agent, or of one that is no member any more."""
+    """Knocks that use a member's key for another agent, or that come from a former member."""
     shut: int = 0
     """Times the gate shut because of too many connections."""
     another_key: int = 0
@@ -80,7 +82,7 @@ class Gate:
         patience: SocketTimeouts = LAN,
         seen: Callable[[Hello, str], Hello] = lambda hello, _address: hello,
     ) -> None:
-        """`seen(hello, address)`: a knock with a note of the address that it came from."""
+        """`seen(hello, address)` returns the Hello with its source address added."""
         self.counters = GateCounters()
         self._server = key.curve_pair(GATE) if key else None
         self._client = key.curve_pair(GATE_CLIENT) if key else pair
@@ -114,7 +116,7 @@ class Gate:
         self._zap.start()
         self._router = self._context.socket(zmq.ROUTER)
         harden(self._router, self._server, patience=self._patience)
-        # Who has hung up is told nothing: a send that fails instead of vanishing costs the same and shows mistakes.
+        # Make a send to a disconnected client fail instead of vanishing. It costs the same and reveals mistakes.
         self._router.setsockopt(zmq.ROUTER_MANDATORY, 1)
         self._router.setsockopt(zmq.RCVHWM, UNREAD_KNOCKS_MAX)
         self._monitor = Monitor(self._context, self._router, WATCHED, self._happened)
@@ -159,7 +161,7 @@ class Gate:
                 self._refusals.pop((host, port), None)
 
     async def close(self) -> None:
-        """Shut the gate, and end every knock of ours without an answer."""
+        """Close the gate. Our pending knocks end without an answer."""
         self._close()
 
     def _close(self) -> None:

@@ -1,4 +1,4 @@
-"""The addresses of this machine: where others may reach it, and on which network cards mDNS speaks."""
+"""Finds this machine's addresses, for other agents to connect to and for mDNS."""
 
 from __future__ import annotations
 
@@ -17,8 +17,7 @@ IPV6_FLAGS_FLEETING = 0x01 | 0x08 | 0x20 | 0x40
 """Linux, if_addr.h: temporary (privacy extensions), duplicate, deprecated, tentative."""
 
 VIRTUAL = re.compile(r"docker|podman|veth|virbr|lxcbr|lxdbr|vmnet|vboxnet|cni|flannel|cali|br-[0-9a-f]{12}$")
-"""How the names of cards begin that belong to containers and virtual machines. Many machines have the same addresses
-there."""
+"""Name prefixes of the interfaces of containers and virtual machines. Many machines have the same addresses there."""
 
 IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 IPV4_ROUTES = Path("/proc/net/route")
@@ -41,8 +40,10 @@ class OwnAddress(Struct, frozen=True):
 
 
 class AddressNotices:
-    """The kernel's notices about this machine's cards and addresses. To look for them costs a microsecond, to ask for
-    the addresses themselves a millisecond."""
+    """Receives the kernel's netlink notices about changed interfaces and addresses.
+
+    Checking for notices costs a microsecond; listing the addresses costs a millisecond.
+    """
 
     def __init__(self) -> None:
         self._socket: socket.socket | None = None
@@ -66,17 +67,17 @@ class AddressNotices:
         return came
 
     def close(self) -> None:
-        """Look for no more notices."""
+        """Close the netlink socket."""
         if self._socket is not None:
             self._socket.close()
             self._socket = None
 
 
 def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
-    """The addresses under which others may reach this machine, the likeliest first.
+    """The addresses at which others may reach this machine, the likeliest first.
 
-    Where names of cards or addresses are given, those alone, in that order; a given address that no card has yet is
-    kept. Raises OSError where the kernel cannot be asked, as without a free descriptor.
+    If interface names or addresses are given, only those count, in that order. A given address is kept even if no
+    interface has it yet. Raises OSError if the kernel cannot be asked, e.g. without a free descriptor.
     """
     cards = _addresses_by_card()
     if not names_or_addresses:
@@ -128,13 +129,13 @@ def _fleeting() -> frozenset[str]:
 
 
 def _cards_with_default_route() -> frozenset[str]:
-    """The names of the cards that lead to everywhere: most likely the network that people mean."""
+    """The names of the interfaces with a default route. They most likely lead to the intended network."""
     lines = [line.split() for line in _lines(IPV4_ROUTES)[1:]]
     return frozenset(name for name, destination, *_ in lines if int(destination, 16) == 0)
 
 
 def _lines(file: Path) -> list[str]:
-    """The lines of a file of the kernel's; none where this kernel does not have it."""
+    """The lines of a file in /proc. Empty if this kernel does not have the file."""
     try:
         return file.read_text(encoding="ascii").splitlines()
     except FileNotFoundError:

@@ -1,4 +1,4 @@
-"""The cluster key: its text form, what is refused, what derives from it, where a machine keeps it."""
+"""Finds, parses and checks the cluster key, and derives other keys from it."""
 
 from __future__ import annotations
 
@@ -20,16 +20,16 @@ SECRET_BYTES = 32
 """256 bits: as strong as the Curve25519 keys derived from it."""
 
 CHECKSUM_BYTES = 3
-"""A mistyped key is taken for a right one once in 2^24; and 35 bytes are exactly 56 base32 letters, no padding."""
+"""One mistyped key in 2^24 passes the check. The 35 bytes are exactly 56 base32 letters, without padding."""
 
 TEXT_LETTERS = (SECRET_BYTES + CHECKSUM_BYTES) * 8 // 5
 """Length of a key's text behind the prefix."""
 
 FINGERPRINT_BYTES = 8
-"""Public name of a key in mDNS: too short to be worth attacking, long enough never to meet by chance."""
+"""The length of a key's public name in mDNS: too short to be worth attacking, too long to collide by chance."""
 
 DISTINCT_BYTES_MIN = 12
-"""Fewer distinct bytes than this in 32 come from a pattern: by chance 21 of 32 would have to repeat (below 1e-14)."""
+"""A key with fewer distinct bytes follows a pattern. The chance that 21 of 32 random bytes repeat is below 1e-14."""
 
 SALT = b"meshcron cluster key 1"
 """HKDF salt: keeps what we derive apart from whatever else may be derived from the same 256 bits."""
@@ -44,7 +44,7 @@ FILE_NAME = "cluster.key"
 """In the data directory: the key made at a first start without one, or the one that MESHCRON_KEY gave."""
 
 FILE_BYTES_MAX = 4096
-"""Bytes of a key file: a key and some blank lines. A device or a disk image named by a slip is not read to its end."""
+"""How much of a key file is read: enough for a key and blank lines. The path may name a device or image by mistake."""
 
 REMEDY = 'copy it again from "meshcron key show --secret" on a machine that has it, or make one with "meshcron key new"'
 
@@ -57,7 +57,7 @@ class CurvePair(NamedTuple):
 
 
 class ClusterKey:
-    """The one secret a person carries. Its `repr` and `str` show the fingerprint only, so that no log can leak it."""
+    """The shared secret of a cluster. `repr` and `str` show only the fingerprint, so that no log can leak the key."""
 
     __slots__ = ("_secret",)
 
@@ -68,7 +68,7 @@ class ClusterKey:
 
     @property
     def text(self) -> str:
-        """The key as a person carries it: `mk1-` and 56 letters. A secret."""
+        """The text form of the key: `mk1-` and 56 letters. It is secret."""
         return PREFIX + base64.b32encode(self._secret + _checksum(self._secret)).decode().lower()
 
     @property
@@ -77,7 +77,7 @@ class ClusterKey:
         return self.derive(FINGERPRINT, FINGERPRINT_BYTES).hex()
 
     def derive(self, label: str, length: int = SECRET_BYTES) -> bytes:
-        """`length` bytes (at most 8160) for one purpose; those of one label say nothing about those of another."""
+        """Derive `length` bytes (at most 8160) for one purpose. Different labels give independent bytes."""
         return hkdf(self._secret, SALT, label.encode(), length)
 
     def curve_pair(self, label: str) -> CurvePair:
@@ -126,10 +126,10 @@ class FoundKey(NamedTuple):
 
 
 def find_key(key_file: Path | None, data_dir: Path, environment: Mapping[str, str]) -> FoundKey | None:
-    """The key this machine holds: MESHCRON_KEY, `key_file`, the system's file, or the one kept in the data directory.
+    """Find this machine's key in MESHCRON_KEY, `key_file`, the system's file or the data directory; else None.
 
-    None where there is none; the first of them that is there decides, so a wrong key is never passed over for
-    another. Raises StartRefused for a key that is refused and for a file that is named and missing, or unreadable.
+    The first source that exists decides, so a wrong key is never skipped. Raises StartRefused if the key is invalid, a
+    named file is missing, or a file is unreadable.
     """
     if text := environment.get(VARIABLE, "").strip():
         return FoundKey(_parsed(text, VARIABLE), VARIABLE)
@@ -142,7 +142,7 @@ def find_key(key_file: Path | None, data_dir: Path, environment: Mapping[str, st
 
 
 def read_key(file: Path) -> ClusterKey:
-    """The key in a file. Raises StartRefused for one that is refused, missing or unreadable."""
+    """Read the key in a file. Raises StartRefused if the key is invalid, or the file is missing or unreadable."""
     try:
         with file.open("rb") as stream:
             return _parsed(saved_text(stream.read(FILE_BYTES_MAX)), str(file))
@@ -160,7 +160,7 @@ def _parsed(text: str, source: str) -> ClusterKey:
 
 
 def new_curve_pair() -> CurvePair:
-    """A fresh CURVE pair: an agent's own, drawn once for life."""
+    """Generate a CURVE pair. An agent does this once and keeps the pair."""
     import zmq  # noqa: PLC0415 - as in `curve_pair`
 
     public, secret = zmq.curve_keypair()

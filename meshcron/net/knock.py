@@ -1,4 +1,4 @@
-"""One knock at another agent's gate."""
+"""Sends one Hello to another agent's gate and reads the answer."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from meshcron.net.reader import Reader
 
 
 class KnockConnection:
-    """Shows `client` to the gate that holds `gate_key`, says Hello, hears the answer. Used once."""
+    """A connection for one knock. It authenticates with `client` at the gate that holds `gate_key`."""
 
     def __init__(
         self, context: zmq.Context[zmq.Socket[bytes]], client: CurvePair, gate_key: bytes, patience: SocketTimeouts
@@ -25,7 +25,7 @@ class KnockConnection:
         self.refused = 0
         """1 when something listens there and the handshake failed: a gate of another key, or no gate."""
         self.malformed = 0
-        """1 when the answer was none."""
+        """1 if the answer could not be decoded."""
         self._context = context
         self._client = client
         self._gate_key = gate_key
@@ -33,8 +33,10 @@ class KnockConnection:
         self._answer: asyncio.Future[Message | None]
 
     async def ask(self, address: str, port: int, hello: Hello) -> GateMessage | None:
-        """The gate's answer; None when it refused us. Waits for as long as the caller does: a host that is not there
-        says nothing. Raises ZMQError for what is no place."""
+        """Send the Hello and return the gate's answer, or None if the gate refused us.
+
+        The caller must set a timeout, because an absent host never answers. Raises ZMQError for an invalid address.
+        """
         self._answer = asyncio.get_running_loop().create_future()
         with ExitStack() as opened:
             socket = self._context.socket(zmq.DEALER)

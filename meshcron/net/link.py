@@ -1,4 +1,4 @@
-"""Our two connections to one peer: DEALER to its mesh port for what we say, SUB to its PUB for what it publishes."""
+"""The two connections to one peer: a DEALER sends to its mesh port, and a SUB receives what it publishes."""
 
 from __future__ import annotations
 
@@ -16,16 +16,22 @@ from meshcron.net.keys import CurvePair
 from meshcron.net.reader import Reader, attend
 
 WAITING_MESSAGES_MAX = 256
-"""Waiting for one peer. More is not sent: a peer that falls so far behind gets what still matters when it is repeated.
-A stopped peer's queue lives 3 s (the ZMTP heartbeat), and at 512 KiB a message it is 128 MiB at the very most."""
+"""The most messages queued for one peer.
+
+Further messages are dropped; those that still matter are repeated later. A stopped peer's queue lives 3 s (the ZMTP
+heartbeat). At 512 KiB a message it holds at most 128 MiB.
+"""
 
 PUBLISHED_MESSAGES_MAX = 1000
-"""Unread from one peer: 250 s of heartbeats, or the orders of some 100,000 ticks."""
+"""The most unread messages from one peer: 250 s of heartbeats, or the orders of some 100,000 ticks."""
 
 
 class Peer(Struct, frozen=True):
-    """An agent that may talk to us. Port 0 = address unknown: it is let in, not dialled. So is an agent whose `hosts`
-    are all nonsense: they are its own word."""
+    """An agent that may talk to us.
+
+    It is accepted but not dialled if a port is 0 (unknown) or all its `hosts` are invalid. The peer itself reports
+    them.
+    """
 
     node_id: str
     public_key: str
@@ -37,13 +43,16 @@ class Peer(Struct, frozen=True):
 
     @property
     def dialled(self) -> bool:
-        """There is a place to connect to, as far as its words tell."""
+        """Whether the peer has reported a valid address and valid ports."""
         return are_ports(self.mesh_port, self.pub_port) and any(map(is_address, self.hosts))
 
 
 class Link:
-    """Connections to `peer` that heal by themselves. `published` gets what its PUB says, without the topic; the server
-    key is pinned, so it is the peer who says it. `gone` is called when its process is evidently gone."""
+    """The connections to `peer`, which reconnect by themselves.
+
+    `published` gets the messages of the peer's PUB, without the topic. The server key is pinned, so they really come
+    from the peer. `gone` is called when there is evidence that the peer's process has died.
+    """
 
     def __init__(
         self,
@@ -68,7 +77,7 @@ class Link:
 
     @property
     def connected(self) -> bool:
-        """The peer's mesh port has let us in and has not been lost since."""
+        """Whether the connection to the peer's mesh port is up."""
         return self._say.connected is not None
 
     def start(self, topics: frozenset[bytes]) -> None:
@@ -78,7 +87,7 @@ class Link:
         self._dealer = self._socket(zmq.DEALER)
         self._dealer.setsockopt(zmq.IMMEDIATE, 1)
         self._dealer.setsockopt(zmq.SNDHWM, WAITING_MESSAGES_MAX)
-        # Nobody answers on this connection; who does it anyway fills one place.
+        # Peers never answer on this connection. If one does, at most one message is queued.
         self._dealer.setsockopt(zmq.RCVHWM, 1)
         self._opened.callback(attend(self._dealer))
         self._sub = self._socket(zmq.SUB)
@@ -92,7 +101,7 @@ class Link:
         self.move(self._peer)
 
     def move(self, peer: Peer) -> None:
-        """The peer has other addresses or ports: they count once the present connections are lost."""
+        """Set the peer's new addresses and ports. They are used once the current connections are lost."""
         self._peer = peer
         addresses = [one for one in peer.hosts if is_address(one)]
         self._say.dial([(one, peer.mesh_port) for one in addresses])
@@ -104,20 +113,20 @@ class Link:
         self.evidence.connection(place is not None)
 
     def subscribe(self, more: frozenset[bytes], less: frozenset[bytes]) -> None:
-        """Hear `more` topics and no longer `less`."""
+        """Subscribe to the topics in `more`, and unsubscribe from those in `less`."""
         for topic in more:
             self._sub.setsockopt(zmq.SUBSCRIBE, topic)
         for topic in less:
             self._sub.setsockopt(zmq.UNSUBSCRIBE, topic)
 
     def send(self, frames: Sequence[bytes]) -> bool:
-        """To the peer's mesh port. False = not connected, it reads too slowly, or ZeroMQ refuses: nothing was sent."""
+        """Send to the peer's mesh port. False = nothing was sent: no connection, a full queue, or a ZeroMQ error."""
         *head, last = frames
         try:
             for frame in head:
                 self._dealer.send(frame, zmq.NOBLOCK | zmq.SNDMORE)
             self._dealer.send(last, zmq.NOBLOCK)
-        except zmq.ZMQError:  # Again is one
+        except zmq.ZMQError:  # includes zmq.Again
             return False
         return True
 

@@ -15,16 +15,16 @@ EVERYWHERE = "::"
 """All addresses, IPv4 and IPv6."""
 
 REBIND_SECONDS = 0.002
-"""libzmq lets go of a port a moment after `unbind` returned; until then it is ours and taken."""
+"""The delay between attempts to bind again. libzmq releases a port only a moment after `unbind` has returned."""
 
 PATIENCE_SECONDS = 1.0
-"""After this, somebody else took the port in between, and an operator should know."""
+"""If binding still fails after this time, another process has taken the port, and a warning is logged."""
 
 
 class Listener:
-    """Holds `port` of `address` (0 = any free one; `port` is the true one after `start`).
+    """Listens on `port` of `address`. 0 = any free port; after `start`, `port` is the real one.
 
-    `flag` names the port on the command line, for who has to act when it is taken.
+    `flag` is the port's command-line flag, for error messages.
     """
 
     def __init__(self, address: str, port: int, flag: str, complaints: ThrottledLog) -> None:
@@ -39,7 +39,7 @@ class Listener:
 
     @property
     def listening(self) -> bool:
-        """False for the moment of a `rebind`."""
+        """False during a `rebind`."""
         return self._rebinding is None
 
     def start(self, socket: zmq.Socket[bytes]) -> None:
@@ -55,8 +55,7 @@ class Listener:
         self.port = int(self._endpoint.rpartition(":")[2])
 
     def rebind(self, after_seconds: float = 0.0) -> None:
-        """Close every connection that was accepted and listen again, at once or a while later. Clients that may
-        return come by themselves."""
+        """Close all accepted connections and listen again after `after_seconds`. Allowed clients reconnect."""
         if self._rebinding is None:
             loop = asyncio.get_running_loop()
             self._socket.unbind(self._endpoint)
@@ -64,7 +63,7 @@ class Listener:
             self._rebinding = loop.call_later(after_seconds, self._bind_again)
 
     def close(self) -> None:
-        """Stop trying to listen; the socket is its owner's to close."""
+        """Stop trying to listen. The owner of the socket closes it."""
         if self._rebinding is not None:
             self._rebinding.cancel()
 

@@ -1,4 +1,4 @@
-"""What happens to a socket's connections, as libzmq tells it."""
+"""Reports libzmq's connection events for one socket."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ from meshcron.net.reader import Reader
 HANDSHAKE_FAILED = (
     zmq.EVENT_HANDSHAKE_FAILED_AUTH | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
 )
-"""The other side does not want us; speaks something else or holds another key; hung up or said nothing. Which of them
-is seen depends on who was first to notice."""
+"""The three ways in which a handshake fails.
+
+The peer rejects us, uses another protocol or key, or hangs up or stays silent. Which event we see depends on which side
+notices first.
+"""
 
 _EVENT = struct.Struct("=HI")
 _numbers = itertools.count()
@@ -44,7 +47,7 @@ class Monitor:
         self._watched.monitor(address, self._wanted)
         self._socket = self._context.socket(zmq.PAIR)
         self._reader = Reader(self._socket, self._take)
-        # Without a limit: at a limit libzmq's only I/O thread would stand still until this loop reads.
+        # No limit: a full queue would block libzmq's only I/O thread until this loop reads.
         self._socket.setsockopt(zmq.RCVHWM, 0)
         self._socket.setsockopt(zmq.LINGER, 0)
         self._socket.connect(address)

@@ -1,4 +1,4 @@
-"""A zmq socket on the event loop: every message is taken, and no socket keeps the loop for long."""
+"""Reads all messages of a zmq socket on the event loop, without blocking the loop for long."""
 
 from __future__ import annotations
 
@@ -11,30 +11,32 @@ TURN_MESSAGES = 200
 """Messages taken in one turn of the loop, at a few tens of microseconds each."""
 
 TURN_SECONDS = 0.005
-"""A turn ends after this long whatever is left: a quarter of what one may take, for others want theirs."""
+"""The time limit for reading in one turn. It is a quarter of what a turn may take, to leave time for other work."""
 
 PARTS_MAX = 4100
 """Parts of a message that are kept: more than any message of ours has, its routing id or topic included."""
 
 
 def attend(socket: zmq.Socket[bytes]) -> Callable[[], object]:
-    """Let libzmq do at once what it leaves for the thread of a socket that nobody reads: until that uses the socket
-    again, a connection that `unbind` ended stays open, and each one that was lost keeps 14 kB. Called on the loop; what
-    it returns ends it, and is called before the socket is closed."""
+    """Make libzmq process the pending commands of a socket that nobody reads.
+
+    Otherwise they wait until the socket is next used: a connection ended by `unbind` stays open, and each lost
+    connection keeps 14 kB. Call this on the loop. Call the returned function before closing the socket.
+    """
     loop, news = asyncio.get_running_loop(), int(socket.getsockopt(zmq.FD))
     loop.add_reader(news, socket.getsockopt, zmq.EVENTS)
     return lambda: loop.remove_reader(news)
 
 
 _READABLE = int(zmq.POLLIN)
-"""A plain number: pyzmq's own makes a new object of each comparison."""
+"""A plain int, because pyzmq's flag type creates a new object in each comparison."""
 
 
 class Reader:
     """Calls `take` with the parts of each message of `socket`, from `start` to `close`.
 
-    zmq's descriptor tells of *changes*: it stays silent about what was left unread. So a turn ends either with an empty
-    socket or with the next turn already booked, also where `take` raised. `take` may close the reader and its socket.
+    zmq's descriptor is edge-triggered: it does not signal messages that were left unread. So each turn either empties
+    the socket or schedules the next turn, even if `take` raises. `take` may close the reader and its socket.
     """
 
     def __init__(self, socket: zmq.Socket[bytes], take: Callable[[list[zmq.Frame]], None]) -> None:
@@ -53,12 +55,12 @@ class Reader:
         self.look()
 
     def look(self) -> None:
-        """Read in the next turn. Needed after a send on the same socket, which may swallow the sign of an arrival."""
+        """Read in the next turn. Call this after a send on the same socket, which may consume the read signal."""
         if self._open and self._booked is None:
             self._booked = asyncio.get_running_loop().call_soon(self._booked_turn)
 
     def close(self) -> None:
-        """Read no more. Before the socket is closed: its descriptor may be another's right after."""
+        """Stop reading. Call this before closing the socket, because its descriptor may be reused at once."""
         if not self._open:
             return
         self._open = False
@@ -87,7 +89,7 @@ class Reader:
         clock = asyncio.get_running_loop().time
         until = clock() + TURN_SECONDS
         for _ in range(TURN_MESSAGES):
-            # Asked first: most turns bring one message, and the exception of an empty socket costs more than that.
+            # Check first: most turns bring one message, and the exception of an empty socket costs more than the check.
             if not int(self._socket.getsockopt(zmq.EVENTS)) & _READABLE:
                 return True
             try:
@@ -101,7 +103,7 @@ class Reader:
         return False
 
     def _receive(self) -> list[zmq.Frame]:
-        """The parts of the next message: of an endless one the first PARTS_MAX once, the rest as nothing."""
+        """Receive the next message. An overlong one gives its first PARTS_MAX parts, then empty lists for the rest."""
         receive = self._socket.recv
         part = receive(zmq.NOBLOCK, copy=False)
         parts = [part]

@@ -1,4 +1,4 @@
-"""Log lines that a peer can cause, at most one a minute of a kind and sender: nobody fills our disk from outside."""
+"""Limits warnings that peers cause to one a minute per kind and sender, so that no peer can fill our disk."""
 
 from __future__ import annotations
 
@@ -9,26 +9,28 @@ import structlog
 SILENCE_SECONDS = 60.0
 
 REMEMBERED_MAX = 1000
-"""Senders remembered, beyond which all share one line: at a gate anybody may be a sender."""
+"""The most senders remembered. Further senders share one log line, because anybody can send to a gate."""
 
 OFTEN = 20
-"""In a minute. Two members that hear of each other refuse each other a few times, until both know that the other one is
-a member."""
+"""The threshold of `say_if_often`, per minute.
+
+A few refusals are normal: two members refuse each other until each knows that the other is a member.
+"""
 
 log = structlog.get_logger("meshcron.net")
 
 
 class ThrottledLog:
-    """Says what is wrong with a sender, now and then."""
+    """Logs warnings about senders at a limited rate."""
 
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._silent_until: dict[tuple[str, str], float] = {}
         self._counted: dict[str, tuple[float, int]] = {}
-        """What is said only if it happens often: since when it is counted, and how often it has happened."""
+        """For each warning of `say_if_often`: when counting began, and the count."""
 
     def say_if_often(self, what: str) -> None:
-        """Log what is wrong only if it is so again and again."""
+        """Log a warning only if it occurs more than OFTEN times in a minute."""
         now = self._clock()
         since, times = self._counted.get(what, (now, 0))
         if now - since > SILENCE_SECONDS:
@@ -38,7 +40,7 @@ class ThrottledLog:
             self.say(what)
 
     def say(self, what: str, sender: str = "", why: str = "") -> None:
-        """Log it, unless the same was said of the same sender within a minute."""
+        """Log a warning, unless it was logged for the same sender within the last minute."""
         now = self._clock()
         if len(self._silent_until) >= REMEMBERED_MAX:
             self._silent_until = {whom: until for whom, until in self._silent_until.items() if until > now}

@@ -1,8 +1,8 @@
-"""The mesh: what agents say to one another, over ZeroMQ. Best effort: the protocol repeats.
+"""Carries messages between agents over ZeroMQ. Delivery is best effort: the protocol repeats lost messages.
 
-ROUTER hears what has one addressee, PUB tells everybody. Each peer is dialled by a `Link`. Who may talk is the list of
-peers: their keys pass the handshake, and every message is checked against the list again, because a handshake is never
-taken back.
+The ROUTER receives messages addressed to this agent, and the PUB broadcasts. A `Link` connects to each peer. Only the
+keys in the list of peers pass the handshake. Every message is checked against the list again, because a handshake
+cannot be revoked.
 """
 
 from __future__ import annotations
@@ -29,17 +29,19 @@ from meshcron.net.zap import Zap
 __all__ = ["Counters", "Peer", "Transport"]
 
 MESH_MESSAGES_MAX = 128
-"""Unread from one peer; then its connection is not read on, and TCP holds it up. At 512 KiB a message this is 64 MiB
-from a peer that floods."""
+"""The most unread messages from one peer.
+
+At this limit reading stops, and TCP slows the peer down. At 512 KiB a message, a peer that floods us fills 64 MiB.
+"""
 
 SOCKETS_MAX = 16384
-"""In one context: six for a peer (two and their monitors, which have two ends). libzmq's own limit is 1023."""
+"""The socket limit of one context; libzmq's default is 1023. A peer needs two sockets, plus four for their monitors."""
 
 DIALS_A_TURN = 8
 """A link takes about a millisecond to set up, a turn of the loop at most 20."""
 
 DIAL_AGAIN_SECONDS = 1.0
-"""After a failure of our own, as without free descriptors."""
+"""The delay after a local failure, such as a lack of free descriptors."""
 
 TOPIC_END = b"\0"
 """A subscription is a prefix: without an end "role=web" would also hear "role=webmaster"."""
@@ -48,25 +50,25 @@ WATCHED = HANDSHAKE_FAILED | zmq.EVENT_LISTENING
 
 
 class Counters(Struct):
-    """What was not taken or not sent, since the start."""
+    """Counts of refused handshakes and dropped messages since the start."""
 
     refused: int = 0
     """Handshakes that failed: another key, none at all, or broken off."""
     malformed: int = 0
     foreign: int = 0
-    """Messages of another cluster; before `enter` all are."""
+    """Messages of another cluster. Before `enter`, all messages count as foreign."""
     uninvited: int = 0
-    """Messages of an agent that was let in and is no peer any more."""
+    """Messages of a former peer that is still connected."""
     dropped: int = 0
     """Sends to a peer that is not connected or reads too slowly."""
 
 
 class Transport:
-    """Messages from and to the peers, on the running event loop.
+    """Sends and receives the messages of peers. All calls happen on the event loop, and none blocks.
 
-    `heard(node id, generation, message)` is called for each message of a peer in our cluster; the node id is proven by
-    its key, the rest is its word. `gone(node id)` is called when a peer's process is evidently gone.
-    `clock` counts seconds, for log lines. Everything is called on the loop; nothing here waits.
+    `heard(node id, generation, message)` is called for each message of a peer in our cluster. The peer's key proves the
+    node id; the rest is unverified. `gone(node id)` is called when there is evidence that a peer's process has died.
+    `clock` gives seconds, to throttle log lines.
     """
 
     def __init__(
@@ -105,7 +107,7 @@ class Transport:
 
     @property
     def mesh_port(self) -> int:
-        """Where we are spoken to: the true port after `start`."""
+        """The port on which we receive messages. After `start` it is the real port."""
         return self._mesh.port
 
     @property
@@ -137,13 +139,15 @@ class Transport:
             raise
 
     def enter(self, cluster: str, generation: int) -> None:
-        """From now on we speak for this cluster, and hear no other."""
+        """Set the cluster and generation of our messages. Messages of other clusters are dropped."""
         self._header = Header(cluster, generation)
 
     def set_peers(self, peers: Iterable[Peer]) -> None:
-        """Who may talk to us, and where they are. Repeating it changes nothing; an entry with our own key is passed
-        over. A connection that works is kept, also where other addresses are told. Who is no longer named is ignored
-        from this moment, and cut off from what we publish."""
+        """Set the agents that may talk to us, and their addresses.
+
+        Idempotent. An entry with our own key is skipped. A working connection is kept even if the peer's addresses
+        change. A removed peer is ignored at once and disconnected from our PUB.
+        """
         wanted = {peer.node_id: peer for peer in peers if peer.public_key.encode() != self._pair.public}
         if wanted != self._peers:
             self._replace_peers(wanted)
@@ -163,16 +167,18 @@ class Transport:
             self._published.rebind()
 
     def subscribe(self, topics: frozenset[str]) -> None:
-        """Hear exactly these topics from every peer."""
+        """Subscribe to exactly these topics at every peer."""
         wanted = frozenset(topic.encode() + TOPIC_END for topic in topics)
         for link in self._links.values():
             link.subscribe(wanted - self._topics, self._topics - wanted)
         self._topics = wanted
 
     def send(self, to: str, message: Message) -> bool:
-        """To one peer. False = it is unknown, not connected or reads too slowly, or there is no cluster yet: dropped,
-        the protocol repeats.
-        Raises Malformed for a message that is too large."""
+        """Send a message to one peer. Raises Malformed if it is too large.
+
+        False = dropped: the peer is unknown, not connected or too slow, or there is no cluster yet. The protocol
+        repeats dropped messages.
+        """
         link = self._links.get(to)
         if self._header and link and link.connected and link.send(encode(self._header, message)):
             return True
@@ -180,8 +186,10 @@ class Transport:
         return False
 
     def publish(self, topic: str, message: Message) -> None:
-        """To every peer that hears this topic; may be lost on the way, and is before there is a cluster. Raises
-        Malformed for a message that is too large."""
+        """Send a message to all subscribers of a topic. Raises Malformed if it is too large.
+
+        The message may be lost in transit. It is dropped if there is no cluster yet.
+        """
         if self._header is None:
             return
         *head, last = [topic.encode() + TOPIC_END, *encode(self._header, message)]
@@ -222,7 +230,7 @@ class Transport:
         return socket
 
     def _dial(self) -> None:
-        """Dial who is not dialled yet, some in this turn of the loop and the others in the next ones."""
+        """Connect to the peers that have no link yet, a few in each turn of the loop."""
         if self._dialling is not None:
             self._dialling.cancel()
             self._dialling = None

@@ -1,4 +1,4 @@
-"""Who may enter: the handler that libzmq asks about the key of every CURVE client (ZAP, RFC 27)."""
+"""Authenticates CURVE clients: libzmq asks this handler whether to accept a key (ZAP, RFC 27)."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ REQUEST_PARTS = 7
 
 
 class Zap:
-    """Answers every handshake in one context. `allowed` is asked with the client's public key (Z85) and decides.
+    """Answers every handshake in one context. `allowed` gets the client's public key (Z85) and decides.
 
-    Started before the first bind. The key it lets in is the `User-Id` of all that the connection brings.
+    Start it before the first bind. An accepted key becomes the `User-Id` of all messages on the connection.
     """
 
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], allowed: Callable[[str], bool]) -> None:
