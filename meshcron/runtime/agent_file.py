@@ -1,4 +1,4 @@
-"""Where a running agent is reached, for whoever looks from this machine: `agent.json` in its data directory."""
+"""Writes `agent.json` in the data directory, which tells local programs how to reach the running agent."""
 
 from __future__ import annotations
 
@@ -24,9 +24,11 @@ def prepare(
     key: FoundKey,
     tls_cert: Path | None = None,
 ) -> Callable[[], None]:
-    """Write that this process is the agent of this folder; what this returns shows it, and takes no more room. `url`
-    and `tls_cert`: of its API. `key`: only what may be shown of it is written, and where it came from. Both raise
-    OSError."""
+    """Write `agent.json` under a temporary name, and return a function that renames it into place.
+
+    The rename needs no more disk space. Both steps raise OSError. `url` and `tls_cert` belong to the agent's API. Only
+    the fingerprint and the source of `key` are written.
+    """
     record: dict[str, object] = {
         "pid": os.getpid(),
         "name": name,
@@ -51,5 +53,5 @@ def certificate_sha256(chain: Path) -> str:
 
 
 def withdraw(folder: Path) -> None:
-    """It is not any more. Raises OSError."""
+    """Delete `agent.json`. Raises OSError."""
     (folder / AGENT_FILE).unlink(missing_ok=True)

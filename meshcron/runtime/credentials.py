@@ -1,5 +1,8 @@
-"""What a fresh agent draws: who it is, its key, and the tokens for its operator and for the command line on its own
-machine (API.md, Who may). And what it keeps of a key that it was given."""
+"""Creates an agent's credentials: its identity, the cluster key, the admin token and the local token.
+
+The local token is for the command line on the agent's machine (API.md, Who may). This module also saves a cluster key
+that the agent was given.
+"""
 
 from __future__ import annotations
 
@@ -56,8 +59,10 @@ def new_key() -> ClusterKey:
 
 
 def refuse_new_key(folder: Path, *, joins: bool) -> None:
-    """With a new key an agent would be alone for good, and say "ready". Raises StartRefused where others have one: an
-    earlier start of this agent has had one, or it `joins` what is there."""
+    """Raise StartRefused if the agent must not create a key: it had one before, or it `joins` a cluster.
+
+    With a new key the agent would stay alone for ever, and still say "ready".
+    """
     if joins:
         why = "`join` names a cluster, and its key is not here"
     elif _has_had_a_key(folder):
@@ -71,15 +76,20 @@ def refuse_new_key(folder: Path, *, joins: bool) -> None:
 
 
 def _has_had_a_key(folder: Path) -> bool:
-    """A start draws its token once it has a key. A first one that died before that is gone on with, though node.json is
-    there; and whatever takes the token away (adoption, salvage, a database set aside) keeps the old node.json."""
+    """Whether an earlier start had a key.
+
+    A start creates the local token once it has a key. node.json alone proves nothing: the first start may have died
+    before that step. Adoption, salvage and quarantine remove the token, but leave the old node.json.
+    """
     return (folder / LOCAL_FILE).exists() or any(folder.glob(f"{NODE_FILE}.old-*"))
 
 
 def keep_key(found: FoundKey, folder: Path) -> None:
-    """The next start finds a key that MESHCRON_KEY gave, without the variable. Another one that is kept already stays,
-    and a line of the log says which of the two counts. So does a line where all users can read the key. Raises
-    OSError."""
+    """Save a key from MESHCRON_KEY, so that the next start works without the variable. Raises OSError.
+
+    If a different key is already saved, it stays, and a warning says which key is used. Another warning is logged if
+    all users can read the key.
+    """
     file = folder / FILE_NAME
     if _all_can_read(found, folder):
         log.warning(
@@ -98,7 +108,7 @@ def keep_key(found: FoundKey, folder: Path) -> None:
 
 
 def _all_can_read(found: FoundKey, folder: Path) -> bool:
-    """Whether the key lies in a file for everybody. Nobody else gets into the data directory."""
+    """Whether every user can read the key's file. A file in the data directory is safe: that folder is private."""
     file = Path(found.source)
     return found.source != VARIABLE and file.parent != folder and bool(file.stat().st_mode & stat.S_IROTH)
 
@@ -122,8 +132,7 @@ def new_identity() -> Identity:
 
 
 def invitation(key: ClusterKey, folder: Path, *, to_terminal: bool) -> str:
-    """What a second machine types. The key itself is for the eyes of a person at a terminal: a file or a journal would
-    keep it."""
+    """The command that joins a second machine. Only a terminal gets the key: a file or a journal would keep it."""
     if to_terminal:
         return f"on another machine: MESHCRON_KEY={key.text} meshcron up"
     show = f"meshcron key show --secret --data-dir {shlex.quote(str(folder))}"

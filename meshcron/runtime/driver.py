@@ -1,9 +1,9 @@
-"""The thin shell around the core: hands it events, performs its effects in order, keeps its one timer.
+"""Drives the core: passes events to it, performs its effects in order, and runs its timer.
 
-What a turn wants persisted goes to the writer thread; an effect marked `after=n` waits here until n is durable.
+Rows to persist go to the writer thread. An effect marked `after=n` waits here until write n is durable.
 
-A defect of ours ends the agent (an assertion in the core, say): what it remembers and what it has written
-differ by then, and the next start goes by what is written, as after a kill.
+A bug, such as a failed assertion in the core, ends the agent, because memory and disk may differ by then. The next
+start continues from the disk, as after a kill.
 """
 
 from __future__ import annotations
@@ -42,10 +42,10 @@ from meshcron.rows import Row
 ENDING = "this agent is ending; ask another one"
 
 OF_ONE_PROCESS = (effects.StartProcess, effects.AdoptProcess, effects.SignalProcess, effects.ForgetProcess)
-"""Where the system may refuse something (no descriptor left, a full disk) and nothing but one process is concerned."""
+"""Effects that concern only one process. An OSError in them (no descriptor, a full disk) does not end the agent."""
 
 Shown = Callable[[Sequence[Row]], None]
-"""Told of the rows by which the disk shows more of the log; of none where a snapshot took the place of everything."""
+"""A callback for the rows of a catalog write that has become durable. It gets no rows after a snapshot install."""
 
 Deliverer = Callable[[Notification, Receiver], None]
 """Begins to send a notification, and returns at once. It gives the driver the event Delivered when the receiver has
@@ -54,10 +54,10 @@ answered, and also when the receiver cannot be reached."""
 NO_DELIVERER = "this agent cannot send notifications"
 
 CHANGES_PER_TURN = 64
-"""How many changes of processes the core hears of at once: some 5 ms. Messages that keep a leader come in between."""
+"""The most process events in one turn, about 5 ms of work. Messages that keep the leader in office go in between."""
 
 FINISH_SECONDS = 5.0
-"""How long an agent that ends waits for the disk, to start what is to start."""
+"""How long a stopping agent waits for the disk, so that it can start the last processes."""
 
 FINISH_LOOK_SECONDS = 0.002
 
@@ -86,7 +86,7 @@ class RowWriter(Protocol):
 
 
 class Network(Protocol):
-    """Other agents."""
+    """The operations that the driver needs to reach other agents."""
 
     def send(self, to: str, message: Message) -> None: ...
     def publish(self, topic: str, message: Message) -> None: ...
@@ -138,16 +138,16 @@ class Driver:
         self._handling = False
         self._durable = 0
         self._showing: deque[tuple[int, int, Sequence[Row]]] = deque()
-        """Numbers of what is not durable yet, up to which entry the catalog shows the log once it is, and the rows."""
+        """Catalog writes that are not durable yet: (write number, applied log index, rows)."""
         self._on_shown: Shown | None = None
         self._deliverer: Deliverer | None = None
         self.index_on_disk = agent.state.applied[0]
-        """The last entry of the log that whoever reads the database sees."""
+        """The index of the last log entry that readers of the database see."""
         self._held: deque[Effect] = deque()
         self._answers: dict[str, asyncio.Future[object]] = {}
         self._closed = False
         self._finishing = False
-        """It is closed, and waits for the last starts."""
+        """True while the closed driver waits to start the last processes."""
         self._leader = ""
 
     def start(self) -> None:
@@ -157,18 +157,21 @@ class Driver:
         self._drain()
 
     def close(self) -> None:
-        """Hear and do nothing from now on; calls still open are told so."""
+        """Stop handling events. Open calls are answered with OutcomeUnknown."""
         self._closed = True
         if self._timer:
             self._timer.cancel()
         for answer in self._answers.values():
             if not answer.done():
-                # It may be in the log already, and be committed by others.
+                # The write may be in the log already, and other agents may commit it.
                 answer.set_result(OutcomeUnknown("this agent is ending; the write may still take effect"))
 
     async def finish(self) -> None:
-        """Close, and wait for the last starts. The disk says already that these processes are starting, or will in a
-        moment: the next session would take them for lost."""
+        """Close, and wait until the pending processes are started.
+
+        The disk already records them as starting, or will in a moment. If they were not started, the agent would report
+        them as lost after its restart.
+        """
         if self._closed:
             return
         self.close()
@@ -183,11 +186,11 @@ class Driver:
         self._finishing = False
 
     def tell_what_is_shown(self, on_shown: Shown) -> None:
-        """From now on call this with each write to the catalog, once it is durable."""
+        """Set the callback that gets each write to the catalog once it is durable."""
         self._on_shown = on_shown
 
     def deliver_with(self, deliverer: Deliverer) -> None:
-        """From now on give notifications to this. Before, every try to send one fails, and the core tries it again."""
+        """Set the function that sends notifications. Until then each attempt fails, and the core retries it."""
         self._deliverer = deliverer
 
     # events in
@@ -213,17 +216,17 @@ class Driver:
         self.handle(ProcessesChanged(tuple(some)))
 
     def knocked(self, hello: Hello) -> GateMessage:
-        """Somebody at our gate: the answer at once, what follows from it as an event."""
+        """Answer a Hello at our gate at once, and pass it to the core as an event."""
         answer = self._agent.answer(hello, self._now())
         self.handle(HelloHeard(hello))
         return answer
 
     def can_vote(self, node_id: str) -> bool:
-        """Whether this member's word about the log counts."""
+        """Whether this member may hold the log, so that its messages about the log are trusted."""
         return self._agent.can_vote(node_id)
 
     def persisted(self, n: int) -> None:
-        """The writer's word: everything up to n is durable."""
+        """Called by the writer: all writes up to n are durable."""
         self._durable = max(self._durable, n)
         shown = []
         while self._showing and self._showing[0][0] <= n:
@@ -250,12 +253,12 @@ class Driver:
     # the loop
 
     def _drain(self) -> None:
-        """Handle what is in the inbox, then see to the timer."""
+        """Handle the events in the inbox, then update the timer."""
         if self._closed:
             return
         self._guarded(self._handle_all)
         if not self._setting:
-            # Once a turn of the loop, however many events it brings: no timer fires before the turn is over.
+            # Set the timer only once per turn of the loop: no timer fires before the turn is over.
             self._setting = True
             self._loop.call_soon(self._guarded, self._set_timer)
 
@@ -270,7 +273,7 @@ class Driver:
             self._network.led_by(leader)
 
     def _guarded(self, work: Callable[[], None]) -> None:
-        """Do this, and let no event in meanwhile; whatever it raises ends the agent."""
+        """Run `work`, and queue new events meanwhile. Any exception ends the agent."""
         self._handling = True
         try:
             work()
@@ -280,7 +283,7 @@ class Driver:
             self._handling = False
 
     def _fail(self, error: Exception) -> None:
-        """Nothing more is heard, written or sent; the process ends."""
+        """Log a bug and end the process. Nothing more is handled, written or sent."""
         what = f"{type(error).__name__}: {' '.join(str(error).split())}"
         log.error("a defect of meshcron, please report it", exc_info=error)
         self.close()
@@ -311,7 +314,7 @@ class Driver:
                 self._do(effect)
 
     def _release(self) -> None:
-        """Effects leave in the order they were asked for; their numbers never fall."""
+        """Perform the held effects whose write is durable, in order. Their `after` numbers never fall."""
         while self._held and getattr(self._held[0], "after", 0) <= self._durable:
             self._do(self._held.popleft())
 

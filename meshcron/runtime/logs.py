@@ -1,4 +1,4 @@
-"""The agent's log: lines on standard error, as text or JSON; and what it tells who started it, on standard output."""
+"""Writes the agent's log to standard error, as text or JSON, and its start-up messages to standard output."""
 
 from __future__ import annotations
 
@@ -16,15 +16,18 @@ STDOUT_FD = 1
 STDERR_FD = 2
 
 NOTICE = "this log could not be written for a while"
-"""What is said once it can be written again, with how many lines were lost."""
+"""Logged with the number of lost lines once the log is writable again."""
 
 
 class LogFile:
-    """Where log lines go. What cannot be written at once is lost: nobody reads the pipe, the terminal was closed, the
-    disk under the log is full. An agent that stopped leading over its log would be the worse trade."""
+    """A log destination that never blocks.
+
+    A line that cannot be written at once is dropped: nobody reads the pipe, the terminal is closed, or the disk is
+    full. Losing lines is better than losing leadership over a blocked log.
+    """
 
     def __init__(self, fd: int = STDERR_FD, notice: Callable[[int], str] | None = None) -> None:
-        """`notice` makes a line that says how many were lost; without it that is not said."""
+        """`notice` formats a line with the number of lost lines. Without it, losses are not reported."""
         self._fd = fd
         self._notice = notice
         self._ready = select.poll()
@@ -34,9 +37,11 @@ class LogFile:
         self._cut = False
 
     def write(self, text: str) -> int:
-        """Write a line whole, past every buffer, so that a failure leaves nothing behind to fail again. The first one
-        after some were lost follows a line that says how many."""
-        with self._alone:  # two threads would find the same room in a pipe
+        """Write a line, after a notice if earlier lines were lost.
+
+        Nothing is buffered, so a failure leaves no data behind that could fail again.
+        """
+        with self._alone:  # or two threads would count on the same free space in a pipe
             if self._lost and self._notice and self._takes_more() and self._written(self._notice(self._lost)):
                 self._lost = 0
             if not self._written(text):
@@ -49,8 +54,8 @@ class LogFile:
     def _written(self, text: str) -> bool:
         data = left = b"\n" * self._cut + text.encode("utf-8", "backslashreplace")
         with suppress(OSError):
-            # A pipe that has room at all takes PIPE_BUF bytes without waiting (pipe(7)), a socket more. O_NONBLOCK
-            # would hold for everybody who shares the descriptor with us.
+            # A writable pipe takes PIPE_BUF bytes without blocking (pipe(7)), a socket more. O_NONBLOCK would affect
+            # every process that shares the descriptor.
             while left and self._takes_more():
                 left = left[os.write(self._fd, left[: select.PIPE_BUF]) :]
         if len(left) < len(data):
@@ -62,8 +67,10 @@ class LogFile:
 
 
 def without_waiting(fd: int) -> int:
-    """A descriptor for the same place whose writes never wait where `fd` is a terminal's: that has room for a letter
-    and waits with the line all the same. Any other is `fd` itself."""
+    """Reopen a terminal as non-blocking; return any other `fd` unchanged.
+
+    A terminal counts as writable with space for one character, and then blocks on the rest of the line.
+    """
     try:
         return os.open(os.ttyname(fd), os.O_WRONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)
     except OSError:  # no terminal, or another user's
@@ -71,18 +78,20 @@ def without_waiting(fd: int) -> int:
 
 
 def print_line(text: str) -> None:
-    """A line on standard output; lost where it cannot be written, like one of the log."""
+    """Print a line on standard output. Like a log line, it is dropped if it cannot be written."""
     LogFile(without_waiting(STDOUT_FD)).write(f"{text}\n")
 
 
 def to_terminal() -> bool:
-    """Whether a person reads what `print_line` says."""
+    """Whether standard output is a terminal."""
     return os.isatty(STDOUT_FD)
 
 
 def configure_logs(level: str, form: str) -> None:
-    """From now on log lines of at least this level go to standard error; `form` is "text" or "json". What libraries log
-    takes the same way, in a form of its own."""
+    """Send log lines of at least `level` to standard error; `form` is "text" or "json".
+
+    Log lines of libraries go there too, in their own format.
+    """
     renderer: structlog.typing.Processor = (
         structlog.processors.JSONRenderer()
         if form == "json"
@@ -99,7 +108,7 @@ def configure_logs(level: str, form: str) -> None:
 
     def notice(lines_lost: int) -> str:
         told: Any = {"event": NOTICE, "lines_lost": lines_lost}
-        for processor in processors:  # not as a line of its own through structlog, which is writing one just now
+        for processor in processors:  # bypass structlog, which is in the middle of writing a line
             told = processor(None, "warning", told)
         return f"{told}\n"
 

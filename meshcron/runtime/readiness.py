@@ -1,4 +1,4 @@
-"""Until an agent that was started can be used: writes are taken, and the cluster knows its local token."""
+"""Waits until a starting agent is ready: writes are accepted, and the cluster knows its local token."""
 
 from __future__ import annotations
 
@@ -23,23 +23,23 @@ from meshcron.runtime.status import AgentStatus
 log = structlog.get_logger("meshcron")
 
 READY_SECONDS = 30.0
-"""A first answer takes well under a second; whoever waits longer has a disk that does not answer."""
+"""The timeout for a lone agent. It is usually ready well within a second; a longer wait means that its disk hangs."""
 
 ANNOUNCE_SECONDS = 1.0
-"""An agent that waits for others for so long is there to be asked, though it is not ready."""
+"""After waiting this long for other agents, the agent writes `agent.json`, although it is not ready."""
 
 WONDER_SECONDS = 5.0
-"""After this the agent logs what it waits for. Looking around takes 2 s."""
+"""After this time the agent logs what it waits for. The search for a cluster takes 2 s."""
 
 READY_LOOK_SECONDS = 0.002
-"""Between two looks whether it is."""
+"""The interval between two readiness checks."""
 
 WAITING_LOOK_SECONDS = 0.1
-"""The pause between two looks once the agent is announced: others may be away for days."""
+"""The interval once the agent is announced. The other agents may be away for days."""
 
 
 class Readiness:
-    """One agent's way there."""
+    """Waits for one agent to become ready."""
 
     def __init__(self, folder: Path, agent: Agent, driver: Driver, status: AgentStatus, local: Token) -> None:
         """`local`: this agent's own token."""
@@ -50,9 +50,11 @@ class Readiness:
         self._local = local
 
     async def wait(self, shutdown: Shutdown, announce: Callable[[], None]) -> None:
-        """One that stands alone waits for its disk only; a member waits for the others, however long that takes, and
-        can be asked meanwhile what it waits for: `announce`. Returns early where the process is to end. Raises
-        StartRefused."""
+        """Wait until the agent is ready or shuts down. Raises StartRefused.
+
+        A lone agent waits only for its disk. A member waits for the others without a timeout. Meanwhile it calls
+        `announce`, so that users can ask what it waits for.
+        """
         agent, began = self._agent, time.monotonic()
         asked = announced = told = False
         while not shutdown.decided:
@@ -78,7 +80,7 @@ class Readiness:
             raise StartRefused(shutdown.failure)
 
     def _drop_unused_token(self) -> None:
-        """A newcomer that joined a cluster has made an admin token for nothing: it opens no door."""
+        """Delete the admin token that a newcomer created, if the cluster that it joined does not know the token."""
         file = self._folder / ADMIN_FILE
         if file.exists() and self._agent.holds_log:
             digest = hashlib.sha256(file.read_text(encoding="ascii").strip().encode()).hexdigest()

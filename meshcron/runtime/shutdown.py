@@ -1,4 +1,4 @@
-"""How an agent's process ends: it is asked to, it has to, or it begins again as a newcomer."""
+"""Decides how an agent ends: on a signal, on a failure, or to start over as a newcomer."""
 
 from __future__ import annotations
 
@@ -11,43 +11,43 @@ START_OVER = -1
 
 
 class Shutdown:
-    """The one ending of a process: what comes first counts. Made while the loop runs."""
+    """Holds the reason why the agent ends. The first reason wins. Create it while the loop runs."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._code: asyncio.Future[int] = loop.create_future()
         self.failure = ""
-        """Why it has to end."""
+        """The failure that ends the agent."""
         self.why_anew = ""
-        """Why it begins again as a newcomer."""
+        """Why the agent starts over as a newcomer."""
 
     @property
     def decided(self) -> bool:
-        """Whether it is ending."""
+        """Whether the agent is ending."""
         return self._code.done()
 
     async def code(self) -> int:
-        """The exit code, or START_OVER, once it is to end."""
+        """Wait for the shutdown. Returns the exit code, or START_OVER."""
         return await self._code
 
     def listen(self) -> None:
-        """From here on TERM and INT ask for the end. May be called twice."""
+        """Make SIGTERM and SIGINT shut the agent down. May be called twice."""
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._asked)
 
     def halt(self, why: str) -> None:
-        """It cannot go on."""
+        """End the agent with exit code 1 because of a failure."""
         if not self._code.done():
             self.failure = why
             self._code.set_result(1)
 
     def start_over(self, why: str) -> None:
-        """Its database is set aside (recovery/quarantine.py), the next start is a newcomer's."""
+        """End the agent, to set its database aside (recovery/quarantine.py) and start it as a newcomer."""
         if not self._code.done():
             self.why_anew = why
             self._code.set_result(START_OVER)
 
     def _asked(self) -> None:
         if self._code.done():
-            os._exit(0)  # a second TERM: now
+            os._exit(0)  # a second TERM exits at once
         self._code.set_result(0)

@@ -42,10 +42,10 @@ FAILED = 4
 _PAGE = re.compile(r"(?P<scheme>https?)://(?P<host>[\w.-]*|\[[0-9a-f:.]+\]):(?P<port>[0-9]{1,5})", re.ASCII)
 
 LOOKS_MAX = 1000
-"""Ticks and quiet times that are looked at to find the next ticks of a job: up to some tens of milliseconds."""
+"""The most ticks and quiet times examined to find a job's next ticks. That takes some tens of milliseconds."""
 
 WAITING_US = SECOND_US
-"""How long an execution may be starting after its time, with its record on the way to the disk."""
+"""An execution counts as waiting only when it is this late. Before that, its start may be on its way to the disk."""
 
 
 class Facts(Struct, frozen=True, kw_only=True):
@@ -59,12 +59,11 @@ class Facts(Struct, frozen=True, kw_only=True):
     started_wall_us: int
     warnings: tuple[str, ...]
     join: tuple[str, ...] = ()
-    """Where the operator said that a cluster is."""
+    """The addresses given with `join`."""
 
 
 def _url(profile: Profile) -> str:
-    """The address of an agent's web page, "" where others do not reach it. A member may say anything, so
-    only an address counts."""
+    """The URL of an agent's web page; "" if others cannot reach it. A member may send any text, so it is checked."""
     found = _PAGE.fullmatch(profile.page)
     if found is None:
         return ""
@@ -73,8 +72,10 @@ def _url(profile: Profile) -> str:
 
 
 def machine_facts(host: str, run_as: Sequence[str] = ()) -> dict[str, str]:
-    """What can be selected of a machine besides the user's tags (API.md, Fields, `tags`). `run_as`: the users that jobs
-    may run as there, besides the agent's own."""
+    """The machine facts that jobs can select besides tags (API.md, Fields, `tags`).
+
+    `run_as`: the users that jobs may run as, besides the agent's own.
+    """
     return {
         "meshcron.user": user_name(os.geteuid()),
         **({"meshcron.run_as": ",".join(run_as)} if run_as else {}),
@@ -116,7 +117,7 @@ class Disk(Protocol):
 
 
 class AgentStatus:
-    """Answers from the core's committed state; changes nothing."""
+    """Answers the API's status queries from the core's committed state. It changes nothing."""
 
     def __init__(
         self,
@@ -127,8 +128,11 @@ class AgentStatus:
         disk: Disk | None = None,
         other_clusters: Callable[[], str] = str,
     ) -> None:
-        """`refused` tells how often somebody was not let in, by (where, why). `disk` is that of the data directory.
-        `other_clusters` warns of another cluster on this network, "" = there is nothing to say."""
+        """`refused` gives the counts of refusals by (where, why).
+
+        `disk` is the disk of the data directory. `other_clusters` gives a warning about another cluster on this
+        network, or "".
+        """
         self._agent = agent
         self._facts = facts
         self._now = now
@@ -141,7 +145,7 @@ class AgentStatus:
         agent, facts = self._agent, self._facts
         names = {one.node_id: one.name for one in agent.roster()}
         beat = agent.ring.beat_of(agent.leader)
-        state = agent.state if agent.holds_log else None  # what is left of it elsewhere is old
+        state = agent.state if agent.holds_log else None  # without the log, any remaining state is stale
         return AgentView(
             name=names.get(facts.node_id, facts.name),
             version=version(),
@@ -164,7 +168,7 @@ class AgentStatus:
         )
 
     def _warnings(self, names: Mapping[str, str]) -> Iterator[str]:
-        """What a person should know now; "" = nothing. `names`: of the members, by node id."""
+        """The current warnings; some may be "". `names` maps node ids to member names."""
         if self._disk is not None:
             yield self._disk.warning()
         yield self._other_clusters()
@@ -188,15 +192,15 @@ class AgentStatus:
         return [self._member_view(one, missing, now) for one in sorted(agent.roster(), key=lambda one: one.name)]
 
     def _member_view(self, member: MemberInfo, missing: frozenset[str] | None, now: Instant) -> MemberView:
-        """`missing`: who has failed as far as this agent can tell, where nobody leads."""
+        """`missing`: if there is no leader, the members that this agent considers failed."""
         agent, facts = self._agent, self._facts
         own = member.node_id == facts.node_id
         beat = agent.ring.beat_of(member.node_id)
         profile = agent.known.profile() if own else beat.profile if beat else None
         endpoint = member.endpoint
-        unheard = beat is None and agent.holds_log  # any other one hears few, and takes the leader's word
+        unheard = beat is None and agent.holds_log  # agents without the log hear few members and trust the leader
         failed = member.node_id in agent.ring.failed or unheard
-        if missing is not None:  # the last leader's word may be old
+        if missing is not None:  # the last leader's verdict may be stale
             failed = member.node_id in missing or (failed and not agent.is_heard(member.node_id, now))
         return MemberView(
             node_id=member.node_id,
@@ -242,7 +246,7 @@ class AgentStatus:
         return self._without_majority(now) or "no leader at the moment"
 
     def _without_majority(self, now: Instant) -> str:
-        """Who is missing, and what to do, where the voters that are heard are no majority; "" where they are one."""
+        """A text that names the missing voters and the remedy; "" if a majority of the voters is heard."""
         agent, gone = self._agent, self._agent.known.missing(now)
         voters = [one for one in agent.roster() if one.voter]
         missing = [one for one in voters if one.node_id in gone]
@@ -261,7 +265,7 @@ class AgentStatus:
         return self._agent.run_counts.get(uid) or RunCounts()
 
     def why_waiting(self, execution: Execution) -> str:
-        """Why an execution whose time has come has not started; "" where it is not ours to say, or not so."""
+        """Why a due execution has not started; "" if it does not wait, or belongs to another agent."""
         agent, slots = self._agent, self._facts.slots
         if execution.status is not Status.ARMED or execution.stop or execution.node_id != self._facts.node_id:
             return ""
@@ -288,7 +292,7 @@ class AgentStatus:
         if old is None and command.from_file and schedule.kind == "at":
             return
         if old is None or old.job.schedule != job.schedule:
-            # An instant that lies a little behind us still runs, late by less than start_deadline (API.md, Fields).
+            # A time in the past still runs if it is less than start_deadline ago (API.md, Fields).
             grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))
 
     def coming(self, name: str, count: int) -> tuple[int, ...]:
@@ -319,7 +323,7 @@ class AgentStatus:
         return tuple(found)
 
     def calendar_body(self, text: str) -> str:
-        """The days of a file as a calendar is stored. Raises InvalidRequest."""
+        """Convert a file of days into the stored form of a calendar. Raises InvalidRequest."""
         return calendar_body(text)
 
     def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:

@@ -1,4 +1,4 @@
-"""Background tasks with a name and an owner: a failure is heard, and closing ends them."""
+"""Runs named background tasks, logs their failures, and cancels them on close."""
 
 from __future__ import annotations
 
@@ -12,28 +12,30 @@ import structlog
 log = structlog.get_logger("meshcron")
 
 _BEGAN_SECONDS = time.monotonic()
-"""Another moment in each agent, so that those on one machine do not all wake at once."""
+"""Differs for each agent, so that the agents on one machine do not all wake at once."""
 
 
 def seconds_to_look(every_seconds: float, now_seconds: float) -> float:
-    """How long to sleep until it is time to look again. All that look equally often do so in the same moment, and an
-    agent with nothing to do wakes once for all of them. `now_seconds` is the loop's time."""
+    """The time until the next periodic check. `now_seconds` is the loop's time.
+
+    Checks with the same interval are aligned, so an idle agent wakes once for all of them.
+    """
     return every_seconds - (now_seconds - _BEGAN_SECONDS) % every_seconds
 
 
 async def next_look(every_seconds: float) -> None:
-    """Sleep until it is time to look again."""
+    """Sleep until the next periodic check."""
     await asyncio.sleep(seconds_to_look(every_seconds, asyncio.get_running_loop().time()))
 
 
 class Tasks:
-    """Everything one owner has running. On the loop's thread only."""
+    """The background tasks of one owner. Use it only on the loop's thread."""
 
     def __init__(self) -> None:
         self._running: set[asyncio.Task[None]] = set()
 
     def start(self, name: str, work: Coroutine[Any, Any, None]) -> None:
-        """Let it run by itself. An exception that leaves it is logged, never lost."""
+        """Run `work` in the background. An exception in it is logged."""
         task = asyncio.get_running_loop().create_task(work, name=name)
         self._running.add(task)
         task.add_done_callback(self._done)

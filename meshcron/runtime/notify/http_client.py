@@ -1,7 +1,7 @@
-"""Sends one HTTP request to an address that a person gave, and only where this agent may send it.
+"""Sends an HTTP request to a user's URL, but only to addresses that this agent may reach.
 
-The name is looked up once. The addresses are checked, and the connection goes to one of them: a name that leads
-elsewhere a moment later changes nothing.
+The name is resolved once, and the connection goes to one of the checked addresses. So a later change of the name (DNS
+rebinding) has no effect.
 """
 
 from __future__ import annotations
@@ -29,17 +29,17 @@ from meshcron.runtime.notify.text import one_line
 from meshcron.version import RELEASE
 
 SECONDS_MAX = 10.0
-"""For the whole request, redirects included."""
+"""The timeout of the whole request, redirects included."""
 
 ANSWER_BYTES_MAX = 1024 * 1024
-"""An answer is read so far. What counts is its status."""
+"""The most bytes read of an answer. Only its status counts."""
 
 REDIRECTS_MAX = 3
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
 
 EXCERPT_BYTES = 200
-"""Bytes of an answer that refuses the request: many services say there what is wrong."""
+"""How much of an error answer is quoted. Many services explain the error there."""
 
 
 class _Forbidden(OSError):
@@ -47,17 +47,17 @@ class _Forbidden(OSError):
 
 
 class _Answer(Struct):
-    """What the server says, as far as it came."""
+    """The part of the server's answer that has arrived."""
 
     status: int = 0
-    """0 = it says nothing."""
+    """0 = no status has arrived."""
     reason: str = ""
     headers: HTTPHeaders = HTTPHeaders()
     begin: bytes = b""
 
 
 class _CheckedResolver(Resolver):
-    """Looks names up, and leaves out addresses that only concern this machine or its cable."""
+    """A resolver that drops loopback, link-local, unspecified and multicast addresses."""
 
     def initialize(self, listed: Collection[str]) -> None:
         """`listed`: networks that are allowed all the same."""
@@ -113,7 +113,7 @@ class HttpClient:
             raise Undelivered(f"{_place(url)} answered {said.rstrip(': ')}")
 
     async def _ask(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> _Answer:
-        """One request, without redirects. Whatever comes after the headers of the answer changes nothing."""
+        """Send one request without following redirects. Errors after the answer's headers are ignored."""
         parts, answer = urlsplit(url), _Answer()
 
         def more_headers(line: str) -> None:
@@ -152,7 +152,7 @@ class HttpClient:
 
 
 def _redirected(url: str, location: str) -> str:
-    """Where a redirect leads. Raises Undelivered where nobody should follow."""
+    """The target of a redirect. Raises Undelivered if it is not a web URL, or leads from https to http."""
     target = urljoin(url, location)
     try:
         check_web_url(target)

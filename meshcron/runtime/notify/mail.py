@@ -27,7 +27,7 @@ SILENCE_SECONDS = 15.0
 """How long a mail server may say nothing: some wait several seconds before their greeting, which keeps spam away."""
 
 SECONDS_MAX = 60.0
-"""For all of it."""
+"""The timeout for sending one mail."""
 
 log = structlog.get_logger("meshcron")
 
@@ -57,13 +57,13 @@ def written(
     mail["Subject"] = letter.title
     mail["Date"] = format_datetime(datetime.fromtimestamp(wall_us // SECOND_US, UTC))
     mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"
-    mail["Auto-Submitted"] = "auto-generated"  # nobody's holiday message answers it
+    mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
     mail.set_content(letter.text)
     return mail
 
 
 async def _in_thread(work: Callable[[], None]) -> None:
-    """Do what blocks. The thread ends with the process: an agent that stops does not wait for a silent mail server."""
+    """Run blocking work in a daemon thread, so that a stopping agent does not wait for a silent mail server."""
     loop = asyncio.get_running_loop()
     done: asyncio.Future[Exception | None] = loop.create_future()
 
@@ -91,7 +91,7 @@ def _hand_over(mail: EmailMessage, server: MailServer, password: str) -> None:
             refused = connection.send_message(mail)
     except (OSError, smtplib.SMTPException) as error:
         raise Undelivered(_why(error, server)) from None
-    if refused:  # a new try would reach the others twice
+    if refused:  # no retry: the other addresses would get the mail twice
         log.warning("a mail server has refused some addresses", server=_place(server), addresses=sorted(refused))
 
 
@@ -123,7 +123,7 @@ def _refuse_open_password(server: MailServer) -> None:
 
 
 def _tls(*, checked: bool) -> ssl.SSLContext:
-    """Mail servers encrypt among themselves without a look at the certificate. A password needs the right server."""
+    """A TLS context. Mail servers do not check each other's certificates, but a password needs that check."""
     context = ssl.create_default_context()
     if not checked:
         context.check_hostname = False

@@ -1,4 +1,4 @@
-"""Sends one message to one receiver, whatever kind the receiver is of."""
+"""Sends one message to one receiver of any kind."""
 
 from __future__ import annotations
 
@@ -31,8 +31,11 @@ class Sender:
         wall_clock_us: Callable[[], int],
         tasks: Tasks,
     ) -> None:
-        """`agent`: the name of this one. `page`: the address of its web page for others, "" = there is none. `listed`:
-        loopback and link-local networks that webhooks may reach."""
+        """`agent`: this agent's name.
+
+        `page`: the public URL of its web page, "" = none. `listed`: loopback and link-local networks that webhooks may
+        reach.
+        """
         self._agent = agent
         self._words = Words(page)
         self._http = HttpClient(listed)
@@ -40,7 +43,7 @@ class Sender:
         self._tasks = tasks
 
     def begin(self, message: Message, receiver: Receiver, told: Callable[[str], None]) -> None:
-        """Start to send. `told` hears once why the receiver did not take the message; "" = it took it."""
+        """Send in the background. `told` is called once with the reason of a failure, or "" on success."""
 
         async def send() -> None:
             told(await self.send(message, receiver))

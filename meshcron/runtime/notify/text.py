@@ -1,4 +1,4 @@
-"""A message as a person reads it, also on a phone: what ran where, why it failed, and where to read more."""
+"""Formats notifications as text that fits a phone: what ran where, why it failed, and where to read more."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ SAID_OF_ONE: Mapping[Occasion, str] = MappingProxyType(
         "test": "Test",
     }
 )
-"""What a message says of one job."""
+"""The headlines for one job."""
 
 SAID_OF_MANY: Mapping[Occasion, str] = MappingProxyType(
     {
@@ -43,18 +43,18 @@ SAID_OF_MANY: Mapping[Occasion, str] = MappingProxyType(
         "test": "tests",
     }
 )
-"""What it says of several, after their number."""
+"""The headlines for several jobs. The number of jobs comes before them."""
 
 ENDED: Mapping[str, str] = MappingProxyType(
     {"timeout": "{job} ran into its timeout", "lost": "{job} was lost", "killed": "{job} was killed"}
 )
-"""How a failure is called that has a status of its own."""
+"""The headlines for failures that have their own status."""
 
 CONTROL = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[@-_])")
 """What programs send to a terminal: colours, moves of the cursor, a title."""
 
 LINES_OF_MANY = 3
-"""So many lines of output are shown of each job where a message is about several."""
+"""How many lines of output are shown per job in a message about several jobs."""
 
 INDENT = "  "
 """Before each line that a job wrote, so that none looks like a line of ours."""
@@ -180,7 +180,7 @@ def headline(notice: Notice) -> str:
 
 
 def one_line(text: str) -> str:
-    """A text without line ends and other characters that control something."""
+    """Replace line ends and other control characters with spaces."""
     return "".join(char if char.isprintable() else " " for char in " ".join(text.split()))
 
 

@@ -17,7 +17,7 @@ from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.text import Letter, one_line
 
 SECONDS_MAX = 30.0
-"""For the start of the process and for the message."""
+"""The timeout for starting the process and sending the message."""
 
 NOT_INSTALLED = f"Apprise is not installed on this machine. Try: {sys.executable} -m pip install apprise"
 

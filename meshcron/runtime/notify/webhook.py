@@ -44,7 +44,7 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
     """The header `webhook-signature`: HMAC-SHA256 of `ID.TIMESTAMP.BODY`, as Standard Webhooks has it."""
     secret = key.encode()
     if key.startswith(KEY_PREFIX):
-        with suppress(binascii.Error):  # somebody's own key may begin like one
+        with suppress(binascii.Error):  # a plain key may have the same prefix
             secret = base64.b64decode(key.removeprefix(KEY_PREFIX), validate=True)
     signed = f"{message_id}.{seconds}.".encode() + body
     return f"v1,{base64.b64encode(hmac.digest(secret, signed, hashlib.sha256)).decode()}"
@@ -96,7 +96,7 @@ def _notice(notice: Notice, url: str) -> dict[str, object]:
 
 
 def _values(message: Message, letter: Letter, url: Callable[[Notice], str]) -> dict[str, str]:
-    """What the placeholders of a template stand for. Of several notices their different values, one after the other."""
+    """The values for a template's placeholders. The distinct values of several notices are joined."""
     notices = message.notices
 
     def joined(values: Iterable[str], between: str = ", ") -> str:

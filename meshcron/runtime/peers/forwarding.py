@@ -1,7 +1,7 @@
-"""What other agents answer for this one, and what this one answers for them.
+"""Forwards API requests to other agents, and answers the requests that they forward.
 
-A request travels as it came, token included, and is put to the other agent's own API: one way in, one place where
-rights are checked.
+A request travels unchanged, with its token, and goes through the other agent's own API. So rights are checked in only
+one place.
 """
 
 from __future__ import annotations
@@ -24,19 +24,19 @@ from meshcron.runtime.processes.processes import Processes
 from meshcron.service_sources import OutputChunk
 
 SHOWN_SECONDS = 5.0
-"""How long a write of the leader's may take to be seen here: as long as a commit of our own."""
+"""How long to wait until a forwarded write is visible here: as long as for a local commit."""
 
 LOOK_SECONDS = 0.002
-"""Between two looks whether it is."""
+"""The polling interval during that wait."""
 
 OUTPUT_BYTES_MAX = 256 * 1024
 """Bytes of output in one call."""
 
 ASKS_MAX = 5
-"""A request whose leader was replaced is asked so often in all: a new leader may only be beginning."""
+"""The most attempts for a request whose leader was replaced. The new leader may not be ready yet."""
 
 BEGIN_SECONDS = 0.2
-"""Between them: a new leader begins once an entry of its own is committed."""
+"""The delay between those attempts. A new leader is ready once an entry of its own is committed."""
 
 REQUEST_SECONDS = 6.0
 """A little longer than the API itself waits for a commit."""
@@ -48,24 +48,23 @@ LATER_FIELDS: Mapping[str, Mapping[str, int]] = {
     "/v1/pause": _PAUSE_KEYS,
     "/v1/unpause": _PAUSE_KEYS,
 }
-"""Keys that bodies got later, each with its protocol, by how the path begins."""
+"""Keys that later protocols added to request bodies: path prefix -> key -> protocol."""
 
 HOP_HEADERS = frozenset({"date", "server", "content-length", "connection", "transfer-encoding", "vary"})
-"""Headers of an answer that each agent says for itself."""
+"""Response headers that are not forwarded, because each agent sets its own."""
 
 ReadOutput = Callable[[str, int, int], OutputChunk]
 """(execution id, offset, most bytes) -> a piece of output that lies on this machine."""
 
 OwnApi = Callable[[str, str, Mapping[str, str], bytes], Awaitable[ForwardedAnswer | None]]
-"""(method, uri, headers, body) -> what this agent's API answers to that request; None = it breaks off, or is more
-than fits into a call."""
+"""(method, uri, headers, body) -> the answer of this agent's API. None = it broke off, or is too large for a call."""
 
 
 log = structlog.get_logger("meshcron")
 
 
 class MeshForwarder:
-    """The asking side; what api/ knows as Forwarder."""
+    """The calling side: implements the API's Forwarder."""
 
     def __init__(
         self,
@@ -77,8 +76,10 @@ class MeshForwarder:
         auth_on: bool,
         index_on_disk: Callable[[], int],
     ) -> None:
-        """`own_token`: this agent's local token, sent for callers that need none here (auth off). `index_on_disk`: the
-        last entry of the log that whoever reads here sees."""
+        """`own_token` is this agent's local token, sent for callers that need none here (auth off).
+
+        `index_on_disk` gives the last log entry that local readers see.
+        """
         self._agent = agent
         self._index_on_disk = index_on_disk
         self._node_id = node_id
@@ -102,10 +103,12 @@ class MeshForwarder:
         return leader
 
     async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
-        """Have the leader answer, a new one where it changes meanwhile and that is safe; this agent has applied the
-        write when it returns. None: this agent leads by now, and may answer itself. Raises NoLeader, OutcomeUnknown,
-        TooLarge."""
-        # A worker's own token opens next to nothing (role `local`): one that the caller has may open more.
+        """Forward a request to the leader. If the leader changes, repeat it at the new one where that is safe.
+
+        On return this agent has applied the write. None means that this agent has become the leader and may answer
+        itself. Raises NoLeader, OutcomeUnknown, TooLarge.
+        """
+        # A worker's own token has almost no rights (role `local`), so a worker prefers the caller's token.
         if not self._auth_on and (self._agent.can_vote(self._node_id) or "Authorization" not in headers):
             headers = {**headers, "Authorization": f"Bearer {self._own_token}"}
         if USER_HEADER in headers:
@@ -128,7 +131,7 @@ class MeshForwarder:
         raise self._unanswered(method, "the leader was replaced, and the new one takes nothing yet")
 
     def _refuse_lost_fields(self, leader: str, body: bytes, later: Mapping[str, int]) -> None:
-        """Raise Conflict for a body with fields that an older leader would drop without a word."""
+        """Raise Conflict for a body with fields that an older leader would silently drop."""
         beat = self._agent.ring.beat_of(leader)
         if beat is None or beat.profile.protocol >= PROTOCOL:
             return
@@ -154,7 +157,7 @@ class MeshForwarder:
         return ForwardedAnswer(answer.status, answer.headers, answer.body)
 
     def _new_leader(self, method: str) -> str:
-        """As `where`, for what an earlier leader was asked, too: it may have done it."""
+        """Like `where`, but a write raises OutcomeUnknown, because the previous leader may have done it."""
         try:
             return self.where()
         except NoLeader as error:
@@ -175,8 +178,11 @@ class MeshForwarder:
         return True
 
     def ran_here(self, execution: Execution) -> bool:
-        """Whether this agent answers for the output: it ran the execution, or nobody else can be asked, because it ran
-        nowhere or its agent is not a member. An adopted data directory holds outputs of its former node id."""
+        """Whether this agent serves the output of an execution.
+
+        It does if it ran the execution, or if no other agent can be asked: the execution ran nowhere, or its agent is
+        not a member. An adopted data directory holds the outputs of its former node id.
+        """
         return execution.node_id in {"", self._node_id} or self._agent.state.member_of(execution.node_id) is None
 
     async def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
@@ -195,7 +201,7 @@ class MeshForwarder:
         return OutputChunk(answer.body, int(answer.headers["next"]), answer.headers["ended"] == "1")
 
     async def _piece(self, execution: Execution, headers: dict[str, str]) -> Answered:
-        """What its agent answers. Raises NoLeader where that is none."""
+        """Ask the execution's agent for a chunk of output. Raises NoLeader if it does not deliver one."""
         answer = await self._calls.ask(execution.node_id, OUTPUT, execution.id, headers)
         if answer is None or answer.status != HTTPStatus.OK:
             raise NoLeader("the agent that ran it cannot show its output at the moment; try again")
@@ -203,17 +209,17 @@ class MeshForwarder:
 
 
 class Answering:
-    """The answering side."""
+    """Answers the requests that other agents forward."""
 
     def __init__(self, agent: Agent, read_output: ReadOutput, own_api: OwnApi, secret: str) -> None:
-        """`secret`: what tells the API that a request was passed on (VIA_HEADER)."""
+        """`secret` proves to the API that a request was forwarded (VIA_HEADER)."""
         self._agent = agent
         self._read_output = read_output
         self._own_api = own_api
         self._secret = secret
 
     async def __call__(self, sender: str, call: Call) -> Answered:
-        """What `sender` asks, for itself or for somebody at its API."""
+        """Answer a call of `sender`: its own request, or one that it forwards from its API."""
         if call.method == OUTPUT:
             return self._output(sender, call)
         given = {name: value for name, value in call.headers.items() if name.lower() != VIA_HEADER.lower()}
@@ -236,7 +242,7 @@ class Answering:
         return unavailable(OutcomeUnknown(f"the leader's API {why}; the write may have been done"))
 
     def _output(self, sender: str, call: Call) -> Answered:
-        """Only one that may hold the log has checked who wants to read."""
+        """Serve output, but only to an agent that may hold the log: no other agent can check the reader's token."""
         if not self._agent.can_vote(sender):
             return unavailable(NoLeader("only an agent that holds the log may ask for output"))
         offset, most = _whole(call.headers, "offset"), min(_whole(call.headers, "most"), OUTPUT_BYTES_MAX)
@@ -246,7 +252,7 @@ class Answering:
 
 
 def read_here(processes: Processes) -> ReadOutput:
-    """How output that lies on this machine is read."""
+    """Build the function that reads output stored on this machine."""
 
     def read(execution_id: str, offset: int, most: int) -> OutputChunk:
         data, next_offset, ended = processes.read_output(execution_id, offset, most)

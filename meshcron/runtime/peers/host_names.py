@@ -1,4 +1,4 @@
-"""The addresses of members that are reached by name (`--advertise web1.lan`): looked up here, by whoever dials."""
+"""Resolves the host names of members (`--advertise web1.lan`). The agent that connects does the lookup."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ LOOK_UP_SECONDS = 5.0
 
 
 class Names:
-    """What the names of members stand for. A name that is not found any more keeps its last addresses."""
+    """A cache of the addresses of members' host names. A name that no longer resolves keeps its last addresses."""
 
     def __init__(self) -> None:
         self._addresses: dict[str, tuple[str, ...]] = {}
@@ -31,8 +31,7 @@ class Names:
         return tuple(dict.fromkeys(found))
 
     async def watch(self, wanted: Callable[[], Iterable[str]], changed: Callable[[], None]) -> None:
-        """For as long as the agent runs: look up the names among the `wanted` hosts, and call `changed` when any has
-        other addresses."""
+        """Keep resolving the names among the `wanted` hosts, and call `changed` when an address changes."""
         while True:
             self._new.clear()
             names = sorted({host for host in wanted() if is_name(host) and not is_address(host)})

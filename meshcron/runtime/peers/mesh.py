@@ -1,6 +1,6 @@
-"""The agent's place in the network: effects become messages, messages become events.
+"""Connects the core to the network: effects become messages, and messages become events.
 
-What the core does not care about stays here: snapshots on their way, and calls that another agent answers.
+Snapshot transfers and remote calls are handled here, outside the core.
 """
 
 from __future__ import annotations
@@ -48,10 +48,10 @@ from meshcron.store.snapshot import Chunk
 from meshcron.values import Address
 
 KNOCKS_MAX = 8
-"""Knocks under way at once: each has three descriptors, and a dead address takes two seconds."""
+"""The most knocks at once. Each needs three descriptors, and a dead address takes two seconds."""
 
 REMIND_SECONDS = 900.0
-"""How often the core hears again of what is announced: it forgets an address that has been silent for an hour."""
+"""How often the core is reminded of announced addresses. It forgets an address that is silent for an hour."""
 
 if TYPE_CHECKING:
     from meshcron.net.discovery import Discovery
@@ -60,7 +60,7 @@ log = structlog.get_logger("meshcron")
 
 
 class MeshSettings(Struct, frozen=True, kw_only=True):
-    """Where an agent listens and looks, as configured."""
+    """The network settings: where an agent listens, and where it looks for peers."""
 
     bind: str
     advertise: str
@@ -82,11 +82,11 @@ class Core(Protocol):
 
 
 Install = Callable[[int, LogBase, Sequence[Chunk]], None]
-"""The writer's: a snapshot takes the place of catalog and log."""
+"""The writer's function that replaces the catalog and the log with a snapshot."""
 
 
 class Mesh:
-    """Between the core and the sockets, on the loop's thread."""
+    """The adapter between the core and the sockets. It runs on the loop's thread."""
 
     def __init__(
         self,
@@ -111,7 +111,7 @@ class Mesh:
         self._core: Core
         self._knocking: set[tuple[str, int]] = set()
         self._to_knock: dict[tuple[str, int], Knock] = {}
-        """What waits until fewer are under way; the last comes first: what the core still wants it asks for again."""
+        """Waiting knocks. The newest goes first, because the core repeats the knocks that it still needs."""
         self._own_gates: set[tuple[str, int]] = set()
         """Places where this agent itself has answered: `join` may be the same list on every machine."""
         self._addresses = OwnAddresses(
@@ -144,7 +144,7 @@ class Mesh:
         self._snapshots = Snapshots(database, self.send, time.monotonic)
         self.calls = RemoteCalls(self.send, serve, self._tasks, incarnation=incarnation)
 
-    # life
+    # start and close
 
     def open(self) -> Endpoint:
         """Bind the three ports; nobody is let in yet. Raises StartRefused naming the port."""
@@ -153,13 +153,13 @@ class Mesh:
         return self._endpoint()
 
     def _endpoint(self) -> Endpoint:
-        """What agents of the first release read: they dial no names."""
+        """This agent's endpoint, with an IP address if possible: agents of the first release cannot dial names."""
         addresses = (one for one in (*self._addresses.hosts, *self._addresses.announced) if is_address(one))
         host = next(addresses, self._addresses.hosts[0])
         return Endpoint(host, self._gate.port, self._transport.mesh_port, self._transport.pub_port)
 
     def start(self, core: Core, tags: dict[str, str]) -> None:
-        """From now on events go to the core; look for others."""
+        """Start to pass events to the core and to look for other agents."""
         self._core = core
         self._snapshots.start(core.handle)
         self.listen_to(tags)
@@ -184,7 +184,7 @@ class Mesh:
         self._tasks.start("addresses", self._addresses.watch(self._moved, self._discovery))
 
     async def _remind(self, discovery: Discovery) -> None:
-        """For as long as the agent runs."""
+        """Periodically remind the core of all announced addresses."""
         while True:
             await asyncio.sleep(REMIND_SECONDS)
             discovery.tell_again()
@@ -194,7 +194,7 @@ class Mesh:
         self._core.handle(EndpointChanged(self._endpoint(), self._addresses.hosts))
 
     async def close(self) -> None:
-        """Say goodbye, hang up."""
+        """Withdraw the mDNS announcement and close all connections."""
         await self._tasks.close()
         if self._discovery is not None:
             await self._discovery.close()
@@ -204,12 +204,12 @@ class Mesh:
         await self._transport.close()
 
     def listen_to(self, tags: dict[str, str]) -> None:
-        """The topics of an agent with these tags."""
+        """Subscribe to the topics of an agent with these tags."""
         topics = {HEARTBEATS, ALL, *(tag_topic(key, value) for key, value in tags.items())}
         self._transport.subscribe(frozenset(topics))
 
     def refused(self) -> dict[tuple[str, str], int]:
-        """How often somebody was not let in since the start, or we were not: (where, why) -> times."""
+        """Counts of refusals since the start, including those of our own knocks: (where, why) -> count."""
         gate, mesh = self._gate.counters, self._transport.counters
         return {
             ("gate", "handshake"): gate.refused,
@@ -228,14 +228,14 @@ class Mesh:
         return self._discovery.strangers if self._discovery is not None else []
 
     def key_is_refused(self) -> bool:
-        """Whether no other agent that `join` names accepts this agent's key."""
+        """Whether all other agents in `join` refuse this agent's key."""
         others = {(one.host, one.port) for one in self._place.join} - self._own_gates
         return bool(others) and all(self._gate.refused_at(*place) for place in others)
 
     # effects out
 
     def connect(self, effect: Connect) -> None:
-        """Who the members are, and whom to dial."""
+        """Update the list of members, and connect to those that the effect names."""
         self._generation = effect.generation
         self._transport.enter(effect.cluster, effect.generation)
         self._connected = effect
@@ -257,24 +257,25 @@ class Mesh:
         endpoint = member.endpoint
         if endpoint is None or not dialled:
             return Peer(member.node_id, member.public_key)
-        # An address of this machine leads to this agent, as that of a container network does, unless the ports differ.
+        # Skip addresses that this machine has too, such as those of a container network. With the same port they would
+        # lead back to this agent.
         own = self._addresses.announced if endpoint.mesh_port == self._transport.mesh_port else []
         hosts = tuple(host for host in self._names.addresses(hosts_of(member)) if host not in own)
         return Peer(member.node_id, member.public_key, hosts, endpoint.mesh_port, endpoint.pub_port)
 
     def led_by(self, node_id: str) -> None:
-        """This agent now takes another one for the leader."""
+        """Tell the pending calls that the leader has changed."""
         self.calls.led_by(node_id)
 
     def send(self, to: str, message: Message) -> None:
-        """To one member; dropped where it is not connected, the protocol repeats."""
+        """Send to one member. Without a connection the message is dropped; the protocol repeats it."""
         try:
             self._transport.send(to, message)
         except Malformed:
             log.exception("a message cannot be sent", kind=type(message).__name__)
 
     def publish(self, topic: str, message: Message) -> None:
-        """To all that listen. A heartbeat also tells how this agent and its machine are doing."""
+        """Send to all subscribers. A heartbeat also gets the condition of this agent and its machine."""
         if isinstance(message, Heartbeat):
             message = replace(message, condition=self._condition())
         try:
@@ -283,15 +284,15 @@ class Mesh:
             log.exception("a message cannot be published", kind=type(message).__name__)
 
     def send_snapshot(self, effect: SendSnapshot) -> None:
-        """The catalog as it stands on our disk."""
+        """Send a snapshot of the catalog on our disk."""
         self._snapshots.send(effect.to, effect.term)
 
     def install_snapshot(self, effect: InstallSnapshot) -> None:
-        """The one that just arrived takes the place of catalog and log."""
+        """Replace the catalog and the log with the snapshot that has just arrived."""
         self._install(effect.n, LogBase(effect.index, effect.term, effect.crc), self._snapshots.take())
 
     def knock(self, effect: Knock) -> None:
-        """Say Hello at a gate, unless we stand there already."""
+        """Send a Hello to a gate, unless a knock at that gate is already in progress."""
         where = effect.host, effect.port
         if where not in self._knocking:
             self._to_knock.pop(where, None)
@@ -328,7 +329,7 @@ class Mesh:
         if generation != self._generation:
             if generation > self._generation:
                 self._core.handle(HigherGeneration(sender, generation))
-            return  # an outlived cluster's words count for nothing, and we do not speak for a newer one
+            return  # an older generation is stale, and we are not part of a newer one
         match message:
             case Call():
                 self.calls.asked(sender, message)

@@ -1,4 +1,4 @@
-"""Another cluster on the network of an agent that is alone: most likely its key was forgotten, or is a wrong one."""
+"""Warns when a lone agent sees another cluster on its network. Most likely its key is missing or wrong."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from meshcron.core.agent import Agent
 from meshcron.runtime.tasks import next_look
 
 LOOK_SECONDS = 1.0
-"""How often the agent looks whether there is something to say."""
+"""How often the agent checks for another cluster."""
 
 SHOW_KEY = "`meshcron key show --secret` prints the right key there"
 
@@ -26,7 +26,7 @@ class Strangers(Protocol):
 
 
 class OtherClusters:
-    """What a person is told of them."""
+    """Tells the operator about other clusters on the network."""
 
     def __init__(self, agent: Agent, network: Strangers, key_from: str) -> None:
         """`key_from` is the file or the variable from which this agent has its key."""
@@ -35,8 +35,10 @@ class OtherClusters:
         self._key_from = key_from
 
     def warning(self) -> str:
-        """How to join the other cluster; "" while there is none, and where this agent is not alone: then two clusters
-        are what somebody wants."""
+        """A warning that explains how to join the other cluster; "" if there is no other cluster.
+
+        It is also "" if this agent is not alone: then two clusters are intended.
+        """
         is_alone = bool(self._agent.cluster) and len(self._agent.roster()) == 1
         strangers = self._network.strangers() if is_alone else ()
         if not strangers:
@@ -47,12 +49,14 @@ class OtherClusters:
         )
 
     def _is_newcomer(self) -> bool:
-        """Whether this agent never was in a cluster. The members of a cluster change its key one after the other: there
-        a refusal passes."""
+        """Whether this agent was never in a cluster.
+
+        For a member a refusal may be temporary, because the members change the cluster key one after the other.
+        """
         return not (self._agent.cluster or self._agent.remembers)
 
     async def watch(self, halt: Callable[[str], None]) -> None:
-        """Say it in the log, once. End a newcomer whose key is refused where it was told to join."""
+        """Log the warning once. Halt a newcomer if the agents in `join` refuse its key."""
         while True:
             if self._is_newcomer() and self._network.key_is_refused():
                 halt(f"--join: the agent there does not accept the key from {self._key_from}; {SHOW_KEY}")

@@ -1,4 +1,4 @@
-"""Where others reach this machine: found out, watched, and announced by mDNS."""
+"""Tracks the addresses at which others reach this machine, and keeps the mDNS announcement up to date."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from meshcron.runtime.tasks import next_look
 
 IPV4 = "0.0.0.0"
 EVERYWHERE = "::"
-"""What `bind` says for all addresses of IPv4, and for those of both versions."""
+"""The values of `bind` for all IPv4 addresses, and for all IPv4 and IPv6 addresses."""
 
 LOOPBACK = "127.0.0.1"
 
 LOOK_SECONDS = 1.0
-"""How often the agent looks whether the kernel has told of a change: a microsecond of work."""
+"""How often the agent checks for the kernel's notices of a change. A check takes a microsecond."""
 
 log = structlog.get_logger("meshcron")
 
@@ -33,7 +33,7 @@ class OwnAddresses:
     """The addresses of this machine on which the agent listens."""
 
     def __init__(self, *, bind: str, advertise: str, mdns_interfaces: Sequence[str]) -> None:
-        """As configured."""
+        """The arguments come from the configuration."""
         bound = () if bind in {IPV4, EVERYWHERE} else (bind,)
         self._ipv4_only = bind == IPV4
         self._wanted = tuple(mdns_interfaces) or bound
@@ -45,7 +45,7 @@ class OwnAddresses:
 
     @property
     def announced(self) -> list[str]:
-        """The addresses that mDNS tells, and on whose network cards it speaks."""
+        """The addresses that mDNS announces. It also uses their interfaces."""
         return list(dict.fromkeys(one.host for one in self._found))
 
     @property
@@ -54,7 +54,7 @@ class OwnAddresses:
         return self._told or tuple(self.announced[:ADDRESSES_MAX]) or (LOOPBACK,)
 
     async def watch(self, moved: Callable[[], None], announcer: Announcer | None) -> None:
-        """For as long as the agent runs: call `moved` when `hosts` are others, and keep mDNS where the machine is."""
+        """Keep watching the addresses: call `moved` when `hosts` changes, and move mDNS to the new addresses."""
         while True:
             await next_look(LOOK_SECONDS)
             before, hosts = self._found, self.hosts
@@ -68,8 +68,10 @@ class OwnAddresses:
                 await announcer.move(self.announced, anew=self._found != before)
 
     def _look(self) -> None:
-        """A machine may get its first address after the agent's start. While it has none its cable is out, and nobody
-        could be told: the last ones stay."""
+        """Read the addresses again. The first one may appear only after the agent's start.
+
+        If there is none, keep the last ones: the cable is out, so no peer could be told anyway.
+        """
         try:
             found = own_addresses(self._wanted)
         except OSError as error:  # no descriptor is left to ask with
@@ -81,5 +83,5 @@ class OwnAddresses:
         self._found = [one for one in found if not (self._ipv4_only and ":" in one.host)] or self._found
 
     def close(self) -> None:
-        """Watch no more."""
+        """Stop watching."""
         self._notices.close()

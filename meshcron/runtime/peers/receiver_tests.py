@@ -1,4 +1,4 @@
-"""Sends a test notification from every agent that may lead: each may have another firewall before it."""
+"""Sends a test notification from every agent that may lead, because each may be behind a different firewall."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from meshcron.notices import Message, Receiver, Trial
 from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls, unavailable
 
 SECONDS_MAX = 20.0
-"""For one try. The other agent is waited for a little longer, and the command line for 30 s."""
+"""The timeout of one attempt. The calling agent waits a little longer, and the command line waits 30 s."""
 
 Send = Callable[[Message, Receiver], Awaitable[str]]
 """Sends a message once. Returns why the receiver did not take it; "" = it took it."""
@@ -26,7 +26,7 @@ _answer = msgspec.json.Decoder(Trial)
 
 
 class Trials:
-    """Both ends: asks the other voters, and sends for them."""
+    """Asks the other voters to send a test message, and sends one when they ask."""
 
     def __init__(self, agent: Agent, node_id: str, calls: RemoteCalls, send: Send) -> None:
         self._agent = agent
@@ -35,12 +35,12 @@ class Trials:
         self._send = send
 
     async def __call__(self, message: Message, receiver: Receiver) -> list[Trial]:
-        """Have every voter send the message, each under an id of its own, and tell what came of it."""
+        """Have every voter send the message, each with its own id, and return the results."""
         voters = sorted((one for one in self._agent.roster() if one.voter), key=lambda one: one.name)
         return list(await asyncio.gather(*(self._trial(voter, message, receiver) for voter in voters)))
 
     async def answer(self, sender: str, call: Call) -> Answered:
-        """Send what another agent asks for. Only one that may hold the log knows who is told."""
+        """Send a test message for another agent. Only agents that may hold the log know the receivers and may ask."""
         if not self._agent.can_vote(sender):
             return unavailable(NoLeader("only an agent that holds the log may ask for a notification"))
         message, receiver = _asked.decode(b"".join(call.payload))

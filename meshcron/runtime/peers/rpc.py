@@ -1,6 +1,6 @@
-"""Requests that another agent answers: the leader takes writes, output is read where the command ran.
+"""Remote calls between agents: writes go to the leader, and reads of output to the agent that ran the command.
 
-The caller's token travels along and is checked again over there: no agent's word counts.
+The caller's token travels with the call. The receiver checks it again and trusts no agent.
 """
 
 from __future__ import annotations
@@ -23,21 +23,23 @@ PIECE_BYTES = 256 * 1024
 """Bytes of an answer in one Reply, under the 512 KiB of a message."""
 
 ANSWER_BYTES_MAX = 64 * 1024 * 1024
-"""More than that is refused: it has to fit into the memory of both agents."""
+"""A larger answer is refused, because it has to fit into the memory of both agents."""
 
 CALL_SECONDS = 6.0
 """A little longer than the leader itself waits for a commit."""
 
 REPEAT_SECONDS = 0.25
-"""A call that is not answered is sent again after this, and each time after twice as long: one that left before the
-other agent had let us in is lost (ZeroMQ drops what waits on a connection whose handshake was refused)."""
+"""An unanswered call is repeated after this delay, which doubles each time.
+
+A call sent before the other agent accepted us is lost: ZeroMQ drops the queue of a connection whose handshake was
+refused.
+"""
 
 BODY_BYTES_MAX = 448 * 1024
-"""Bytes of a request: with 64 KiB for its URL and headers, quoted, it makes a message of 512 KiB."""
+"""The largest request body. With 64 KiB for the quoted URL and headers, the message has 512 KiB."""
 
 GRACE_SECONDS = 0.1
-"""For an answer of the old leader's that is on its way when a new one is heard of: where that was a hand-over, the old
-one lives."""
+"""How long to wait for the old leader's answer once a new leader is known. After a hand-over it may still come."""
 
 OUTPUT = "OUTPUT"
 """The method of a call that reads an execution's output: `path` is its id, the headers are offset and most."""
@@ -46,19 +48,19 @@ TRIAL = "TRIAL"
 """The method of a call that has an agent send a test notification (receiver_tests.py)."""
 
 DIRECT_SECONDS: Mapping[str, float] = MappingProxyType({OUTPUT: CALL_SECONDS, TRIAL: 25.0})
-"""Calls for one certain agent, whoever leads, and how long each is waited for."""
+"""The timeouts of the calls that go to one specific agent, not to the leader."""
 
 log = structlog.get_logger("meshcron")
 
 
 class Answered(Struct, frozen=True):
-    """What another agent said."""
+    """The answer to a call."""
 
     status: int
     headers: Mapping[str, str]
     body: bytes
     applied_index: int
-    """The asker shows a write only once it has applied this itself."""
+    """The caller confirms a write only after it has applied this index itself."""
 
 
 class Unanswered(Struct, frozen=True):
@@ -79,26 +81,28 @@ class PendingCall(Struct):
     size: int = 0
 
     def end(self, how: Answered | Unanswered) -> None:
-        """The first word counts."""
+        """Complete the call. Only the first outcome counts."""
         if not self.done.done():
             self.done.set_result(how)
 
 
 ENDED = 0
-"""The status of a Reply that says: an earlier incarnation may have done this, or it was forgotten what became of it."""
+"""The Reply status for an unknown outcome: an earlier incarnation may have run the call, or its answer is gone."""
 
 CALL_DIGITS = 16
-"""Hexadecimal, of each half of a call id: ids of one agent sort as it gave them."""
+"""Hex digits in each half of a call id. The fixed width makes an agent's ids sort in the order of its calls."""
 
 KEY_HEADER = "Idempotency-Key"
-"""A write that carries it is done once, whoever leads (core/catalog/idempotency)."""
+"""A write with this header takes effect once, even if the leader changes (core/catalog/idempotency.py)."""
 
 READS = frozenset({"GET", "HEAD", OUTPUT})
-"""What may be done twice."""
+"""The methods that are safe to repeat."""
 
 OPEN_MAX = 256
-"""Calls of one agent that wait for their answer: four times the callers of the busiest benchmark, and with bodies of
-the largest size 112 MiB."""
+"""The most open calls from one agent.
+
+This is four times the callers of the busiest benchmark. With the largest bodies the calls take 112 MiB.
+"""
 
 TOO_MANY = f"{OPEN_MAX} requests of this agent wait for the leader already; try again"
 
@@ -107,7 +111,7 @@ Serve = Callable[[str, Call], Awaitable[Answered]]
 
 
 class RemoteCalls:
-    """Both ends, on the loop's thread."""
+    """Makes calls to other agents and answers theirs. It runs on the loop's thread."""
 
     def __init__(self, send: Callable[[str, Message], None], serve: Serve, tasks: Tasks, *, incarnation: int) -> None:
         """`incarnation`: this agent's own number, which rises with each start."""
@@ -124,11 +128,11 @@ class RemoteCalls:
     # asking
 
     def met(self, node_id: str, incarnation: int) -> None:
-        """That agent has spoken, in this incarnation."""
+        """Record the incarnation in which an agent was heard."""
         self._incarnations[node_id] = max(incarnation, self._incarnations.get(node_id, 0))
 
     def led_by(self, node_id: str) -> None:
-        """This agent now takes `node_id` for the leader, "" = nobody."""
+        """Set the current leader; "" = none."""
         self._leader = node_id
         if node_id and self._waiting:
             asyncio.get_running_loop().call_later(GRACE_SECONDS, self._move)
@@ -139,9 +143,11 @@ class RemoteCalls:
                 waiting.end(Unanswered("leads no more", moved=True))
 
     async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Answered | None:
-        """Have another agent answer: the leader, or for OUTPUT the one that ran it. Where it does not within
-        CALL_SECONDS, or ends meanwhile: raises NoLeader for what only reads, OutcomeUnknown for everything else.
-        None: another one leads by now, and may be asked the same, for that is safe. Raises TooLarge."""
+        """Call another agent: the leader, or for OUTPUT and TRIAL one specific agent.
+
+        Returns None if the leader has changed and the call can safely be repeated at the new leader. If the agent ends
+        or does not answer in time, a read raises NoLeader and any other call OutcomeUnknown. Also raises TooLarge.
+        """
         if len(body) > BODY_BYTES_MAX:
             raise TooLarge("body", f"is larger than {BODY_BYTES_MAX} bytes", "send it to the leader itself")
         if method not in DIRECT_SECONDS and self._leader not in {"", to}:
@@ -189,7 +195,7 @@ class RemoteCalls:
         return await waiting.done
 
     def gone(self, node_id: str) -> None:
-        """That agent's process has ended: what it was asked it will never answer."""
+        """Fail the pending calls to an agent whose process has ended."""
         for waiting in self._waiting.values():
             if waiting.to == node_id:
                 waiting.end(Unanswered("has ended"))
@@ -216,7 +222,7 @@ class RemoteCalls:
     # being asked
 
     def asked(self, sender: str, call: Call) -> None:
-        """Another agent asks us. What it asked of an earlier incarnation of ours may have been done then."""
+        """Handle an incoming call. A call to an earlier incarnation is not run, because it may have run already."""
         key, taken, reads = (sender, call.call_id), self._taken, call.method in READS
         if call.incarnation not in {0, self._incarnation}:
             self._send(sender, _ended(call))
@@ -227,7 +233,7 @@ class RemoteCalls:
             self._send(sender, _ended(call))
         elif taken.is_full(sender):
             if not reads:
-                taken.forget(key)  # it hears that nothing was done: so a copy that is on its way may not be, either
+                taken.forget(key)  # we answer that nothing was done, so a copy in transit must not run either
             self._send(sender, _pieces(call.call_id, unavailable(NoLeader(TOO_MANY)))[0])
         else:
             taken.begin(key)
@@ -241,11 +247,11 @@ class RemoteCalls:
         if call.method in READS:
             self._taken.end(key)
         else:
-            # Whoever loses a piece of an answer in several hears that its outcome is unknown.
+            # An answer with several pieces is not kept. If the caller repeats the call, it gets "outcome unknown".
             self._taken.keep(key, replies[0] if len(replies) == 1 else _ended(call))
 
     async def _served(self, sender: str, call: Call) -> Answered:
-        """Whatever happens, there is an answer."""
+        """Serve a call, and turn any exception into an error answer."""
         try:
             return await self._serve(sender, call)
         except (NoLeader, OutcomeUnknown) as error:
@@ -289,7 +295,7 @@ def _error(status: int, code: str, why: str, headers: dict[str, str]) -> Answere
 
 
 KEPT_MAX = 8192
-"""Answers kept. A lost one is asked for again within 4 s; a leader gives less than 2,000 a second."""
+"""The most answers kept. A caller asks again for a lost answer within 4 s; a leader gives under 2,000 a second."""
 
 KEPT_BYTES_MAX = 8 * 1024 * 1024
 """How many bytes their bodies may have together."""
@@ -307,7 +313,7 @@ class Kept(Struct, frozen=True):
 
 
 class Taken:
-    """What is being answered, and what was. Bounded by OPEN_MAX for each member and by KEPT_MAX in all."""
+    """Remembers open and answered calls, to detect duplicates. Limits: OPEN_MAX per member, KEPT_MAX in all."""
 
     def __init__(self) -> None:
         self._replies: dict[Key, Reply | None] = {}
@@ -322,16 +328,16 @@ class Taken:
         return key in self._replies
 
     def reply_to(self, key: Key) -> Reply | None:
-        """What was said to a call that is remembered; None while it is being answered."""
+        """The reply to a remembered call; None while it is being answered."""
         return self._replies[key]
 
     def may_be_done(self, key: Key) -> bool:
-        """Whether a write that is not remembered may have come before: as late a copy is not done."""
+        """Whether a write that is not remembered may have arrived before. Such a late copy must not run."""
         sender, call_id = key
         return call_id <= self._forgotten.get(sender, "")
 
     def is_full(self, sender: str) -> bool:
-        """Whether this agent has to wait for an answer before it asks more."""
+        """Whether `sender` has reached its limit of open calls."""
         return self._open[sender] >= OPEN_MAX
 
     def begin(self, key: Key) -> None:
@@ -340,12 +346,12 @@ class Taken:
         self._open[key[0]] += 1
 
     def end(self, key: Key) -> None:
-        """It is answered, and may come again and be answered anew: it only reads."""
+        """Finish a read. A duplicate of it simply runs again."""
         del self._replies[key]
         self._close(key[0])
 
     def keep(self, key: Key, reply: Reply) -> None:
-        """It is answered, and each copy that still comes is answered with this."""
+        """Finish a write, and keep its reply for duplicates."""
         self._replies[key] = reply
         self._close(key[0])
         kept = Kept(key, sum(map(len, reply.payload)))
@@ -358,7 +364,7 @@ class Taken:
             self.forget(oldest.key)
 
     def forget(self, key: Key) -> None:
-        """No copy of this write is done from now on, nor of an older one that is not remembered."""
+        """Refuse all later copies of this write, and of older writes that are not remembered."""
         sender, call_id = key
         self._forgotten[sender] = max(call_id, self._forgotten.get(sender, ""))
 

@@ -1,4 +1,4 @@
-"""The catalog on its way to an agent that lacks too much of the log: chunk by chunk, each asked for."""
+"""Transfers a snapshot of the catalog to an agent that is too far behind the log. The receiver requests each chunk."""
 
 from __future__ import annotations
 
@@ -29,10 +29,10 @@ from meshcron.runtime.tasks import next_look
 from meshcron.store.snapshot import READ_ERRORS, Chunk, Snapshot, is_sound, is_whole, open_chunk
 
 STALLED_SECONDS = 10.0
-"""A snapshot that nobody asked to go on with for so long is given up; it holds the `-wal` open."""
+"""The sender gives up if no chunk is requested for this long, because a snapshot holds the `-wal` open."""
 
 ABANDONED_SECONDS = 2 * STALLED_SECONDS
-"""A snapshot of which nothing more has come for so long is let go of: its sender has given up, or is gone."""
+"""The receiver drops a snapshot if no chunk arrives for this long: the sender has given up, or is gone."""
 
 REPEAT_SECONDS = 1.0
 """A chunk unanswered for so long is sent again."""
@@ -62,7 +62,7 @@ class Arriving(Struct):
 
 
 class Snapshots:
-    """Both ends. `now` counts seconds; everything is called on the loop's thread."""
+    """Sends and receives snapshots, on the loop's thread. `now` gives seconds."""
 
     def __init__(self, database: Path, send: Callable[[str, Message], None], now: Callable[[], float]) -> None:
         self._database = database
@@ -71,18 +71,20 @@ class Snapshots:
         self._handle: Callable[[Event], None] = lambda _: None
         self._sending: dict[str, Sending] = {}
         self._failed: set[str] = set()
-        """The members whose snapshot could not be read. The core hears of them at the next look: otherwise it would ask
-        again and again in one turn of the loop."""
+        """The members whose snapshot could not be read.
+
+        The core is told at the next check. If it were told at once, it would retry endlessly in one turn of the loop.
+        """
         self._arriving: Arriving | None = None
         self._whole: Arriving | None = None
-        """The one that has arrived, until it is taken."""
+        """The complete snapshot that has arrived, until `take` is called."""
 
     def start(self, handle: Callable[[Event], None]) -> None:
-        """From now on events go there."""
+        """Set the callback for events."""
         self._handle = handle
 
     def close(self) -> None:
-        """Let go of what is under way."""
+        """Close the snapshots that are being sent."""
         for one in self._sending.values():
             one.snapshot.close()
         self._sending.clear()
@@ -90,7 +92,7 @@ class Snapshots:
     # out
 
     def send(self, to: str, term: int) -> None:
-        """Begin; ends with SnapshotSent, from a later turn."""
+        """Start to send a snapshot. The event SnapshotSent follows in a later turn."""
         self._end(to)
         self._failed.discard(to)
         snapshot = Snapshot(self._database)
@@ -108,8 +110,11 @@ class Snapshots:
         self._send_chunk(to)
 
     def wanted(self, sender: str, message: SnapshotWanted) -> None:
-        """The receiver asks for the next chunk; after the last it has all. Where it asks for the present one again that
-        is on its way: an answer to each question would be one more stream from then on."""
+        """Handle a request for the next chunk. A request after the last chunk completes the transfer.
+
+        A repeated request for the current chunk gets no answer, because that chunk is on its way. Each extra answer
+        would start one more stream of duplicates.
+        """
         one = self._sending.get(sender)
         if one is None or message.index != one.index:
             return
@@ -132,8 +137,7 @@ class Snapshots:
         self._send_chunk(sender)
 
     async def watch(self) -> None:
-        """For as long as the agent runs: repeat what was not answered, give up what stalls, let go of what is not
-        wanted."""
+        """Periodically resend unanswered chunks, abort stalled transfers and drop abandoned snapshots."""
         while True:
             await next_look(REPEAT_SECONDS)
             self._look()
@@ -178,11 +182,10 @@ class Snapshots:
     # in
 
     def chunk(self, sender: str, message: SnapshotChunk) -> None:
-        """A piece; the core hears of it once it is whole, and judges its sender then.
+        """Receive a chunk. The core is told when the snapshot is complete, and checks the sender then.
 
-        What comes again is answered, and changes nothing. A snapshot that its sender has begun again comes from its
-        first chunk on, and nothing but its chunks tells it from the earlier one: from the first that differs on, what
-        is held is the earlier one's.
+        A duplicate is answered and changes nothing. If the sender restarts a snapshot, it begins at the first chunk,
+        and only the contents show the difference. So a chunk that differs replaces the stored chunk and all after it.
         """
         if len(message.payload) != 1:
             return
@@ -216,15 +219,14 @@ class Snapshots:
         self._handle(SnapshotArrived(arriving.sender, arriving.term, index, term, crc, catalog))
 
     def take(self) -> tuple[Chunk, ...]:
-        """The chunks of the one that has just arrived, for the writer. They are given away: it may be as large as the
-        catalog, and nobody needs it twice."""
+        """Hand over the received snapshot's chunks for the writer. No copy stays: it is as large as the catalog."""
         whole, self._whole = self._whole, None
         assert whole is not None, "no snapshot has arrived"
         return tuple(whole.chunks)
 
 
 def catalog_of(found: list[KeyedRow]) -> Loaded:
-    """The rows of a snapshot as an agent reads them at start; log, ballot and the runner's own are not in it."""
+    """Convert a snapshot's rows to a Loaded. A snapshot has no log, no ballot and no rows of the runner."""
     return Loaded(
         ballot=BallotRow(0, ""),
         log=[],

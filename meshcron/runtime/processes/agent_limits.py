@@ -1,13 +1,12 @@
-"""The agent may open more files than its jobs, and goes before them. Jobs get what the agent was started with.
+"""Raises the agent's open-file limit and CPU priority. Jobs keep the values that the agent was started with.
 
-Open files: the usual soft limit of 1024 is for programs that wait with select(2), which fails beyond it, and for those
-that close every descriptor up to the limit: a job may be one. The agent needs more: two for each process, one for each
-connection.
+Open files: the usual soft limit of 1024 protects programs that use select(2), which fails above it, and programs that
+close every descriptor up to the limit. A job may be such a program. The agent needs more: two for each process, one for
+each connection.
 
-Processor time: a burst of jobs must not keep the agent's heartbeats from leaving. The kernel shares the processors
-first between sessions (sched(7), autogroup), then between the threads of a session by their niceness. Each job has a
-session of its own, so a hundred jobs would leave the agent a hundredth part. Both values are raised where the agent may
-do so: as root, or with LimitNICE.
+CPU time: a burst of jobs must not delay the agent's heartbeats. The kernel shares the processors first between sessions
+(sched(7), autogroup), then between the threads of a session by their niceness. Each job has its own session, so a
+hundred jobs would leave the agent one percent. The agent raises both priorities if it may: as root, or with LimitNICE.
 """
 
 from __future__ import annotations
@@ -25,12 +24,12 @@ STANDARD_FD_MAX = 2
 """Standard error; see stdin(3)."""
 
 STEPS = 5
-"""By how much the agent's niceness is better than that of its jobs: it gets three times the share of one of them."""
+"""How far the agent's niceness is below that of its jobs. This gives it three times the CPU share of one job."""
 
 NICE_MIN = -20
 
 _JOB_NICE = os.getpriority(os.PRIO_PROCESS, 0)
-"""What the agent was started with."""
+"""The niceness that the agent was started with."""
 
 
 def raise_limit(wanted: int = OPEN_FILES_WANTED) -> int:
@@ -43,27 +42,29 @@ def raise_limit(wanted: int = OPEN_FILES_WANTED) -> int:
 
 
 def fill_standard() -> None:
-    """Give /dev/null to what is closed of standard input, output and error. The next file opened would be one of them:
-    lines of the log would go into it."""
+    """Open /dev/null as standard input, output or error if they are closed.
+
+    Otherwise the next opened file would get that descriptor, and log lines would go into it.
+    """
     while (fd := os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)) <= STANDARD_FD_MAX:
         pass
     os.close(fd)
 
 
 def share(parts: int, most: int) -> int:
-    """One of so many parts of what this process may still open, at least 1 and at most `most`."""
+    """The number of free file descriptors divided by `parts`, at least 1 and at most `most`."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     free = most * parts if soft == resource.RLIM_INFINITY else soft - len(os.listdir("/proc/self/fd"))  # noqa: PTH208 - names only
     return max(1, min(most, free // parts))
 
 
 def lowering(soft: int) -> str:
-    """The shell's words that give a job this soft limit."""
+    """The shell command that gives a job this soft limit."""
     return f"ulimit -S -n {'unlimited' if soft == resource.RLIM_INFINITY else soft}; "
 
 
 def go_before_jobs() -> None:
-    """Raise all threads that the agent has. Those that start later inherit it."""
+    """Raise the CPU priority of all threads of the agent. Later threads inherit it."""
     nice = max(NICE_MIN, _JOB_NICE - STEPS)
     with suppress(OSError):  # not allowed: the agent runs with what it has
         for thread in os.listdir("/proc/self/task"):  # noqa: PTH208 - names only
@@ -74,5 +75,5 @@ def go_before_jobs() -> None:
 
 def be_as_jobs() -> None:
     """Give the calling thread, and the processes that it starts, the niceness of jobs."""
-    with suppress(OSError):  # somebody has made the agent nicer meanwhile: so are its jobs
+    with suppress(OSError):  # somebody has reniced the agent; its jobs inherit that niceness
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _JOB_NICE)

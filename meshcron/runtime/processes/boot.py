@@ -1,4 +1,4 @@
-"""The boots of the machine: `@reboot` jobs run once a boot, however often the agent starts."""
+"""Detects a new boot of the machine, so that `@reboot` jobs run once per boot, however often the agent starts."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from meshcron.files import replace_whole
 from meshcron.runtime.processes.table import process_stat
 
 BOOT_FILE = "boot.json"
-"""Stands in the data directory."""
+"""A file in the data directory."""
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
-"""The kernel draws this id at each boot."""
+"""The kernel generates this id at each boot."""
 
 log = structlog.get_logger("meshcron")
 

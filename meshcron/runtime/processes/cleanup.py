@@ -1,7 +1,7 @@
-"""Housekeeping on the disk: the outputs of executions whose records are gone, and of more than the disk should hold.
+"""Deletes outputs whose records are gone, and the oldest outputs when the total is above its cap.
 
-The records go by `Prune` entries; what they leave on this agent's disk goes here. Once an hour what lies there is
-compared with the records, a few at a time with pauses in between, so that no turn of the loop notices.
+`Prune` entries delete the records; this module deletes their files on this agent. Once an hour a sweep compares the
+files with the records. It works in small slices with pauses, so that it does not block the loop.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from meshcron.model import Execution
 from meshcron.runtime.processes.folder import Remains
 
 SWEEP_SECONDS = 3600.0
-"""From the end of one sweep to the next: pruned outputs may take up room for so long."""
+"""The time from the end of one sweep to the next. Pruned outputs may use disk space for this long."""
 
 FIRST_SWEEP_SECONDS = 60.0
-"""From the start on: what an earlier session left is in nobody's way, a start-up has better things to do."""
+"""The delay before the first sweep. Old leftovers are not urgent, and the agent is busy at start-up."""
 
 LOOK_SECONDS = 10.0
-"""How often what was written since the last sweep is held against the cap."""
+"""How often the output written since the last sweep is checked against the cap."""
 
 CAP_SWEEP_SECONDS = 60.0
 """The least time between two sweeps for the cap."""
@@ -36,7 +36,7 @@ PAUSE_SECONDS = 0.02
 """Between two slices: a sweep takes a tenth of the loop at most, and a hundred thousand outputs take a minute."""
 
 AFTER_CAP = 0.9
-"""Where the cap is passed so much of it is left in use, so that not each further output starts another sweep."""
+"""A sweep for the cap shrinks the total to this share of it, so that the next output does not start another sweep."""
 
 MINUTE_US = 60_000_000
 
@@ -44,7 +44,7 @@ log = structlog.get_logger("meshcron")
 
 
 class Outputs(Protocol):
-    """What executions have left on this agent's disk (`process.Processes`)."""
+    """The outputs of executions on this agent's disk (`processes.Processes`)."""
 
     @property
     def kept_bytes(self) -> int: ...
@@ -55,12 +55,12 @@ class Outputs(Protocol):
 
 
 class Cleanup:
-    """Removes outputs, from `start` to `close`. Touches nothing that runs, is still written or waits to be committed.
+    """Deletes outputs, from `start` to `close`. It skips executions that run, still write or await their commit.
 
-    - `record`: what the cluster knows of an execution. An output without a record goes; if it was written before
-      `recovered_wall_us`, only `orphan_age_us` after it was written: a damaged database may have lost that record. So
-      do all where this agent does not hold the log (`holds_log`), and knows of no record.
-    - Over `total_bytes_max` in all, the outputs written longest ago go, to the minute; their records stay.
+    - An output is deleted if `record` finds no record of its execution.
+    - In two cases such an output stays until it is `orphan_age_us` old. It was written before `recovered_wall_us`, so a
+      damaged database may have lost its record. Or this agent does not hold the log, and so knows no records.
+    - Above `total_bytes_max`, the oldest outputs (to the minute) are deleted. Their records stay.
     """
 
     def __init__(
@@ -86,9 +86,9 @@ class Cleanup:
         self._next_sweep = 0.0
         self._swept = 0.0
         self._total_bytes = 0
-        """What lay there at the end of the last sweep."""
+        """The size of all outputs at the end of the last sweep."""
         self._kept_bytes = 0
-        """`Outputs.kept_bytes` at its beginning."""
+        """`Outputs.kept_bytes` at the beginning of the last sweep."""
 
     def start(self) -> None:
         """Begin; needs the running loop."""
@@ -119,7 +119,7 @@ class Cleanup:
             log.warning("outputs of past executions could not be looked through", why=str(error))
             self._done()
         except BaseException:
-            self._done()  # whatever it was, the next sweep comes
+            self._done()  # schedule the next sweep after any error
             raise
         else:
             self._timer = self._loop.call_later(PAUSE_SECONDS, self._step, slices)
@@ -132,7 +132,7 @@ class Cleanup:
     # one sweep
 
     def sweep(self) -> Iterator[None]:
-        """Look through everything once; does a slice for each `next`. Raises OSError."""
+        """Check all outputs once, one slice for each `next`. Raises OSError."""
         self._kept_bytes = self._outputs.kept_bytes
         written: Counter[int] = Counter()
         for some in _slices(self._outputs.remains()):
@@ -143,7 +143,7 @@ class Cleanup:
             yield from self._make_room(written)
 
     def _compare(self, some: list[Remains], written: Counter[int]) -> None:
-        """Drop what has no record. Adds what stays to `written`: bytes by the minute they were written in."""
+        """Delete outputs without a record. Add the sizes of the others to `written`, by their minute of writing."""
         gone = []
         for remains in some:
             over = self._outputs.is_over(remains.execution_id)
@@ -152,7 +152,7 @@ class Cleanup:
                 gone.append(remains.execution_id)
                 continue
             if over and record is not None and record.status.final and remains.folder:
-                self._outputs.forget(remains.execution_id)  # an earlier session ended before it could
+                self._outputs.forget(remains.execution_id)  # the agent stopped earlier before it could do this
             written[remains.wall_us // MINUTE_US] += remains.bytes
         self._outputs.drop_output(gone)
 
@@ -162,7 +162,7 @@ class Cleanup:
         return self._wall_clock_us() - remains.wall_us >= self._orphan_age_us
 
     def _make_room(self, written: Counter[int]) -> Iterator[None]:
-        """Drop what was written longest ago until enough of the cap is free again."""
+        """Delete the oldest outputs until the total is at most AFTER_CAP of the cap."""
         target_bytes = int(self._total_bytes_max * AFTER_CAP)
         last, left_bytes = 0, self._total_bytes
         for minute in sorted(written):

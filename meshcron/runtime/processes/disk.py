@@ -1,4 +1,4 @@
-"""Whether the disk of the data directory has room for the outputs of jobs."""
+"""Checks whether the disk of the data directory has space for the outputs of jobs."""
 
 from __future__ import annotations
 
@@ -13,20 +13,20 @@ LOW_BYTES = 16 * 1024 * 1024
 
 
 class DataDisk:
-    """The disk under a data directory, asked anew each time: that takes some microseconds."""
+    """The disk of a data directory. Nothing is cached, because a check takes only microseconds."""
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def is_full(self, uid: int | None = None) -> bool:
-        """Whether a user, or else this process, can write no more. Other faults of a disk are not a lack of room."""
+        """Whether the disk is full for `uid` (default: this process). Other disk faults do not count as full."""
         try:
             return self._free_bytes(uid) < FULL_BYTES
         except OSError:
             return False
 
     def warning(self) -> str:
-        """What the operator must know; "" while there is room."""
+        """A warning for the operator; "" while there is enough space."""
         try:
             free = self._free_bytes(None)
         except OSError as error:
@@ -37,7 +37,7 @@ class DataDisk:
         return f"the disk of {self._folder} is {left}: free some space"
 
     def _free_bytes(self, uid: int | None) -> int:
-        """What may still be filled; 0 where no file can be made for want of inodes. Raises OSError.
+        """The free bytes; 0 if no inode is left. Raises OSError.
 
         Some file systems keep a part for root.
         """

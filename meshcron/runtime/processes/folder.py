@@ -1,16 +1,16 @@
-"""The folders of executions: one each while it runs and until its outcome is committed; of the rest only the output.
+"""Manages the folders of executions. Each has a folder until its result is committed; then only its output stays.
 
     open/<execution id>/status, output      from the spawn until `retire`
     open/<execution id>/stopped             while it is told to end and lives
     kept/<execution id>                     the output of an execution that is over, if it wrote anything
     spare/<execution id>                    emptied outputs of pruned executions
 
-Folders and files are used again, renamed, instead of removed and made anew: before ext4 hands out an inode it looks at
-every one deleted in the last minutes (fs/ext4/ialloc.c, recently_deleted). With a hundred executions a second, a file
-made and a file removed for each, that comes to milliseconds a file; a rename takes 20 microseconds.
+Folders and files are renamed and reused instead of deleted and created. Before ext4 hands out an inode, it checks every
+inode deleted in the last minutes (fs/ext4/ialloc.c, recently_deleted). At a hundred executions a second, creating a
+file would therefore take milliseconds. A rename takes 20 microseconds.
 
-An output is only used again by the user who owned it, and when nobody can write it any more; a folder only without
-the output of another execution. The folders named above are made again where somebody has removed them.
+An output file is reused only for the same user, and only when no process can still write to it. A reused folder never
+contains the output of another execution. The folders above are created again if somebody removes them.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ SPARES_MAX = 256
 """Folders kept for the next executions: as many as may be running, or over but not yet committed, in a burst."""
 
 SPARE_OUTPUTS_MAX = 4096
-"""Emptied outputs kept for the next executions: as many as are pruned in one go. Each is an inode and no block."""
+"""The most emptied outputs kept for reuse: as many as are pruned at once. Each uses an inode but no block."""
 
 USES_MAX = 1000
 """After this many executions a folder is removed: its status file has grown by a line of about 40 bytes for each."""
@@ -43,7 +43,7 @@ _STAT_BLOCK_BYTES = 512
 """The unit of st_blocks, whatever the file system's own blocks are (stat(2))."""
 
 _NO_OUTPUT = -1
-"""In place of the owner of the output in a spare folder that has none."""
+"""Stands for the output's owner if a spare folder has no output."""
 
 log = structlog.get_logger("meshcron")
 
@@ -56,15 +56,15 @@ class _Spare:
 
 @dataclass(frozen=True, slots=True)
 class Remains:
-    """What lies on the disk of one execution."""
+    """The files that one execution has on the disk."""
 
     execution_id: str
     wall_us: int
     """When its output was written last."""
     bytes: int
-    """What it takes of the disk; a hole takes nothing."""
+    """The disk space that it uses. Holes do not count."""
     folder: bool
-    """It has a folder still, as one that runs, or one that an earlier session of the agent left."""
+    """True if the execution still has a folder: it runs, or an earlier start of the agent left the folder."""
 
 
 class Folders:
@@ -99,9 +99,10 @@ class Folders:
         return self.prefix + execution_id
 
     def take(self, execution_id: str, uid: int) -> str:
-        """A folder for an execution that never had one; its output is `uid`'s and empty, or not there yet.
+        """Give an execution its folder. The output file in it is missing, or is empty and owned by `uid`.
 
-        Raises FileExistsError when it had one: something ran, or may have run, under this id. OSError: no folder.
+        Raises FileExistsError if the folder exists: a process may already have run under this id. Raises OSError if no
+        folder can be made.
         """
         path = self.path(execution_id)
         if self._folders[uid] and self._reuse(self._folders[uid].popleft(), execution_id):
@@ -116,7 +117,7 @@ class Folders:
     def _mkdir(self, path: str) -> None:
         try:
             os.mkdir(path, 0o700)  # noqa: PTH102 - the hot path of every launch
-        except FileNotFoundError:  # somebody removed what is above it
+        except FileNotFoundError:  # somebody removed a parent folder
             self._make()
             os.mkdir(path, 0o700)  # noqa: PTH102
 
@@ -129,7 +130,11 @@ class Folders:
             source.rename(target)
 
     def _reuse(self, spare: _Spare, execution_id: str) -> bool:
-        """False: somebody removed the spare, or the execution has a folder (mkdir will say so). It is not used then."""
+        """Rename a spare folder for an execution.
+
+        False: the spare is gone, or the execution already has a folder (mkdir will report that). The spare is then
+        discarded.
+        """
         try:
             os.rename(self.prefix + spare.execution_id, self.prefix + execution_id)  # noqa: PTH104 - the hot path too
         except OSError:
@@ -139,10 +144,10 @@ class Folders:
         return True
 
     def retire(self, execution_id: str, *, empty: bool, owner: int | None) -> None:
-        """The execution is over and committed: keep its output unless `empty`, and its folder for another. An output
-        that cannot be moved stays where it is, with the folder, until it is dropped.
+        """Release the folder of a committed execution for reuse, and keep its output unless it is `empty`.
 
-        `owner`: the uid whose next execution may have the empty output; None when something may still write it.
+        If the output cannot be moved, it stays in the folder until it is dropped. `owner` is the uid whose next
+        execution may reuse the empty output; None if a process may still write to it.
         """
         path = self.path(execution_id)
         uses = self._uses.pop(execution_id, 0) + 1
@@ -162,8 +167,7 @@ class Folders:
             shutil.rmtree(path, ignore_errors=True)
 
     def stop_mark(self, execution_id: str) -> Path:
-        """A file in an execution's folder from the moment it is told to end until it is over: an agent that restarts in
-        between must know."""
+        """The file that marks an execution from its stop signal to its end, so that a restarted agent knows."""
         return Path(self.path(execution_id), "stopped")
 
     def output(self, execution_id: str) -> Path | None:
@@ -178,8 +182,10 @@ class Folders:
         return None
 
     def remains(self) -> Iterator[Remains]:
-        """What lies there of executions, one after the other, as long as the caller likes to take; spares are nobody's.
-        What comes or goes meanwhile may be among them or not. Raises OSError."""
+        """Yield the files of each execution, skipping spares. Raises OSError.
+
+        The caller may iterate slowly. Files that are added or removed meanwhile may or may not appear.
+        """
         with os.scandir(self._kept) as entries:
             for entry in entries:
                 if found := _remains(entry.path, entry.name, folder=False):
@@ -197,7 +203,7 @@ class Folders:
         return any(spare.execution_id == execution_id for spares in self._folders.values() for spare in spares)
 
     def drop(self, execution_id: str) -> None:
-        """Remove what there is of an execution; nothing is fine."""
+        """Remove the files of an execution, if there are any."""
         with suppress(ValueError):
             path = self.path(execution_id)
             with suppress(OSError):  # nothing is there; what cannot be removed now is found by the next sweep
@@ -219,8 +225,8 @@ class Folders:
             self._move(kept, self._spare / execution_id)
             self._outputs[file.owner()].append(execution_id)
         finally:
-            # After the truncation, and before anybody writes: otherwise ext4 would flush at the writer's close
-            # (auto_da_alloc, meant for those who replace a file by truncating it).
+            # Close after the truncation and before any write. Otherwise ext4 would flush when the writer closes the
+            # file (auto_da_alloc, meant for programs that replace a file by truncating it).
             file.close()
 
 

@@ -33,7 +33,7 @@ VARIABLE = re.compile(r"\$\{(\w+)\}")
 
 
 def filled(text: str) -> str:
-    """The text with the value of each `${NAME}` that the environment has. So a secret gets into a header."""
+    """Replace each `${NAME}` that the environment defines. This is how a secret gets into a header."""
     for name in sorted(set(VARIABLE.findall(text)) - os.environ.keys()):
         sys.stderr.write(f"${{{name}}} is sent as it is: the job has no such variable or secret\n")
     return VARIABLE.sub(lambda found: os.environ.get(found[1], found[0]), text)
@@ -52,7 +52,7 @@ def request_of(method: str, url: str, headers: Mapping[str, str], body: bytes | 
 
 
 def opener_of(config: Mapping[str, str]) -> OpenerDirector:
-    """What sends requests. It obeys `https_proxy` in the job's environment, and follows no redirect."""
+    """Build the urllib opener. It obeys `https_proxy` in the job's environment, and follows no redirect."""
     tls = ssl.create_default_context(cafile=filled(config.get("tlsRootCAsFile", "")) or None)
     if config.get("tlsNoVerifyPeer", "").lower() in {"true", "1", "t"}:
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
@@ -104,7 +104,7 @@ def show(answer: HTTPResponse) -> str:
 
 
 def why_failed(config: Mapping[str, str]) -> str | None:
-    """Send the request. Returns what is wrong, None after a success. It names no path and no header."""
+    """Send the request. Returns None on success, or an error text that reveals no URL path and no header."""
     codes = [int(code) for code in re.findall(r"\d+", config.get("expectCode", ""))]
     host = urlsplit(config["url"]).netloc.rpartition("@")[2]
     try:

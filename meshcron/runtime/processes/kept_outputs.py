@@ -1,4 +1,4 @@
-"""What executions leave: their output from the end of the process until the record is pruned."""
+"""Manages the output of an execution from the end of its process until its record is pruned."""
 
 from __future__ import annotations
 
@@ -12,22 +12,22 @@ from meshcron.runtime.processes.output import read_output
 from meshcron.runtime.processes.record import Process
 
 DROPS_PER_TURN = 50
-"""Removed outputs a turn of the loop, some 50 us each."""
+"""The most outputs removed in one turn of the loop. Each takes about 50 us."""
 
 
 @dataclass(frozen=True, slots=True)
 class _Left:
-    """What is known of an execution that ended in this session and is not forgotten yet."""
+    """An execution that ended since the agent started and is not forgotten yet."""
 
     empty: bool
     owner: int | None
-    """The uid that may have the empty output again; None when something may still write it."""
+    """The uid that may reuse the empty output; None if a process may still write to it."""
     bytes: int
-    """What its output takes of the disk, about."""
+    """The approximate disk space of its output."""
 
 
 class KeptOutputs:
-    """The outputs of executions that are over. Something may still write them (`sleep 9 &`): then they stay bounded."""
+    """The outputs of finished executions. The cap also holds if a background process still writes (`sleep 9 &`)."""
 
     def __init__(self, folders: Folders, bytes_max: int) -> None:
         self._folders = folders
@@ -39,17 +39,17 @@ class KeptOutputs:
         """About how many bytes of output `forget` has kept since the start; it only grows."""
 
     def close(self) -> None:
-        """Let go of the descriptors."""
+        """Close the descriptors."""
         for process in self._written.values():
             process.output.close()
         self._written.clear()
 
     def written(self, execution_id: str) -> Process | None:
-        """An execution that is over while something of it still writes."""
+        """The finished execution with this id, if one of its processes still writes."""
         return self._written.get(execution_id)
 
     def settle(self, process: Process) -> None:
-        """The trampoline of `process` is gone: keep watching an output that something still writes, close any other."""
+        """Take over the output after the trampoline has ended. Watch it if a process still writes, else close it."""
         process.over = True
         writers = process.still_written()
         size = min(process.output.total_bytes, self._bytes_max)
@@ -61,7 +61,10 @@ class KeptOutputs:
         process.output.close()
 
     def look(self) -> tuple[bool, bool]:
-        """Keep bounded what is still written. Whether there is such a one, and whether one fills fast."""
+        """Enforce the cap on outputs that are still written.
+
+        Returns whether any is left, and whether any grows fast.
+        """
         fast = [process for process in self._written.values() if process.keep_bounded()]
         for process in [process for process in self._written.values() if not process.still_written()]:
             self._let_go(process)
@@ -89,7 +92,7 @@ class KeptOutputs:
     def forget(self, execution_id: str) -> None:
         """Keep the output if there is any, and release the folder."""
         left = self._left.pop(execution_id, None)
-        if left is None:  # it ended in an earlier session
+        if left is None:  # it ended before the agent's restart
             path = self.path(execution_id)
             size = path.stat().st_size if path else 0
             left = _Left(size == 0, owner=None, bytes=min(size, self._bytes_max))
@@ -101,11 +104,11 @@ class KeptOutputs:
         return self._folders.remains()
 
     def is_left(self, execution_id: str) -> bool:
-        """Whether it ended in this session and is not forgotten yet, or is still written."""
+        """Whether an execution ended since the agent started and is not forgotten yet, or still has a writer."""
         return execution_id in self._left or execution_id in self._written
 
     def drop(self, execution_ids: Iterable[str], loop: AbstractEventLoop) -> None:
-        """Remove what is kept of these; in slices, from the next turns of the loop."""
+        """Remove the files of these executions, in slices during the next turns of the loop."""
         self._drops.extend(execution_ids)
         loop.call_soon(self._drop_some, loop)
 

@@ -1,7 +1,7 @@
-"""From a Launch to what is handed to the kernel: words, environment, working directory, user. Starts nothing.
+"""Turns a Launch into a spawn plan: arguments, environment, working directory and user.
 
-Whatever can be known to be wrong beforehand is refused here, with the remedy, so that "not started" means that nothing
-ran. It reads the machine's users and looks for files, on this machine's own disks only; it changes nothing.
+Every error that can be known in advance is refused here with its remedy, so "not started" means that nothing ran. This
+module starts no job and changes nothing. It reads the user database, and looks for files on local disks only.
 """
 
 from __future__ import annotations
@@ -45,9 +45,9 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\Z")
 class RunAsPolicy:
     """Which users the jobs of an agent may run as.
 
-    `allowed` are user names. Root is never among them unless it is listed, even where the agent itself runs as root;
-    any other agent's own user always is. With `no_new_privileges` a job that runs as another user than the agent
-    cannot gain rights by set-user-id programs such as sudo.
+    `allowed` lists user names. The agent's own user is allowed too, except root, which must always be listed. With
+    `no_new_privileges`, a job that runs as a different user cannot gain rights through set-user-id programs such as
+    sudo.
     """
 
     allowed: tuple[str, ...] = ()
@@ -85,7 +85,7 @@ class User:
 
 @dataclass(frozen=True, slots=True)
 class Tools:
-    """Where the helpers are on this machine; "" = not installed. Looked for once, in a PATH no job can change."""
+    """The paths of the helper programs; "" = not installed. They are searched once, in a PATH no job can change."""
 
     setpriv: str
     prlimit: str
@@ -93,13 +93,13 @@ class Tools:
 
     @staticmethod
     def found(path: str = ROOT_PATH) -> Tools:
-        """What this machine has. The setpriv of busybox counts as missing: it cannot change the user."""
+        """Find the helper programs. The setpriv of busybox counts as missing: it cannot change the user."""
         setpriv, prlimit, nice = (shutil.which(name, path=path) or "" for name in ("setpriv", "prlimit", "nice"))
         return Tools(setpriv if _is_of_util_linux(setpriv) else "", prlimit, nice)
 
 
 def _is_of_util_linux(program: str) -> bool:
-    """Runs the program once, for a millisecond."""
+    """Whether the program comes from util-linux. Runs it once, for a millisecond."""
     if not program:
         return False
     try:
@@ -115,7 +115,7 @@ def _is_of_util_linux(program: str) -> bool:
 class Plan:
     """What to spawn. `script` is for descriptor 3, `payload` for descriptor 0; empty = none.
 
-    `uid` is the job's user; `gid` its group where that is another user than the agent's: the output is to be theirs.
+    `uid` is the job's user. `gid` is set only if that is not the agent's user; then both become the output's owners.
     """
 
     argv: list[str]
@@ -132,7 +132,7 @@ class Plan:
 
 
 class Planner:
-    """Knows this agent's user, its policy and its tools."""
+    """Makes spawn plans from this agent's user, policy and tools."""
 
     def __init__(
         self, policy: RunAsPolicy, own: User, tools: Tools, open_files: int | None = None, secrets_key: bytes = b""
@@ -195,8 +195,10 @@ class Planner:
         return User(entry.pw_name, entry.pw_uid, entry.pw_gid, entry.pw_dir)
 
     def _switch(self, user: User) -> list[str]:
-        """Become `user`, with all its groups and none of root's rights. As under cron, programs with the set-user-id
-        bit (sudo, crontab, mailers) work, unless the agent's operator wants it stricter."""
+        """The setpriv arguments that switch to `user`, with all its groups and none of root's rights.
+
+        As under cron, set-user-id programs (sudo, crontab, mailers) work, unless `no_new_privileges` is set.
+        """
         return [
             self._tools.setpriv,
             f"--reuid={user.uid}",
@@ -208,8 +210,10 @@ class Planner:
         ]
 
     def _wrapping(self, launch: Launch, user: User) -> list[str]:
-        """Programs before the command that lower its niceness and limits. They only ever lower: never more than the
-        agent's own hard limit, never a better priority than the agent's."""
+        """The wrapper programs that lower the command's priority and limits.
+
+        A job never gets more than the agent's hard limit, or a higher priority than the agent.
+        """
         words: list[str] = []
         if launch.nice > 0:
             words += [self._tool("nice", "nice", self._tools.nice), "-n", str(launch.nice)]
@@ -218,16 +222,16 @@ class Planner:
         return words
 
     def _process_limit(self, processes: int, user: User) -> list[str]:
-        """The kernel counts all that runs as `user`, so the limit is what runs already, the trampoline, and the job."""
+        """The prlimit arguments. The kernel counts all threads of `user`, so add those and the trampoline."""
         if user.uid == 0:
-            # The kernel does not hold root to RLIMIT_NPROC (fork.c, copy_process): better refused than ignored.
+            # The kernel exempts root from RLIMIT_NPROC (fork.c, copy_process). Refuse the limit rather than ignore it.
             raise InvalidRequest("limits.processes", "does not bind root", "give the job a run_as_user")
         prlimit = self._tool("limits.processes", "prlimit", self._tools.prlimit)
         wanted = threads_of(user.uid) + 1 + processes
         return [prlimit, f"--nproc={_lowered(resource.RLIMIT_NPROC, wanted)}", "--"]
 
     def _folders(self, cwd: str, home: str) -> tuple[str, ...]:
-        """Where the job runs: what it asks for, or else its user's home, or / where that is not there (`nobody`)."""
+        """The working directories to try: `cwd`, or else the user's home, or / if the home is missing (`nobody`)."""
         if not cwd:
             return (home, "/") if home and self._may_be_there(Path(home)) else ("/",)
         path = Path(home or "/") / cwd
@@ -237,7 +241,7 @@ class Planner:
         return (str(path),)
 
     def _may_be_there(self, path: Path) -> bool:
-        """False where it is certain that this is no folder. On another machine's disk the job itself finds out."""
+        """False if `path` is certainly not a folder. A path on a network mount is left for the job to check."""
         try:
             return self._network.hold(path) or path.is_dir()
         except ValueError:  # a NUL in it
@@ -257,7 +261,7 @@ class Planner:
         return [self._program(words[0], env.get("PATH", ""), folder), *words[1:]]
 
     def _program(self, name: str, path: str, folder: str) -> str:
-        """The file of a program named without a shell: with its folder, so that no shell takes it for a builtin."""
+        """The full path of a program that runs without a shell, so that the trampoline cannot take it for a builtin."""
         named = Path(folder, name)
         if "/" in name and self._network.hold(named):
             return str(named)

@@ -1,4 +1,4 @@
-"""Replaces the values of secrets in what a job writes: `***` stands in the output instead.
+"""Replaces the values of secrets in a job's output with `***`.
 
 This is a program of its own, so that it outlives the agent, as jobs do. It reads what the job writes from standard
 input and writes it to standard output, the file with the output. The values come as lines of hex from descriptor 3. It
@@ -33,10 +33,10 @@ class Masker:
         self._values = sorted(set(values), key=len, reverse=True)
         self._pattern = re.compile(b"|".join(map(re.escape, self._values)))
         self._held = b""
-        """The end of the last piece, which may go on as a value."""
+        """The end of the last piece, held back because it may be the start of a secret."""
 
     def masked(self, piece: bytes) -> bytes:
-        """What can be shown once this piece has come."""
+        """Add a piece, and return the masked bytes that are safe to write."""
         data, at, shown = self._held + piece, 0, []
         until = len(data) - begun(data, self._values)
         while (found := self._pattern.search(data, at)) and found.start() < until:
@@ -48,7 +48,7 @@ class Masker:
         return b"".join([*shown, data[at:until]])
 
     def end(self) -> bytes:
-        """What is left when nothing more comes."""
+        """Return the held bytes, masked, at the end of the stream."""
         data, self._held = self._held, b""
         return self._pattern.sub(MASK, data)
 

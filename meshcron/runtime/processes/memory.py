@@ -1,7 +1,7 @@
-"""The limit on a job's memory: what all its processes really use together, looked at each second.
+"""Enforces a job's memory limit: checks each second how much memory all its processes really use together.
 
-A limit on the address space (RLIMIT_AS) would do neither: Go and Java reserve far more than they use, and the kernel
-counts each process alone.
+A limit on the address space (RLIMIT_AS) would not work. Go and Java reserve far more than they use, and the kernel
+counts each process separately.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import dataclass
 from meshcron.runtime.processes.table import PROC, ProcessStat, Quarry, Table
 
 LOOK_SECONDS = 1.0
-"""The time between two looks."""
+"""The time between two checks."""
 
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
@@ -44,7 +44,7 @@ class Excess:
 
 
 class MemoryWatch:
-    """Looks at the executions that `limited` names, as long as there are any. `exceeded` hears of each excess."""
+    """Checks the executions that `limited` returns, while there are any. Calls `exceeded` for each excess."""
 
     def __init__(self, limited: Callable[[], Sequence[Limited]], exceeded: Callable[[Excess], None]) -> None:
         self._limited = limited
@@ -53,12 +53,12 @@ class MemoryWatch:
         self._closed = False
 
     def begin(self, loop: AbstractEventLoop) -> None:
-        """Look in a second, and go on. Changes nothing where the watch is on already."""
+        """Start the checks in a second, unless they already run."""
         if self._timer is None:
             self._timer = loop.call_later(LOOK_SECONDS, self._look, loop)
 
     def close(self) -> None:
-        """Look no more."""
+        """Stop the checks."""
         self._closed = True
         if self._timer:
             self._timer.cancel()
@@ -73,7 +73,7 @@ class MemoryWatch:
             if self._closed:
                 return
             self._timer = loop.call_later(LOOK_SECONDS, self._look, loop)
-            with suppress(OSError):  # no descriptor left to look with: the next look will tell
+            with suppress(OSError):  # out of descriptors: the next check tries again
                 for excess in found.result():
                     self._exceeded(excess)
 
@@ -93,10 +93,10 @@ def excesses(limited: Iterable[Limited]) -> list[Excess]:
 
 
 def memory_of(pids: Sequence[int], enough_bytes: int) -> int:
-    """What these processes have in memory together.
+    """The memory that these processes use together.
 
-    The sum of their resident sizes counts shared pages once for each process. It costs little, so the exact sum is
-    asked only where the rough one is above `enough_bytes`.
+    The sum of their resident sizes is cheap, but counts shared pages once for each process. The exact sum is computed
+    only if the rough one is above `enough_bytes`.
     """
     rough_bytes = sum(map(_resident_bytes, pids))
     return rough_bytes if rough_bytes <= enough_bytes else sum(map(_share_bytes, pids))

@@ -1,5 +1,6 @@
-"""Which paths lie on another machine's disk. Whoever asks the kernel about one of those waits for as long as that
-machine is away, which may be for ever, so the agent's loop never does.
+"""Detects paths on network file systems.
+
+Access to such a path blocks while its server is down, possibly for ever. So the agent's loop never touches one.
 """
 
 from __future__ import annotations
@@ -12,20 +13,19 @@ from pathlib import Path
 MOUNTS = Path("/proc/self/mountinfo")
 
 REMOTE_TYPES = re.compile(r"(nfs4?|cifs|smb3|smbfs|ceph|9p|afs|lustre|gpfs|beegfs|glusterfs|autofs|fuse(\..*)?)\Z")
-"""As mountinfo(5) spells types of file systems: those with a server, those of programs (sshfs), and what mounts when it
-is looked at."""
+"""File system types as in mountinfo(5): network file systems, FUSE (such as sshfs) and automounts."""
 
 KNOWN_SECONDS = 1.0
-"""For so long what was read of the mounts counts: a burst of starts reads it once."""
+"""How long the list of mounts is cached, so that a burst of starts reads it once."""
 
 LINKS_MAX = 40
-"""The kernel follows no more in a path (path_resolution(7))."""
+"""The most symbolic links that the kernel follows in a path (path_resolution(7))."""
 
 _ESCAPED = re.compile(r"\\([0-7]{3})")
 
 
 class NetworkMounts:
-    """Tells paths apart without touching any that it says are remote."""
+    """Decides whether a path is remote, without touching a remote path."""
 
     def __init__(self, mounts: Path = MOUNTS) -> None:
         self._mounts = mounts
@@ -63,15 +63,15 @@ class NetworkMounts:
             return
         try:
             said = self._mounts.read_bytes().decode("utf-8", "surrogateescape")
-        except OSError:  # no descriptor left, or no /proc: what was known is the best there is
+        except OSError:  # no descriptor left, or no /proc: keep the last known mounts
             return
         self._known_until = now + KNOWN_SECONDS
         types: dict[str, str] = {}
-        for line in said.split("\n"):  # no other sign ends a line there
+        for line in said.split("\n"):  # only a newline ends a line in this file
             mount, _, source = line.partition(" - ")
             if len(parts := mount.split(" ")) > 4:
-                types[_ESCAPED.sub(_plain, parts[4])] = source.partition(" ")[0]  # the last one lies on top
-        # A root from another machine is where the agent itself lies: nothing goes without it.
+                types[_ESCAPED.sub(_plain, parts[4])] = source.partition(" ")[0]  # the last mount is on top
+        # Ignore a remote root file system: the agent itself is on it and cannot work without it.
         self._points = frozenset(point for point, kind in types.items() if REMOTE_TYPES.match(kind)) - {"/"}
 
 

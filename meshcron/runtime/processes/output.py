@@ -1,13 +1,13 @@
-"""What an execution wrote: one append-only file, bounded on disk, its end for the record, any part of it for a reader.
+"""Stores, caps and reads the output of an execution, which is one append-only file.
 
-Standard output and error are a file, never a pipe to the agent, so that a job outlives a restart of the agent. The file
-grows under us; where it passes the cap its middle is given back to the file system and the head and the tail stay.
+Standard output and error go to a file, never to a pipe to the agent, so that a job outlives a restart of the agent.
+When the file grows above the cap, its middle is freed. The head and the tail stay.
 
-- Usually by punching a hole (fallocate), which works under a writer and leaves every offset as it was.
-- Where the file system cannot: the tail is copied down to the head, behind a line that says how much is missing, and
-  the file is cut. What the job writes during those microseconds is lost with the middle, and not counted.
+- Usually a hole is punched (fallocate). This works while the job writes, and keeps all offsets.
+- If the file system cannot punch holes, the tail is copied to just after the head, and the file is truncated. A line
+  between them says how much is missing. Output written during those microseconds is lost and not counted.
 
-Between two looks (`Processes` looks each 100 ms, each 10 ms at one that fills fast) a file may stand above the cap.
+A file may exceed the cap between two checks. `Processes` checks every 100 ms, or every 10 ms if a file grows fast.
 """
 
 from __future__ import annotations
@@ -64,8 +64,11 @@ def punch_hole(fd: int, start: int, length: int) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Gap:
-    """The middle that is not kept. Offsets of the stream: [start, end). `resume` is where in the file `end` stands:
-    the same number where a hole was punched, close behind `start` where the file was cut."""
+    """The dropped middle of an output, as the stream offsets [start, end).
+
+    `resume` is the file offset of `end`. It equals `end` after a hole was punched, and is just after `start` after the
+    file was cut.
+    """
 
     start: int
     end: int
@@ -78,7 +81,7 @@ class Gap:
 
 
 def find_gap(fd: int, size: int, bytes_max: int) -> Gap | None:
-    """The gap of a file, from the file alone: a hole, or the line that stands where it was cut."""
+    """Find the gap from the file alone: a hole, or the line that marks a cut."""
     head = head_bytes(bytes_max)
     line = _CUT_LINE_FORM.fullmatch(os.pread(fd, _CUT_LINE_BYTES, head))
     if line:
@@ -109,8 +112,10 @@ def tail_bytes(bytes_max: int) -> int:
 
 
 class OutputFile:
-    """The output of one execution while somebody may write it. Holds one descriptor, for reading only: who else has
-    the file open for writing can then be asked of the kernel (`has_writers`)."""
+    """The output of one execution while a process may write to it.
+
+    Its only descriptor is read-only, so the kernel can tell whether the file has writers (`has_writers`).
+    """
 
     __slots__ = ("_bytes_max", "_fd", "_gap", "_punch", "_size")
 
@@ -123,7 +128,7 @@ class OutputFile:
 
     @staticmethod
     def open(path: str, bytes_max: int, punch: Punch = punch_hole, *, create: bool = True) -> OutputFile:
-        """Open the file, making it (0600) where it is not there; what an earlier session gave back is found again."""
+        """Open the file, creating it (0600) if needed. A gap from before the agent's restart is found again."""
         flags = os.O_RDONLY | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         file = OutputFile(os.open(path, flags, 0o600), bytes_max, punch)
         file.measure()
@@ -145,7 +150,7 @@ class OutputFile:
         return found.st_dev, found.st_ino
 
     def give_to(self, uid: int, gid: int) -> None:
-        """Make it another user's, so that a job of that user may open /dev/stdout and /dev/stderr."""
+        """Change the file's owner, so that a job of that user may open /dev/stdout and /dev/stderr."""
         if self.owner() != uid:
             os.fchown(self._fd, uid, gid)
 
@@ -154,21 +159,21 @@ class OutputFile:
         return os.fstat(self._fd).st_uid
 
     def measure(self) -> None:
-        """Look at the size. A file that shrank (the job opened /dev/stderr with `>`) is looked at anew."""
+        """Update the size. If the file shrank (the job opened /dev/stderr with `>`), search for the gap again."""
         size = os.fstat(self._fd).st_size
         if size < self._size or not self._size:
             self._gap = find_gap(self._fd, size, self._bytes_max)
         self._size = size
 
     def keep_bounded(self) -> bool:
-        """Look, and give back the middle of a file that takes more than the cap. True when it did.
+        """Free the middle of the file if it is above the cap. Returns True if it did.
 
         Raises OSError where the file system neither punches nor lets us write.
         """
         self.measure()
         if self._size - self._punched() <= self._bytes_max:
             return False
-        # The descriptor kept open is for reading only; this names the same file wherever it lies by now.
+        # Our descriptor is read-only. This path reopens the same file, even if it was renamed.
         writable = os.open(f"/proc/self/fd/{self._fd}", os.O_WRONLY | os.O_CLOEXEC)
         try:
             self._give_back(writable)
@@ -177,9 +182,9 @@ class OutputFile:
         return True
 
     def has_writers(self) -> bool | None:
-        """Whether any process still has the file open for writing; None where the file system cannot tell.
+        """Whether any process still has the file open for writing; None if the file system cannot tell.
 
-        A read lease (fcntl(2), F_SETLEASE) is granted only when nobody has. It is given up at once.
+        The kernel grants a read lease (fcntl(2), F_SETLEASE) only if there is no writer. The lease is released at once.
         """
         try:
             # Should somebody open the file in this very microsecond, the kernel tells us by a harmless signal.
@@ -204,12 +209,12 @@ class OutputFile:
         return False
 
     def tail(self) -> str:
-        """The last of it, for the record (`tail_text`)."""
+        """The end of the output, for the record (`tail_text`)."""
         start = max(0, self._size - OUTPUT_TAIL_BYTES)
         return tail_text(os.pread(self._fd, OUTPUT_TAIL_BYTES, start), cut=start > 0) if self._size else ""
 
     def close(self) -> None:
-        """Let go of the descriptor; the file stays."""
+        """Close the descriptor. The file stays."""
         os.close(self._fd)
 
     def _punched(self) -> int:
@@ -230,7 +235,7 @@ class OutputFile:
         self._cut(writable)
 
     def _cut(self, writable: int) -> None:
-        """Head, a line with the number of missing bytes, tail: in place, for file systems that punch no holes."""
+        """Rewrite the file in place as head, a line with the number of missing bytes, and tail. Needs no holes."""
         head, tail = head_bytes(self._bytes_max), tail_bytes(self._bytes_max)
         source, target = self._size - tail, head + _CUT_LINE_BYTES
         for done in range(0, tail, _COPY_BYTES):  # forward: the two may overlap, and target < source
@@ -261,10 +266,10 @@ def tail_text(data: bytes, cut: bool) -> str:
 
 
 def read_output(path: Path, offset: int, most: int, bytes_max: int) -> tuple[bytes, int, bool]:
-    """A part of an output from `offset` of its stream on: the bytes, the offset to go on from, whether that is the end
-    as of now. What is not kept appears once, as a line that says how much; the next offset is behind it.
+    """Read an output from the stream offset `offset`. Returns (data, next offset, whether that is the current end).
 
-    `bytes_max` is the cap the file was written under. A file that is not there reads as empty.
+    The gap appears once, as a line that says how much is missing. `bytes_max` is the cap under which the file was
+    written. A missing file reads as empty.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

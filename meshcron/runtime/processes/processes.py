@@ -1,7 +1,7 @@
-"""Runs commands: each in its own session under a trampoline, found again after a restart of the agent.
+"""Runs each command in its own session under a trampoline, and finds it again after a restart of the agent.
 
-What to start, when to signal and how to judge an ending is decided elsewhere (core/runner/runner.py). Everything here
-happens on the loop's thread and ends as an event.
+core/runner/runner.py decides what to start, when to signal and how to judge a result. This module works on the loop's
+thread and reports through events.
 """
 
 from __future__ import annotations
@@ -33,24 +33,25 @@ from meshcron.runtime.processes.trampoline import read_status, shell_reports_dea
 from meshcron.runtime.tasks import seconds_to_look
 
 WATCH_SECONDS = 0.1
-"""How often the outputs of what runs are looked at."""
+"""How often the outputs of running jobs are checked."""
 
 WATCH_FAST_SECONDS = 0.01
 """How often, once an output has passed its cap: at 1 GB/s it gains 10 MB in this time."""
 
 WATCH_FAST_FOR_SECONDS = 1.0
-"""For so long after it last did: who writes so much seldom stops for good."""
+"""How long fast checks continue after an output last passed its cap. Such a job usually keeps writing."""
 
 ENDS_SECONDS = 0.003
-"""In one turn of the loop no further end of a process is seen to after this time. The kernel tells of it again."""
+"""The time limit for handling process exits in one turn of the loop. The kernel reports the rest again."""
 
 WATCH_IDLE_SECONDS = 1.0
-"""How often orphans are reaped when nothing runs but the agent still has children (a daemon that a job left, or what
-was there before the agent)."""
+"""How often orphans are reaped when no job runs but the agent has children: a job's daemon, or inherited ones."""
 
 START_LATE_TICKS = 100
-"""The true start of a process may be later than the one written down, which the spawner could not ask for, by as long
-as a fork takes: a second, generously."""
+"""How much later than its recorded start a process may really have started.
+
+If the spawner could not read the start time, it recorded the time before the fork. A second is ample for a fork.
+"""
 
 STOP_GRACE_SECONDS = 10.0
 """How long a job that was told to end may live on after a restart of the agent."""
@@ -60,15 +61,15 @@ MASKED_WITHIN_SECONDS = 2.0
 writing."""
 
 _SHORT = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
-"""What passes: it is asked again later. Any other error of a disk stays, and nothing may wait for its end."""
+"""Temporary errors: the operation is retried later. Other disk errors are permanent, so nothing waits for them."""
 
 
 class Processes:
     """Starts, adopts, signals and watches the processes of executions; keeps their output below `folder`.
 
-    `emit` hears how each went, from within `adopt` and `signal` or later from the loop. At most one process is ever
-    started under one execution id. Reaps the orphans of jobs: who else starts processes in the agent must leave them
-    in the agent's session, and wait for them (reaper.py).
+    `emit` gets the events, from within `adopt` and `signal` or later from the loop. At most one process is ever started
+    under one execution id. This class reaps the orphans of jobs. So other code that starts processes must keep them in
+    the agent's session and wait for them (reaper.py).
     """
 
     def __init__(
@@ -102,14 +103,14 @@ class Processes:
         self._watch: asyncio.TimerHandle | None = None
         self._fast_until = 0.0
         self._ends_until = 0.0
-        """Until when this turn of the loop sees to ends; 0 = it has seen to none."""
+        """The deadline for handling exits in this turn of the loop; 0 = none was handled yet."""
         self._loop: asyncio.AbstractEventLoop
         self._shell_reports: bool
         self._adoptions: dict[str, asyncio.TimerHandle] = {}
-        """Those that have to be tried again."""
+        """The timers of adoptions that must be retried."""
 
     def start(self) -> None:
-        """Make the folders, become the reaper of orphans, learn what this machine has. Needs the running loop.
+        """Make the folders, become the reaper of orphans and find the helper programs. Needs the running loop.
 
         Raises OSError when the folder cannot be made.
         """
@@ -125,7 +126,7 @@ class Processes:
         self._watch_within(WATCH_IDLE_SECONDS)
 
     def close(self) -> None:
-        """Let go of everything; processes run on and are adopted by the next session. Emits nothing from now on."""
+        """Release all resources and stop emitting events. Jobs keep running; the agent's next start adopts them."""
         for adoption in self._adoptions.values():
             adoption.cancel()
         self._starts.close()
@@ -164,7 +165,7 @@ class Processes:
     # Finding again
 
     def adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int = 0) -> None:
-        """Find out what became of a process of an earlier session (`effects.AdoptProcess`)."""
+        """Find a process from before the agent's restart, or its result (`effects.AdoptProcess`)."""
         self._adoptions.pop(execution_id, None)
         try:
             self._adopt(execution_id, pid, process_start, memory_bytes)
@@ -172,7 +173,7 @@ class Processes:
             if error.errno not in _SHORT:
                 self._emit(ProcessLost(execution_id, f"what is left of it cannot be read: {error.strerror}"))
                 return
-            # Later, for nobody asks again.
+            # Retry later, because the core does not ask again.
             self._adoptions[execution_id] = self._loop.call_later(
                 WATCH_SECONDS, self.adopt, execution_id, pid, process_start, memory_bytes
             )
@@ -182,7 +183,7 @@ class Processes:
             return
         try:
             folder = self._folders.path(execution_id)
-            started_wall_us = Path(folder).stat().st_ctime_ns // 1000  # it changes last when it is taken
+            started_wall_us = Path(folder).stat().st_ctime_ns // 1000  # last changed when the folder was taken
         except (OSError, ValueError):
             self._emit(ProcessLost(execution_id, "there is no trace of it: the agent ended before it started it"))
             return
@@ -204,7 +205,7 @@ class Processes:
             self._loop.call_later(STOP_GRACE_SECONDS, self.signal, execution_id, True)
 
     def _find(self, execution_id: str, folder: str, pid: int, process_start: int) -> Process | None:
-        """The living trampoline of an execution, held by a pidfd: from then on its number cannot become another's."""
+        """Find the running trampoline of an execution. Its pidfd guards against the reuse of its pid."""
         pid = pid or self._processes().trampolines(self._folders.prefix).get(folder, 0)
         try:
             pidfd = os.pidfd_open(pid) if pid else -1
@@ -212,7 +213,7 @@ class Processes:
             return None
         stat = process_stat(pid) if pid else None
         late = stat.start - process_start if stat and process_start else 0
-        # The folder among its words also tells it from one that has its pid and start by chance after a reboot.
+        # Check the folder in its arguments too: after a reboot another process may have the same pid and start time.
         if stat is None or not 0 <= late <= START_LATE_TICKS or not is_trampoline(pid, folder):
             if pidfd >= 0:
                 os.close(pidfd)
@@ -226,7 +227,7 @@ class Processes:
         return Process(execution_id, pid, stat.start, pidfd, output)
 
     def _processes(self) -> Table:
-        """The processes of the machine, looked at once in a turn of the loop, however often they are asked for."""
+        """The machine's process table, read at most once per turn of the loop."""
         if self._table is None:
             self._table = Table.taken()
             self._loop.call_soon(self._lose_table)
@@ -241,9 +242,9 @@ class Processes:
     # Signalling
 
     def signal(self, execution_id: str, force: bool) -> None:
-        """TERM to the process group of an execution; with `force` KILL, and also to what left the group.
+        """Send TERM to an execution's process group. With `force` send KILL, also to processes that left the group.
 
-        One still waiting for its turn to be spawned is not started any more; of an unknown one nothing happens.
+        An execution that still waits to be spawned is cancelled. An unknown execution is ignored.
         """
         if execution_id in self._starts:
             self._starts.stop(execution_id, force=force)
@@ -253,7 +254,7 @@ class Processes:
             return
         try:
             table = self._processes()
-        except OSError:  # no descriptor left to look with, and nobody asks again: hunt and insist look later
+        except OSError:  # out of descriptors, and the core does not ask again: `hunt` and `insist` retry
             table = None
         if not process.stopped:
             with suppress(OSError):  # a full disk must not keep a job alive
@@ -268,7 +269,7 @@ class Processes:
     # Ending
 
     def _readable(self, process: Process) -> None:
-        """The kernel says that a trampoline has ended, and says so in each turn until it is seen to."""
+        """Handle a readable pidfd: a trampoline has ended. The kernel repeats this each turn until it is handled."""
         now = self._loop.time()
         if not self._ends_until:
             self._ends_until = now + ENDS_SECONDS
@@ -280,11 +281,11 @@ class Processes:
         self._ends_until = 0.0
 
     def _exited(self, process: Process) -> None:
-        """The trampoline is no more: reap it where it is ours."""
+        """Handle the exit of a trampoline, and reap it if it is our child."""
         if process.child:
             try:
                 pid, process.waited = os.waitpid(process.pid, os.WNOHANG)
-            except ChildProcessError:  # reaped by somebody else: its file has to say it
+            except ChildProcessError:  # already reaped elsewhere: use its status file
                 pid, process.waited = process.pid, None
             if not pid:
                 return
@@ -296,7 +297,7 @@ class Processes:
             self._finish(process)
 
     def _survives(self, process: Process) -> bool:
-        """Whether an execution that was told to end goes on without its trampoline: a program of it ignores TERM.
+        """Whether a stopped execution outlives its trampoline, because one of its programs ignores TERM.
 
         An execution that ends by itself ends with its trampoline: a job may leave a daemon behind.
         """
@@ -304,19 +305,19 @@ class Processes:
             return False
         try:
             return process.has_survivors(self._processes())
-        except OSError:  # no descriptor left to look with: the next look will tell
+        except OSError:  # out of descriptors: the next check tries again
             return True
 
     def _finish(self, process: Process) -> None:
         process.masked_by = process.masked_by or self._loop.time() + MASKED_WITHIN_SECONDS
         if process.output.is_being_masked() and self._loop.time() < process.masked_by:
-            self._watch_within(WATCH_FAST_SECONDS)  # it finishes this one: the trampoline is over
+            self._watch_within(WATCH_FAST_SECONDS)  # `_look` will finish it, because the trampoline is over
             return
         del self._running[process.execution_id]
         self._conclude(process)
 
     def _let_go(self, process: Process) -> None:
-        """Close what tells the end of a trampoline."""
+        """Stop watching a trampoline, and close its pidfd."""
         self._children.pop(process.pid, None)
         if process.pidfd >= 0:
             self._loop.remove_reader(process.pidfd)
@@ -324,7 +325,7 @@ class Processes:
             process.pidfd = -1
 
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
-        """Tell how a trampoline that is gone ended, as far as anybody can know."""
+        """Emit the result of an ended trampoline, or ProcessLost if the result is unknown."""
         folder = self._folders.path(process.execution_id)
         why = "its process is gone and left no exit status"
         try:
@@ -351,7 +352,7 @@ class Processes:
     # Watching
 
     def _limited(self) -> list[Limited]:
-        """What runs with a limit on its memory."""
+        """The running executions that have a memory limit."""
         return [
             Limited(process.execution_id, process.quarry(), process.known, process.memory_bytes)
             for process in self._running.values()
@@ -372,7 +373,7 @@ class Processes:
             self._watch = self._loop.call_at(when, self._look)
 
     def _look(self) -> None:
-        """Reap orphans, keep outputs bounded; come back as soon as anything gives reason to."""
+        """Reap orphans, enforce the output caps, and schedule the next check if one is needed."""
         self._watch = None
         parent = self._reaper.look()
         written, fast = self._outputs.look()
@@ -396,34 +397,36 @@ class Processes:
         self._exited(process)
         return True
 
-    # Output, and the end of it
+    # Reading and removing output
 
     def output_path(self, execution_id: str) -> Path | None:
         """The file with an execution's output; None when there is none (any more)."""
         return self._outputs.path(execution_id)
 
     def read_output(self, execution_id: str, offset: int, most: int) -> tuple[bytes, int, bool]:
-        """A part of an output from `offset` of its stream on, the offset to go on from, and whether nothing more will
-        come. What is not kept appears once, as a line that says how much. An unknown execution reads as empty."""
+        """Read an output from the stream offset `offset`. Returns (data, next offset, whether nothing more will come).
+
+        The gap appears once, as a line that says how much is missing. An unknown execution reads as empty.
+        """
         data, reached, last = self._outputs.read(execution_id, offset, most)
         return data, reached, last and not self._is_open(execution_id)
 
     def forget(self, execution_id: str) -> None:
-        """The outcome is committed: keep the output if there is any, release all else. A running one stays as it is."""
+        """Release everything of a committed execution except its output. Does nothing if the execution still runs."""
         if not self._is_open(execution_id):
             self._outputs.forget(execution_id)
 
     def remains(self) -> Iterator[Remains]:
-        """What lies on the disk of executions, also of those that run; it may be taken slowly. Raises OSError."""
+        """The files of all executions, including running ones. The caller may iterate slowly. Raises OSError."""
         return self._outputs.remains()
 
     def is_over(self, execution_id: str) -> bool:
-        """Whether nothing runs or writes of an execution, and its outcome is not waiting to be committed."""
+        """Whether no process of an execution runs or writes, and its result is not waiting to be committed."""
         return not self._is_open(execution_id) and not self._outputs.is_left(execution_id)
 
     @property
     def kept_bytes(self) -> int:
-        """How much output executions have left on the disk in this session, about; it only grows."""
+        """About how many bytes of output were kept since the agent started. The number only grows."""
         return self._outputs.kept_bytes
 
     def drop_output(self, execution_ids: Iterable[str]) -> None:

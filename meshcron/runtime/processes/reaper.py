@@ -1,4 +1,4 @@
-"""Reaping what nobody waits for: a subreaper inherits the orphans of its jobs, and each would stay a zombie."""
+"""Reaps the orphans of jobs. The agent inherits them as a subreaper, and they would otherwise stay zombies."""
 
 from __future__ import annotations
 
@@ -9,20 +9,24 @@ from contextlib import suppress
 from meshcron.runtime.processes.table import children
 
 UNCLAIMED_SECONDS = 5.0
-"""A child of the agent's own session that nobody has waited for in so long is nobody's. Whoever starts a process in
-the agent waits on its pidfd, or in a thread: that takes a turn of the loop at most."""
+"""A zombie in the agent's own session is reaped after this time.
+
+Code that starts a process waits on its pidfd or in a thread, and so reaps it within one turn of the loop.
+"""
 
 BEHIND_SECONDS = 1.0
-"""How often what stands behind one that is left alone is looked at: that takes some 10 us a process of the machine."""
+"""How often to scan for zombies that an unreaped child hides. A scan takes about 10 us per process of the machine."""
 
 
 class Reaper:
-    """Reaps the children that ended. `ended` is told each pid and answers whether it saw to it itself, then `unsure`,
-    whether it may turn out to be known yet: that one is left for a later look.
+    """Reaps the children that have ended.
 
-    Any other one of another session than the agent's, as all descendants of a job are, is an orphan. One of the agent's
-    own session is somebody's who waits for it, unless it stays: a script that became the agent has left it (`x & exec
-    meshcron up`), or it descends from such a one.
+    `ended(pid)` returns whether it has handled the child itself. If not, `unsure(pid)` returns whether the child may
+    still become known; then it is left for a later check.
+
+    Any other child outside the agent's session is an orphan; all descendants of jobs are outside it. A child in the
+    agent's session is left to the code that waits for it, for UNCLAIMED_SECONDS. An unclaimed child comes from a script
+    that became the agent (`x & exec meshcron up`), or descends from such a process.
     """
 
     def __init__(self, ended: Callable[[int], bool], unsure: Callable[[int], bool], now: Callable[[], float]) -> None:
@@ -31,7 +35,7 @@ class Reaper:
         self._unsure = unsure
         self._now = now
         self._alone: dict[tuple[int, int], float] = {}
-        """Those of the agent's own session that have ended, by pid and start: since when each is left alone."""
+        """The zombies in the agent's own session: (pid, start) -> when first seen."""
         self._behind_at = 0.0
 
     def look(self) -> bool:
@@ -48,16 +52,16 @@ class Reaper:
             if self._unsure(found.si_pid):
                 return True
             if os.getsid(found.si_pid) == os.getsid(0):
-                # The kernel shows this one first until somebody has waited for it.
+                # waitid keeps returning this child until it is reaped, which hides the others.
                 if self._now() >= self._behind_at:
                     self._behind_at = self._now() + BEHIND_SECONDS
-                    with suppress(OSError):  # no descriptor left to look with: at the next look
+                    with suppress(OSError):  # out of descriptors: the next check tries again
                         self._look_behind()
                 return True
             os.waitpid(found.si_pid, os.WNOHANG)
 
     def _look_behind(self) -> None:
-        """See to all children that ended, and to those of the agent's own session once they turn out nobody's."""
+        """Scan /proc and reap all zombie children; those in the agent's session only after UNCLAIMED_SECONDS."""
         now, own, before = self._now(), os.getsid(0), self._alone
         self._alone = {}
         for stat in children():

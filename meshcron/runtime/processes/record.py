@@ -1,4 +1,4 @@
-"""What this session knows of one execution's processes, and what can be done to them."""
+"""Tracks and signals the processes of one execution, and determines how it ended."""
 
 from __future__ import annotations
 
@@ -19,13 +19,17 @@ from meshcron.runtime.processes.trampoline import Exit, StatusFile, exit_of, rea
 
 HUNT_SECONDS = 0.05
 HUNTS_MAX = 20
-"""After a KILL, what left the group is looked for again every HUNT_SECONDS until nothing is found, this often at most:
-who forks faster than that needs a limit on its processes."""
+"""The most searches after a KILL for processes that left the group.
+
+They repeat every HUNT_SECONDS until none is found. A job that forks faster than that needs a process limit.
+"""
 
 INSIST_SECONDS = 0.02
 INSISTS_MAX = 100
-"""How long, and how often, a TERM waits for a command that its trampoline has not executed yet: 2 s, when usually it
-takes a millisecond."""
+"""The interval and number of checks while a TERM waits for the trampoline to execute its command.
+
+They add up to 2 s; the usual wait is a millisecond.
+"""
 
 _log = structlog.get_logger(__name__)
 
@@ -40,38 +44,38 @@ class Process:
     start: int
     """In clock ticks since boot."""
     pidfd: int
-    """-1: none could be had, or it is closed."""
+    """-1 = it could not be opened, or is closed."""
     output: OutputFile
     child: bool = False
-    """False: adopted. Another reaper is its parent, and how it ended is only in its status file."""
+    """False: the trampoline was adopted. It has another parent, so its result is only in its status file."""
     uid: int = 0
     """The id of the job's user, who owns the output."""
     mark: bytes = b""
-    """The entry of its environment that names it; of an adopted one it is looked up when it is signalled."""
+    """The environment entry that identifies the execution. After an adoption it is looked up at the first signal."""
     memory_bytes: int = 0
     """The limit on what its processes have in memory together; 0 = none."""
     known: frozenset[ProcessStat] = frozenset()
-    """Its processes as of the last signal: some lose their parent by it, and with it their trace."""
+    """The execution's processes at the last signal. The signal may orphan some, which makes them untraceable."""
     fatal: int = 0
-    """The signal of ours that ends the trampoline as well: KILL, or a TERM before it ran anything."""
+    """Our signal that also ends the trampoline: KILL, or a TERM before it ran the command."""
     waited: int | None = None
     """The wait status of a child that was reaped."""
     stopped: bool = False
     """It was told to end, by TERM or KILL: then it is over once nothing of its session is left."""
     over: bool = False
-    """The trampoline is gone: its number may be another's by now, and nothing may be signalled by it."""
+    """The trampoline is gone. Its pid may have been reused, and must not be signalled."""
     why: str = ""
     """Why the agent itself ended it; for the record."""
     masked_by: float = 0.0
-    """Until when its end waits for the program that masks its output, by the loop's clock; 0 = it has not ended."""
+    """The deadline (loop time) for the masking program to finish; 0 = the execution has not ended."""
     unbounded: bool = False
-    """Its output could not be kept below the cap; that is said once."""
+    """The output could not be kept below the cap. The warning is logged once."""
 
     def signal(self, number: int, table: Table | None) -> None:
-        """Signal its group; TERM is followed by CONT, for a stopped process hears nothing else.
+        """Signal the process group. CONT follows TERM, because a stopped process would not react otherwise.
 
-        With KILL, or once the trampoline is gone, also what left the group, as far as `table` shows it. Without one the
-        trampoline is taken to have no command yet.
+        With KILL, or once the trampoline is gone, also signal the processes in `table` that left the group. Without a
+        table, assume that the trampoline has no command yet.
         """
         self.stopped = True
         if table:
@@ -80,7 +84,7 @@ class Process:
         if number == signal.SIGKILL or not table or not table.job(self.pid):
             self.fatal = number
         if not self.over:
-            with suppress(ProcessLookupError, PermissionError):  # gone, or a set-user-id program of another's
+            with suppress(ProcessLookupError, PermissionError):  # gone, or a set-user-id program
                 os.killpg(self.pid, number)
                 if number == signal.SIGTERM:
                     os.killpg(self.pid, signal.SIGCONT)
@@ -89,16 +93,16 @@ class Process:
                 signal_process(stat, number)
 
     def has_survivors(self, table: Table) -> bool:
-        """Whether anything of its session lives on without the trampoline. What does is remembered for a KILL."""
+        """Whether processes of the session have outlived the trampoline. They are remembered for a KILL."""
         survivors = table.left_behind(self.pid, self.start)
         self.known |= survivors
         return bool(survivors)
 
     def insist(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
-        """After a TERM: see that it was not lost on a trampoline that had no command under it yet.
+        """Repeat a TERM that may have reached the trampoline before its command started.
 
-        The trampoline catches TERM to outlive its command, and a child forked in this very moment may have inherited
-        that. So once there is a command that would die of TERM and lives, it gets another.
+        The trampoline catches TERM to outlive its command, and a child that was just forked may inherit the handler. So
+        the command gets another TERM once it runs with the default action for TERM.
         """
 
         def again(left: int) -> None:
@@ -119,7 +123,7 @@ class Process:
             loop.call_later(INSIST_SECONDS, again, INSISTS_MAX)
 
     def hunt(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
-        """After a KILL: do it again to what was forked meanwhile, until nothing is found."""
+        """After a KILL, keep killing processes that were forked meanwhile, until none is found."""
         quarry, known = self.quarry(), self.known
 
         def again(left: int) -> None:
@@ -136,7 +140,7 @@ class Process:
         loop.call_later(HUNT_SECONDS, again, HUNTS_MAX)
 
     def quarry(self) -> Quarry:
-        """By what its processes are found."""
+        """The criteria by which the execution's processes are found."""
         return Quarry(0 if self.over else self.pid, self.start, self.output.identity(), self.mark)
 
     def still_written(self) -> bool | None:
@@ -150,7 +154,7 @@ class Process:
         return writers
 
     def keep_bounded(self) -> bool:
-        """Keep its output below the cap; True when that gave something back (it is filling fast)."""
+        """Keep the output below the cap. True if space was freed, which means that the output grows fast."""
         try:
             return self.output.keep_bounded()
         except OSError as error:
@@ -170,7 +174,7 @@ def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bo
     status = StatusFile(0, "") if process.waited == 0 else read_status(Path(folder, "status"), process.execution_id)
     how = exit_of(process.waited, status, shell_reports)
     if how is None and process.fatal:
-        how = Exit(None, process.fatal)  # an adopted one: our signal took the trampoline with it
+        how = Exit(None, process.fatal)  # adopted, and our signal killed the trampoline too
     if how is None:
         return None
     if process.waited is None and status.code is not None:
@@ -181,7 +185,7 @@ def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bo
         exit_code=how.code,
         signal=how.signal,
         finished_wall_us=now_wall_us,
-        # What the trampoline has to say of a command that never came to write anything: a folder it may not enter.
+        # Without any output, show the trampoline's own error, such as a folder that it may not enter.
         output_tail=_tail(output) or (status.said if how.signal is None else ""),
         output_bytes=output.total_bytes,
         output_truncated=output.truncated,
@@ -189,7 +193,7 @@ def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bo
 
 
 def _tail(output: OutputFile) -> str:
-    """How it ended is known; a bad sector under its output is no reason to tell nobody."""
+    """The end of the output, or a note on a read error. A bad sector must not hide a known result."""
     try:
         return output.tail()
     except OSError as error:

@@ -1,7 +1,7 @@
-"""The secrets of a job, from the moment when its process starts until it is over.
+"""Gives a job its secrets when its process starts, and removes them when it ends.
 
-They are opened here and nowhere else. A variable goes into the environment of the process. A file lies in memory
-(/dev/shm), for its user alone. Neither stands in an argument list or on a disk.
+Only this module decrypts them. A variable goes into the environment of the process. A file is kept in memory
+(/dev/shm), and only the job's user can read it. No secret appears in an argument list or on a disk.
 """
 
 from __future__ import annotations
@@ -20,7 +20,7 @@ MEMORY = "/dev/shm"  # noqa: S108 - a folder of a name that nobody can guess is 
 """A folder that every Linux keeps in memory."""
 
 LINE_BYTES_MIN = 8
-"""Programs print a long value line by line. Lines that are at least as long are masked by themselves, too."""
+"""A line of a secret is also masked on its own if it is at least this long. Programs print values line by line."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,7 +67,7 @@ def _masked(value: bytes) -> set[bytes]:
 
 
 def folder_of(execution_id: str) -> str:
-    """Where the files of an execution lie."""
+    """The folder for the secret files of an execution."""
     return f"{MEMORY}/meshcron-{execution_id}"
 
 
@@ -88,7 +88,7 @@ def write_files(execution_id: str, files: Mapping[str, bytes], uid: int, gid: in
 
 
 def remove_files(execution_id: str) -> None:
-    """The execution is over: its secrets go."""
+    """Delete the secret files of a finished execution."""
     folder = folder_of(execution_id)
     with suppress(OSError):
         os.rmdir(folder)  # noqa: PTH106 - mostly there is none, and this says so at once

@@ -1,8 +1,8 @@
-"""Handing a plan to the kernel: one posix_spawn, which forks nothing of the agent.
+"""Starts the process of a plan with one posix_spawn, without forking the agent.
 
-It is libc's own, called so that the interpreter is free meanwhile: posix_spawn waits until the kernel has let the child
-run up to its exec, on a busy machine for milliseconds, and os.posix_spawn keeps every other thread waiting as well.
-(Popen with a user or a preexec function falls back to fork: 4 to 13 ms, measured.)
+libc's posix_spawn is called directly, to release the GIL. The call waits until the child reaches its exec, which takes
+milliseconds on a busy machine. os.posix_spawn would block all other threads meanwhile. Popen with a user or a preexec
+function falls back to fork, measured at 4 to 13 ms.
 """
 
 from __future__ import annotations
@@ -27,16 +27,16 @@ _SETSIGDEF, _SETSIGMASK, _SETSID = 0x04, 0x08, 0x80
 """Flags of posix_spawnattr_setflags (spawn.h of glibc and of musl)."""
 
 _OPAQUE_BYTES = 1024
-"""Room for libc's own structures: the largest of them, glibc's posix_spawnattr_t, has 336."""
+"""The buffer size for libc's opaque structures. The largest, glibc's posix_spawnattr_t, has 336 bytes."""
 
 _DEFAULTS = [number for number in signal.Signals if number not in (signal.SIGKILL, signal.SIGSTOP)]
-"""All of them: Python ignores SIGPIPE and SIGXFSZ, nohup SIGHUP, and a shell cannot undo what it inherits ignored."""
+"""Reset all signals: Python ignores SIGPIPE and SIGXFSZ, nohup ignores SIGHUP, and a shell cannot undo that."""
 
 _waiting = ctypes.CDLL(None)
-"""libc for what waits: the interpreter is let go during a call."""
+"""libc for blocking calls: the GIL is released."""
 
 _libc = ctypes.PyDLL(None)
-"""libc for what does not: letting the interpreter go and taking it back would cost more than the call."""
+"""libc for quick calls: the GIL is kept, because releasing it would cost more than the call."""
 
 
 def become_subreaper() -> None:
@@ -48,14 +48,14 @@ def become_subreaper() -> None:
 
 
 def guard_descriptors() -> None:
-    """See that a spawn hands on what it is told to, no more and no less.
+    """Make sure that a spawned process gets exactly the intended descriptors.
 
-    No descriptor above 2 that the agent itself was started with is inherited. And 0 to JOB_SCRIPT_FD are taken, so
-    that no file of a spawn is opened as one of them and then run over.
+    Descriptors above 2 that the agent inherited are not passed on. Descriptors 0 to JOB_SCRIPT_FD are kept occupied, so
+    that no file for a spawn gets one of these numbers and is then overwritten.
     """
     for name in os.listdir("/proc/self/fd"):  # noqa: PTH208 - names only, no paths
         if int(name) > 2:
-            with suppress(OSError):  # the one that listed them
+            with suppress(OSError):  # the descriptor of listdir is closed by now
                 os.set_inheritable(int(name), False)
     while (fd := os.open(os.devnull, os.O_RDWR | os.O_CLOEXEC)) <= JOB_SCRIPT_FD:
         pass
@@ -180,7 +180,7 @@ _ATTRIBUTES = _attributes()
 
 
 def _memory_file(name: str, data: bytes) -> int:
-    """A file without a name or a place on disk, to be read from its beginning: it may hold secrets."""
+    """Create an anonymous file in memory, positioned at its start. It may hold secrets, so no disk is used."""
     fd = os.memfd_create(name, os.MFD_CLOEXEC)
     try:
         with os.fdopen(fd, "wb", closefd=False) as file:

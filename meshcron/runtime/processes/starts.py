@@ -1,4 +1,4 @@
-"""The threads in which trampolines are started: each start waits for the kernel, and the agent's loop must not."""
+"""Starts trampolines in threads, because each start waits for the kernel and must not block the agent's loop."""
 
 from __future__ import annotations
 
@@ -25,8 +25,11 @@ from meshcron.runtime.processes.spawn import spawn
 from meshcron.runtime.processes.table import process_stat
 
 THREADS = 4
-"""Starts at once. Each is a wait, for as long as the machine has others to run: 0.3 ms to several; together they take
-no more of a processor than one after the other."""
+"""How many starts run at once.
+
+A start mostly waits for the scheduler, from 0.3 ms to several ms. Parallel starts use no more CPU time than sequential
+ones.
+"""
 
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 """The unit of a process's start time (proc(5), field 22)."""
@@ -38,10 +41,13 @@ class Spawned:
 
     pid: int
     start: int
-    """In clock ticks since boot, as /proc shows it; where that could not be asked a little less, never 0: its timeout
-    would have passed before it began."""
+    """In clock ticks since boot, as /proc shows it.
+
+    If /proc could not be read, the value is slightly too early. It is never 0, or the timeout would have passed before
+    the process began.
+    """
     pidfd: int
-    """-1: no descriptor was left for it. Whoever gets this closes it."""
+    """-1 = no descriptor was left. The receiver of this value closes it."""
     wall_us: int
     """When it had been started."""
 
@@ -57,7 +63,7 @@ class _Wanted:
 
 
 class Spawner:
-    """Starts trampolines beside the loop; `done(execution_id, outcome)` is told in the loop's thread how each went."""
+    """Starts trampolines in threads, and calls `done(execution_id, outcome)` on the loop's thread for each."""
 
     def __init__(self, done: Callable[[str, Outcome], None], wall_clock_us: Callable[[], int]) -> None:
         self._done = done
@@ -69,11 +75,11 @@ class Spawner:
         self._loop: AbstractEventLoop
 
     def start(self, loop: AbstractEventLoop) -> None:
-        """Learn the loop. An agent that runs nothing gets no threads."""
+        """Set the loop. The threads are created only at the first spawn."""
         self._loop = loop
 
     def spawn(self, execution_id: str, plan: Plan, folder: str) -> None:
-        """Start the trampoline of `plan` soon; those of several calls begin in their order."""
+        """Queue the start of the trampoline of `plan`. Starts begin in the order of the calls."""
         if not self._threads:
             self._threads = [Thread(target=self._run, name=f"spawner-{n}", daemon=True) for n in range(THREADS)]
             for thread in self._threads:
@@ -81,7 +87,10 @@ class Spawner:
         self._wanted.put(_Wanted(execution_id, plan, folder))
 
     def close(self) -> None:
-        """Wait for what was asked for, a few milliseconds; `done` hears of it before this returns, of nothing later."""
+        """Wait for the queued starts, a few milliseconds.
+
+        `done` is called for them before this returns, never later.
+        """
         for _ in self._threads:
             self._wanted.put(None)
         for thread in self._threads:
@@ -95,7 +104,7 @@ class Spawner:
             self._outcomes.append((wanted.execution_id, self._start(wanted)))
             if not self._coming:
                 self._coming = True
-                with suppress(RuntimeError):  # the loop is closed; so is this, or about to be
+                with suppress(RuntimeError):  # the loop is closed, so this spawner is closing too
                     self._loop.call_soon_threadsafe(self._deliver)
 
     def _start(self, wanted: _Wanted) -> Outcome:
@@ -111,16 +120,18 @@ class Spawner:
         return Spawned(pid, start, pidfd, wall_us)
 
     def _deliver(self) -> None:
-        # Lowered first: what is put in from now on is either found here or brings another call.
+        # Clear the flag first, so that each new outcome is either delivered here or triggers another call.
         self._coming = False
         while self._outcomes:
             self._done(*self._outcomes.popleft())
 
 
 def _start_ticks(pid: int, before_ns: int, after_ns: int) -> int:
-    """The start time of a process that was forked between two readings of CLOCK_BOOTTIME: the kernel cuts the same
-    clock to ticks. Where both lie in one tick there is no need to ask /proc, which takes as long as the fork, and where
-    /proc cannot be read, for want of a descriptor, the first has to do."""
+    """The start time in ticks of a process that was forked between two readings of CLOCK_BOOTTIME.
+
+    The kernel uses the same clock. If both readings are in one tick, /proc is not read: that takes as long as the fork.
+    If /proc cannot be read (no free descriptor), the first reading is used.
+    """
     start = before_ns // _TICK_NS
     if start == after_ns // _TICK_NS:
         return start
@@ -129,11 +140,10 @@ def _start_ticks(pid: int, before_ns: int, after_ns: int) -> int:
 
 
 UNDER_WAY_MAX = 32
-"""Starts handed to the spawner's threads, enough to last them through a long turn of the loop. What is not handed over
-yet can be withdrawn as if it had never been asked for."""
+"""The most starts handed to the threads: enough for a long turn of the loop. The others can still be cancelled."""
 
 TURN_SECONDS = 0.003
-"""No further start is prepared in a turn of the loop that took this long already; each takes some 0.1 ms."""
+"""The time limit for preparing starts in one turn of the loop. Each takes about 0.1 ms."""
 
 
 @dataclass(slots=True)
@@ -145,11 +155,11 @@ class _UnderWay:
     number: int
     """Starts are counted in the order in which they were handed over."""
     stop: bool | None = None
-    """A signal that came too early for a pid: forced or not."""
+    """A stop that came before the pid was known: True = KILL, False = TERM."""
 
 
 Started = Callable[[Process, int, bool | None], None]
-"""Takes over a child that was started, when that was (wall clock), and the stop that waits for it, forced or not."""
+"""The callback for a started child: (process, wall time of the start, pending stop as in `_UnderWay.stop`)."""
 
 
 class Starts:
@@ -184,33 +194,33 @@ class Starts:
         return execution_id in self._queue or execution_id in self._under_way
 
     def start(self, loop: AbstractEventLoop, planner: Planner) -> None:
-        """Learn where and as what the processes are to run."""
+        """Set the loop and the planner."""
         self._loop, self._planner = loop, planner
         self._spawner.start(loop)
 
     def close(self) -> None:
-        """Start what was asked for, wait for it and let it go: it runs on, and nobody is told."""
+        """Start all queued launches and wait for the spawns. The processes keep running, and are not reported."""
         self._closed = True
         while self._queue:
             self._start(self._queue.popitem(last=False)[1])
         self._spawner.close()
 
     def launch(self, launch: Launch) -> None:
-        """Start it from one of the next turns of the loop."""
+        """Queue a launch. It starts in one of the next turns of the loop."""
         self._queue[launch.execution_id] = launch
         self._start_soon()
 
     def stop(self, execution_id: str, *, force: bool) -> None:
-        """One that still waits is not started any more; one under way is handed over to be stopped at once."""
+        """Cancel a queued launch. A launch that is being spawned is signalled as soon as it has started."""
         if self._queue.pop(execution_id, None):
             self._emit(ProcessNotStarted(execution_id, "stopped before it was started"))
         elif asked := self._under_way.get(execution_id):
             asked.stop = force or bool(asked.stop)
 
     def may_have_made(self, pid: int) -> bool:
-        """Whether a child that has ended, and that nobody knows, may be one whose start is not reported yet.
+        """Whether an unknown child that has ended may come from a start that is not reported yet.
 
-        It may be until every start that was under way when it was first asked for has been.
+        This stays true until all starts that were in progress at the first call for this pid are reported.
         """
         if self._stranger[0] != pid:
             self._stranger = pid, self._count
@@ -256,7 +266,7 @@ class Starts:
 
     def _output(self, plan: Plan, folder: str) -> OutputFile:
         output = self._open_output(folder)
-        if output.total_bytes:  # a spare one that somebody has written into since: it is no output of this execution
+        if output.total_bytes:  # somebody wrote to this spare file; that is not output of this execution
             output.close()
             os.unlink(f"{folder}/output")  # noqa: PTH108 - as all paths of a launch
             output = self._open_output(folder)
@@ -285,7 +295,7 @@ class Starts:
             process = Process(execution_id, outcome.pid, outcome.start, outcome.pidfd, asked.output, child=True)
             process.uid, process.mark = asked.plan.uid, asked.plan.mark
             process.memory_bytes = asked.plan.memory_bytes
-            self._stranger = 0, 0  # it may have been this one, and its number may be another's later
+            self._stranger = 0, 0  # the unknown child may be this one, and its pid may be reused later
             self._started(process, outcome.wall_us, asked.stop)
         self._start_soon()
 

@@ -1,7 +1,7 @@
-"""The kernel's table of processes, as /proc shows it: who is who, who came from whom.
+"""Reads the process table from /proc, and finds the processes of an execution.
 
-A pid alone names nobody for long. A pid with its start time does, and so does a trampoline's argument vector, which
-names the folder of its execution.
+Pids are reused, so a pid identifies a process only together with its start time. A trampoline is also identified by its
+arguments, which name the folder of its execution.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from pathlib import Path
 PROC = Path("/proc")
 
 ENV_MARK = "MESHCRON_EXECUTION"
-"""The variable by which a process that left its session is known for a job's."""
+"""The variable that identifies a job's process after it has left its session."""
 
 _READ_BYTES = 4096
 """Enough for any /proc/PID/stat."""
@@ -80,7 +80,7 @@ def children() -> list[ProcessStat]:
 
 
 def signal_process(stat: ProcessStat, number: int) -> None:
-    """Signal exactly this process, not another that got its number; one that is gone or not ours to signal is left."""
+    """Signal exactly this process, even if pids are reused. Does nothing if it is gone or we may not signal it."""
     try:
         pidfd = os.pidfd_open(stat.pid)
     except OSError:
@@ -98,9 +98,9 @@ def signal_process(stat: ProcessStat, number: int) -> None:
 def is_trampoline(pid: int, folder: str) -> bool:
     """Whether a process is the trampoline of the execution with this folder.
 
-    Its arguments name the folder; any user of the machine may start something that does too, so where the kernel lets
-    us look, its standard error must be the folder's status file. One in the middle of its exec shows no arguments: on
-    a busy machine a spawn returns milliseconds before it does (fs/exec.c: the parent is let go with the old memory).
+    Its arguments name the folder, but any user could fake that. So its standard error must also be the folder's status
+    file, if the kernel lets us check. A process in the middle of its exec shows no arguments. On a busy machine this
+    lasts for milliseconds after the spawn returns (fs/exec.c releases the parent together with the old memory).
     """
     words = _words(pid)
     if any(words) and os.fsencode(folder) not in words:
@@ -125,20 +125,20 @@ def hears_by_default(pid: int, number: int) -> bool:
 
 @dataclass(frozen=True, slots=True)
 class Quarry:
-    """What is known of an execution whose processes are looked for."""
+    """The criteria for finding the processes of an execution."""
 
     session: int
-    """The pid of its trampoline; 0 once that is gone and reaped: the number may be another's session by then."""
+    """The trampoline's pid; 0 once it is reaped, because another session may then reuse the number."""
     start: int
-    """When the trampoline started: nothing older belongs to it."""
+    """The trampoline's start time. No older process belongs to the execution."""
     output: tuple[int, int]
     """st_dev and st_ino of its output file."""
     mark: bytes
-    """The entry of its environment that names it; empty = unknown."""
+    """The environment entry that identifies the execution; empty = unknown."""
 
 
 class Table:
-    """The living processes of the machine at one moment. Taking it costs about 10 us a process, asking it little."""
+    """A snapshot of the machine's live processes. Reading it costs about 10 us per process; queries are cheap."""
 
     def __init__(self, stats: Iterable[ProcessStat]) -> None:
         self._by_pid: dict[int, ProcessStat] = {}
@@ -153,7 +153,7 @@ class Table:
 
     @staticmethod
     def taken() -> Table:
-        """The processes of now."""
+        """Read the current process table."""
         return Table(stat for stat in map(process_stat, _pids()) if stat)
 
     def trampolines(self, prefix: str) -> dict[str, int]:
@@ -167,23 +167,24 @@ class Table:
         return {folder: pid for folder, pid in named if is_trampoline(pid, folder)}
 
     def job(self, pid: int) -> int:
-        """The pid of the command under the trampoline `pid`; 0 as long as that has not executed it."""
+        """The pid of the command under the trampoline `pid`; 0 until the trampoline has executed it."""
         for child in self._by_parent[pid]:
             if _words(child.pid) != _words(pid):  # between fork and exec they are the same
                 return child.pid
         return 0
 
     def mark(self, pid: int) -> bytes:
-        """The entry of the environment of the command under the trampoline `pid` that names its execution."""
+        """The ENV_MARK entry in the environment of the command under the trampoline `pid`."""
         start = os.fsencode(f"{ENV_MARK}=")
         job = self.job(pid)
         return next((entry for entry in self._trace(job).environment if entry.startswith(start)), b"") if job else b""
 
     def family(self, quarry: Quarry, known: Iterable[ProcessStat] = ()) -> frozenset[ProcessStat]:
-        """The processes of an execution: its session, and those that left it (setsid) and are still descendants, or,
-        orphaned, still write its output or carry its mark. `known` were found to be of it before.
+        """Find the processes of an execution. `known` are those found earlier.
 
-        Never the agent, its session or process 1. What left, closed and cleared everything cannot be found.
+        They are its session, descendants that left the session (setsid), and orphans that still write its output or
+        carry its mark. The agent, its session and process 1 are never included. An orphan that left the session, closed
+        the output and cleared its environment cannot be found.
         """
         found = {stat for stat in known if self._by_pid.get(stat.pid, stat).start == stat.start}
         if quarry.session:
@@ -211,7 +212,7 @@ class Table:
         return frozenset(stat for stat in self._by_session[session] if stat.start >= start)
 
     def _orphans(self, quarry: Quarry) -> list[ProcessStat]:
-        """Those whose parent is gone: children of the agent, of process 1, or of whoever inherits in between."""
+        """Possible orphans: the children of the agent, of process 1, or of a subreaper between them."""
         heirs = {os.getpid(), 1}
         if trampoline := self._by_pid.get(quarry.session):
             heirs.add(trampoline.parent)
@@ -225,7 +226,7 @@ class Table:
 
 @dataclass(frozen=True, slots=True)
 class _Trace:
-    """By what an orphan can be known: the files it writes to, its environment."""
+    """The signs that identify an orphan: the files that it writes to, and its environment."""
 
     files: tuple[tuple[int, int], ...]
     environment: frozenset[bytes]
@@ -255,7 +256,7 @@ def _words(pid: int) -> list[bytes]:
 
 
 def _folders(pid: int) -> list[bytes]:
-    """The words among which a trampoline's folder is; in the middle of its exec only its status file tells it."""
+    """Candidates for a trampoline's folder: its arguments, or during its exec the folder of its status file."""
     words = _words(pid)
     if any(words):
         return words

@@ -1,12 +1,11 @@
-"""The shell script between the agent and a job's process, and what it leaves behind.
+"""The trampoline: a small shell script that runs a job's command and writes its exit status to a file.
 
-A restarted agent is no parent of its jobs and can never wait() for them, so a small shell runs each command as its
-child and writes down how it ended. Its argument vector names the execution's folder, by which a
-later session finds it; its standard error is the status file, its standard output the job's output.
+A restarted agent is not the parent of its jobs, so it cannot wait() for them. It finds a trampoline by its arguments,
+which name the execution's folder. The trampoline's standard error is the status file, and its standard output is the
+job's output.
 
-The status file is only appended to: a folder, and the file in it, serve one execution after another (see
-`folder`). A line `CODE EXECUTION_ID` ends the part of one execution; whatever the shell itself said stands
-before it.
+The status file is append-only, because executions reuse the folder and the file (folder.py). A line `CODE EXECUTION_ID`
+ends the part of one execution. The shell's own messages come before that line.
 """
 
 from __future__ import annotations
@@ -26,8 +25,11 @@ STATUS_READ_BYTES = 4096
 """How much of the end of a status file is looked at: an execution's part is a line or two."""
 
 _TRAPS = "trap : HUP INT QUIT PIPE ALRM TERM USR1 USR2"
-"""Set last: until then a signal ends the trampoline, and nothing ran. A handler, not '': in the job it is back at the
-default, and the trampoline outlives a signal to the whole group."""
+"""Lets the trampoline outlive a signal to the whole group.
+
+The traps are set last: an earlier signal ends the trampoline before anything has run. They use a handler instead of '',
+so that the job gets the default actions.
+"""
 
 _REPORT = 'echo "$s ${0##*/}" >&2; exit "$s"'
 
@@ -42,7 +44,7 @@ SWITCHED = f"umask 077; {_TRAPS}; ( . /proc/self/fd/3 ); s=$?; {_REPORT}"
 JOB_SCRIPT_FD = 3
 
 _AMBIGUOUS = frozenset({signal.SIGINT, signal.SIGPIPE})
-"""Deaths no shell reports (dash's jobs.c leaves these two out): 128 + one of them is taken for the signal."""
+"""Signals whose kills no shell reports (see dash's jobs.c). The code 128 + n counts as death by these signals."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,26 +61,26 @@ class StatusFile:
 
     code: int | None
     said: str
-    """What the shell (or setpriv) itself had to say: a failure to start, or the name of the signal of a death."""
+    """The messages of the shell or setpriv: a failure to start, or the name of a fatal signal."""
 
 
 def job_script(env: Mapping[str, str], folders: Sequence[str], words: Sequence[str]) -> bytes:
     """The shell script that turns a trampoline's child into the job: environment, working directory, exec.
 
-    It is read by a process that already has the job's user, so that nothing in `env` ever reaches one with more
-    rights; it comes through a descriptor, so that `ps` shows none of it. `folders` are tried in order; the complaint
-    about the last one goes to the job's output.
+    The process that reads it already runs as the job's user, so `env` never reaches a process with more rights. The
+    script comes through a descriptor, so `ps` does not show it. `folders` are tried in order. The error for the last
+    one goes to the job's output.
     """
     exports = "\n".join(f"command export {name}={shlex.quote(value)}" for name, value in env.items())
     tries = [f"cd -- {shlex.quote(folder)} 2>/dev/null" for folder in folders[:-1]]
     cd = " || ".join([*tries, f"cd -- {shlex.quote(folders[-1])}", "exit 126"])
-    # `command` keeps a name the shell holds read-only (bash: UID) from ending the script.
+    # With `command`, a read-only variable (bash: UID) does not end the script.
     lines = ["exec 2>&1 3<&-", "{", ":", exports, "} 2>/dev/null", cd, "unset OLDPWD", "exec " + shlex.join(words), ""]
     return "\n".join(lines).encode("utf-8", "surrogateescape")
 
 
 def read_status(path: Path, execution_id: str) -> StatusFile:
-    """What the status file at `path` holds about the execution; a file that is not there says nothing."""
+    """Read an execution's part of the status file. A missing file counts as empty."""
     try:
         with path.open("rb") as file:
             size = file.seek(0, 2)
@@ -101,16 +103,16 @@ _END_LINE = re.compile(r"^([0-9]{1,3}) ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 
 
 def exit_of(waited: int | None, status: StatusFile, shell_reports: bool) -> Exit | None:
-    """How a command ended; None when nobody can know.
+    """How a command ended; None if that is unknown.
 
-    `waited` is the trampoline's wait status where this agent was its parent, `status` what its file says. A shell's
-    `$?` is 128 + n both for `exit` and for a death by signal n. A shell that reports deaths (`shell_reports_deaths`;
-    dash does) said so when it was one; of another shell, a code that names a signal is taken for it.
+    `waited` is the trampoline's wait status if this agent was its parent. A shell's `$?` is 128 + n both for `exit` and
+    for death by signal n. Some shells, such as dash, print a message for such a death (`shell_reports_deaths`), which
+    tells the two apart. With other shells, 128 + n always counts as signal n.
     """
     if waited is not None and os.WIFSIGNALED(waited):
         return Exit(None, os.WTERMSIG(waited))
     if status.code is None:
-        # The trampoline came to nothing by itself (setpriv refused, no memory): it said why, nobody's signal.
+        # The trampoline itself failed (setpriv refused, no memory) and printed why. No signal was involved.
         return None if waited is None else Exit(os.WEXITSTATUS(waited), None)
     try:
         number = signal.Signals(status.code - 128)

@@ -1,6 +1,6 @@
-"""What an operator does to a data directory while its agent is down: go on alone, or with what is whole of it.
+"""The offline commands `recover` (continue as the only voter) and `recover --salvage` (rescue a damaged database).
 
-Either leaves a marker, by which the next start opens a new generation and records what may be lost.
+Both leave a marker. It makes the next start open a new generation and record what may be lost.
 """
 
 from __future__ import annotations
@@ -29,9 +29,11 @@ from meshcron.values import Address
 
 
 def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interfaces: tuple[str, ...] | None) -> str:
-    """The majority of the voters is gone for good, the agent of this directory goes on alone with all that it holds.
-    `join`, `interfaces`: where others are asked first; None = mDNS is not listened to. Returns what to tell the
-    operator; raises StartRefused with the remedy while others can go on."""
+    """Let this agent continue alone with its log, after the majority of the voters is gone for good.
+
+    Other agents are asked first, at `join` and by mDNS on `interfaces` (None = no mDNS). Returns a report for the
+    operator. Raises StartRefused with the remedy if others can continue.
+    """
     _refuse_unused(folder)
     if (folder / RECOVERED_FILE).exists():
         raise StartRefused(f'{folder}: a recovery has begun already; start the agent with "meshcron up"')
@@ -56,7 +58,7 @@ def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interf
 async def _ask_survivors(
     ours: Held, store: Store, key: ClusterKey, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> list[GateMessage]:
-    """What all that can be reached say of their cluster."""
+    """Ask all reachable agents about their cluster."""
     inquiry = Inquiry(ours, store.identity.public_key, store.start, key)
     return await inquiry.ask([(address.host, address.port) for address in join], interfaces)
 
@@ -74,15 +76,17 @@ def _recovered_lines(ours: Held, answers: Sequence[GateMessage]) -> list[str]:
 
 
 def salvage(folder: Path) -> str:
-    """Set a damaged database aside and go on with what is whole, under a new node id. Returns what to tell the
-    operator; raises StartRefused where an agent uses the directory or too little is left."""
+    """Set a damaged database aside and continue with its intact parts, under a new node id.
+
+    Returns a report for the operator. Raises StartRefused if an agent uses the directory or too little is left.
+    """
     directory = DataDirectory(folder, machine_id())
     _refuse_unused(folder)
     directory.lock()
     try:
         label = str(int(time.time()))
         before = _begun(folder)
-        # First: a crash or a full disk in between must not let the agent go on as if nothing were lost.
+        # Write the marker first: after a crash or a full disk, the agent must not continue as if nothing were lost.
         begin_recovery(folder, Recovery("salvaged"))
         try:
             report = salvage_files(folder, label, _applied_entry)
@@ -93,7 +97,7 @@ def salvage(folder: Path) -> str:
                 begin_recovery(folder, before)
             raise
         directory.rename(new_identity())
-        (folder / LOCAL_FILE).unlink(missing_ok=True)  # it was the old node id's
+        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node id
     except OSError as error:
         raise StartRefused(words(error, folder)) from error
     finally:
@@ -108,15 +112,15 @@ def salvage(folder: Path) -> str:
 
 
 def _begun(folder: Path) -> Recovery | None:
-    """What an earlier recovery, salvage or adoption has left to be recorded: a refusal takes nothing of it back."""
+    """The marker of an earlier recovery, salvage or adoption. A refused salvage must restore it."""
     try:
         return recovery(folder)
     except StartRefused:
-        return Recovery("salvaged")  # garbled: it says no less than that
+        return Recovery("salvaged")  # a garbled marker means at least this much
 
 
 def _refuse_unused(folder: Path) -> None:
-    """Raises StartRefused where no agent has lived, or what it left is on its way elsewhere."""
+    """Raise StartRefused if no agent has run in this folder, or its database is being set aside."""
     if not (folder / NODE_FILE).exists():
         raise StartRefused(f"{folder}: no agent has ever run here; give its folder with --data-dir")
     if quarantine.is_begun(folder):
@@ -124,6 +128,6 @@ def _refuse_unused(folder: Path) -> None:
 
 
 def _applied_entry(meta: dict[str, str]) -> LogBase:
-    """The entry that the catalog's rows stand for. Raises KeyError, ValueError."""
+    """The last log entry that was applied to the catalog's rows. Raises KeyError, ValueError."""
     index, term, crc = meta["applied"].split()
     return LogBase(int(index), int(term), int(crc))

@@ -33,7 +33,7 @@ async def why_it_may_go(
     known = voter_note.noted(store.directory.path)
     if known is None:
         raise damage
-    store.directory.lock()  # the start that failed has released it
+    store.directory.lock()  # the failed open has released the lock
     if key is None:
         raise DamagedStore(f"{damage} It cannot join anew by itself: it does not have the cluster key.")
     places = [(address.host, address.port) for address in join]

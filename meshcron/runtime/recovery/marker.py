@@ -1,7 +1,6 @@
-"""What is left in a data directory for its next start: that something of it may be lost, that it is a copy of another.
+"""Marker files that tell the next start that data may be lost, or that the data directory is a copy.
 
-A directory with such a marker may be that of a cluster which goes on elsewhere: then its database is set aside
-(quarantine.py).
+A marked directory may belong to a cluster that continues elsewhere. Then its database is set aside (quarantine.py).
 """
 
 from __future__ import annotations
@@ -23,22 +22,22 @@ from meshcron.runtime.recovery.survivors import held
 from meshcron.store.directory import COPY_FILE, NODE_FILE, Identity
 
 RECOVERED_FILE = "recovered"
-"""Stands in the data directory from a recovery, a salvage or an adoption until the agent has recorded what was lost."""
+"""This file exists from a recovery, a salvage or an adoption until the agent has recorded what was lost."""
 
 
 class Recovery(Struct, frozen=True):
-    """What that file says."""
+    """The content of RECOVERED_FILE."""
 
     why: Literal["alone", "salvaged", "adopted"]
-    """`alone`: an operator's word that the others that vote are gone for good."""
+    """`alone`: an operator has declared that the other voters are gone for good."""
     formers: tuple[str, ...] = ()
     """The node ids under which an adopted directory may have voted."""
     generation: int = 0
-    """The one that the first start has chosen to open; whenever that dies, the next opens the same. 0 = none yet."""
+    """The generation that the first start chose; 0 = none yet. If that start dies, the next opens the same one."""
 
 
 def recovery(folder: Path) -> Recovery | None:
-    """What has been begun and not recorded. Raises OSError, StartRefused."""
+    """Read the marker of an unfinished recovery, if there is one. Raises OSError, StartRefused."""
     file = folder / RECOVERED_FILE
     try:
         return msgspec.json.decode(file.read_bytes(), type=Recovery)
@@ -49,24 +48,29 @@ def recovery(folder: Path) -> Recovery | None:
 
 
 def begin_recovery(folder: Path, begun: Recovery) -> None:
-    """The next start has to record what may be lost; durable when this returns. Raises OSError."""
+    """Durably write the marker that makes the next start record what may be lost. Raises OSError."""
     write_private(folder / RECOVERED_FILE, msgspec.json.encode(begun).decode() + "\n")
 
 
 def drawn_identity(folder: Path) -> Identity:
-    """A new one: at a first start, and where a directory is adopted. What that one holds may be behind, as after a
-    salvage; and its old identity may live on elsewhere. Raises OSError, StartRefused."""
+    """Create an identity, for a first start or an adopted directory. Raises OSError, StartRefused.
+
+    An adopted directory also gets a marker. Its data may be out of date, as after a salvage, and its old identity may
+    still be in use elsewhere.
+    """
     if (file := folder / NODE_FILE).exists():
         former = str(json.loads(file.read_text()).get("identity", {}).get("node_id", ""))
         begun = recovery(folder)
         begin_recovery(folder, Recovery("adopted", (*(begun.formers if begun else ()), former)))
-        (folder / LOCAL_FILE).unlink(missing_ok=True)  # it was the old node id's
+        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node id
     return new_identity()
 
 
 def opened_generation(folder: Path, loaded: Loaded, node_id: str) -> int:
-    """The generation that this start opens, because something may be lost; 0 = none. Written down before anything is
-    opened, so that starts that are killed on the way open one in all. Raises OSError, StartRefused."""
+    """The generation that this start opens because data may be lost; 0 = none.
+
+    It is saved first, so that interrupted starts all open the same generation. Raises OSError, StartRefused.
+    """
     begun = recovery(folder)
     if "cluster" not in loaded.meta or begun is None:
         return 0
@@ -77,8 +81,10 @@ def opened_generation(folder: Path, loaded: Loaded, node_id: str) -> int:
 
 
 def votes_elsewhere(folder: Path, loaded: Loaded) -> bool:
-    """Whether an adopted or salvaged directory is that of a cluster in which others vote: going on with it here would
-    be a second cluster with the same jobs. Raises OSError, StartRefused."""
+    """Whether an adopted or salvaged directory belongs to a cluster with other voters.
+
+    Continuing with it would create a second cluster with the same jobs. Raises OSError, StartRefused.
+    """
     begun = recovery(folder)
     if begun is None or begun.why == "alone":
         return False
@@ -87,8 +93,11 @@ def votes_elsewhere(folder: Path, loaded: Loaded) -> bool:
 
 
 def as_itself(folder: Path, loaded: Loaded) -> Loaded:
-    """Without what an adopted or salvaged directory of no cluster's log has obeyed: that was under another node id. Of
-    this one there is no order yet, and it was removed from nowhere. Raises OSError, StartRefused."""
+    """Reset the runner's mark in an adopted or salvaged directory that holds no cluster's log.
+
+    The mark belongs to the old node id. The new node id has no orders yet, and no cluster has removed it. Raises
+    OSError, StartRefused.
+    """
     begun = recovery(folder)
     if "cluster" in loaded.meta or begun is None or begun.why == "alone":
         return loaded
@@ -96,12 +105,12 @@ def as_itself(folder: Path, loaded: Loaded) -> Loaded:
 
 
 def mark_copy(folder: Path, agent: Agent) -> None:
-    """Remember that the others know this directory for a copy: --adopt-data-dir then counts, wherever it lies."""
+    """Record that other agents have found this directory to be a copy. Then --adopt-data-dir works at any path."""
     if agent.is_copy:
         (folder / COPY_FILE).touch(mode=0o600)
 
 
 def drop(folder: Path) -> None:
-    """The agent is what it seemed to be: what an earlier start left for this one is done."""
+    """Delete the markers once they have been dealt with."""
     for name in (COPY_FILE, RECOVERED_FILE):
         (folder / name).unlink(missing_ok=True)

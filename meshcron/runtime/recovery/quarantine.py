@@ -1,7 +1,8 @@
-"""A database makes way: its cluster was dissolved or goes on without it, or it is damaged, or forgot what it promised.
+"""Sets a database aside, so that the agent can join as a new member.
 
-Its files go into a folder of their own, one after the other, and the agent joins as a new one. What is to happen is
-written down first: a start that finds it undone finishes it.
+This happens if the cluster was dissolved or continues without the agent, or if the database is damaged or has lost
+acknowledged data. The files move into their own folder, one by one. The plan is written first, so the next start can
+finish an interrupted move.
 """
 
 from __future__ import annotations
@@ -25,24 +26,26 @@ from meshcron.store.errors import words
 from meshcron.store.store import HARD_STATE
 
 PLAN_FILE = "set-aside"
-"""Stands in the data directory while files are on their way; ends beside them, to say why they lie there."""
+"""This file exists while the files are being moved. At the end it joins them, to explain why they were set aside."""
 
 log = structlog.get_logger("meshcron")
 
 
 class Quarantine(Struct, frozen=True):
-    """What that file says."""
+    """The content of PLAN_FILE."""
 
     why: str
     folder: str
     """Where the files go, in the data directory."""
     node_id: str
-    """Goes with them: under it this agent has voted, and it must not vote again without that memory."""
+    """The node id to retire. The agent has voted under it, and must not do so again without the record of its votes."""
 
 
 def begin(folder: Path, node_id: str, why: str) -> Path:
-    """The agent of this folder, whose node id is `node_id`, joins anew: `finish` follows, at the next start if need be.
-    Durable when this returns where the files will lie. Raises OSError."""
+    """Durably write the plan to set the database aside, and return the target folder. Raises OSError.
+
+    `finish` carries out the plan, at the next start if necessary.
+    """
     stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ")
     names = (f"{PLAN_FILE}-{stamp}" + (f"-{n}" if n else "") for n in count())
     free = next(name for name in names if not (folder / name).exists())
@@ -51,12 +54,12 @@ def begin(folder: Path, node_id: str, why: str) -> Path:
 
 
 def is_begun(folder: Path) -> bool:
-    """Whether files may be missing that have been moved already."""
+    """Whether a move has begun, so that some files may be missing."""
     return (folder / PLAN_FILE).exists()
 
 
 def finish(folder: Path) -> None:
-    """Do what was begun, or the rest of it. Raises StartRefused where the directory cannot be used."""
+    """Carry out or resume the plan, if there is one. Raises StartRefused if the directory cannot be used."""
     directory = DataDirectory(folder, machine_id())
     try:
         if is_begun(folder):

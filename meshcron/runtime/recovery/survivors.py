@@ -1,6 +1,6 @@
-"""Whether a survivor may go on alone: what it holds itself, and what the others say at their gates.
+"""Decides whether a surviving agent may continue alone, from its own disk and the answers of the other agents.
 
-Offline: its own agent is stopped, so nobody but us speaks in its name.
+This runs offline. The agent is stopped, so no other process uses its identity.
 """
 
 from __future__ import annotations
@@ -41,12 +41,12 @@ class Held(Struct, frozen=True):
 
     @property
     def next_generation(self) -> int:
-        """The one that its recovery opens."""
+        """The generation that a recovery by this agent opens."""
         return next_generation(self.generation, self.node_id)
 
 
 def held(loaded: Loaded, node_id: str) -> Held:
-    """Read it as the agent would."""
+    """Read the stored state in the same way as a starting agent."""
     state = State.load(loaded)
     ledger = RaftLedger(
         node_id, LAN, loaded, state.applied, priority_of=lambda _: 0, mark_cluster_us=lambda: loaded.mark.cluster_us
@@ -62,7 +62,7 @@ def held(loaded: Loaded, node_id: str) -> Held:
 
 
 def why_not(ours: Held, answers: Iterable[GateMessage]) -> str:
-    """Why it must not go on alone, with the remedy; "" = it may."""
+    """Why the agent must not continue alone, with the remedy; "" = it may."""
     if not ours.cluster or not ours.last[1]:
         return "this agent holds no copy of the cluster's log: recover an agent that does (`voter = auto`)"
     if ours.voters == {ours.node_id}:
@@ -96,7 +96,7 @@ def _why_not_beside(ours: Held, other: Welcome) -> str:
 
 
 class Inquiry:
-    """Knocks at every gate that is named, announced, or told of by those that answer."""
+    """Knocks at every gate that is configured, announced by mDNS, or listed in another gate's answer."""
 
     def __init__(self, ours: Held, public_key: str, incarnation: int, key: ClusterKey) -> None:
         self._ours = ours
@@ -125,7 +125,7 @@ class Inquiry:
         self._answers: list[GateMessage] = []
 
     async def ask(self, join: Iterable[tuple[str, int]], interfaces: tuple[str, ...] | None) -> list[GateMessage]:
-        """Every answer. `interfaces`: where mDNS is listened to, as configured; None = it is not."""
+        """Collect the answers of all gates. `interfaces`: the configured mDNS interfaces; None = no mDNS."""
         self._gate.start()
         try:
             for host, port in join:

@@ -25,13 +25,13 @@ from meshcron.runtime.tasks import next_look
 from meshcron.store.directory import Identity
 
 OTHERS_FILE = "others"
-"""The note. It may be old: it says whom to ask, not what is so."""
+"""The file with the note. It may be out of date, so it is used only to find agents to ask."""
 
 NOTE_SECONDS = 2.0
-"""How often what is noted is compared with what is so; hardly ever has it changed."""
+"""How often the note is compared with the current voters. They rarely change."""
 
 ROUNDS = 3
-"""Others that start in the same moment have a leader by then."""
+"""Rounds of asking. Agents that start at the same time have elected a leader by the last round."""
 
 
 class Others(Struct, frozen=True):
@@ -39,7 +39,7 @@ class Others(Struct, frozen=True):
 
     cluster: str
     gates: tuple[tuple[str, int], ...]
-    """Host and port, of those that vote besides this agent."""
+    """The host and port of each other voter's gate."""
 
 
 def noted(folder: Path) -> Others | None:
@@ -60,8 +60,10 @@ def gates(folder: Path) -> tuple[tuple[str, int], ...]:
 
 
 def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before: Others | None) -> Others | None:
-    """What is to be noted after `before`; None where nobody else votes. One not heard since the start may be where it
-    was."""
+    """The note that replaces `before`; None if no other member votes.
+
+    The old addresses are kept while any voter has not been heard since the start.
+    """
     if not cluster or not members:
         return before
     voters = [one for one in members if one.voter and one.node_id != node_id]
@@ -73,12 +75,12 @@ def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before:
 
 
 async def keep_noted(folder: Path, agent: Agent, node_id: str) -> None:
-    """For as long as the agent runs."""
+    """Keep the note up to date while the agent runs."""
     written = noted(folder)
     while True:
         found = others_of(agent.cluster, node_id, agent.roster(), written)
         if found != written:
-            with suppress(OSError):  # a full disk is told of elsewhere
+            with suppress(OSError):  # a full disk is reported elsewhere
                 await asyncio.to_thread(_write, folder, found)
                 written = found
         await next_look(NOTE_SECONDS)
@@ -94,12 +96,14 @@ def _write(folder: Path, found: Others | None) -> None:
 async def leader_without(
     known: Others, us: Identity, key: ClusterKey, join: Sequence[tuple[str, int]], interfaces: tuple[str, ...] | None
 ) -> str:
-    """The name of the member that leads the cluster without us; "" = nobody who was reached says so. `interfaces`:
-    where mDNS is listened to; None = it is not."""
+    """The name of the member that leads the cluster without us; "" if no answer names one.
+
+    `interfaces`: the mDNS interfaces; None = no mDNS.
+    """
     ours = Held(us.node_id, known.cluster, 0, frozenset(), (0, 0), {})
     for _ in range(ROUNDS):
         if interfaces is None:
-            await asyncio.sleep(LOOK_SECONDS)  # whom we were a follower of, or led, may take a moment to notice
+            await asyncio.sleep(LOOK_SECONDS)  # our former leader or followers need a moment to notice that we are gone
         answers = await Inquiry(ours, us.public_key, 0, key).ask([*known.gates, *join], interfaces)
         for answer in answers:
             if leader := leads_without(us.node_id, known.cluster, answer):
@@ -108,7 +112,7 @@ async def leader_without(
 
 
 def leads_without(node_id: str, cluster: str, answer: GateMessage) -> str:
-    """The leader as the answering agent knows it, where that one has a majority without `node_id`; else ""."""
+    """The name of the leader in the answer, if the voters have a majority without `node_id`; else ""."""
     if not isinstance(answer, Welcome) or answer.cluster != cluster:
         return ""
     voters = {one.node_id: one.name for one in answer.members if one.voter}
