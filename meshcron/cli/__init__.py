@@ -1,4 +1,4 @@
-"""The command line. `main` is the console script; the nouns beside this file are loaded when their command is used."""
+"""The command line. `main` is the console script. The module of a command is loaded when the command is used."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import signal
 import sys
 
 AGENT_WORDS = frozenset({"up", "agent"})
-"""The command that is an agent itself: `root` takes these and nothing before them."""
+"""The names of the command that starts an agent. `root` accepts them only as the first word."""
 
 
 def main() -> None:
     """Run the command line on `sys.argv` and exit with its code (docs/CLI.md, Exit codes)."""
     if sys.argv[1:2] and sys.argv[1] in AGENT_WORDS:
         # Systemd may ask for a reload in the first second of a start. HUP waits until the agent can obey (main.py), or
-        # it would end the process. First of all: the imports take time.
+        # it would end the process. This comes first, because the imports take time.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
     from meshcron.cli.root import root  # noqa: PLC0415 - `import meshcron.cli` alone must not cost click
 

@@ -31,24 +31,24 @@ meshcron add hello '@every 10s' -- echo hello
 meshcron add backup '0 3 * * *' --tag role=db:1 --timeout 2h -- \\
     'pg_dumpall | gzip > /srv/backup.gz'
 """
-"""Below the help; \\b keeps click from filling the lines."""
+"""The text below the help. \\b stops click from wrapping the lines."""
 
 HOLDS_FROM = "X-Meshcron-From"
-"""Header with the first tick that an edit holds for (API.md, Jobs)."""
+"""The header with the first tick to which an edit applies (API.md, Jobs)."""
 
 EXISTS_STATUSES = frozenset({409, 412})
 """What the API answers to `If-None-Match: *` where there is such a job."""
 
 
 BEHIND = "meshcron.behind"
-"""How many words follow `--`, in the context of the command line."""
+"""The key in click's context for the number of words after `--`."""
 
 
 class _CountsWords(click.Command):
     """A command that knows how many of its words follow `--`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Count them."""
+        """Count the words after `--`."""
         ctx.meta[BEHIND] = len(args) - args.index("--") - 1 if "--" in args else 0
         return super().parse_args(ctx, args)
 
@@ -115,7 +115,7 @@ def _only_name_before_dashes(command: tuple[str, ...]) -> bool:
 
 
 def _on_one(client: Client, one: bool | None, *, has_tags: bool) -> bool:
-    """Whether one agent is to run it. A person who has not said where is asked, once there is more than one agent."""
+    """Whether only one agent runs the job. Asks the user if no option says so and there are several agents."""
     if one is not None or has_tags or not _on_a_terminal():
         return bool(one)
     count = len(client.get(url_path("members")))
@@ -146,7 +146,7 @@ def _put(client: Client, job: dict[str, Any], *, replace: bool, run_now: bool) -
 
 
 def _exists(stored: Job, typed: Job) -> Failure:
-    """There is such a job. Most likely it is to be changed, and by what was typed and differs."""
+    """The error for a job that exists. It suggests `set` with the typed values that differ."""
     name = typed["name"]
     changes = _as_options(typed, stored) or "OPTION..."
     said = f'there is a job "{name}" already. Try: meshcron set {shlex.quote(name)} {changes}'
@@ -175,14 +175,14 @@ def _as_options(typed: Job, stored: Job) -> str:
 
 
 def _same(typed: object, stored: object) -> bool:
-    """Whether the API shows a typed value so: `2h` is 2h0m0s there."""
+    """Whether a typed value equals the value that the API shows: `2h` equals 2h0m0s."""
     if isinstance(typed, str) and isinstance(stored, str) and durations.microseconds(typed) is not None:
         return durations.microseconds(typed) == durations.microseconds(stored)
     return typed == (tuple(stored) if isinstance(stored, list) else stored)
 
 
 def _dropped(before: Job, after: Job, typed: Job) -> str:
-    """What a replaced job had, and has no more because nobody named it: `tags role=db:1, timeout 2h0m0s`."""
+    """The settings that a replaced job lost because the user left them out: `tags role=db:1, timeout 2h0m0s`."""
     fields = [str(each.name) for each in click.get_current_context().command.params] + ["payload"]
     gone = [field for field in fields if field not in typed and before.get(field) != after.get(field)]
     return ", ".join(f"{field} {_shown(field, before[field])}".strip() for field in gone if before.get(field))

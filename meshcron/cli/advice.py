@@ -1,4 +1,4 @@
-"""What `add` and `set` say of a job that they stored: what it means here, and what is allowed but rarely meant."""
+"""What `add` and `set` print about a stored job: when and where it runs, and warnings of likely mistakes."""
 
 from __future__ import annotations
 
@@ -25,19 +25,21 @@ CRONTAB_VARIABLES = {
     "MAILTO": ("no mail is sent to that address", "meshcron notify add me {value} --on output --on failure"),
     "RANDOM_DELAY": ("runs start on time", "meshcron set {job} --schedule 'H 3 * * *', a minute by the job's name"),
 }
-"""Variables that cron itself obeys in a crontab: what that leaves as it is here, and the command that changes it."""
+"""Variables that cron obeys and meshcron does not. Each has what happens here, and the command to use instead."""
 
 
 OPERATORS = frozenset({"&&", "||", "|", "|&", ";", "&", ">", ">>", "<", "<<", "2>", "2>>", "&>", "2>&1", ">&2"})
 """Words that a shell obeys only where the whole command is one text."""
 
 TOLD_BY_AGENT = "no agent has "
-"""A warning of the agent begins so where the command line says the same with a remedy."""
+"""The start of an agent's warning that the command line replaces with its own, which has a remedy."""
 
 
 def say_stored(screen: Screen, verb: str, job: Job, holds_from: str = "") -> None:
-    """Tell what was stored: when it runs, in which time zone, and where. `holds_from`: of a changed job, the first tick
-    that follows the change, since those that are armed already run as they were."""
+    """Print when the stored job runs, in which time zone, and where.
+
+    `holds_from` is the first tick to which a change applies. Ticks that are already armed run unchanged.
+    """
     if job.get("parent_jobs") and job["schedule"] == MANUALLY:
         screen.line(f'{verb} "{job["name"]}": {when_it_runs(job)}')
         screen.line(f"on {where(job)}" + (", disabled" if job["disabled"] else ""))
@@ -50,7 +52,7 @@ def say_stored(screen: Screen, verb: str, job: Job, holds_from: str = "") -> Non
 
 
 def _when(screen: Screen, job: Job) -> str:
-    """The schedule in words. A zone that nobody chose comes with the option that chooses the one of this terminal."""
+    """The schedule in words. If the user chose no time zone, it names the option for the zone of this terminal."""
     try:
         schedule = parse_job(job)
     except InvalidSchedule:  # an agent of another version knows more
@@ -64,8 +66,7 @@ def _when(screen: Screen, job: Job) -> str:
 
 
 def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence[str]) -> None:
-    """Warn of what is stored and rarely meant. `typed`: the fields that were given just now; `command`: the words of
-    the command as they were typed."""
+    """Warn of likely mistakes in a stored job. `typed` has the given fields, `command` the typed words."""
     env: Mapping[str, str] = typed.get("env") or {}
     for text in job.get("warnings", ()):
         if not text.startswith(TOLD_BY_AGENT):

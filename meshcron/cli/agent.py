@@ -15,11 +15,11 @@ from meshcron.cli.screen import Screen
 from meshcron.config import KEYS, Config, Key
 
 RECOVER_KEYS = "config data_dir name key_file join no_mdns mdns_interface log_level log_format".split()
-"""What an offline recovery reads: where the data lies, whom to ask, and how to say what it finds."""
+"""The keys that an offline recovery reads: the place of the data, the agents to ask, and the form of the log."""
 
 
 def option(key: Key) -> click.Option:
-    """The flag of one key. Values reach config.py as typed, which reads them as it reads a file's."""
+    """The flag of one key. config.py gets the value as typed, and parses it like a value from a file."""
     default = key.written_default
     shown = f"{key.help} (repeatable)" if key.repeatable else key.help
     if default and not key.switch:

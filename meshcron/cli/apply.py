@@ -26,14 +26,14 @@ SOURCE = "files"
 
 SENT_BYTES_MAX = 200_000
 SENT_JOBS_MAX = 100
-"""How much of a set one request carries: an agent reads it between its heartbeats."""
+"""The limits of one request. An agent must read the request between two heartbeats."""
 
 VALUE_BYTES = 10
 PARENT_BYTES = SENT_BYTES_MAX // SENT_JOBS_MAX
-"""What each value and each parent count besides their text: the API also limits their number."""
+"""The extra size that each value and each parent adds, because the API also limits their number."""
 
 ERRORS_MAX = 20
-"""As many errors are shown at once."""
+"""The maximum number of errors shown at once."""
 
 VALUE_CHARS_MAX = 100
 """The longest value that a difference shows."""
@@ -125,7 +125,7 @@ def apply(
 
 
 def _warn_of_past_times(client: Client, screen: Screen, created: Sequence[FileJob]) -> None:
-    """A backup may hold a job that is over. In a new file such a time is a mistake."""
+    """Warn of jobs whose time has passed. They are normal in a backup, but a mistake in a new file."""
     for job in created:
         if "@at" in str(job.body.get("schedule")) and not job.body.get("disabled"):
             stored = find_job(client, job.body["name"])
@@ -145,7 +145,10 @@ def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:
 
 
 def _in_order(client: Client, known: Mapping[str, FileJob], gone: set[str]) -> list[FileJob]:
-    """The jobs, parents first. Raises Failure for a circle or a lost parent: no single request shows all jobs."""
+    """The jobs, parents first.
+
+    Raises Failure for a cycle or a missing parent. The agent cannot check this, because no single request has all jobs.
+    """
     parents = {name: _parents(job.body) for name, job in known.items()}
     if gone or any(parents.values()):
         parents = {job["name"]: _parents(job) for job in client.get(url_path("export"))} | parents
@@ -183,7 +186,7 @@ def _parents(body: Job) -> set[str]:
 
 
 def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
-    """As many at once as one request may carry."""
+    """Split the jobs into groups that each fit into one request."""
     chunk: list[FileJob] = []
     size = 0
     for job in jobs:
@@ -206,7 +209,7 @@ def _sent(chunk: Sequence[FileJob], jobs: Sequence[FileJob], source: str) -> Job
 
 
 def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
-    """What would change. Raises Failure where a job is wrong, after a line for each."""
+    """The changes that would be made. If jobs are wrong, prints a line for each and raises Failure."""
     changes: list[Job] = []
     errors: list[str] = []
     for chunk in _chunks(jobs):
@@ -234,14 +237,14 @@ def _said(job: FileJob, error: Job) -> str:
 
 
 def _gone(client: Client, jobs: Sequence[FileJob], source: str) -> list[str]:
-    """The jobs of this source that stand in no file, those that run after others first."""
+    """The jobs of this source that are in no file, children first."""
     made = {job["name"]: job for job in client.get(url_path("export"), {"source": source})}
     names = {job.body["name"] for job in jobs}
     return [name for name in reversed(parents_first(made)) if name not in names]
 
 
 def show(screen: Screen, plan: Sequence[Job]) -> None:
-    """Print what changes; nothing of jobs that stay as they are."""
+    """Print the changes, and leave out unchanged jobs."""
     for change in plan:
         if change["action"] == "same":
             continue
@@ -252,7 +255,7 @@ def show(screen: Screen, plan: Sequence[Job]) -> None:
 
 
 def _difference(key: str, before: Any, after: Any) -> Iterator[str]:
-    """The lines that show how a value changes; of a map only the members that do."""
+    """The lines that show how a value changes. For a map they show only the changed keys."""
     if isinstance(before, dict | None) and isinstance(after, dict | None) and (before or after):
         old, new = before or {}, after or {}
         for member in sorted(old.keys() | new.keys()):

@@ -18,22 +18,22 @@ from meshcron.cli.local import ApiAccess
 from meshcron.version import RELEASE
 
 ANSWER_SECONDS = 30.0
-"""Silence after which an agent counts as not answering: a write takes at most 5 s (API.md, Errors)."""
+"""How long to wait for a silent agent. A write takes at most 5 s (API.md, Errors)."""
 
 TLS_SECONDS = 5.0
-"""Silence after which a TLS handshake counts as failed: a port of plain HTTP waits for a line of text all the while."""
+"""How long to wait for a TLS handshake. A plain HTTP port never answers, because it waits for a line of text."""
 
 PATIENCE_SECONDS = 10.0
 """How long a command waits for a leader before it gives up; a fail-over takes 1.3 s at worst."""
 
 RESTART_SECONDS = 30.0
-"""How long a command that follows a run does without its agent: one is restarted within a few seconds."""
+"""How long a command that follows a run waits for its agent to return. A restart takes a few seconds."""
 
 RETRY_SECONDS = 0.2
 """Pause between two tries while nobody leads, no agent answers, or nothing new was written."""
 
 PASSING_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
-"""Refusals that pass by themselves. A repeated write carries the same Idempotency-Key, so that it happens once."""
+"""The codes of temporary errors. A repeated write carries the same Idempotency-Key, so that it happens once."""
 
 OVER = "X-Meshcron-Over"
 OFFSET = "X-Meshcron-Offset"
@@ -41,7 +41,7 @@ OFFSET = "X-Meshcron-Offset"
 (API.md, Executions and runs)."""
 
 CHUNK_BYTES = 64 * 1024
-"""Most of an output taken at once."""
+"""The largest piece of an output that is read at once."""
 
 Query = Mapping[str, str | int | Sequence[str]]
 
@@ -61,14 +61,14 @@ class Broken(Failure):
 
 
 class Secured(http.client.HTTPConnection):
-    """With TLS, and less patience for its handshake than for an answer."""
+    """A TLS connection. Its handshake has a shorter timeout than an answer."""
 
     default_port = http.client.HTTPS_PORT
     tls_sha256 = ""
-    """Fingerprint of the one certificate that is right; "" = one for this name, of a trusted authority."""
+    """The fingerprint of the only accepted certificate; "" = any trusted certificate for this name."""
 
     def connect(self) -> None:
-        """TCP, then TLS. Raises Broken where nothing is said to the latter."""
+        """Connect with TCP, then TLS. Raises Broken if the TLS handshake gets no answer."""
         super().connect()
         self.sock.settimeout(TLS_SECONDS)
         try:
@@ -97,12 +97,12 @@ class Client:
     """Speaks to one agent. Every method raises Failure with the exit code of what went wrong."""
 
     def __init__(self, endpoint: ApiAccess, find_again: Callable[[ApiAccess], ApiAccess | None] | None = None) -> None:
-        """`find_again`: where the agent that was at an address is after a break, None while it is nowhere."""
+        """`find_again` finds the agent after a broken connection. It returns None while the agent is gone."""
         self.endpoint = endpoint
         self._find_again = find_again or (lambda before: before)
 
     def get(self, path: str, query: Query | None = None, *, patient: bool = True) -> Any:
-        """The JSON at a path (see `url_path`). Impatient, it does not wait for a leader."""
+        """The JSON at a path (see `url_path`). Only a `patient` request waits for a leader."""
         return self.call("GET", path, query=query, patient=patient).value
 
     def call(
@@ -115,7 +115,7 @@ class Client:
         headers: Mapping[str, str] | None = None,
         patient: bool = True,
     ) -> ApiResponse:
-        """One request, repeated while nobody leads (unless impatient). Raises Refusal for any answer but 2xx."""
+        """Send a request. If `patient`, repeat it while nobody leads. Raises ApiFailure for any answer but 2xx."""
         sent = {"Accept": "application/json", **(headers or {})}
         content = None
         if method != "GET":
@@ -136,9 +136,9 @@ class Client:
             time.sleep(RETRY_SECONDS)
 
     def output(self, job: str, execution: str, offset: int = 0, *, follow: bool = False) -> Iterator[bytes]:
-        """What an execution wrote, from a byte on; with `follow` also what it goes on to write, to its end.
+        """The output of an execution from `offset` on. With `follow`, it continues until the execution ends.
 
-        Following outlives a restart of the agent (see `outlast`): it is taken up again where it stood.
+        After a restart of the agent, `follow` continues at the same offset (see `outlast`).
         """
         path = url_path("executions", job, execution, "output")
         give_up = 0.0
@@ -161,22 +161,24 @@ class Client:
                 give_up = self.outlast(failure, give_up)
 
     def pieces(self, job: str, execution: str, offset: int = 0) -> Iterator[tuple[bytes, int]]:
-        """What an execution has written by now, from a byte on, each piece with the offset behind it. That is not the
-        number of bytes where the middle is not kept: one line stands for all of it."""
+        """The output so far from `offset` on, in pieces. Each piece comes with the offset of the next piece.
+
+        The offset may differ from the number of bytes read, because one line replaces the middle of a long output.
+        """
         path = url_path("executions", job, execution, "output")
         while True:
             response = self._opened(path, {"offset": offset, "piece": "true"})
             content = b"".join(self._chunks(response))
             offset = int(response.headers.get(OFFSET, offset + len(content)))
             yield content, offset
-            if not content or response.headers.get(OVER) != "false":  # without: all of it, from an older agent
+            if not content or response.headers.get(OVER) != "false":  # an older agent sends all, and no header
                 return
 
     def outlast(self, failure: Failure, give_up: float) -> float:
-        """Wait until the agent may answer again after a failure that a restart or a change of the leader explains.
+        """Wait until the agent may answer again after a restart or a change of the leader.
 
-        Returns when to give up, to be handed in with the next failure; 0 = since an answer there was none. Raises the
-        failure once that time has come, and any other one at once.
+        Returns the deadline: pass it as `give_up` with the next failure. Pass 0 for the first failure after an answer.
+        Raises `failure` after the deadline, or at once if it has another cause.
         """
         give_up = give_up or time.monotonic() + RESTART_SECONDS
         passes = isinstance(failure, Broken) or (isinstance(failure, ApiFailure) and failure.code in PASSING_CODES)
@@ -229,7 +231,7 @@ class Client:
         try:
             value = json.loads(content) if content else None
         except ValueError:
-            value = content  # not JSON: not one of our agents, said below
+            value = content  # not JSON, so not one of our agents: the code below reports it
         if response.status == http.HTTPStatus.UNAUTHORIZED:
             raise local.no_token(self.endpoint)
         error = value.get("error") if isinstance(value, dict) else None

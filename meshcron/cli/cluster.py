@@ -22,7 +22,7 @@ STATUS_WORDS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """Serf's numbers (API.md, The cluster)."""
 
 SKEW_MS_SHOWN = 50
-"""Clocks of a LAN differ by less; what is below says nothing."""
+"""The smallest clock difference that is shown. Smaller differences are normal in a LAN."""
 
 
 @click.command()
@@ -90,7 +90,7 @@ def _stranded(client: Client) -> int:
 
 
 def _warn_of_stranded(client: Client, screen: Screen) -> None:
-    """An agent leaves: who takes it out hears how many jobs only it could run."""
+    """Warn of jobs that no remaining agent can run after an agent leaves."""
     if not screen.as_json and (stranded := _stranded(client)):
         jobs = "1 job is left" if stranded == 1 else f"{stranded} jobs are left"
         screen.warning(f"{jobs} that no other agent can run. Try: meshcron ls --no-agent")
@@ -105,7 +105,7 @@ def _census(members: list[Member]) -> str:
 
 
 def _hint_at_a_third(screen: Screen, members: list[Member]) -> None:
-    """Two look safe and are not: one of them has the only vote."""
+    """Warn that two agents are not safe, because one of them has the only vote."""
     voters = [member["Name"] for member in members if member.get("voter")]
     leaving = any(_state(member) == "leaving" for member in members)
     if len(members) == 2 and len(voters) == 1 and not leaving:
@@ -140,7 +140,7 @@ def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context) -
         _list(connect(), screen)
         return
     given = [each for each in ctx.command.params if ctx.get_parameter_source(str(each.name)) != ParameterSource.DEFAULT]
-    if given:  # lost there, --url would have another cluster lose its agent
+    if given:  # the subcommand would ignore --url, and remove an agent of the wrong cluster
         raise click.UsageError(f"put {given[0].opts[0]} behind {ctx.invoked_subcommand}", ctx)
 
 
@@ -161,7 +161,7 @@ def remove(client: Client, screen: Screen, name: str) -> None:
 
 
 def _with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
-    """A refusal as it is; where it says that there is no such member, with the name that may have been meant."""
+    """The same error. If the member is unknown, it also suggests the nearest name."""
     if refusal.status != HTTPStatus.NOT_FOUND:
         return refusal
     close = nearest(name, [str(member["Name"]) for member in client.get(url_path("members"))])
@@ -189,7 +189,7 @@ def _left(screen: Screen, answer: Member) -> None:
     if screen.as_json:
         screen.data(answer)
         return
-    name = answer["name"]  # cut off once it is gone, it is the last to hear of that
+    name = answer["name"]  # a removed agent is cut off, so it learns of its removal last
     screen.line(f'{name} is leaving; once it is gone from "meshcron members" on another machine, end its agent')
 
 

@@ -1,5 +1,7 @@
-"""Commands about the cluster key: key show, key new, key rotate. The first two read and write this machine's files and
-ask no agent: one that runs has written down which key it has."""
+"""Commands about the cluster key: key show, key new, key rotate.
+
+The first two use only this machine's files and ask no agent. A running agent has recorded which key it uses.
+"""
 
 from __future__ import annotations
 
@@ -23,7 +25,7 @@ from meshcron.net.keys import SECRET_BYTES, VARIABLE, ClusterKey, FoundKey, find
 from meshcron.vault import LABEL
 
 SHOW_KEYS = ("config", "data_dir", "key_file")
-"""What says where the key lies."""
+"""The configuration keys that say where the cluster key is."""
 
 
 @click.group()
@@ -60,7 +62,7 @@ def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
 
 
 def _refuse_another(found: FoundKey | None, agent: AgentRecord) -> None:
-    """A machine that were given it would find nobody. Raises Failure where the living agent has another key."""
+    """Raise Failure if the running agent has another key. A new machine would find nobody with the wrong key."""
     ours = found.key.fingerprint if found else ""
     if not agent.runs or not agent.fingerprint or ours == agent.fingerprint:
         return
@@ -120,7 +122,7 @@ def rotate(client: Client, screen: Screen, file: Path) -> None:
 
 
 def _write(file: Path, made: ClusterKey) -> None:
-    """Readable for its owner only from its first moment on, and never over another key."""
+    """Create a key file that only its owner can ever read. Never overwrite another key."""
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:

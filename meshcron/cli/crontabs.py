@@ -27,7 +27,7 @@ from meshcron.files import write_new
 CRONTAB_FILE = "/etc/crontab"
 CRON_D = "/etc/cron.d"
 SPOOLS = ("/var/spool/cron/crontabs", "/var/spool/cron", "/var/spool/cron/tabs")
-"""Where the crontabs of users lie, each under the name of its user: on Debian, on Fedora, on SUSE."""
+"""The folders with the crontabs of users on Debian, Fedora and SUSE. Each file has the name of its user."""
 
 LISTED = "crontab -l"
 """The place of a user's crontab begins with this."""
@@ -62,7 +62,7 @@ each file in its arguments: owner, mode, links, a user in it that the machine la
 
 
 class Crontab(Struct, frozen=True, kw_only=True):
-    """A crontab, and what cron knows besides."""
+    """A crontab, with the facts about it that are not in its text."""
 
     place: str
     """Its file, or `crontab -l` for that of a user."""
@@ -75,7 +75,7 @@ class Crontab(Struct, frozen=True, kw_only=True):
     cron: str
     """debian or cronie."""
     ignored: str = ""
-    """Why cron ignores the file, as far as its text does not tell."""
+    """Why cron ignores the file, if the reason is not in the text."""
 
 
 def on_this_machine(file: str | None, user: str | None, *, system: bool, agent: str, zone: str) -> list[Crontab]:
@@ -132,7 +132,7 @@ def _crontab(words: list[str], given: bytes, code: int) -> bytes:
 
 
 def _decoded(place: str, data: bytes) -> str:
-    """Old crontabs have comments in any encoding. Raises Failure where another line is not UTF-8."""
+    """Decode a crontab. Comments may have any encoding. Raises Failure if another line is not UTF-8."""
     decoded(place, re.sub(rb"(?m)^[ \t]*#[^\n\0]*$", b"", data))
     return data.decode(errors="surrogateescape")
 
@@ -193,7 +193,7 @@ def warn(said: str) -> None:
 
 
 def _printed(output: bytes, agent: str, zone: str) -> tuple[Crontab, list[Crontab]]:
-    """Read what PRINT has printed: an empty crontab of that machine, and the real ones. Raises Failure."""
+    """Parse the output of PRINT. Returns an empty crontab of that machine, and its real crontabs. Raises Failure."""
     first, *lines = output.decode(errors="replace").removesuffix("\n").split("\n")
     cron, _, own_zone = first.partition(" ")
     if not (zone := zone or own_zone.removeprefix("posix/").strip()):

@@ -74,7 +74,7 @@ def _is_terminal() -> bool:
 
 
 def _interrupted(client: Client, name: str, run_id: str) -> str:
-    """Ask a person whether the command is to end. Returns what became of it."""
+    """Ask the user whether to kill the command. Returns what happened to the command."""
     goes_on = f"it runs on; meshcron output {name} -f shows it, meshcron kill {name} ends it"
     if not _is_terminal():
         return goes_on

@@ -21,21 +21,21 @@ Execution = dict[str, Any]
 """An execution as the API answers it."""
 
 Killed = dict[str, Any]
-"""A run with what was open of it, as the API answers a kill."""
+"""The API's answer to a kill: a run with the executions that were open."""
 
 OPEN = ("running", "waiting", "armed")
 """States in which something still happens."""
 
 STATUSES = ("armed", "waiting", "running", "success", "failed", "timeout", "killed", "lost", "skipped")
-"""The words of the API; named here because importing the model takes as long as all the rest."""
+"""The statuses of the API. They are repeated here, because importing the model would double the start time."""
 
 PROBLEMS = ("failed", "timeout", "killed", "lost", "skipped")
-"""States of what did not end well, or ran nowhere."""
+"""States of executions that did not end well, or ran nowhere."""
 
 SKIPPED = "skipped"
 
 NOT_STARTED = frozenset({SKIPPED, "armed", "waiting"})
-"""States without an output: skipped it never has one, armed or waiting not yet."""
+"""States without an output. A skipped execution never has one; an armed or waiting one has none yet."""
 
 SHOWN = 20
 """Lines of history that fit a terminal."""
@@ -46,10 +46,10 @@ REPEATED = frozenset({"failed", "timeout", "lost"})
 """Endings that another attempt may follow."""
 
 EXECUTION_ID = re.compile(r"\d{10,21}-.+")
-"""What an execution is called: its second, its number and its agent."""
+"""The form of an execution's id: its second, its number and its agent."""
 
 LOOKED_AT = 100
-"""Executions read at once in search of the last one that started: usually among the first few."""
+"""How many executions are read at once to find the last one that started. It is usually among the first few."""
 
 MS_US = 1000
 
@@ -145,7 +145,7 @@ def _took(screen: Screen, execution: Execution) -> str:
 
 
 def _reason(execution: Execution) -> str:
-    """Why it ended so; of a range of ticks skipped together also how many they were."""
+    """The reason of an execution. For ticks that were skipped together, it includes their number."""
     count = int(execution.get("count", 1))
     ticks = {0: " (many ticks)", 1: ""}.get(count, f" ({count} ticks)")
     return f"{execution['reason']}{ticks}"
@@ -189,8 +189,10 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
 
 
 def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = False) -> str:
-    """The id of the newest execution of a job that has an output; hundreds that have none may stand before it. Whoever
-    has just asked for one that has not started yet hears that this is an earlier one."""
+    """The id of the newest execution of a job that has an output. Hundreds of newer ones may have none.
+
+    If a requested run has not started yet, a remark says that the output is from an earlier run.
+    """
     awaited = ""
     start, found = 0, list[Execution]()
     while start == 0 or len(found) == LOOKED_AT:
@@ -207,8 +209,10 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
 
 
 def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) -> str:
-    """The id of the execution to show of a run on several agents: one that failed, and to follow one that runs. A line
-    on stderr names its agent."""
+    """The id of the execution to show for a run on several agents.
+
+    Prefers a failed execution, or a running one if the output is followed. A line on stderr names its agent.
+    """
     try:
         run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
     except ApiFailure:  # its record was just removed
@@ -225,7 +229,7 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
 
 
 def decisive(executions: list[Execution]) -> list[Execution]:
-    """The executions that no later attempt stands for: these decide the run."""
+    """The executions without a later attempt. They decide the result of the run."""
     left: list[Execution] = []
     for execution in sorted(executions, key=lambda each: int(each["attempt"])):
         before = [each for each in left if each["attempt"] == execution["attempt"] - 1 and each["status"] in REPEATED]
@@ -280,7 +284,7 @@ def _job_of(client: Client, execution_id: str) -> str:
 
 
 def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
-    """Raises Failure where it has ended and no retry of it waits, as where nothing of a job runs."""
+    """Kill one execution. Raises Failure if it has ended and no retry waits."""
     try:
         killed: Killed = client.call("POST", url_path("executions", name, execution_id, "kill")).value
     except ApiFailure as refusal:
@@ -293,8 +297,10 @@ def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
 
 
 def _kill_runs(client: Client, name: str) -> list[Killed]:
-    """Everything of a job that is not over, what only waits first: it would start in the place of what is killed.
-    Raises Failure where there is nothing, or no such job."""
+    """Kill all open runs of a job. Waiting runs go first, or they would start in place of the killed runs.
+
+    Raises Failure if no run is open, or if the job does not exist.
+    """
     try:
         runs: list[Killed] = client.get(url_path("jobs", name, "runs"))
     except ApiFailure as refusal:

@@ -1,4 +1,4 @@
-"""What goes wrong on the command line: one line on stderr with the next step, and an exit code. Mapped here, once."""
+"""Turns every error of the command line into an exit code, and one line on stderr with the next step."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NOT_FOUND = 3
 NO_AGENT = 4
 NOT_ALLOWED = 5
 TIMED_OUT = 124
-"""As coreutils' timeout(1) says it."""
+"""The exit code that coreutils' timeout(1) uses."""
 SIGNAL_BASE = 128
 """A process ended by signal n is code 128 + n, as every shell says it."""
 INTERRUPTED = SIGNAL_BASE + 2
@@ -36,7 +36,7 @@ EXIT_BY_STATUS = {
     431: USAGE,
     503: NO_AGENT,
 }
-"""The API's refusals (API.md, Errors). Any other status is a failure of the agent: JOB_FAILED's 1, as for all else."""
+"""The exit code for each refusal of the API (API.md, Errors). Any other status gives JOB_FAILED."""
 
 
 OTHER_WORDS = {
@@ -51,11 +51,11 @@ OTHER_WORDS = {
     "continue": "resume",
     **dict.fromkeys(("nodes", "agents"), "members"),
 }
-"""What other programs call a command. These words are no commands here; the error names ours."""
+"""The names that other programs use for our commands. They do not work here, but the error suggests our name."""
 
 
 class Failure(Exception):
-    """The command ends here: its text (one line, with the next step) on stderr, `exit_code` for the shell."""
+    """Ends the command. Its text (one line, with the next step) goes to stderr, and `exit_code` to the shell."""
 
     def __init__(self, message: str, exit_code: int) -> None:
         super().__init__(one_line(message))
@@ -63,8 +63,10 @@ class Failure(Exception):
 
 
 class ApiFailure(Failure):
-    """The agent said no. `status`, `code` and `reason` (without a next step) are the API's own, for callers that go on
-    by another way."""
+    """The agent refused a request.
+
+    `status`, `code` and `reason` (without a next step) come from the API, for callers that handle the error.
+    """
 
     def __init__(self, reason: str, next_step: str, status: int, code: str) -> None:
         super().__init__(with_next_step(reason, next_step), EXIT_BY_STATUS.get(status, JOB_FAILED))
@@ -74,7 +76,7 @@ class ApiFailure(Failure):
 
 
 def refusal(status: int, error: Mapping[str, object], next_step: str = "") -> ApiFailure:
-    """The API's error object as a Refusal; its own hint, or `next_step` where it has none, follows the message."""
+    """The API's error object as an ApiFailure. Its hint follows the message; without a hint, `next_step` does."""
     reason = str(error.get("message") or f"the agent answered {status}")
     field = str(error.get("field") or "")
     if field and not reason.startswith(f"{field}:"):  # most of the API's messages begin with it, a schedule's do not
@@ -121,7 +123,7 @@ def _takes_a_command(context: click.Context | None) -> bool:
 
 
 def nearest(word: str, words: list[str]) -> str:
-    """The word most alike, "" when none is."""
+    """The most similar word, or "" if no word is similar."""
     found = get_close_matches(word, words, n=1)
     return found[0] if found else ""
 

@@ -129,7 +129,7 @@ def crontab(
 
 
 def _ask(question: str) -> None:
-    """Raises Failure unless somebody agrees."""
+    """Ask for confirmation. Raises Failure unless the user agrees."""
     with suppress(click.Abort):
         if click.confirm(question, default=True, err=True):
             return
@@ -235,7 +235,7 @@ def dkron(client: Client, screen: Screen, /, source: str, dry_run: bool) -> None
 
 
 def _from_dkron(job: dict[str, Any]) -> dict[str, Any]:
-    """The body of a job of Dkron's, so that it means the same here."""
+    """Convert a job of Dkron into a body that means the same in meshcron."""
     body = {key: value for key, value in job.items() if key in DKRON_KEYS and value is not None}
     config = body.get("executor_config")
     if isinstance(config, dict) and "shell" not in config and body.get("executor") in (None, "", "shell"):

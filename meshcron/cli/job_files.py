@@ -16,7 +16,7 @@ from meshcron.cli.failures import USAGE, Failure
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 
 SUFFIXES = (".yaml", ".yml", ".json", ".toml")
-"""The files that are read of a folder."""
+"""The suffixes of the files that are read from a folder."""
 
 FILE_BYTES_MAX = 64 * 1024 * 1024
 """The largest file that is read: 5,000 jobs have some 2 MB."""
@@ -93,7 +93,7 @@ def decoded(file: str, data: bytes) -> str:
 
 
 def parse(file: str, data: bytes) -> list[FileJob]:
-    """The jobs in the bytes of a file. The end of its name says what it is; without one it is YAML. Raises Wrong."""
+    """The jobs in the bytes of a file. The suffix decides the format; the default is YAML. Raises Wrong."""
     text = re.sub(r"\r\n?", "\n", decoded(file, data))
     read: Callable[[str, str], list[FileJob]] = {".json": _json, ".toml": _toml}.get(Path(file).suffix.lower(), _yaml)
     jobs = read(file, text)
@@ -148,7 +148,7 @@ def _toml(file: str, text: str) -> list[FileJob]:
 
 
 def _plain(value: Any) -> Any:
-    """TOML has values for times, which the API takes as text."""
+    """Turn TOML's dates and times into text, as the API takes them."""
     if isinstance(value, dict):
         return {key: _plain(item) for key, item in value.items()}
     if isinstance(value, list):

@@ -22,7 +22,7 @@ from meshcron.errors import MeshcronError
 from meshcron.model import on_one_agent
 
 OS_FACT = "meshcron.os"
-"""A tag that every agent has by itself (API.md, Jobs): with a count it selects one of them all."""
+"""A tag that every agent has by itself (API.md, Jobs). With a count it selects one agent of the cluster."""
 
 NAME_FACT = "meshcron.host"
 """The tag with an agent's name."""
@@ -160,7 +160,7 @@ def default_zone(schedule: str, environment: Mapping[str, str]) -> str:
 
 
 def named_zone(zone: str, environment: Mapping[str, str]) -> str:
-    """A time zone by its name, also where `local` was said. Raises Failure where the zone of the terminal has none."""
+    """The name of a time zone, with `local` resolved. Raises Failure if the zone of the terminal has no name."""
     if zone != "local":
         return zone
     if not (here := local_zone(environment)):
@@ -169,7 +169,7 @@ def named_zone(zone: str, environment: Mapping[str, str]) -> str:
 
 
 def command_line(words: tuple[str, ...]) -> str:
-    """The words after `--` as one command: a single one as it stands, several quoted."""
+    """The words after `--` as one command. A single word stays unchanged, and several words are quoted."""
     if not words:
         raise click.UsageError("the command is missing; it stands at the end, after --", click.get_current_context())
     return words[0] if len(words) == 1 else shlex.join(words)

@@ -21,7 +21,7 @@ Job = dict[str, Any]
 """A job as the API answers it."""
 
 SWITCH_TRIES = 5
-"""So often a job is read and toggled while somebody else changes it."""
+"""How often to try a toggle while somebody else changes the job."""
 
 LEFT = 3
 """Status of a member that is gone for good (serf's number)."""
@@ -30,10 +30,10 @@ WITHOUT_ZONE = ("@every", "@at", "@manually", "@reboot")
 """Schedules that no time zone changes."""
 
 UNDO_MAX = 20
-"""As many names fit the line that takes `disable --all` back."""
+"""The maximum number of names in the line that undoes `disable --all`."""
 
 EVERY_AGENT = "every agent"
-"""What no tags mean (API.md, Jobs)."""
+"""Where a job without tags runs (API.md, Jobs)."""
 
 SKIPPED = "skipped"
 WAITING = "waiting"
@@ -44,7 +44,7 @@ UNTRIGGERED = "untriggered"
 """How a filter names jobs that never ran."""
 
 NAMED_MAX = 3
-"""As many agents are named in a cell of a table; more are counted."""
+"""The maximum number of agents that a table cell names. More agents are only counted."""
 
 MANUALLY = "@manually"
 """The schedule of a job that runs after others, or only when somebody asks."""
@@ -54,7 +54,7 @@ FIRST_JOB = "no jobs yet: meshcron add hello '@every 10s' -- echo hello"
 SHOWN_ELSEWHERE = frozenset(
     {"id", "name", "tags", "success_count", "error_count", "executor", "executor_config", "parent_job", "last_run"}
 )
-"""Keys of a job that `show` words in its own way or that repeat another key."""
+"""Keys of a job that `show` prints in a special form, or that repeat another key."""
 
 TIMES = frozenset({"next", "last_success", "last_error", "starts_at", "expires_at", "created_at"})
 """Keys of a job that hold an instant."""
@@ -142,7 +142,7 @@ def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
 
 
 def state(job: Job) -> str:
-    """How a job stands, and for which machines that are down a run of it waits."""
+    """The state of a job, with the machines that are down and for which a run waits."""
     waits_for = job.get("waits_for") or []  # an older agent does not say
     if not waits_for or job["disabled"]:
         return _state(job)
@@ -151,15 +151,17 @@ def state(job: Job) -> str:
 
 
 def _state(job: Job) -> str:
-    """How a job stands: `disabled`, `running`, why it waits, how its last run ended, or why its last tick did not run.
-    Where a run failed on some of its agents only, it names them."""
+    """The state of a job: `disabled`, `running`, why it waits, how its last run ended, or why it was skipped.
+
+    If a run failed on only some of its agents, the state names them.
+    """
     if job["disabled"]:
         return "disabled"
     if job["status"] == "running":
         return "running"
     if waits := job.get("wait_reason"):  # an older agent does not say
         return f"{WAITING}: {waits}"
-    if skipped := job.get("skip_reason"):  # nor this
+    if skipped := job.get("skip_reason"):  # an older agent does not say
         return f"{SKIPPED}: {skipped}"
     last = job.get("last_run") or {"status": job["status"], "agents": [], "others": 0}
     if not last["others"] or last["status"] == "success":
@@ -221,7 +223,7 @@ def show(client: Client, screen: Screen, name: str) -> None:
 
 
 def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
-    """Every key with a value, the ones of a person's own words first, as the API orders them."""
+    """Every key that has a value, in the order of the API: the keys that a user sets come first."""
     rows: list[tuple[str, object]] = []
     for key, value in job.items():
         if key in SHOWN_ELSEWHERE or _says_nothing(value):
@@ -238,7 +240,7 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
 
 
 def _says_nothing(value: object) -> bool:
-    """True for what is empty, zero or never, and for an object of nothing else."""
+    """Whether a value is empty, zero or "never", or is an object with only such values."""
     if isinstance(value, dict):
         return all(map(_says_nothing, value.values()))
     return value in ("", NEVER, "0s", None, False, 0) or value == []
@@ -265,7 +267,7 @@ def find_job(client: Client, name: str) -> Job | None:
 
 
 def with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
-    """A refusal as it is; where it says that there is no such job, with the name that may have been meant."""
+    """The same error. If the job is unknown, it also suggests the nearest name."""
     if refusal.exit_code != NOT_FOUND:
         return refusal
     close = nearest(name, [str(job["name"]) for job in client.get(url_path("jobs"))])
@@ -362,8 +364,10 @@ def _chosen(client: Client, names: tuple[str, ...], *, every: bool, disabled: bo
 
 
 def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bool | None) -> None:
-    """Toggle jobs until they are as wanted: an operator may toggle, only an editor may write the field itself. Of
-    several the others are switched where one does not exist."""
+    """Enable or disable jobs. This uses toggle, because an operator may toggle but may not write the field.
+
+    If one of several jobs does not exist, the others are still switched.
+    """
     jobs: list[Job] = []
     missing: dict[str, ApiFailure] = {}
     for name in names:
@@ -387,8 +391,11 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
 
 
 def _switched(client: Client, name: str, disabled: bool | None) -> tuple[Job, str]:
-    """The job as it then is, and what still runs. Toggled at the revision that was read: of two who disable a job at
-    the same time, the second would enable it again."""
+    """Switch one job. Returns the job and its open executions.
+
+    The toggle names the revision that was read. Otherwise, if two users disable a job at the same time, the second
+    would enable it again.
+    """
     tries_left = SWITCH_TRIES
     while True:
         read_job = client.call("GET", url_path("jobs", name))

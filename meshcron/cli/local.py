@@ -21,7 +21,7 @@ EVERY_INTERFACE = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 
 
 class Given(NamedTuple):
-    """What the person said about where to go: flags beat the environment."""
+    """The flags and the environment that choose the agent. Flags win over the environment."""
 
     url: str | None
     token_file: Path | None
@@ -30,13 +30,13 @@ class Given(NamedTuple):
 
 
 class ApiAccess(NamedTuple):
-    """Where the API is and what opens it. `token` is "" when there is none, `why_no_token` says why."""
+    """The address and the token of the API. If there is no token, `token` is "" and `why_no_token` says why."""
 
     url: str
     token: str
     why_no_token: str = ""
     tls_sha256: str = ""
-    """Fingerprint of the certificate of this machine's agent; "" = a certificate is judged as any other."""
+    """The fingerprint of the local agent's certificate; "" = check the certificate in the usual way."""
 
 
 class AgentRecord(NamedTuple):
@@ -46,7 +46,7 @@ class AgentRecord(NamedTuple):
     url: str = ""
     pid: int = 0
     fingerprint: str = ""
-    """Where its cluster key is from; "" = an older agent, which does not say."""
+    """The fingerprint of its cluster key; "" = an older agent, which does not say."""
     key_from: str = ""
     """Where it found that key: a path, or a variable's name."""
     tls_sha256: str = ""
@@ -54,16 +54,22 @@ class AgentRecord(NamedTuple):
 
     @property
     def runs(self) -> bool:
-        """True while the process that wrote it lives. Of another user's process with its number it is False: once our
-        agent is gone, anybody on this machine may listen on its port and wait for the token."""
+        """Whether the process that wrote the record still runs.
+
+        Another user's process with the same pid does not count. Once our agent is gone, anybody on this machine may
+        listen on its port and wait for the token.
+        """
         try:
             return Path(f"/proc/{self.pid}").stat().st_uid == (self.folder / AGENT_FILE).stat().st_uid
         except OSError:
             return False
 
     def reached_by(self, url: str) -> bool:
-        """True where a URL means this agent. It need not lead there: another user may listen on `localhost` too. Nor
-        does `localhost` mean one that listens on an address of the LAN alone: a tunnel to another may end there."""
+        """Whether a URL means this agent.
+
+        The URL may still lead elsewhere, because another user may listen on `localhost` too. If the agent listens only
+        on a LAN address, `localhost` does not mean it: a tunnel to another agent may end there.
+        """
         ours, asked = urlsplit(self.url), urlsplit(url)
         same_host = asked.hostname == ours.hostname or {asked.hostname, ours.hostname} <= LOOPBACK_HOSTS
         return bool(self.url) and same_host and (asked.scheme, asked.port) == (ours.scheme, ours.port)
@@ -86,8 +92,10 @@ def find(given: Given) -> ApiAccess:
 
 
 def _known(given: Given, endpoint: ApiAccess) -> ApiAccess:
-    """An endpoint with the fingerprint of its certificate, where it is the agent on this machine. That certificate is
-    for the machine's name, and the way there is an address of the loopback interface."""
+    """Add the fingerprint of the certificate, if the endpoint is the agent on this machine.
+
+    The usual check would fail: the certificate has the machine's name, but we connect to a loopback address.
+    """
     if urlsplit(endpoint.url).scheme != "https":
         return endpoint
     record = recorded(data_dir(given))
@@ -99,8 +107,10 @@ def _asked_url(given: Given) -> str:
 
 
 def _default_url(given: Given) -> str:
-    """Where an agent may be that left no address. Whoever named a directory wants the one of that directory, and no
-    other that happens to be at the default."""
+    """The URL to try if the agent has recorded no address.
+
+    Raises Failure if the user named a directory without an agent. Another agent may listen at the default address.
+    """
     if given.data_dir is None and not given.environment.get("MESHCRON_DATA_DIR", "").strip():
         return URL_DEFAULT
     folder = data_dir(given)
@@ -116,8 +126,10 @@ def _default_url(given: Given) -> str:
 
 
 def find_again(given: Given, before: ApiAccess) -> ApiAccess | None:
-    """The agent that was at `before`, which no longer answers: it may be restarted, and on another port. None while
-    there is nothing of it: no address, or nobody who may have the token."""
+    """Find the agent again after it stopped answering at `before`. It may have restarted on another port.
+
+    Returns None while there is no address, or no agent that may get the token.
+    """
     if not _asked_url(given) and not recorded(data_dir(given)).url:
         return None
     found = find(given)
@@ -125,7 +137,7 @@ def find_again(given: Given, before: ApiAccess) -> ApiAccess | None:
 
 
 def data_dir(given: Given) -> Path:
-    """The agent's data directory, by the rules of config.py; root's where the user has none of an own.
+    """The agent's data directory, by the rules of config.py. If the user has none, it is root's directory.
 
     Raises InvalidRequest and StartRefused for a configuration file that is wrong.
     """
@@ -141,7 +153,7 @@ def data_dir(given: Given) -> Path:
 
 
 def recorded(folder: Path) -> AgentRecord:
-    """What there is of an agent.json: a half-written or foreign one is as none."""
+    """Read agent.json. A half-written or foreign file counts as missing."""
     try:
         record = json.loads((folder / AGENT_FILE).read_text(encoding="utf-8"))
         parts, pid = urlsplit(_checked_url(record["url"])), int(record["pid"])
@@ -155,7 +167,7 @@ def recorded(folder: Path) -> AgentRecord:
 
 
 def _checked_url(text: str) -> str:
-    """A URL as given, `http://` added where there is no scheme. Raises Failure where it cannot be one of an agent."""
+    """The URL, with `http://` added if it has no scheme. Raises Failure if it cannot be the URL of an agent."""
     url = text.strip() if "://" in text else f"http://{text.strip()}"
     try:
         parts = urlsplit(url)
@@ -186,8 +198,11 @@ def _one_word(content: str, place: str) -> str:
 
 
 def _with_local_token(url: str, record: AgentRecord) -> ApiAccess:
-    """The endpoint with the local token, or with the reason why it is kept back. With it the agent's own address is the
-    one to go to, in place of another name for this machine; by `https` the certificate says who answers to a name."""
+    """The endpoint with the local token, or with the reason why the token is not sent.
+
+    With the token, the agent's own address replaces any other name of this machine. With `https`, the certificate
+    proves who answers.
+    """
     file = record.folder / LOCAL_FILE
     try:
         token = _one_word(file.read_text(encoding="utf-8"), str(file))

@@ -82,7 +82,7 @@ def add(
 
 
 def _password(file: str | None, server: str | None) -> str | None:
-    """From a file, or typed where a server has a user and somebody sits at the terminal."""
+    """The password from a file. Without a file, asks at the terminal if the server has a user name."""
     if file:
         return _read(file).strip("\r\n")
     if server and "@" in server and sys.stdin.isatty():

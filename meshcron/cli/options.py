@@ -37,7 +37,7 @@ def talks(command: Callable[Concatenate[Client, P], None]) -> Callable[P, None]:
 
 
 def may_talk(command: Callable[Concatenate[Callable[[], Client], P], None]) -> Callable[P, None]:
-    """Give a command that does not always need an agent what finds one, as first argument; the options of `talks`."""
+    """Like `talks`, for a command that may need no agent. Its first argument is a function that finds the agent."""
 
     @wraps(command)
     def with_connect(*args: P.args, **kwargs: P.kwargs) -> None:
@@ -101,7 +101,7 @@ def secret_forms(ctx: click.Context, param: click.Parameter, values: tuple[str, 
 
 
 def filled(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
-    """Click callback: names or IDs as given, none of them empty, as a script's unset variable makes them."""
+    """Click callback: refuse an empty name or ID, which an unset variable in a script can cause."""
     if "" in (value if isinstance(value, tuple) else (value,)):
         hint = (param.metavar or param.human_readable_name).strip("[].")
         raise click.BadParameter("it is empty", ctx, param, hint)
@@ -144,7 +144,7 @@ ON = click.option(
 
 @contextmanager
 def needs_newer_leader(what: str) -> Iterator[None]:
-    """Say it clearly where the agent that answers is too old for a request."""
+    """Give a clear error if the agent that answers is too old for a request."""
     try:
         yield
     except ApiFailure as refusal:

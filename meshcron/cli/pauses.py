@@ -17,10 +17,10 @@ from meshcron.cli.screen import Screen
 from meshcron.model import has_tags
 
 FOR_GOOD = "9999-12-31T23:59:59Z"
-"""Until when a job is paused that has no end of its pause."""
+"""The `paused_until` of a job whose pause has no end."""
 
 NAMED_MAX = 3
-"""As many paused jobs are named in a line; more are counted."""
+"""The maximum number of paused jobs that a line names. More jobs are only counted."""
 
 NAMES = click.argument("names", metavar="[JOB]...", nargs=-1, callback=filled, shell_complete=job_names)
 TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only machines with this tag.")
@@ -86,7 +86,7 @@ def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[st
 def _change(
     client: Client, verb: str, names: tuple[str, ...], tags: dict[str, str], end: dict[str, object]
 ) -> dict[str, Any]:
-    """Pause or resume; what is paused then. Raises Failure where only a newer agent can do that."""
+    """Pause or resume, and return what is paused afterwards. Raises Failure if the agent is too old."""
     if names and tags:
         raise click.UsageError("name jobs or give --tag, not both", click.get_current_context())
     bodies: list[dict[str, object]] = [{"tag": tag} | end for tag in _tag_words(tags)]
@@ -105,7 +105,7 @@ def _change(
 
 
 def _said(screen: Screen, answer: dict[str, Any], names: tuple[str, ...], tags: dict[str, str]) -> Iterator[str]:
-    """What is paused, of what was asked for."""
+    """Describe which of the requested parts are paused."""
     if names:
         found = [one for one in answer["jobs"] if one["job"] in names]
         named = ", ".join(f'"{one["job"]}"' for one in found)
@@ -127,7 +127,7 @@ def _tag_options(tags: dict[str, str]) -> list[str]:
 
 
 def paused_parts(client: Client, screen: Screen, *, whole: bool) -> list[str]:
-    """What is paused, for a status. `whole`: the whole cluster is, which every agent says."""
+    """The paused parts, for `status`. `whole` means that the whole cluster is paused; every agent reports that."""
     try:
         answer = client.get(url_path("pause"), patient=False)
     except Failure:  # an older agent, a token that may not see jobs, or no leader at the moment

@@ -1,7 +1,7 @@
-"""The command `meshcron` itself: which commands there are, and how every failure reaches the person.
+"""The command `meshcron` itself: the list of commands, and how every failure reaches the user.
 
-A command's file is imported when the command is used, so that `meshcron --help` costs click and nothing else; the one
-line of help of each stands here for that reason (a test holds it to the command's own docstring).
+The module of a command is imported when the command is used, so `meshcron --help` imports only click. For this reason
+the help line of each command is in this file. A test compares it with the docstring of the command.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from meshcron.errors import MeshcronError
 from meshcron.version import version
 
 WRITE_ERRORS = frozenset({errno.ENOSPC, errno.EDQUOT, errno.EFBIG, errno.EIO, errno.EBADF})
-"""What a write to standard output fails with, besides EPIPE. No file of a name is meant: those errors tell theirs."""
+"""The errors of a write to standard output, besides EPIPE. An error with a file name is about another file."""
 
 HELP_COLUMNS = 100
-"""Widest help, as far as the terminal goes; longer lines are hard to follow."""
+"""The maximum width of the help, if the terminal is wide enough. Longer lines are hard to follow."""
 
 
 class Entry(NamedTuple):
@@ -129,9 +129,9 @@ class Root(click.Group):
         standalone_mode: bool = True,  # noqa: ARG002 - click's signature; we always stand alone
         **extra: Any,
     ) -> Any:
-        """Run and exit. Whatever happens below ends in one line on stderr and a code, never in a traceback.
+        """Run and exit. Every error ends in one line on stderr and an exit code, never in a traceback.
 
-        A reader that goes (`meshcron ls | head`) ends it in silence; that much click does.
+        If the reader closes the pipe (`meshcron ls | head`), click ends the command silently.
         """
         extra.setdefault("color", False if os.environ.get("NO_COLOR") else None)
         for stream in (sys.stdout, sys.stderr):
@@ -175,8 +175,8 @@ def _complain(message: str, code: int) -> int:
 
 
 def _give_up_output() -> None:
-    """Let nothing be written any more: the interpreter would try what is left once more, and end with 120."""
-    with suppress(OSError, ValueError):  # closed, or a test's
+    """Discard further output. Otherwise the interpreter would try to write the rest again, and exit with 120."""
+    with suppress(OSError, ValueError):  # the stream is closed, or belongs to a test
         nowhere = os.open(os.devnull, os.O_WRONLY)
         os.dup2(nowhere, sys.stdout.fileno())
         os.close(nowhere)

@@ -16,7 +16,7 @@ from meshcron.cli.terminal import Cleaner
 from meshcron.cli.times import read
 
 LOOK_SECONDS = 0.1
-"""Pause between two looks at a run: output appears at once for a person, and costs the agent ten reads a second."""
+"""The pause between two polls of a run. Output seems to appear at once, and the agent gets ten reads a second."""
 
 
 @click.command()
@@ -75,7 +75,7 @@ def run(
 
 
 def _start(client: Client, name: str, env: dict[str, str], agents: tuple[str, ...]) -> ApiResponse:
-    """Ask for a run. Raises Refusal."""
+    """Ask for a run. Raises ApiFailure."""
     body = {"env": env} if env else {}
     if not agents:
         return client.call("POST", url_path("jobs", name, "run"), body=body or None)
@@ -95,9 +95,11 @@ def _skipped(client: Client, run_id: str) -> str:
 
 
 def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, named: bool = False) -> list[Execution]:
-    """Print what the executions of a run write until the agent says that no more will come, also across a restart of
-    the agent; the decisive ones, oldest first, none where the job went with its success. `named`: the agent's name
-    stands before each line also where there is only one."""
+    """Print the output of a run until the run is over, also across a restart of the agent.
+
+    Returns the decisive executions, oldest first. Returns none if the job was removed after its success. With `named`,
+    each line begins with the agent's name, even if there is only one agent.
+    """
     printer = _Printer(client, screen, job["name"], raw=raw, named=named)
     give_up = 0.0
     while True:
@@ -116,7 +118,7 @@ def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, 
 
 
 def _look(client: Client, printer: _Printer, run_id: str) -> tuple[list[Execution], bool]:
-    """Print what is new of a run; its executions, and whether no more will come."""
+    """Print the new output of a run. Returns its executions, and whether the run is over."""
     answer = client.call("GET", url_path("runs", run_id), patient=False)
     executions: list[Execution] = answer.value
     for execution in executions:
@@ -125,7 +127,7 @@ def _look(client: Client, printer: _Printer, run_id: str) -> tuple[list[Executio
 
 
 def _outlast(client: Client, failure: Failure, give_up: float, name: str) -> float:
-    """As `Client.outlast`; whoever gives up hears that the run does not end with that."""
+    """Like `Client.outlast`, but the error also says that the run goes on."""
     try:
         return client.outlast(failure, give_up)
     except Failure:
@@ -135,7 +137,7 @@ def _outlast(client: Client, failure: Failure, give_up: float, name: str) -> flo
 
 
 class _Printer:
-    """Where the output of each execution has been printed to, and whether its ending has been said."""
+    """Remembers how much of each execution's output was printed, and whether its end was reported."""
 
     def __init__(self, client: Client, screen: Screen, job: str, *, raw: bool, named: bool) -> None:
         self._client = client
@@ -148,8 +150,10 @@ class _Printer:
         self._said: set[str] = set()
 
     def catch_up(self, execution: Execution, *, several: bool) -> None:
-        """Print what is new of one execution; the agent's name before each line where there are several. An agent that
-        does not show its output holds up neither the others' nor the end of the run."""
+        """Print the new output of one execution. With several agents, each line begins with the agent's name.
+
+        If an agent does not show its output, the other outputs and the end of the run do not wait for it.
+        """
         name = execution["id"]
         if name in self._said:
             return
@@ -178,7 +182,7 @@ class _Printer:
             self._say_ending(execution)
 
     def _write_lines(self, execution: Execution, content: bytes, *, ended: bool) -> None:
-        """Whole lines only, so that two agents never share one; the rest waits for its end."""
+        """Print only whole lines, so that two agents never share a line. An incomplete line waits for its end."""
         name = execution["id"]
         lines = content.splitlines(keepends=True)
         if lines and not lines[-1].endswith(b"\n") and not ended:
@@ -197,7 +201,7 @@ class _Printer:
 
 
 def exit_code(executions: list[Execution]) -> int:
-    """What the shell gets: 0 when all succeeded, else the code of the first that did not."""
+    """The exit code: 0 if all executions succeeded, else the code of the first that did not."""
     return next((code for code in map(_code, executions) if code), 0)
 
 

@@ -26,10 +26,10 @@ from meshcron.cli.typed_schedule import (
 from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
 
 OWN_TIMES = ("weeks", "jitter", "blackout", "skip", "paused_until")
-"""Keys of a job by which it runs at other times than its schedule says."""
+"""The keys that make a job run at other times than its schedule says."""
 
 TICKS_MAX = 1000
-"""Most ticks shown at once; rare ones cost up to a millisecond each."""
+"""The maximum number of ticks shown at once. A tick of a rare schedule costs up to a millisecond."""
 
 COUNT = click.option(
     "-n", "--count", type=click.IntRange(1, TICKS_MAX), default=5, show_default=True, help="How many ticks."
@@ -101,7 +101,7 @@ def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count:
 
 
 def _job(connect: Callable[[], Client], name: str) -> Job | None:
-    """A job by its name; None where there is none, or no agent: then the word is looked at as a schedule."""
+    """The job with this name. None if there is no such job or no agent: the word then counts as a schedule."""
     try:
         return find_job(connect(), name)
     except Failure:
@@ -137,8 +137,10 @@ def _real_ticks(client: Client, job: Job, now_us: int, count: int) -> list[int]:
 
 
 def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
-    """A job's next ticks, up to its `expires_at`. The first is the cluster's own word; the phase of `@every` follows
-    from it."""
+    """A job's next ticks, up to its `expires_at`.
+
+    The first tick comes from the cluster, and sets the phase of `@every`.
+    """
     first = read(job["next"])
     if first is None:
         return []
@@ -151,7 +153,7 @@ def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
 
 
 def _shown_zone(schedule: Schedule, now_us: int) -> str:
-    """The zone to show ticks in: that of the words, "" for the terminal's where it does not matter."""
+    """The zone in which ticks are shown: the schedule's zone, or "" (the terminal's) if the zone does not matter."""
     return schedule.timezone if zone_matters(schedule, now_us) else ""
 
 

@@ -34,10 +34,10 @@ COLOURS = {
     "armed": "cyan",
     "waiting": "yellow",
 }
-"""The colours of states. Click drops them where stdout is not a terminal, root.py where NO_COLOR is set."""
+"""The colours of states. Click drops them if stdout is not a terminal, and root.py drops them with NO_COLOR."""
 
 STATES = frozenset({"STATE", "state", "status"})
-"""The columns and fields that hold one: a job may be named "failed", and "lost" is a word of its settings, too."""
+"""The columns and fields that hold a state. Elsewhere "failed" may be a job's name, and "lost" a setting."""
 
 
 class Screen:
@@ -116,7 +116,7 @@ def width(text: str) -> int:
 
 
 def clean(text: str) -> str:
-    """Text without what could move the cursor or change the terminal; a job's command may hold anything."""
+    """Remove characters that could move the cursor or change the terminal. A job's command may hold anything."""
     return "".join(letter if letter.isprintable() else "�" for letter in text)
 
 

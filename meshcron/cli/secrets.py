@@ -1,4 +1,4 @@
-"""Commands about secrets: secret set, ls, rm. A value is never an argument, for every user can read those."""
+"""Commands about secrets: secret set, ls, rm. A value is never an argument, because every user can read arguments."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ Secret = dict[str, Any]
 """A secret as the API answers it, without its value."""
 
 BYTES_MAX = 1024 * 1024
-"""A file named by a slip is not read to its end. The agent's limit is lower."""
+"""The most that is read, in case the user gives a large file by mistake. The agent's limit is lower."""
 
 
 @click.group()
@@ -61,7 +61,7 @@ def _value(name: str) -> str:
         text = saved_text(sys.stdin.buffer.read(BYTES_MAX))
     except ValueError as error:
         raise Failure(f"{error}; {SAVE_AS_UTF_8}, or store it in base64", USAGE) from None
-    # `echo VALUE |` adds the end of a line, which belongs to a text of several lines only.
+    # `echo VALUE |` adds a newline. Keep it only if the value has several lines.
     only_line = text.removesuffix("\n").removesuffix("\r")
     return text if "\n" in only_line else only_line
 

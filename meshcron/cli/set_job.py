@@ -1,4 +1,4 @@
-"""The command set: changes of a job that is there."""
+"""The command set: changes an existing job."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ meshcron set backup --schedule '30 2 * * *'
 meshcron set backup --timeout 3h --clear tz --clear env.DEBUG
 meshcron set backup -- 'pg_dumpall | zstd > /srv/backup.zst'
 """
-"""Below the help; \\b keeps click from filling the lines."""
+"""The text below the help. \\b stops click from wrapping the lines."""
 
 COMMAND = "meshcron.command"
-"""Where the words after `--` wait, in the context of the command line."""
+"""The key in click's context for the words after `--`."""
 
 
 class AfterDashes(click.Command):
-    """A command that takes another one after `--`, and only there: a word before it is a slip, not a new command."""
+    """A click command that takes a job's command only after `--`. An extra word before `--` is a mistake."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
         """Set the words after `--` aside."""
@@ -132,7 +132,7 @@ def _clear(client: Client, job: str, changes: Job, option: str, allowed: Iterabl
 
 
 def _placed(client: Client, tags: Job, changed: Job, *, one: bool) -> Job:
-    """The tags that a job gets by --one or --all, beside those that are changed too."""
+    """The tags that --one or --all gives a job, together with the other changed tags."""
     wanted = {key: value for key, value in (tags | changed).items() if value is not None}
     if one:
         return changed | one_of(client, wanted)

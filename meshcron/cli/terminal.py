@@ -1,4 +1,4 @@
-"""What a job writes, made fit for a terminal: its colours stay, and nothing else that would control the terminal."""
+"""Makes a job's output safe for a terminal: keeps the colours, and removes all other control sequences."""
 
 from __future__ import annotations
 
@@ -15,23 +15,25 @@ SEQUENCE = re.compile(
 
 COLOUR = re.compile(rb"\x1b\[[0-9;:]*m")
 HIDDEN = re.compile(rb"[\[;]0*8[;m]")
-"""In a colour: text that is not to be seen."""
+"""The colour code that hides text."""
 
 BEGUN = re.compile(rb"(?:\x1b(?:\[[0-?]*[ -/]*|[\]PX^_][^\x07\x1b]*\x1b?|[ -/]*)?|\xc2|\r)\Z")
-"""The end of a piece that the next one may go on with."""
+"""An incomplete sequence at the end of a piece. The next piece may complete it."""
 
 CONTROLS = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\xc2[\x80-\x9f]")
-"""Single characters that control a terminal: ASCII's but tab and new line, and those of ISO 6429 as UTF-8."""
+"""Control characters: those of ASCII except tab and newline, and those of ISO 6429 as UTF-8."""
 
 HELD_BYTES_MAX = 4096
-"""A sequence that has not ended within so many bytes is none."""
+"""The maximum length of a sequence. A longer one does not count as a sequence."""
 
 RESET = b"\x1b[0m"
 
 
 class Cleaner:
-    """Cleans an output that comes in pieces; a sequence may be cut anywhere. With `raw`, and where standard output is
-    no terminal, all stays as it is."""
+    """Cleans an output that comes in pieces. A piece may end in the middle of a sequence.
+
+    Changes nothing with `raw`, or if standard output is not a terminal.
+    """
 
     def __init__(self, *, raw: bool) -> None:
         self._raw = raw or not _on_a_terminal()
@@ -39,7 +41,7 @@ class Cleaner:
         self._coloured = False
 
     def clean(self, piece: bytes) -> bytes:
-        """What may be shown of a piece, and of what was held back of the one before."""
+        """Clean a piece, together with the bytes that were held back from the previous piece."""
         if self._raw:
             return piece
         piece, self._held = self._held + piece, b""
@@ -49,7 +51,7 @@ class Cleaner:
         return self._cleaned(piece)
 
     def end(self) -> bytes:
-        """What was held back at last, and the end of a colour: the person's prompt shall not be red."""
+        """The bytes that are still held back, and a colour reset, so that the user's prompt does not turn red."""
         rest, self._held = self._cleaned(self._held), b""
         return rest + (RESET if self._coloured else b"")
 
@@ -70,5 +72,5 @@ def _on_a_terminal() -> bool:
 
 
 def _plain(text: bytes) -> bytes:
-    """Text without controls. A carriage return would write over what stands in the line: each progress gets its own."""
+    """Text without control characters. A carriage return becomes a new line, so that it overwrites nothing."""
     return CONTROLS.sub(b"", text.replace(b"\r\n", b"\n").replace(b"\r", b"\n"))

@@ -39,7 +39,7 @@ DAY_US = 86_400 * SECOND_US
 
 
 def read(text: object) -> int | None:
-    """An instant of the API in microseconds since 1970; None for never, and for what is no instant."""
+    """An instant of the API in microseconds since 1970. None for "never", and for a value that is not an instant."""
     found = INSTANT.fullmatch(text) if isinstance(text, str) and text != NEVER else None
     if found is None:
         return None
@@ -52,9 +52,11 @@ def read(text: object) -> int | None:
 
 
 def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bool = False) -> str:
-    """An instant for the API from what a person types for an option: `2h` (ago, or with `ahead` from now), `1w`,
-    `yesterday`, `friday`, `2026-12-18`, `20:00`, or both. A time without an offset is that of the terminal, as what the
-    commands print. Raises Failure for anything else."""
+    """Turn a typed time into an instant for the API.
+
+    Accepts `2h` or `1w` (ago, or from now with `ahead`), `yesterday`, `friday`, `2026-12-18`, `20:00`, or a day with a
+    time. A time without an offset is in the zone in which the commands print times. Raises Failure for anything else.
+    """
     span_us = length_us(text.removeprefix("in ") if ahead else text.removesuffix(" ago"))
     if span_us is not None:
         return iso(max(0, now_us + (span_us if ahead else -span_us)))
@@ -82,8 +84,10 @@ def length_us(text: str) -> int | None:
 
 
 def _named(text: str, now: datetime, *, ahead: bool) -> datetime:
-    """A day by its name, a time of day, or both. What is not said is midnight, or the nearest day on the right side of
-    now. Raises ValueError for what is neither."""
+    """Parse the name of a day, a time of day, or both. Raises ValueError for anything else.
+
+    The default time is midnight. The default day is the nearest one in the past, or with `ahead` in the future.
+    """
     day, _, clock = text.rpartition(" ") if ":" in text else (text, "", "00:00")
     parts = _CLOCK.fullmatch(clock)
     if not text or parts is None or day not in {"", *DAYS, *WEEKDAYS}:
@@ -112,7 +116,7 @@ def local_zone(environment: Mapping[str, str], localtime: Path = LOCALTIME) -> s
 
 
 def absolute(instant_us: int, *, utc: bool) -> str:
-    """`2026-01-31 14:05:00` by this machine's clock, `...Z` in UTC; also of what no year of that clock has."""
+    """`2026-01-31 14:05:00` in local time. `...Z` in UTC, which is also used if the local year is out of range."""
     moment = datetime.fromtimestamp(instant_us // SECOND_US, UTC)
     if not utc:
         with suppress(OverflowError):

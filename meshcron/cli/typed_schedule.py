@@ -1,4 +1,4 @@
-"""A schedule as a person types it: habits from a crontab that go wrong here, and what it means by the clock here."""
+"""Schedules as users type them: finds mistakes that come from crontab habits, and shows the local time."""
 
 from __future__ import annotations
 
@@ -26,10 +26,10 @@ WORDS_MAX = 7
 """A time zone and six fields."""
 
 ANY_NAME = "x"
-"""`H` wants a job's name; which one does not matter where only the form of a schedule is looked at."""
+"""A job name for `H`. Any name works if only the form of a schedule is checked."""
 
 HALF_A_YEAR_US = 182 * 86_400 * times.SECOND_US
-"""After this time summer is winter, and the clocks here may have been changed."""
+"""The time from summer to winter. The local clocks may change within it."""
 
 ONE_TIME = re.compile(r"At (\d\d:\d\d(?::\d\d)?)(, .*)?")
 """Words of a schedule with one time of day."""
@@ -132,8 +132,10 @@ def parse_job(job: dict[str, Any]) -> Schedule:
 
 
 def day_rule(schedule: str) -> dict[str, bool]:
-    """The field of a job that keeps the rule of crontab(5) for its two day fields, where that makes a difference to a
-    schedule: whoever types one means it as cron reads it."""
+    """The field `crontab_days`, if the day rule of crontab(5) changes this schedule.
+
+    A user who types a schedule expects the meaning that it has in cron.
+    """
     try:
         matters = crontab_days_matter(parse(schedule, name=ANY_NAME, crontab_days=True))
     except InvalidSchedule:  # the agent says what is wrong
@@ -151,8 +153,11 @@ def is_schedule(text: str) -> bool:
 
 
 def zone_matters(schedule: Schedule, now_us: int) -> bool:
-    """Whether the words of the schedule name an hour or a day, or minutes that the clock of the terminal does not show
-    then, as in India: `@every 10s` and `*/5 * * * *` do not."""
+    """Whether the time zone matters for the words of a schedule. It does not for `@every 10s` or `*/5 * * * *`.
+
+    It matters if the words name an hour or a day. It also matters if they name minutes that differ on the clock of the
+    terminal, as in India.
+    """
     if not isinstance(schedule, CronSchedule):
         return False
     ahead = _ahead(schedule.timezone, now_us) // timedelta(minutes=1)
@@ -174,7 +179,7 @@ def spoken(schedule: Schedule, now_us: int) -> str:
 
 
 def _here(schedule: Schedule, tick: int) -> str:
-    """What the clock of the terminal shows at a tick, and half a year later; "" where it is always the schedule's."""
+    """The local time of a tick, and of a tick half a year later; "" if both equal the time in the schedule."""
     shown, later = _clock(tick), schedule.next_after(tick + HALF_A_YEAR_US)
     if later is not None and _clock(later) != shown:
         return f"{shown} here ({_clock(later)} in {times.local(later):%B})"

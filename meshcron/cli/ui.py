@@ -18,7 +18,7 @@ from meshcron.cli.options import prints, talks
 from meshcron.cli.screen import Screen
 
 SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
-"""Set where a browser can show something."""
+"""The variables that are set if there is a screen for a browser."""
 
 
 @click.command()
