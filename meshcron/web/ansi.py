@@ -34,7 +34,7 @@ def _span(text: str, classes: tuple[str, ...]) -> str:
 
 def _changed(classes: tuple[str, ...], codes: str) -> tuple[str, ...]:
     """The CSS classes after a colour sequence. Supports only bold, dim, and the eight colours, normal or bright."""
-    numbers = [int(code) if code.isdecimal() else 0 for code in re.split("[;:]", codes)[:16]]
+    numbers = [int(code[:9]) if code.isdecimal() else 0 for code in re.split("[;:]", codes)[:16]]
     if 38 in numbers or 48 in numbers:  # one of 256 colours or more: those numbers mean something else
         return classes
     for number in numbers:

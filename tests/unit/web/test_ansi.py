@@ -33,3 +33,8 @@ def test_colour_goes_on_over_lines() -> None:
         '<span class="f1">c</span>',
         "d",
     ]
+
+
+def test_a_colour_code_of_any_length() -> None:
+    """Python refuses to convert more than 4,300 digits."""
+    assert list(ansi.coloured(f"\x1b[{'7' * 5000}mtext")) == ["text"]
