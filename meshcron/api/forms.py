@@ -401,7 +401,7 @@ def _settle(changes: Changes, field: str, value: object, stored: Job | None, pat
         if changes[field] in before:
             changes[field] = value
             return
-    raise InvalidRequest(path, f"says something else than {other}", "send one of the two, or the same in both")
+    raise InvalidRequest(path, f"differs from {other}", "send one of the two, or the same in both")
 
 
 def _emptied(body: JsonObject, stored: Job) -> JsonObject:

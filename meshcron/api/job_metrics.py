@@ -20,7 +20,7 @@ FAMILIES = {
     "run_lateness_seconds": ("summary", "How long after their time runs without a retry started."),
     "job_failed": ("gauge", "1: the job is enabled, and its last run failed on some machine."),
     "job_last_success_timestamp_seconds": ("gauge", "When the job last ended well; 0 = never."),
-    "job_last_missed_timestamp_seconds": ("gauge", "When a tick was last given up, though nobody wanted that."),
+    "job_last_missed_timestamp_seconds": ("gauge", "When the job last missed a tick."),
     "job_next_tick_timestamp_seconds": ("gauge", "The first tick that no leader has decided yet."),
 }
 """Name without `meshcron_` -> type and help."""

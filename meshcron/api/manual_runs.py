@@ -75,7 +75,7 @@ class ExecHandler(Handler):
             raise InvalidRequest(printable(key), "is not known here", f"known are {', '.join(sorted(TAKEN))}")
         if [bool(body.get(key)) for key in WHERE].count(True) != 1:
             hint = '"agents": ["web2"], "tags": {"role": "web"}, or "all": true'
-            raise InvalidRequest("agents", "say where the command runs, in one way", hint)
+            raise InvalidRequest("agents", "give exactly one of agents, tags or all", hint)
         if "all" in body:
             fields.flag(body["all"], "all")
         return agents_of(body["agents"]) if body.get("agents") else ()

@@ -53,7 +53,7 @@ def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
     authentication off, any type is allowed only without a cookie and without `Origin` (API.md, Who may).
     """
     if headers.get("Content-Encoding", "identity").lower() != "identity":
-        raise Unsupported("Content-Encoding", "packed bodies are not read", "send the JSON as it is")
+        raise Unsupported("Content-Encoding", "compressed bodies are not supported", "send the JSON as it is")
     if auth_on or ("Cookie" not in headers and "Origin" not in headers):
         return
     media_type = headers.get("Content-Type", "").partition(";")[0].strip().lower()

@@ -149,7 +149,7 @@ def wanted_tags(texts: Texts, systems: Iterable[str]) -> dict[str, str]:
     try:
         words = [word for word in (each.rstrip(",") for each in shlex.split(texts["tags"])) if word]
     except ValueError:
-        raise InvalidRequest("tags", "holds a quotation mark without its second one", "role=db") from None
+        raise InvalidRequest("tags", "has an unclosed quotation mark", "role=db") from None
     found = dict[str, str]()
     for word in words:
         key, equals, value = word.partition("=")

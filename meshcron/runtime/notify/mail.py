@@ -53,7 +53,7 @@ def written(
         mail["From"] = Address("meshcron", addr_spec=known or f"meshcron@{agent}")
         mail["To"] = [Address(addr_spec=one.strip()) for one in (message.to or receiver.to).split(",") if one.strip()]
     except (MessageError, ValueError) as error:
-        raise Undelivered(f"the mail has an address that is not one: {error}") from None
+        raise Undelivered(f"the mail has an invalid address: {error}") from None
     mail["Subject"] = letter.title
     mail["Date"] = format_datetime(datetime.fromtimestamp(wall_us // SECOND_US, UTC))
     mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"

@@ -104,7 +104,7 @@ def test_each_failure_names_its_cause() -> None:
     with Mailbox() as box:
         box.refuses[OPS] = "550 no such user"
         assert send(by(box)) == f"127.0.0.1:{box.port} refuses mail to {OPS}: 550 no such user"
-        assert send(by(box), to="nobody").startswith("the mail has an address that is not one")
+        assert send(by(box), to="nobody").startswith("the mail has an invalid address")
 
 
 def test_what_a_job_is_called_and_writes_stays_text() -> None:

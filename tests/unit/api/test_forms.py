@@ -211,7 +211,7 @@ def test_an_empty_word_is_the_default() -> None:
 )
 def test_two_names_that_disagree(both: dict[str, Any]) -> None:
     """With nothing stored to tell which was edited, both values are named."""
-    with pytest.raises(InvalidRequest, match="says something else than"):
+    with pytest.raises(InvalidRequest, match="differs from"):
         forms.job_form({"name": "a", "schedule": "@daily", **both})
 
 
