@@ -130,8 +130,8 @@ def test_a_run_that_waited_at_the_damage_is_not_started_twice(agent: RealAgent, 
     agent.add("behind")
     (tmp_path / "go").touch()
     wait_for(lambda: [one["status"] for one in agent.executions("turns")] == ["success"] * 2, "both have run")
-    wait_for(lambda: not any((agent.folder / "executions/open").iterdir()), "only the database knows how they ended")
     agent.kill()
+    shutil.rmtree(agent.folder / "executions/open")  # a folder keeps its exit code until another run reuses it
     flip(wal, WAL_HEADER_BYTES + frame * FRAME_BYTES + 1000)
     refused_as_damaged(agent, wal)
     salvaged(agent)
