@@ -454,7 +454,7 @@ MUTATIONS = (
         "a start is durable",
         runner.Runner,
         "__init__",
-        "self._seen = {row.execution_id: Seen.from_row(row) for row in loaded.seen}",
+        "self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}",
         "self._seen = {}",
         scripts.test_an_agent_and_its_leader_crash_while_a_process_runs,
         "6: .* started twice",
