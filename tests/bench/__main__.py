@@ -1,7 +1,6 @@
-"""The speed table of the design, as this machine meets it: each figure beside the limit measured in the same run.
+"""Measures speed and memory. Each figure stands beside its goal, and beside the limit of this machine.
 
-Real agents on 127.0.0.1 with free ports, or in network namespaces made for it, in temporary folders; only processes
-that were started here are ended.
+The agents are real. They listen on 127.0.0.1 or in network namespaces of their own, and write to a temporary folder.
 """
 
 from __future__ import annotations
@@ -36,6 +35,7 @@ import starting
 import sustained
 import tick_cost
 from bench import Bench
+from compare import check_out, compare
 from failed import Failed
 from goals import ONE_AGENT, THREE_VOTERS, Goals
 from machine import description, how_quiet
@@ -89,8 +89,11 @@ def arguments() -> argparse.Namespace:
         "--folder", type=Path, help="where to write: a disk, not a tmpfs (the system's temporary folder)"
     )
     parser.add_argument("--plot", type=Path, metavar="FILE", help="only plot the ring in virtual time as an SVG (15 s)")
+    parser.add_argument("--against", metavar="COMMIT", help="compare with another commit, in alternating turns")
     parser.add_argument("--keep", action="store_true", help="leave the folder with data directories and logs")
     chosen = parser.parse_args()
+    if chosen.against and chosen.figures:
+        parser.error("--against measures its own figures; name none")
     known = FIGURES if chosen.column == "all" else COLUMNS[chosen.column][1]
     if unknown := set(chosen.figures) - known.keys():
         parser.error(f"no such figure in this column: {', '.join(sorted(unknown))}")
@@ -123,6 +126,19 @@ def column(name: str, chosen: Sequence[str], folder: Path) -> list[Figure]:
     return figures
 
 
+def against(commit: str, columns: Iterable[str], folder: Path) -> None:
+    """Print how this checkout compares with another commit."""
+    try:
+        source = check_out(commit, folder / "source")
+        for name in columns:
+            print(f"{description()}; {how_quiet()}\n")
+            for line in compare(Bench(folder / name, folder / "bytecode", COLUMNS[name][0]), commit, source):
+                print(line, flush=True)
+            print()
+    except Failed as failure:
+        sys.exit(str(failure))
+
+
 def main() -> int:
     """Returns 1 where something is not met."""
     chosen = arguments()
@@ -131,17 +147,21 @@ def main() -> int:
         return 0
     folder = Path(tempfile.mkdtemp(prefix="meshcron-bench-", dir=chosen.folder))
     figures: list[Figure] = []
+    columns = list(COLUMNS) if chosen.column == "all" else [chosen.column]
     try:
+        if chosen.against:
+            against(chosen.against, columns, folder.absolute())
+            return 0
         # An installed agent has its bytecode; compiling takes time and memory.
         with Bench(folder / "compiled", folder / "bytecode", ONE_AGENT).running("compiled"):
             pass
-        for name in COLUMNS if chosen.column == "all" else [chosen.column]:
+        for name in columns:
             figures += column(name, chosen.figures, folder)
     finally:
-        if not chosen.keep:
+        if chosen.keep:
+            print(f"kept: {folder}")
+        else:
             shutil.rmtree(folder)
-    if chosen.keep:
-        print(f"kept: {folder}")
     return int(any(figure.met is False for figure in figures))
 
 

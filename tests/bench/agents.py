@@ -32,20 +32,21 @@ LOOPBACK = ("--bind", "127.0.0.1", "--gate-port", "0", "--mesh-port", "0", "--pu
 ROOT = Path(__file__).parents[2]
 
 
-def environment(bytecode: Path) -> dict[str, str]:
+def environment(bytecode: Path, source: Path = ROOT) -> dict[str, str]:
     """Ours without what configures an agent, and with bytecode kept: an installed agent has it."""
     kept = {key: value for key, value in os.environ.items() if not key.startswith("MESHCRON_")}
     kept.pop("PYTHONDONTWRITEBYTECODE", None)
-    return kept | {"PYTHONPATH": str(ROOT), "PYTHONPYCACHEPREFIX": str(bytecode)}
+    return kept | {"PYTHONPATH": str(source), "PYTHONPYCACHEPREFIX": str(bytecode)}
 
 
 class Agent:
     """`meshcron up` on one data directory."""
 
-    def __init__(self, name: str, folder: Path, bytecode: Path, *flags: str) -> None:
+    def __init__(self, name: str, folder: Path, bytecode: Path, *flags: str, source: Path = ROOT) -> None:
         self.name = name
         self.folder = folder
         self._bytecode = bytecode
+        self._source = source
         self._flags = flags
         self._process: subprocess.Popen[str] | None = None
         self.url = ""
@@ -76,7 +77,7 @@ class Agent:
         with self._log.open("a") as stderr:
             self._process = subprocess.Popen(
                 self._words(),
-                env=environment(self._bytecode),
+                env=environment(self._bytecode, self._source),
                 cwd=self.folder.parent,
                 stdin=subprocess.DEVNULL,
                 stdout=subprocess.PIPE,
@@ -214,14 +215,14 @@ class Cluster:
         return True
 
 
-def made(folder: Path, count: int, bytecode: Path) -> Cluster:
+def made(folder: Path, count: int, bytecode: Path, source: Path = ROOT) -> Cluster:
     """Agents below `folder`, not started; data directories of an earlier call are taken up again. Compiled modules are
     kept in `bytecode`. Several have a key, one tag, and find each other by mDNS on the loopback interface."""
     folder.mkdir(parents=True, exist_ok=True)
     flags = [*LOOPBACK, "--no-mdns"]
     if count > 1:
         flags = [*LOOPBACK, "--mdns-interface", "127.0.0.1", *united(folder)]
-    return Cluster([Agent(name, folder / name, bytecode, *flags) for name in names(count)])
+    return Cluster([Agent(name, folder / name, bytecode, *flags, source=source) for name in names(count)])
 
 
 def names(count: int) -> list[str]:
@@ -238,9 +239,9 @@ def united(folder: Path) -> list[str]:
 
 
 @contextmanager
-def running(folder: Path, count: int, bytecode: Path) -> Iterator[Cluster]:
+def running(folder: Path, count: int, bytecode: Path, source: Path = ROOT) -> Iterator[Cluster]:
     """The same, started, one cluster in which all vote, and stopped at the end."""
-    cluster = made(folder, count, bytecode)
+    cluster = made(folder, count, bytecode, source)
     try:
         cluster.start()
         if count > 1:

@@ -18,14 +18,16 @@ class Bench:
     folder: Path
     bytecode: Path
     goals: Goals
+    source: Path = agents.ROOT
+    """The checkout whose agents run."""
 
     def running(self, name: str) -> AbstractContextManager[Cluster]:
         """The column's agents, one cluster, with data directories below a folder of this name."""
-        return agents.running(self.folder / name, self.goals.agents, self.bytecode)
+        return agents.running(self.folder / name, self.goals.agents, self.bytecode, self.source)
 
     def made(self, name: str) -> Cluster:
         """The same, not started yet."""
-        return agents.made(self.folder / name, self.goals.agents, self.bytecode)
+        return agents.made(self.folder / name, self.goals.agents, self.bytecode, self.source)
 
     def job(self, body: dict[str, object]) -> dict[str, object]:
         """A job that one agent of the column runs each time."""
