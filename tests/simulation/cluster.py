@@ -1,7 +1,8 @@
 """Many agents in virtual time: a network that delays, loses, repeats and cuts, machines that crash, pause and drift.
 
-Everything random comes from one seed; a crash may fall between any two effects. The invariants of the core that can
-be seen from outside are checked as things happen.
+Everything random comes from one seed; a crash may fall between any two effects. The invariants of the core that can be
+seen from outside are checked as things happen. A prefix such as "17:" is the number of an invariant in
+meshcron/core/DESIGN.md.
 """
 
 from __future__ import annotations
@@ -46,30 +47,30 @@ BOOT_US = 1_000_000_000
 NEVER_US = 1 << 62
 
 WAITING_MAX = 1_000
-"""17: so many effects, groups of rows, results, orders and whatever else may wait at an agent: ten times what the worst
-of the first fifty seeds has, and soon reached by what is repeated and never taken away."""
+"""17: the limit for each queue of an agent (effects, groups of rows, results, orders and so on). It is ten times the
+maximum of the first fifty seeds, and a queue that only grows soon reaches it."""
 
 SAMPLE_EVERY = 1_000
-"""Events between two looks at whole logs and states."""
+"""The number of events between two checks of logs and whole states."""
 
 DELIVERY_US = SECOND_US // 5
 """How long a receiver of notifications takes to answer."""
 
 STALLED_US = 10 * SECOND_US
-"""A snapshot is sent once a second until it gets through, and given up after so long (runtime/peers/snapshots.py)."""
+"""How long a snapshot is retried, once a second, before it is given up (runtime/peers/snapshots.py)."""
 
 SAMPLED_ENTRIES = 200
-"""So many of the last entries of each log are looked at then; at the end all."""
+"""How many of the last entries of each log a periodic check reads. The final check reads all."""
 
 BACKLOG_MAX = 5_000
-"""17: the same for what arrives while a machine stands still."""
+"""17: the limit for events that queue up while a machine is paused."""
 
 SHORT = Timing(stable_us=2 * SECOND_US, lost_us=5 * SECOND_US)
-"""The long times of the protocol made short, so that a seed sees them in a minute."""
+"""The protocol's long timeouts, shortened so that they expire within a seed of one minute."""
 
 
 def own_dice(seed: int, what: str) -> random.Random:
-    """Dice of a seed for one thing only: whoever asks for more of them changes nothing else of what the seed is."""
+    """A random generator for one purpose. Drawing from it does not change the seed's other random choices."""
     return random.Random(f"{seed} {what}")
 
 
@@ -87,11 +88,11 @@ def _holds(disk: Disk, index: int, term: int) -> bool:
 
 
 def unlike(one: State, other: State) -> list[str]:
-    """In what two states differ. An index may keep an empty entry of what is over, which no disk has."""
+    """The fields in which two states differ. Empty index entries are ignored: they exist only in memory."""
 
     def whole(state: State) -> dict[str, object]:
         held = {name: _filled(value) if isinstance(value, dict) else value for name, value in vars(state).items()}
-        return held | {"calls": list(state.calls.items())}  # in their order
+        return held | {"calls": list(state.calls.items())}  # a list, so that their order counts
 
     ours, theirs = whole(one), whole(other)
     return [name for name in ours if ours[name] != theirs[name]]
@@ -113,10 +114,10 @@ class Weather(Struct):
 
 
 class Line(Struct, frozen=True):
-    """A connection from one machine to another, or that there is none."""
+    """A connection from one machine to another, or a failed attempt at one."""
 
     told: MemberInfo | None
-    """Where the dialling agent takes the other one to be."""
+    """What the dialling agent knows about the other agent's addresses."""
     ports: tuple[int, int, int]
     rewired: int
     host: str
@@ -143,22 +144,22 @@ class Host:
         self.priority = priority
         self.slots = 8
         self.expect = 0
-        """So many agents must be seen before it forms a cluster."""
+        """How many agents must be seen before this agent forms a cluster."""
         self.disk = Disk()
         self._agent: Agent | None = None
         self.build: Callable[[Settings, Loaded], Agent] = Agent
-        """Which version of the agent is installed; holds from its next start on."""
+        """The installed version of the agent. A change takes effect at the next start."""
         self.incarnation = 0
-        """Of the agent: counts starts and ends, so that what belonged to an earlier one is void."""
+        """Counts the agent's starts and ends, so that actions queued for an earlier process are dropped."""
         self.starts_taken = 0
         self.boot_start = 0
-        """The start that was the first since the machine booted; 0 = each start is."""
+        """The number of the first start since the machine booted; 0 = every start follows a boot."""
         self.boot_shift_us = world.random.randrange(1, 10**6) * 1_000_000
         self.wall_shift_us = world.random.randrange(-20_000, 20_000)
         self.drift_ppm = 2 * world.random.randrange(-50, 50)
         """Two clocks differ by 200 ppm at most, the worst that is expected of a clock."""
         self.wall_drift_ppm = 0
-        """How much faster than that the wall clock runs."""
+        """How much faster than true time the wall clock runs."""
         self.paused_until_us = 0
         self.backlog: list[Event] = []
         self.durable = 0
@@ -169,11 +170,11 @@ class Host:
         self.hanging_disk = False
         self.processes: dict[str, Process] = {}
         self.holding: set[str] = set()
-        """Executions that this session has started or adopted: while they run, each has a slot."""
+        """Executions that the agent has started or adopted since its start. Each occupies a slot while it runs."""
         self.ended: dict[str, Ending] = {}
         self.connected: effects.Connect | None = None
         self.known: dict[str, MemberInfo] = {}
-        """The members that it lets in, and where it takes them to be."""
+        """The members that the agent accepts, with their addresses as it knows them."""
         self.cards: tuple[Card, ...] = (Card(LAN, f"host{number}"),)
         """Its network cards, in the order in which it names their addresses."""
         self.has_mdns = True
@@ -182,22 +183,22 @@ class Host:
         self.keeps_ports = False
         """Its agent listens on the same ports after each start, as it does with the default configuration."""
         self.names: tuple[str, ...] = ()
-        """What it says of its addresses (`--advertise`), instead of those of its cards."""
+        """The addresses that the agent advertises (`--advertise`) instead of those of its cards."""
         self.lines: dict[Host, Line] = {}
         """Its connections to other machines."""
         self.arrived: events.SnapshotArrived | None = None
         self.wake_us = 0
         """When it wants to be woken."""
         self.waking_us = NEVER_US
-        """The instant for which a wake stands in the queue; it may come too early, never too late."""
+        """The time of the queued wake-up. It may be too early, but never too late."""
         self.is_copy = False
         """Its disk is a copy of another machine's, under whose node id it starts."""
         self.recovers = False
-        """An operator has had the agent's directory recovered: the next start goes on alone."""
+        """An operator has recovered the data directory, so the agent continues alone at its next start."""
         self.checked_index = 0
         self.checked_commit = 0
         self.checked_roster = 0, 0
-        """Term and index of the last roster in its log when it led and was looked at."""
+        """The term and the index of the last roster that was checked while this agent led."""
 
     @property
     def is_up(self) -> bool:
@@ -206,7 +207,7 @@ class Host:
 
     @property
     def agent(self) -> Agent:
-        """The one that runs; there has to be one."""
+        """The running agent. Fails if it is down."""
         assert self._agent is not None, f"the agent of {self.name} is down"
         return self._agent
 
@@ -228,17 +229,17 @@ class Host:
 
     @property
     def ports(self) -> tuple[int, int, int]:
-        """Of gate, mesh and publisher."""
+        """The gate, mesh and publisher ports."""
         start = 0 if self.keeps_ports else self.incarnation
         return 1000 + start, 2000 + start, 3000 + start
 
     @property
     def addresses(self) -> tuple[str, ...]:
-        """What it names to others."""
+        """The addresses that the agent advertises."""
         return self.names or tuple(card.address for card in self.cards)
 
     def plug(self, *cards: Card) -> None:
-        """Its network cards are these from now on. Its agent notices that within two seconds."""
+        """Replace the network cards. The agent notices within two seconds."""
         self.cards = cards
         self.world.rewired += 1
         self.later(self.world.random.randrange(10_000, 2 * SECOND_US), self._tell_addresses)
@@ -249,8 +250,8 @@ class Host:
             self.world.announce(self)
 
     def reaches(self, peer: Host) -> bool:
-        """Whether it is connected to a peer, or gets a connection at one of the addresses that it knows. A connection
-        that works is kept, whatever addresses are told meanwhile (net/dial.py)."""
+        """Whether this host is connected to a peer, or can connect at a known address. A working connection is kept
+        even if the peer announces other addresses (net/dial.py)."""
         told = self.known.get(peer.node_id)
         line = self.lines.get(peer)
         if line is not None and line.told is told and line.ports == peer.ports and line.rewired == self.world.rewired:
@@ -269,7 +270,7 @@ class Host:
     # life of the agent
 
     def start(self) -> None:
-        """Have its agent run; one whose disk is damaged refuses (DamagedStore)."""
+        """Start the agent. It refuses to start on a damaged disk (DamagedStore)."""
         if not self.disk.is_whole():
             return
         self.incarnation += 1
@@ -314,7 +315,8 @@ class Host:
         self.world.announce(self)
 
     def crash(self) -> None:
-        """All that was not persisted is gone; processes run on; the others see its connections close, or nothing."""
+        """Kill the agent and lose what it has not persisted. Its processes keep running. Peers see its connections
+        close, unless the death is silent."""
         connected = [one for one in self.world.hosts if one is not self and one.connected and one.reaches(self)]
         self._agent = None
         self.incarnation += 1
@@ -329,20 +331,20 @@ class Host:
                     other.later(delay, lambda o=other: self._seen_gone(o))  # type: ignore[misc]
 
     def roll_back(self, disk: Disk) -> None:
-        """The machine comes back with the disk as it once was, and its agent believes it."""
+        """Restart with an older copy of the disk, which the agent takes for current."""
         self.crash()
         self.world.rolled_back = True
         self.disk = copy.deepcopy(disk)
         self.start()
 
     def copy_of(self, other: Host) -> None:
-        """This machine has a copy of another one's data directory, as it now is."""
+        """Give this machine a copy of the current data directory of `other`."""
         self.world.rolled_back = self.is_copy = True
         self.disk = copy.deepcopy(other.disk)
         self.node_id, self.name, self.starts_taken = other.node_id, other.name, other.starts_taken
 
     def wipe(self) -> None:
-        """A new disk in the machine: whoever starts on it is somebody else with the same name."""
+        """Put in an empty disk. The next agent has the same name but a new node id."""
         assert self._agent is None
         if not self.is_copy:
             self.world.lost_disks[self.node_id] = self.disk
@@ -375,7 +377,7 @@ class Host:
         self._go_on()
 
     def later(self, delay_us: int, act: Callable[[], None]) -> None:
-        """Have something happen while this session of the agent lives."""
+        """Schedule an action. It is dropped if the agent stops or restarts first."""
         incarnation = self.incarnation
 
         def if_alive() -> None:
@@ -415,7 +417,7 @@ class Host:
         self.set_wake()
 
     def _check_queues(self) -> None:
-        """17: whatever waits here is bounded."""
+        """17: every queue of this agent is bounded."""
         if self._agent is None:
             return
         runner, ours = self.agent.runner, self.agent.leadership.ours
@@ -455,10 +457,10 @@ class Host:
 
         def wake() -> None:
             if self.waking_us != due_us:
-                return  # one that comes earlier was asked for meanwhile
+                return  # an earlier wake-up has replaced this one
             self.waking_us = NEVER_US
             if self.paused_until_us:
-                return  # it is given one when it goes on
+                return  # `_go_on` wakes the agent after the pause
             if self.wake_us > due_us:
                 self._queue_wake()
             else:
@@ -479,13 +481,13 @@ class Host:
             else:
                 self.do(effect)
 
-    def do(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one arm a kind of effect
+    def do(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one case per kind of effect
         world = self.world
         if world.tap is not None and world.tap(self, effect):
             return
         match effect:
             case effects.Persist():
-                # What one entry opens the next of the same turn may close, where a member goes: nobody sees it open.
+                # When a member leaves, one turn may open and close an execution, so `watch` never sees it open.
                 world.intended.update(row.execution.id for row in effect.rows if isinstance(row, ExecutionRow))
                 self._persist(effect.n, lambda: self.disk.write(effect.rows))
             case effects.InstallSnapshot():
@@ -494,7 +496,7 @@ class Host:
 
                 def install() -> None:
                     world.happened["snapshot"] += 1
-                    self.disk.offered = offered  # another one may have arrived since
+                    self.disk.offered = offered  # another snapshot may have arrived since
                     self.disk.install(snapshot)
 
                 self._persist(effect.n, install)
@@ -511,7 +513,7 @@ class Host:
                 self.known = {one.node_id: one for one in effect.members}
             case effects.StartOver():
                 self._agent = None
-                # set aside (recovery/quarantine.py); under the old id it must not vote again without its memory
+                # The data is set aside (recovery/quarantine.py). Without it the agent must not vote under its old id.
                 self.wipe()
                 self.incarnation += 1
                 self.later(100_000, self.start)
@@ -546,7 +548,7 @@ class Host:
                 self.crash()
 
     def _persist(self, n: int, write: Callable[[], None]) -> None:
-        """One writer, in order: whatever has gathered while it wrote is its next group."""
+        """Queue a write. There is one writer, and all that is queued during a commit forms its next group."""
         self.unwritten.append((n, write))
         if not self.writing:
             self._commit()
@@ -565,7 +567,7 @@ class Host:
             for _, write in group:
                 write()
             if self.world.crash_chance and self.world.random.random() < self.world.crash_chance:
-                self.crash()  # durable, and nobody was told
+                self.crash()  # the rows are durable, but the agent was not told
                 return
             if self.unwritten:
                 self._commit()
@@ -631,7 +633,7 @@ class Cluster:
         self.random = random.Random(seed)
         self.seed = seed
         self.happened: Counter[str] = Counter()
-        """How often what seeds are to contain; a test looks that they do."""
+        """Counts the situations that seeds should cover. A test checks that they occur."""
         self.timing = timing
         self.now_us = BOOT_US
         self.hosts: list[Host] = []
@@ -643,12 +645,11 @@ class Cluster:
         self.dns: dict[str, str] = {}
         """Addresses by name."""
         self.cuts: set[tuple[Host, Host]] = set()
-        """Directed: messages from the one to the other vanish."""
+        """(source, target) pairs whose messages are dropped, in that direction only."""
         self.crash_chance = 0.0
         self.crashes = 0
         self.silent_chance = 0.0
-        """How likely nobody sees a connection close when a machine crashes: its power fails, and what is sent to it is
-        not even refused."""
+        """The chance that a crash is a power failure: no peer sees a connection closed or refused."""
         self.deaths = own_dice(seed, "deaths")
         self.events = 0
         self.pids = 100
@@ -657,16 +658,16 @@ class Cluster:
         self.alarms: Counter[str] = Counter()
         self.clocks_turned = False
         self.halts: dict[str, str] | None = None
-        """Why agents stopped for good, by host; None = none may."""
+        """Why agents halted, by host name. None = a halt fails the test."""
         self.intended: set[str] = set()
-        """Executions that some agent has applied the intent of."""
+        """Executions whose intent some agent has applied."""
         self.leaders: dict[tuple[str, int, int], str] = {}
         self.committed: dict[tuple[str, int, int], tuple[int, int]] = {}
-        """By cluster, generation and term or index."""
+        """The term and CRC of each applied entry, by cluster, generation and index."""
         self.digests: dict[tuple[str, int, int], int] = {}
-        """Of the rows that the first to apply an entry came to."""
+        """The digest of the rows at each entry, from the first agent that applied it."""
         self.differ = False
-        """A story has somebody come to other rows."""
+        """Whether a test makes an agent produce different rows on purpose."""
         self.newest: dict[tuple[str, int], int] = {}
         """The last entry that anybody has applied, by cluster and generation."""
         self.voting: dict[str, frozenset[str]] = {}
@@ -674,75 +675,74 @@ class Cluster:
         self.cursors: dict[tuple[str, int], tuple[int, int]] = {}
         """Clock epoch and cursor of each job, by cluster."""
         self.hand_overs: dict[str, tuple[int, int]] = {}
-        """The last hand-over of each cluster and how long it holds down the next."""
+        """The time of each cluster's last hand-over, and how long the next must wait."""
         self.taken_over: dict[str, int] = {}
-        """When the last hand-over was decided whose heir was told, by cluster."""
+        """By cluster: when the last hand-over was decided for which a TakeOver was sent."""
         self.tags: dict[str, dict[str, str]] = {}
-        """Of every agent there ever was, by node id."""
+        """The tags of every agent that ever ran, by node id."""
         self.folded: dict[tuple[str, int], int] = {}
-        """The last entry whose records were looked at, by cluster and generation."""
+        """The last entry whose records were checked, by cluster and generation."""
         self.records: dict[tuple[str, str, int], dict[str, Execution]] = {}
-        """Executions by cluster, run and attempt, then by id, as the entries told of them, the newest word on each."""
+        """The newest record of each execution, by cluster, run and attempt, then by id."""
         self.followed: defaultdict[tuple[str, str, int], set[str]] = defaultdict(set)
-        """Ids by cluster, run and attempt, of those after which another attempt may follow: as they first ended, for
-        what a lost one turns out to be decides nothing any more."""
+        """Ids of the executions that another attempt may follow, by cluster, run and attempt. Only the first final
+        status counts: the late result of a lost execution decides nothing."""
         self.told: dict[str, Execution] = {}
-        """The newest word on each execution, by id."""
+        """The newest record of each execution, by id."""
         self.alone: set[str] = set()
-        """Ids of executions that may not overlap what was decided before them: their job forbids it, has them wait, or
-        has them take its place."""
+        """Ids of executions that must not overlap earlier runs: their job's concurrency is forbid, queue or replace."""
         self.locks: dict[str, str] = {}
         """The lock of each run: the first that its job named when an attempt of the run was decided."""
         self.pruned: set[int] = set()
-        """Uids of jobs of which somebody has dropped records."""
+        """Uids of jobs whose history some agent has pruned."""
         self.chains: dict[tuple[str, int, int, int], int] = {}
-        """Chain CRC of each entry that was looked at, by cluster, generation, index and term."""
+        """The chain CRC of each checked entry, by cluster, generation, index and term."""
         self.folds: dict[tuple[str, int], tuple[Catalog, State]] = {}
-        """By cluster and generation: what the entries come to, folded in once more."""
+        """A reference state for each cluster and generation, built by applying the log again."""
         self.acknowledged: dict[tuple[str, int], int] = {}
-        """The newest revision of each job that somebody was told is written."""
+        """The newest acknowledged revision of each job."""
         self.deletable: set[str] = set()
         """Names of jobs that somebody may have deleted."""
         self.asked: dict[str, commands.Command] = {}
-        """By the id of the call."""
+        """The commands that were requested, by call id."""
         self.pausing = ""
-        """The last call to pause or to go on."""
+        """The id of the last call to pause or unpause."""
         self.leavers: set[str] = set()
-        """Node ids of members of which somebody was told that they go."""
+        """Node ids of members whose removal was acknowledged."""
         self.answered: dict[tuple[str, int, str], int] = {}
-        """By cluster, generation and node id: what this agent had applied when it made the last answer that it gave.
-        Whoever has heard that reads no older state there."""
+        """The index that each agent had applied when it made its last answer, by cluster, generation and node id. A
+        client that got the answer must never read an older state there."""
         self.made_from: dict[str, int] = {}
-        """What was applied when an answer was made, by the id of its call: it leaves once that is durable, and what was
-        applied meanwhile may be lost again."""
+        """The applied index when each answer was made, by call id. The answer is sent once that index is durable;
+        entries applied meanwhile may still be lost."""
         self.healed_us = self.healed_steps = 0
+        """When the quiet phase began, and how often the clocks had stepped by then."""
         self.settled_wall_us = 0
-        """By the leader's clock when all was calm: what was due until then is decided, and over."""
-        """The beginning of the quiet, and how often the clocks had stepped by then."""
+        """A wall time of the leader in the quiet phase. Every tick due until then is decided and finished."""
         self.votes: dict[tuple[str, str, int], str] = {}
-        """Whom a voter has told that it votes for it, by cluster and term: a restart does not make it another one."""
+        """The candidate that each voter voted for, by cluster, voter and term. A restart must not change it."""
         self.late_us: dict[str, int] = {}
         """How long after its tick an execution started, by a clock that is always right."""
         self.rolled_back = False
+        """Whether a test gave a machine an older or copied disk. Only then may a follower be accused of amnesia."""
         self.again_max: dict[int, tuple[int, int]] = {}
-        """By uid: up to which attempt one that fails is followed by another, and one that is lost: the most that any
-        definition of the job has allowed."""
+        """By uid: the last attempt that may be repeated after a failure, and after a loss. Each is the maximum over all
+        definitions of the job."""
         self.lost_disks: dict[str, Disk] = {}
-        """By node id: what was on disks that are no more. They may have acknowledged an entry just before."""
+        """The contents of wiped disks, by node id. They may have acknowledged an entry just before."""
         self.home = ""
-        """The cluster that people ask once they use it. A newcomer that nobody answers forms one of its own, and
-        joins this one when it can; whoever asked that one would have two that never merge."""
-        """A script put an older disk into some machine: nobody accuses a follower of that otherwise."""
+        """The cluster that gets all requests once it is in use. A newcomer that gets no answer forms its own cluster,
+        and joins this one later. A request to that cluster would keep the two from ever merging."""
         self.lasts_us = 0
-        """How long every process runs, and then ends well; 0 = the seed decides."""
+        """How long every process runs before it succeeds; 0 = the seed decides."""
         self.says = ""
         """What every process writes."""
         self.notified: list[notices.Message] = []
         """Every notification that a receiver got. It answers each after DELIVERY_US."""
         self.tap: Callable[[Host, Effect], bool] | None = None
-        """A script sees every effect at the moment it leaves; True = it does not leave."""
+        """A test's hook that sees every effect before it is performed. Returning True drops the effect."""
         self.hold: Callable[[Host, Host, messages.Message], bool] | None = None
-        """A script keeps messages back: they hang in `hung` until `release`."""
+        """A test's hook that holds messages back. They stay in `hung` until `release`."""
         self.hung: list[Callable[[], None]] = []
         self._queue: list[tuple[int, int, Callable[[], None]]] = []
         self._order = 0
@@ -758,13 +758,13 @@ class Cluster:
 
     def by_node(self, node_id: str) -> Host | None:
         known = self._nodes.get(node_id)
-        if known is None or known.node_id != node_id:  # a wiped machine is somebody else from then on
+        if known is None or known.node_id != node_id:  # a wiped machine has a new node id
             self._nodes = {host.node_id: host for host in self.hosts if not host.is_copy}
             known = self._nodes.get(node_id)
         return known
 
     def leader(self) -> Host | None:
-        """The leader of the highest generation and term, of the cluster that is in use where one is."""
+        """The leader with the highest generation and term. If `home` is set, only that cluster counts."""
         leading = [
             (host, host.agent)
             for host in self.hosts
@@ -830,7 +830,7 @@ class Cluster:
                 self.later(self._delay_us(), arrive)
 
     def release(self) -> None:
-        """What hung in a queue arrives after all, whoever listens there by now."""
+        """Deliver the messages that were held back, even if their receiver has restarted since."""
         hung, self.hung = self.hung, []
         for at, arrive in enumerate(hung):
             self.later(100 + at, arrive)
@@ -860,7 +860,7 @@ class Cluster:
         return machine_at(self.dns.get(host, host), source, self.hosts)
 
     def announce(self, host: Host) -> None:
-        """mDNS: each learns of the other, after a while."""
+        """Simulate mDNS: this host and the others discover each other after a delay."""
         for other in self.hosts:
             if other is host or not other.is_up or not (host.has_mdns and other.has_mdns):
                 continue
@@ -870,7 +870,7 @@ class Cluster:
                 self._until_found(one, another, another.ports, self.random.randrange(1_000, 300_000))
 
     def _until_found(self, one: Host, another: Host, ports: tuple[int, int, int], delay_us: int) -> None:
-        """A browser asks again until it hears the answer, which names every address."""
+        """Repeat the mDNS query until the answer gets through. The answer names every address."""
 
         def hear() -> None:
             if not another.is_up or another.ports != ports:
@@ -884,7 +884,7 @@ class Cluster:
         one.later(delay_us, hear)
 
     def knock(self, source: Host, effect: effects.Knock) -> None:
-        """A connection of its own each time, with a handshake, which is given up after KNOCK_TAKES_US."""
+        """Contact a gate. Each knock has its own connection and handshake, and times out after KNOCK_TAKES_US."""
 
         def at_gate() -> None:
             target = self.machine_at(source, effect.host)
@@ -955,7 +955,7 @@ class Cluster:
                         self.cuts |= {(host, other), (other, host)}
 
     def split_around(self, bridge: list[Host], one: list[Host], other: list[Host]) -> None:
-        """Partitions that intersect: the two sides do not hear each other, whoever is the bridge hears both."""
+        """Make overlapping partitions: the two sides do not hear each other, but the hosts in `bridge` hear both."""
         assert not set(bridge) & {*one, *other}
         for near in one:
             for far in other:
@@ -971,7 +971,7 @@ class Cluster:
     # people
 
     def ask(self, command: commands.Command, call_id: str = "", key: str = "") -> str:
-        """Ask the leader, where there is one. Returns the call's id."""
+        """Send a command to the leader, if there is one. Returns the call's id."""
         self._order += 1
         call_id = call_id or f"call-{self._order}"
         self.asked[call_id] = command
@@ -1020,8 +1020,8 @@ class Cluster:
 
     @staticmethod
     def _check_rosters(raft: RaftState, checked: tuple[int, int]) -> None:
-        """13: a leader changes one voter, behind a committed entry of its term and a committed roster. Looked at when
-        it proposes: a roster that is overwritten is in no log at the end."""
+        """13: a leader changes one voter at a time, after an entry of its term and the previous roster are committed.
+        This is checked at the proposal, because an overwritten roster is in no log at the end."""
         for before, (index, after) in pairwise(raft.rosters):
             if index < raft.first_index or (raft.term, index) <= checked:
                 continue
@@ -1032,7 +1032,7 @@ class Cluster:
             assert len(before[1] ^ after) == 1, "13: more than one voter changed at once"
 
     def _watch_state(self, agent: Agent) -> None:
-        """What holds between a state and the ones before it; asked of whoever applies an entry first."""
+        """Check a state against the earlier states. Called for the first agent that applies an entry."""
         state, cluster = agent.state, f"{agent.cluster} {agent.generation}"
         if agent.ledger.leads:
             voted, self.voting[cluster] = self.voting.get(cluster, frozenset()), agent.ledger.voters
@@ -1054,7 +1054,7 @@ class Cluster:
             self.again_max[uid] = max(job.job.retries, retries), max(again, reruns)
 
     def check_rows(self, agent: Agent, rows: tuple[Row, ...]) -> None:
-        """What entries record of executions, entry by entry; asked of whoever applies each first."""
+        """Check the execution records of each entry, on the first agent that applies it."""
         life, some = (agent.cluster, agent.generation), []
         for row in rows:
             if isinstance(row, ExecutionRow):
@@ -1071,15 +1071,15 @@ class Cluster:
                         self._check_record(agent, execution)
 
     def _stays(self, agent: Agent, told: Execution) -> bool:
-        """Whether an attempt is where the one before it was, by a leader that has not heard that agent and so knows no
-        tags of it: the job may have been edited in between."""
+        """Whether an attempt may stay on the agent of the previous attempt despite the job's tags: the job was edited
+        in between, and the leader has not heard that agent, so it does not know the agent's tags."""
         before = self.records.get((agent.cluster, told.run_id, told.attempt - 1), {}).values()
         edited = any(one.node_id == told.node_id and one.revision != told.revision for one in before)
         leads = agent.leadership.ours
         return edited and not (leads and any(one.node_id == told.node_id for one in leads._intents.candidates))
 
     def _check_record(self, agent: Agent, told: Execution) -> None:
-        """Who may run it, and whether its attempt has its turn."""
+        """Check that the execution's agent matches the job's tags (7), and that the attempt is allowed (12)."""
         known = self.records.setdefault((agent.cluster, told.run_id, told.attempt), {})
         opens = told.id not in known and not told.status.final
         ends = told.status.final and (told.id not in known or not known[told.id].status.final)
@@ -1089,7 +1089,7 @@ class Cluster:
         if ends and badly and told.attempt <= most_attempts:
             self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
         never_started = told.status is Status.SKIPPED and told.reason.startswith("late")
-        if never_started and agent.state.protocol >= away.SINCE:  # its machine makes up for it
+        if never_started and agent.state.protocol >= away.SINCE:  # its machine runs it later
             self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
         if not opens:
             return
@@ -1113,7 +1113,7 @@ class Cluster:
         assert begun <= over, f"12: {begun} times attempt {told.attempt} of {told.run_id}, {over} before it allow one"
 
     def check_samples(self) -> None:
-        """Now and then: logs agree with all that was ever seen in one, and states are what the entries come to."""
+        """The periodic check: each log agrees with all entries seen so far, and each state follows from its log."""
         holders = [(host, host.agent) for host in self.hosts if host.is_up and host.agent.holds_log]
         for host, agent in sorted(holders, key=lambda one: one[1].state.applied[0]):
             life, rows = (agent.cluster, agent.generation), host.disk.log
@@ -1140,7 +1140,7 @@ class Cluster:
         assert not other or self.differ, f"5: up to entry {state.applied[0]} the log comes to other {other}"
 
     def _check_copies(self, agent: Agent, index: int, term: int) -> None:
-        """What a leader calls committed, or has acted on, lies on the disks of a majority, now."""
+        """4: an entry that a leader has committed or acted on is on a majority of disks at this moment."""
         voters = agent.ledger.voters
         disks = [
             *self.lost_disks.items(),
@@ -1150,7 +1150,7 @@ class Cluster:
         assert 2 * len(holders) > len(voters), f"4: entry {index} is committed, {len(holders)} disks hold it"
 
     def check_answer(self, host: Host, call_id: str, outcome: object) -> None:
-        """Whoever says that something is written reads it from then on."""
+        """14: an agent that acknowledges a write shows it in all later reads."""
         assert host.is_up
         if isinstance(outcome, Exception):
             return
@@ -1169,7 +1169,7 @@ class Cluster:
         self.acknowledged[key] = max(revision, self.acknowledged.get(key, 0))
 
     def check_people(self, host: Host, call_id: str, going: set[str]) -> None:
-        """14: what was answered is so: a pause, where nobody has asked for another since, and who is to go."""
+        """14: acknowledged removals are in the state, and so is an acknowledged pause unless another was requested."""
         state, asked = host.agent.state, self.asked.get(call_id)
         if isinstance(asked, commands.SetPaused) and call_id == self.pausing:
             assert state.paused == asked.paused, f"14: {host.name} says that paused={asked.paused} is written"
@@ -1177,15 +1177,15 @@ class Cluster:
         assert not stay, f"14: {host.name} says that {stay} are on their way out"
 
     def _check_read(self, host: Host) -> None:
-        """Whoever reads here reads all that was answered here before, whatever became of the agent meanwhile. (One
-        whose disk went back is no agent that anybody may believe.)"""
+        """14: an agent's state includes every write that it has acknowledged, even after a restart. The check is off
+        once a disk was rolled back, because such an agent cannot be trusted."""
         agent = host.agent
         least = self.answered.get((agent.cluster, agent.generation, host.node_id), 0)
         here = agent.state.applied[0]
         assert here >= least or self.rolled_back, f"14: {host.name} reads {here}, and has answered for {least}"
 
     def check_message(self, source: Host, to: str, message: messages.Message) -> None:
-        """Nobody says what is not so, or not durable, or more than fits."""
+        """Check that a message is true, claims only what is durable, and is not too large."""
         agent = source.agent
         assert_fits(message)
         assert agent is not None
@@ -1210,13 +1210,13 @@ class Cluster:
 
     @staticmethod
     def check_published(message: messages.Message) -> None:
-        """Whoever listens to every topic learns ids only."""
+        """Check that published orders reveal only ids, even to a subscriber of every topic."""
         if isinstance(message, messages.Run):
             assert not any(order.env for order in message.orders), "a run's parameters are published"
             assert not message.specs, "a job's command is published"
 
     def _check_hand_over(self, agent: Agent, leader: str) -> None:
-        """Each follows from an entry of its own, and those keep their distance, unless the leader must not stay."""
+        """15: each hand-over has its own entry and respects the hold-down, unless the leader must step down."""
         member = agent.state.member_of(leader)
         if member is None or member.leaving or not member.can_vote or not agent._settings.can_vote:
             return
@@ -1235,7 +1235,7 @@ class Cluster:
 
     @staticmethod
     def check_fence(event: Event, fence: ledger_messages.Fence, wanted: list[Effect]) -> None:
-        """An order of an old leader changes nothing: nothing is accepted or stopped, nor what runs killed."""
+        """9: an order of an old leader changes nothing: no execution is accepted, stopped or killed."""
         if not isinstance(event, events.MessageReceived):
             return
         if not isinstance(event.message, messages.Run | messages.Stop) or event.message.fence >= fence:
@@ -1258,16 +1258,15 @@ class Cluster:
             self.check_locks(self.told[execution_id], other_run)
 
     def check_overlap(self, one: Execution, other: Execution) -> None:
-        """16: a run is decided while nothing of its job is open (unless its definition allows that); so two run at once
-        only where the one decided first was recorded as lost, and nobody could know that it runs or still waits for
-        its slot."""
+        """16: a run is decided only while its job has no open run, unless the job allows overlap. So two runs overlap
+        only if the first was recorded as lost, and nobody could know that it still runs or waits for a slot."""
         first, second = sorted((one, other), key=lambda told: told.index)
         if first.uid != second.uid or first.run_id == second.run_id or second.id not in self.alone:
             return
         assert first.status is Status.LOST, f"16: {second.run_id} overlaps {first.run_id}, which is {first.status}"
 
     def check_locks(self, one: Execution, other: Execution) -> None:
-        """19: two runs with one lock are at once only where the one decided first was recorded as lost."""
+        """19: two runs with the same lock overlap only if the run decided first was recorded as lost."""
         first, second = sorted((one, other), key=lambda told: told.index)
         lock = self.locks.get(first.run_id)
         if first.run_id == second.run_id or not lock or lock != self.locks.get(second.run_id):
@@ -1286,7 +1285,7 @@ class Cluster:
                 found = host.agent.state.open.get(execution_id)
             written = host.disk.executions.get(execution_id)
             if found is None and written is not None and (not host.is_up or written.status.final):
-                found = written  # an open one that its agent has closed is an older row: the newer one is on its way
+                found = written  # not an open row that a running agent has closed: that row is stale
             if found is not None and (best is None or index > best[0]):
                 best = index, found
         return best[1] if best else None

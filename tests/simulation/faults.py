@@ -17,10 +17,10 @@ POLICIES: tuple[Concurrency, ...] = ("allow", "forbid", "queue", "replace")
 """Jobs of these names keep their schedule: each of their ticks is accounted for."""
 
 ROLES = ("web", "web", "db", "mail")
-"""What machines are for: of most jobs some agents run nothing."""
+"""The role tags of machines. They vary, so that most jobs leave out some agents."""
 
 WANTED = (None, {"role": "web"}, {"role": "web:1"}, {"role": "web:2"}, {"role": "db"})
-"""Whom jobs may ask for. The first voter is for web: whoever asks for db may find nobody, and that has its record."""
+"""The tags that jobs may ask for. The first voter has role=web. A job for db may find no agent, which is recorded."""
 
 SCRATCH = ("one", "two")
 """Jobs of these names are edited, switched off and deleted."""
@@ -28,31 +28,31 @@ SCRATCH = ("one", "two")
 PAUSES_US = (300_000, 2 * SECOND_US, 8 * SECOND_US)
 STEPS_US = (1_500_000, 20 * SECOND_US, 45 * SECOND_US, 3_600 * SECOND_US)
 ASKED_US = 10 * SECOND_US
-"""So long after `members rm` it may still take effect unseen."""
+"""How long a `members rm` that is not visible yet may still take effect."""
 
 MOVE_CHANCE = 0.04
-"""How likely a machine gets another address with each fault."""
+"""The chance, at each fault, that a machine gets another address."""
 
 LOCK_CHANCE = 0.4
-"""How likely a job has the lock that some jobs of a seed share."""
+"""The chance that a job uses the seed's shared lock."""
 
 LOCK_WAIT_US = 20 * SECOND_US
 
 GONE_S = 0.6
-"""Who was heard within 500 ms may be given a seat."""
+"""How long until a dead machine cannot become a voter. A member heard within 500 ms still can."""
 
 REFUSED_S = 10.0
-"""So long a copy may run before it is refused."""
+"""How long a copy may run before it must be refused."""
 
 UNSEEN_US = SECOND_US
-"""A death that is so fresh may be known to nobody yet."""
+"""How long a death may go unnoticed."""
 
 DRIFT_PPM = 200
-"""The worst drift that is expected of a clock, in the seconds of the product."""
+"""The worst expected drift of a real clock, before scaling."""
 
 
 class Faults:
-    """The troubles of one seed. Nothing here takes away for good what a majority needs."""
+    """The faults of one seed. None of them destroys the majority for good."""
 
     def __init__(
         self, world: Cluster, *, hosts_max: int, schedules: tuple[str, ...], straggle_us: int, scale: int
@@ -62,15 +62,15 @@ class Faults:
         self.schedules = schedules
         self.straggle_us = straggle_us
         self.scale = scale
-        """So many times faster than in the product things go here: a clock drifts away as much faster."""
+        """How much faster the protocol runs here than in the product. Clock drift is scaled by the same factor."""
         self._sky = own_dice(world.seed, "weather")
         self._networks = Networks(world)
         self._moves = own_dice(world.seed, "moves")
         self._locks = own_dice(world.seed, "edited locks")
         self._asked: dict[str, int] = {}
-        """When who was asked to go."""
+        """When the removal of each member was requested, by node id."""
         self._lost_us = 0
-        """When a machine's memory was last taken away."""
+        """When a machine last lost its disk."""
         self.flapping = world.random.choice(world.hosts) if world.random.random() < 0.3 else None
         if self.flapping is not None:
             self.flapping.priority = 200  # from its next start on
@@ -99,7 +99,7 @@ class Faults:
         }
 
     def strike(self) -> None:
-        """One thing goes wrong, or right again."""
+        """Inject one fault, or repair one."""
         dice = self.world.random
         self.replace_leavers()
         if self._moves.random() < MOVE_CHANCE:
@@ -140,14 +140,14 @@ class Faults:
         host.hanging_disk = not host.hanging_disk
 
     def wipe(self, host: Host) -> None:
-        """Its disk is replaced: it comes back as somebody else with the same name."""
+        """Replace the disk. The agent comes back with the same name but a new node id."""
         if self._may_lose(host):
             self._lose(host)
             host.start()
 
     def damage(self, host: Host) -> None:
-        """An entry in its log is gone, or is another one. It does not start with that; salvaged, it goes on as somebody
-        new, with what others have (`recover --salvage`)."""
+        """Remove or corrupt a log entry. The agent must refuse to start. It then rejoins as a new member and gets its
+        data from the others, as after `recover --salvage`."""
         inner = sorted(host.disk.log)[1:-1]
         if not inner or not self._may_lose(host):
             return
@@ -160,16 +160,18 @@ class Faults:
             host.disk.log[index] = msgspec.structs.replace(row, body=row.body[:-1] + b" ")
         host.start()
         assert not host.is_up, f"{host.name} starts with a damaged log"
-        host.disk = was  # what it had acknowledged: it counts as a disk that is lost
+        host.disk = was  # the lost disk still counts for the entries that it acknowledged
         self._lose(host)
         host.start()
 
     def clone(self, host: Host) -> None:
-        """Instead of its own directory it has a copy of another machine's, and starts: that one lives and was there
-        first, so the copy is refused. Adopted, it is somebody new, and the database of a cluster in which others vote
-        is set aside (runtime/recovery/quarantine.py). As long as it lives nothing else goes wrong but late, repeated
-        and slow messages, and it is none of an only voter: nothing is promised of a copy whose original nobody else
-        hears (README), nor of one that finds nobody."""
+        """Start the host on a copy of a running machine's data directory. The original was there first, so the copy
+        must be refused. The host is then adopted as a new member; its database is set aside, because other agents vote
+        in that cluster (runtime/recovery/quarantine.py).
+
+        While the copy runs, the only other faults are late, repeated and slow messages, and the original is never the
+        only voter. Nothing is promised if no other agent hears the original (README), or if the copy finds no agent.
+        """
         if not self._finds_others(host):
             return
         original = self.world.random.choice(self.world.hosts)
@@ -194,12 +196,12 @@ class Faults:
         host.start()
 
     def _finds_others(self, host: Host) -> bool:
-        """Whether an agent that starts there learns of others: by mDNS, or by an address that leads to one."""
+        """Whether an agent on this host can find others: by mDNS, or by a `--join` address of a running agent."""
         named = (self.world.machine_at(host, address) for address in host.joins)
         return host.has_mdns or any(one is not None and one is not host and one.is_up for one in named)
 
     def _all_hear(self, host: Host, besides: Host) -> bool:
-        """Whether all that run are in one cluster with this one and hear it, which cannot decide alone."""
+        """Whether `host` cannot decide alone, and all running agents but `besides` share its cluster and hear it."""
         if not host.is_up or not host.agent.cluster or host.agent.stands_alone:
             return False
         live = [one for one in self.world.hosts if one.is_up and one not in (host, besides)]
@@ -218,8 +220,8 @@ class Faults:
         host.wipe()
 
     def _may_lose(self, host: Host) -> bool:
-        """Whether the cluster can go on for ever without what this machine remembers. Its power fails first: a leader
-        that gives it a seat in the instant in which it dies needs it from then on, and nobody could know."""
+        """Whether the cluster can do without this machine's disk for good. Crashes the machine and checks again,
+        because a leader may unknowingly make it a voter just as it dies, and would then depend on it."""
         if not self._is_spare(host):
             return False
         self.crash(host)
@@ -257,7 +259,7 @@ class Faults:
         self.world.cuts.clear()
 
     def weather(self, _host: Host) -> None:
-        """Each kind of bad weather comes by itself: seldom none, seldom all."""
+        """Draw each network fault independently of the others."""
         self.world.weather = Weather(
             loss=self._sky.choice((0.0, 0.0, 0.2)),
             duplicate=self._sky.choice((0.0, 0.0, 0.3)),
@@ -281,12 +283,12 @@ class Faults:
         ppm = self.world.random.randrange(-DRIFT_PPM, DRIFT_PPM) * self.scale
         passed_us = host.now().wall_us
         host.wall_drift_ppm = ppm
-        host.turn_clock(passed_us - host.now().wall_us)  # no step where the speed changes
+        host.turn_clock(passed_us - host.now().wall_us)  # keep the clock from jumping when its rate changes
 
     # people
 
     def run_now(self, _host: Host) -> None:
-        """With parameters or without: those are secret."""
+        """Run a job by hand, sometimes with parameters, which must stay secret."""
         env = self.world.random.choice((None, {"TOKEN": "s3cret"}))
         self.world.ask(commands.RunJob(self.world.random.choice(POLICIES), env))
 
@@ -320,8 +322,8 @@ class Faults:
             self.world.add(tags, can_vote=self.world.random.random() < 0.6).start()
 
     def remove(self, host: Host) -> None:
-        """`members rm`, one at a time; somebody who may vote stays. Of three that vote, one that dies for good and one
-        that is asked to go in the same instant are a lost majority (`recover`)."""
+        """Remove a member (`members rm`), one at a time, and only if others can vote. Not right after a disk was lost:
+        if one of three voters dies for good just as another is removed, the majority is lost (`recover`)."""
         others = [one for one in self.world.hosts if one.can_vote and one is not host and one.is_up]
         if self.world.now_us - self._lost_us < UNSEEN_US:
             return
@@ -330,7 +332,7 @@ class Faults:
             self.world.ask(commands.RemoveMember(host.node_id))
 
     def leaving(self) -> bool:
-        """Whether somebody is on the way out, or may be."""
+        """Whether a member is leaving, or a recent removal may still take effect."""
         leader = self.world.leader()
         members = leader.agent.state.members.values() if leader is not None and leader.is_up else ()
         return any(one.leaving for one in members) or any(
@@ -338,7 +340,7 @@ class Faults:
         )
 
     def replace_leavers(self) -> None:
-        """Who is out of the cluster begins anew on an empty disk."""
+        """Restart the machines of removed members with empty disks."""
         leader = self.world.leader()
         if leader is None or not leader.is_up:
             return
@@ -351,7 +353,7 @@ class Faults:
     # quiet
 
     def end(self) -> None:
-        """Everything is repaired. Clocks stay as they are: whoever has a wrong one is outvoted or followed."""
+        """Repair everything except the clocks. The cluster outvotes a wrong clock or follows it."""
         self.world.heal()
         for host in self.world.hosts:
             host.wake_up()
@@ -365,7 +367,7 @@ def locked(job: Job) -> Job:
 
 
 def some_jobs(world: Cluster, schedules: tuple[str, ...], deadlines_s: tuple[int, ...]) -> None:
-    """One job a policy, each with whatever else the dice say, and some that will be edited."""
+    """Add a job for each concurrency policy, with its other fields drawn at random."""
     dice, locks = world.random, own_dice(world.seed, "locks")
     lock_chance = locks.choice((0, LOCK_CHANCE, 1))
     for policy in POLICIES:

@@ -1,4 +1,5 @@
-"""What is looked at when a seed is quiet again, numbered as in core/DESIGN.md; the rest is checked as things happen."""
+"""The invariants that are checked when a seed is quiet again, numbered as in meshcron/core/DESIGN.md. cluster.py checks
+the others as things happen."""
 
 from __future__ import annotations
 
@@ -18,8 +19,8 @@ from tests.simulation.world import Disk, unaccounted_ticks
 
 
 def check_all(world: Cluster, leader: Host, settled_us: int, steady: Iterable[str], *, accounted: bool) -> None:
-    """Everything that can be seen at the end. `settled_us`: wall time up to which all is decided; `steady`: the jobs
-    whose schedule nobody changed; `accounted`: whether each tick of those must have its record."""
+    """Run all final checks. `settled_us`: the wall time up to which all ticks are decided; `steady`: the jobs whose
+    schedule never changed; `accounted`: whether each of their ticks must have a record."""
     assert leader.is_up
     jobs = {uid: state for uid, state in leader.agent.state.jobs.items() if state.job.name in steady}
     for uid, state in jobs.items():
@@ -38,7 +39,7 @@ def check_all(world: Cluster, leader: Host, settled_us: int, steady: Iterable[st
 
 
 def check_targets(world: Cluster, leader: Host, uid: int) -> None:
-    """7: whoever was chosen has the tags; `role: web:1` chooses one agent a run; nobody is chosen twice."""
+    """7: each chosen agent has the job's tags; `role: web:1` chooses one agent per run; no agent is chosen twice."""
     state = leader.agent.state.jobs[uid]
     chosen: dict[str, list[str]] = defaultdict(list)
     for one in leader.disk.executions.values():
@@ -52,7 +53,7 @@ def check_targets(world: Cluster, leader: Host, uid: int) -> None:
 
 
 def check_once_a_tick(leader: Host) -> None:
-    """10: of any job, edited or not, a tick of one clock epoch is one run, and one skip or range at most."""
+    """10: within a clock epoch each tick has one run, and at most one skip or range, even if its job was edited."""
     found: Counter[tuple[int, str, int, str]] = Counter()
     runs: dict[tuple[int, str, int], set[str]] = defaultdict(set)
     for one in leader.disk.executions.values():
@@ -68,8 +69,8 @@ def check_once_a_tick(leader: Host) -> None:
 
 
 def check_recorded(disk: Disk, pruned: Collection[int] = ()) -> None:
-    """10: a job counts each of its records, so none has taken the place of another. Of what was `pruned` by age it
-    counts more than there is."""
+    """10: a job's count of records matches the disk, so no record has overwritten another. Jobs `pruned` by age are
+    left out, because their count is higher."""
     loaded = State.load(disk.load())
     kept = Counter(one.uid for one in disk.executions.values() if one.status.final)
     for uid in loaded.jobs.keys() - set(pruned):
@@ -78,8 +79,7 @@ def check_recorded(disk: Disk, pruned: Collection[int] = ()) -> None:
 
 
 def awaits_the_dead(leader: Host, cluster_us: int) -> set[str]:
-    """The ids of executions that wait for a machine which nobody repairs, as they may until the deadline of their
-    job."""
+    """The ids of executions that wait for a failed machine, which they may do until their job's start deadline."""
     state, failed = leader.agent.state, leader.agent.ring.failed
     return {
         key.removeprefix("away|")
@@ -104,7 +104,7 @@ def check_ends(world: Cluster, leader: Host) -> None:
 
 
 def check_acknowledged(world: Cluster, leader: Host) -> None:
-    """14: what somebody was told is written is there; a job, unless somebody may have deleted it."""
+    """14: every acknowledged write is in the state, except jobs that may have been deleted."""
     if not isinstance(world.answers.get(world.pausing, KeyError()), Exception):
         world.check_people(leader, world.pausing, world.leavers)
     for (name, uid), revision in world.acknowledged.items():
@@ -121,7 +121,7 @@ def check_same_everywhere(world: Cluster, leader: Host) -> None:
         if not host.is_up or not host.agent.holds_log or host.agent.cluster != leader.agent.cluster:
             continue
         if reference.member_of(host.node_id) is None or host.node_id not in leader.agent.known.log_holders():
-            continue  # it held the log once
+            continue  # a former log holder
         ours = host.agent.state
         assert ours.applied == reference.applied, f"{host.name} lags\n{world.describe()}"
         other = unlike(ours, reference)
@@ -132,7 +132,7 @@ def check_same_everywhere(world: Cluster, leader: Host) -> None:
 
 
 def check_logs(hosts: list[Host]) -> None:
-    """3: what two disks hold at an index in one term is the same entry, and all before it is the same."""
+    """3: if two disks hold an entry with the same index and term, their logs are equal up to that entry."""
     known: dict[tuple[str, int, int], int] = {}
     for host in hosts:
         if not host.is_up:
@@ -143,7 +143,7 @@ def check_logs(hosts: list[Host]) -> None:
 
 
 def check_fold(leader: Host) -> None:
-    """5: the state is what the entries come to, where the log is there from its beginning."""
+    """5: applying the log again gives the same state. Checked only if the log is complete."""
     state, disk = leader.agent.state, leader.disk
     if 1 not in disk.log or not state.applied[0]:
         return
@@ -188,9 +188,12 @@ def check_bounds(world: Cluster) -> None:
 
 
 def check_forgotten(host: Host) -> None:
-    """17: an agent remembers what is over for as long as a copy of its order could be accepted, and looks once a
-    second; by then its heap of due times has let go of it, too. What came later than that, as an order that hung for
-    minutes or the acknowledgement of a long run, goes with the next look: then the last one was just now."""
+    """17: an agent remembers a finished execution only while a copy of its order could be accepted. It cleans up once a
+    second; by then the execution has left the heap of due times, too.
+
+    A late arrival (an order delayed for minutes, the acknowledgement of a long run) stays until the next cleanup. So
+    expired items are allowed if the last cleanup was recent.
+    """
     runner, cluster_us = host.agent.runner, host.agent.clock.cluster_us(host.now())
     remembered = sorted(id_ for _, id_ in runner._forgettable)
     assert remembered == sorted(runner._seen), f"17: {host.name} remembers for ever what is over"

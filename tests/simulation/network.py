@@ -1,7 +1,6 @@
-"""Which machine an address leads to. Machines may have several network cards, on networks that do not all meet.
+"""Which machine an address leads to. Machines may have several network cards, on separate networks.
 
-An address means something on its network only: the same one may lead to another machine elsewhere, to the machine
-that dials it, or nowhere.
+An address is valid only on its network. Elsewhere it may lead to another machine, to the dialling machine, or nowhere.
 """
 
 from __future__ import annotations
@@ -12,7 +11,7 @@ from typing import Protocol, TypeVar
 from msgspec import Struct
 
 LAN = "lan"
-"""The network on which every machine is that nothing else is said of."""
+"""The default network of every machine."""
 
 
 class Card(Struct, frozen=True):
@@ -23,7 +22,7 @@ class Card(Struct, frozen=True):
 
 
 class Machine(Protocol):
-    """What has network cards."""
+    """Anything that has network cards."""
 
     @property
     def cards(self) -> tuple[Card, ...]: ...
@@ -43,7 +42,7 @@ def machine_at(address: str, source: Machine, machines: Iterable[AnyMachine]) ->
 
 
 def address_seen(source: Machine, target: Machine) -> str:
-    """The address from which `target` sees a connection of `source` come; "" = they are on no common network."""
+    """The source address that `target` sees when `source` connects; "" if they share no network."""
     networks = {card.network for card in target.cards}
     return next((card.address for card in source.cards if card.network in networks), "")
 

@@ -8,7 +8,7 @@ from tests.simulation.network import LAN, Card, containers
 SEVERAL_CARDS_CHANCE = 0.4
 NO_MDNS_CHANCE = 0.25
 NAMED = 2
-"""Without mDNS so many machines are named to all others with `--join`."""
+"""How many machines every agent is given with `--join` when there is no mDNS."""
 
 
 class Networks:
@@ -22,8 +22,8 @@ class Networks:
         world.wire = self.wire
 
     def wire(self, host: Host) -> None:
-        """A new machine gets its cards. On the LAN all of them meet; of the other addresses some lead to the machine
-        itself, some nowhere, and some to another machine."""
+        """Give a new machine its cards. All machines share the LAN. Their other addresses may lead to the dialling
+        machine, to another machine, or nowhere."""
         host.cards = self._cards(host, f"host{host.number}")
         if not self._mdns:
             host.has_mdns, host.keeps_ports = False, True
@@ -39,7 +39,7 @@ class Networks:
         return tuple(cards)
 
     def _name(self, host: Host) -> None:
-        """The DNS of the LAN."""
+        """Register the machine's LAN address in the DNS."""
         self._world.dns[f"join{host.number}.lan"] = next(card.address for card in host.cards if card.network == LAN)
 
     def move(self, host: Host) -> None:

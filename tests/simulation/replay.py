@@ -1,4 +1,4 @@
-"""Whatever a seed dies of, the one command that runs exactly it again is told."""
+"""Adds the replay command to every failure of a seed."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 @contextmanager
 def replayed(seed: int, command: str) -> Iterator[None]:
-    """What fails in here fails as this seed; `command` runs it again."""
+    """Raise any exception of the block as an AssertionError that names the seed and the `command` that replays it."""
     try:
         yield
     except Exception as failure:

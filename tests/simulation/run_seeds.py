@@ -17,18 +17,18 @@ from tests.simulation import test_cluster_seeds, test_seeds
 
 PROGRESS_S = 30
 CHUNK = 10
-"""Seeds in one go of a process: a few seconds, so that progress shows soon."""
+"""Seeds per task of a worker process: a few seconds of work, so that progress shows soon."""
 
 
 def run_some(first: int, count: int, *, alone: bool, whole: bool) -> tuple[list[tuple[int, str]], int]:
-    """The failures among some seeds with their first line or as a `whole`, and how many events all of them handled."""
+    """Run `count` seeds. Returns the failures (first line, or traceback if `whole`) and the number of events."""
     story = test_seeds.keeps_its_promise if alone else test_cluster_seeds.keeps_its_promise
     failed: list[tuple[int, str]] = []
     events = 0
     for seed in range(first, first + count):
         try:
             events += story(seed).events
-        except Exception as failure:  # noqa: BLE001 - whatever a seed dies of is its result
+        except Exception as failure:  # noqa: BLE001 - any exception is the seed's result
             line = f"{type(failure).__name__}: {failure}".splitlines()[0]
             failed.append((seed, traceback.format_exc() if whole else line))
     return failed, events

@@ -1,4 +1,4 @@
-"""Takes down every change of state that the code makes, from the tables behind the diagrams of the DESIGN.md pages."""
+"""Records every change of state that the code makes, for comparison with the tables behind the DESIGN.md diagrams."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ Change = tuple[str | None, str | None]
 
 
 class Changes:
-    """What was seen, by the name of its table; one that leaves a state as it is, is none."""
+    """The observed changes, by the name of their table. A change to the same state does not count."""
 
     def __init__(self) -> None:
         self.seen: dict[str, set[Change]] = {"role": set(), "seen": set(), "status": set(), "standing": set()}
@@ -32,7 +32,7 @@ class Changes:
             self.seen[table].add((old, new))
 
     def applied(self, state: State, before: State_, rows: list[Row]) -> None:
-        """An entry is applied: what it has made of members, and of executions by their rows."""
+        """Record how an applied entry changed the members and, according to its rows, the executions."""
         statuses, members = before
         after = members_of(state)
         for node_id in members.keys() | after.keys():
@@ -60,7 +60,7 @@ def before_of(state: State) -> State_:
 
 @contextmanager
 def watched() -> Iterator[Changes]:
-    """While this lasts, whatever any agent of this process does."""
+    """Record the changes of state of all agents in this process while the block runs."""
     found = Changes()
     patch = pytest.MonkeyPatch()
     become, turn, remember, apply = RaftState.become, LocalExecution.become, Runner._remember, Catalog.apply

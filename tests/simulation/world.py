@@ -42,14 +42,14 @@ class Disk:
         self.taken: set[str] = set()
         """Every execution that ever had a `seen` row: one group may write and forget it."""
         self.left: dict[int, int] = {}
-        """By term: how far the log went when the next one was entered. One group may write entries of a term and cut
-        them off in a later one; their acknowledgement is late then, and no lie."""
+        """By term: the last log index when the next term began. One group may write entries of a term and truncate them
+        in a later term. Their acknowledgement is then late, but not false."""
 
     def write(self, some: tuple[rows.Row, ...]) -> None:
         for row in some:
             self._write(row)
 
-    def _write(self, row: rows.Row) -> None:  # noqa: C901, PLR0912 - one arm a kind of row
+    def _write(self, row: rows.Row) -> None:  # noqa: C901, PLR0912 - one case per kind of row
         match row:
             case rows.LogRow():
                 last = self.last_index or row.index - 1
@@ -104,7 +104,7 @@ class Disk:
                 self._drop_history(row)
 
     def install(self, snapshot: SnapshotArrived) -> None:
-        """A snapshot in the place of catalog and log."""
+        """Replace the catalog and the log with a snapshot."""
         executions, index = self.offered
         assert index == snapshot.index
         kept = {name: self.tables[name] for name in ("seen", "specs")}
@@ -124,7 +124,7 @@ class Disk:
         return row.state if isinstance(row, rows.SeenRow) else ""
 
     def is_whole(self) -> bool:
-        """Whether the chain of checksums holds, as the store looks at it before each start (store/log.py)."""
+        """Whether the chain of checksums is intact. The real store checks this at each start (store/log.py)."""
         kept = [self.log[index] for index in sorted(self.log)]
         return all(
             row.index == before.index + 1 and row.crc == chain(before.crc, row.index, row.term, row.body)
@@ -140,7 +140,7 @@ class Disk:
                 del self.executions[one.id]
 
     def load(self) -> Loaded:
-        """As an agent reads it at start."""
+        """The contents as an agent reads them at its start."""
 
         def table(name: str) -> list[rows.Row]:
             return [self.tables[name][key] for key in sorted(self.tables[name], key=str)]
@@ -197,7 +197,7 @@ class World:
 
     @property
     def agent(self) -> Agent:
-        """The one that runs; there has to be one."""
+        """The running agent. Fails if it is down."""
         assert self._agent is not None, "the agent is down"
         return self._agent
 
@@ -205,7 +205,7 @@ class World:
         return Instant(self.boot_us, self.boot_us + self.wall_shift_us)
 
     def later(self, delay_us: int, act: Callable[[], None], incarnation: int = -1) -> None:
-        """Have something happen; with a session only while that session of the agent lives."""
+        """Schedule an action. With `incarnation`, it is dropped if the agent stops or restarts first."""
         self.order += 1
         heapq.heappush(self.queue, (self.boot_us + delay_us, self.order, incarnation, act))
 
@@ -292,7 +292,7 @@ class World:
                 def durable(n: int = effect.n, some: tuple[rows.Row, ...] = effect.rows) -> None:
                     self.disk.write(some)
                     if self.crash_chance and self.random.random() < self.crash_chance:
-                        self.crash()  # durable, and nobody was told
+                        self.crash()  # the rows are durable, but the agent was not told
                         return
                     self.give(events.Persisted(n))
 
