@@ -26,14 +26,14 @@ CALL_SECONDS = 30.0
 POLL_SECONDS = 0.02
 OPEN = ("armed", "running")
 FORM_SECONDS = 60.0
-"""Three agents vote some 12 s after their start, ten of them because a voter has to be heard for so long."""
+"""Three agents all vote about 12 s after their start, because an agent must be heard for 10 s before it may vote."""
 
 LOOPBACK = ("--bind", "127.0.0.1", "--gate-port", "0", "--mesh-port", "0", "--pub-port", "0")
 ROOT = Path(__file__).parents[2]
 
 
 def environment(bytecode: Path, source: Path = ROOT) -> dict[str, str]:
-    """Ours without what configures an agent, and with bytecode kept: an installed agent has it."""
+    """Our environment without MESHCRON_ variables, and with a bytecode cache, as an installed agent has."""
     kept = {key: value for key, value in os.environ.items() if not key.startswith("MESHCRON_")}
     kept.pop("PYTHONDONTWRITEBYTECODE", None)
     return kept | {"PYTHONPATH": str(source), "PYTHONPYCACHEPREFIX": str(bytecode)}
@@ -54,7 +54,7 @@ class Agent:
         self._opener = urllib.request.build_opener()
 
     def start(self) -> None:
-        """Start; returns when it says it is ready. Raises Failed with its log when it ends instead."""
+        """Start the agent and wait until it is ready. Raises Failed with its log if it exits instead."""
         self.spawn()
         self.wait()
 
@@ -73,7 +73,7 @@ class Agent:
 
     def spawn(self) -> None:
         """Start its process, and do not wait for it."""
-        self._address.unlink(missing_ok=True)  # a killed one has left it
+        self._address.unlink(missing_ok=True)  # a killed agent leaves this file behind
         with self._log.open("a") as stderr:
             self._process = subprocess.Popen(
                 self._words(),
@@ -87,18 +87,18 @@ class Agent:
             )
 
     def wait(self) -> None:
-        """Until it says it is ready. Raises Failed with its log when it ends instead."""
+        """Wait until the agent says it is ready. Raises Failed with its log if it exits instead."""
         assert self._process is not None
         assert self._process.stdout is not None
         if not self._process.stdout.readline():
             raise Failed(f"{self.name} did not start:\n{self._log.read_text()}")
-        # Written right after that line, and whole at once; soon, since starts are measured.
+        # The file appears atomically right after that line. Poll often, because starts are measured.
         wait_until(f"the address of {self.name}", self._address.exists, START_SECONDS, poll_seconds=0.001)
         self.url = json.loads(self._address.read_text())["url"]
         self.token = (self.folder / "local.token").read_text().strip()
 
     def stop(self) -> None:
-        """TERM, and KILL where that is not enough. The processes of jobs run on; ours are short."""
+        """Send TERM, then KILL if needed. Job processes keep running, but the benchmark's jobs are short."""
         if self._process is None:
             return
         self.resume()
@@ -110,7 +110,7 @@ class Agent:
         self._gone()
 
     def kill(self) -> None:
-        """KILL: no word to anybody."""
+        """Send KILL, so that the agent cannot notify the others."""
         os.kill(self.pid, signal.SIGKILL)
         self._gone()
 
@@ -142,7 +142,7 @@ class Agent:
         return json.loads(self.read(path, method, body))
 
     def read(self, path: str, method: str = "GET", body: object = None, **headers: str) -> bytes:
-        """The same, as it comes. `X_Page_State=...` is the header `X-Page-State`."""
+        """Like `call`, but returns the raw body. `X_Page_State=...` is the header `X-Page-State`."""
         request = urllib.request.Request(
             self.url + path,
             method=method,
@@ -159,7 +159,7 @@ class Agent:
             raise Failed(f"{method} {path}: {error}") from error
 
     def settled(self) -> bool:
-        """Whether every execution has its final record, also on disk: that follows what the core knows by a commit."""
+        """Whether every execution has its final record, also on disk. The disk is one commit behind the core."""
         if self.call("GET", "/v1/")["mesh"]["open_executions"]:
             return False
         return not any(self.call("GET", f"/v1/history?status={status}&_start=0&_end=1") for status in OPEN)
@@ -180,7 +180,7 @@ class Cluster:
         self.entrance = agents[0]
 
     def start(self) -> None:
-        """All of them in one instant; returns when each says it is ready."""
+        """Start all agents at once, and wait until each is ready."""
         for agent in self.agents:
             agent.spawn()
         for agent in self.agents:
@@ -194,11 +194,11 @@ class Cluster:
         return [agent for agent in self.agents if agent is not than]
 
     def unite(self) -> None:
-        """Wait until they are one cluster in which all of them vote, and know its leader."""
+        """Wait until the agents form one cluster in which all vote. Sets `entrance` to the leader."""
         wait_until("one cluster", lambda: self.agree(voters=len(self.agents)), FORM_SECONDS)
 
     def agree(self, voters: int) -> bool:
-        """Whether each agent tells of all as alive, of so many voters or more, and of the same leader."""
+        """Whether each agent reports all members alive, at least `voters` voters, and the same leader."""
         leaders = set()
         for agent in self.agents:
             try:
@@ -216,8 +216,8 @@ class Cluster:
 
 
 def made(folder: Path, count: int, bytecode: Path, source: Path = ROOT) -> Cluster:
-    """Agents below `folder`, not started; data directories of an earlier call are taken up again. Compiled modules are
-    kept in `bytecode`. Several have a key, one tag, and find each other by mDNS on the loopback interface."""
+    """Create agents below `folder` without starting them; existing data directories are reused. Compiled modules are
+    kept in `bytecode`. Several agents share a key and a tag, and find each other by mDNS on loopback."""
     folder.mkdir(parents=True, exist_ok=True)
     flags = [*LOOPBACK, "--no-mdns"]
     if count > 1:
@@ -230,7 +230,7 @@ def names(count: int) -> list[str]:
 
 
 def united(folder: Path) -> list[str]:
-    """What several agents have in common: the key in this folder, made where there is none, and a tag."""
+    """The flags that the agents of a cluster share: the key file in `folder` (created if missing), and a tag."""
     key_file = folder / "cluster.key"
     if not key_file.exists():
         key_file.touch(mode=0o600)
@@ -240,7 +240,7 @@ def united(folder: Path) -> list[str]:
 
 @contextmanager
 def running(folder: Path, count: int, bytecode: Path, source: Path = ROOT) -> Iterator[Cluster]:
-    """The same, started, one cluster in which all vote, and stopped at the end."""
+    """Like `made`, but starts the agents, waits until all vote, and stops them at the end."""
     cluster = made(folder, count, bytecode, source)
     try:
         cluster.start()
@@ -252,7 +252,7 @@ def running(folder: Path, count: int, bytecode: Path, source: Path = ROOT) -> It
 
 
 def wait_until(what: str, condition: Any, seconds: float, poll_seconds: float = POLL_SECONDS) -> None:
-    """Looks again and again. Raises Failed with `what` when it stays false for too long."""
+    """Poll until `condition` is true. Raises Failed with `what` after `seconds`."""
     deadline = time.monotonic() + seconds
     while not condition():
         if time.monotonic() > deadline:

@@ -34,7 +34,7 @@ class Bare(RequestHandler):
 
 async def serve(length: int) -> None:
     app = Application([(r"/v1/jobs/?([^/]*)", Bare, {"body": b"x" * length})])
-    # Given as None it would raise within each request, which costs four fifths of the rate.
+    # With None, Tornado would raise in each request, which costs four fifths of the rate.
     app.settings["log_function"] = lambda handler: None
     sockets = bind_sockets(0, "127.0.0.1")
     server = HTTPServer(app)
@@ -47,7 +47,7 @@ async def serve(length: int) -> None:
 
 @contextmanager
 def bare_tornado(length: int) -> Iterator[tuple[int, int]]:
-    """Its port and pid while the block runs."""
+    """Run the server for the duration of the block. Yields its port and pid."""
     command = [sys.executable, str(Path(__file__)), str(length)]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True) as process:
         assert process.stdin is not None

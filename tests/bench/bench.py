@@ -1,4 +1,4 @@
-"""What every figure is given: where to work, what is to be met, how many agents."""
+"""The input of every benchmark: a working folder, the goals, and the number of agents."""
 
 from __future__ import annotations
 
@@ -22,11 +22,11 @@ class Bench:
     """The checkout whose agents run."""
 
     def running(self, name: str) -> AbstractContextManager[Cluster]:
-        """The column's agents, one cluster, with data directories below a folder of this name."""
+        """Run the column's agents as one cluster, with data directories below the folder `name`."""
         return agents.running(self.folder / name, self.goals.agents, self.bytecode, self.source)
 
     def made(self, name: str) -> Cluster:
-        """The same, not started yet."""
+        """Like `running`, but does not start the agents."""
         return agents.made(self.folder / name, self.goals.agents, self.bytecode, self.source)
 
     def job(self, body: dict[str, object]) -> dict[str, object]:

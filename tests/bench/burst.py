@@ -54,7 +54,7 @@ def burst(bench: Bench, ledger: Ledger) -> tuple[float, str]:
 
 
 def wrong(ledger: Ledger, records: Counter[tuple[str, str]]) -> str:
-    """What does not hold of: each job ran once, and has one record, a success."""
+    """Describe the deviations from the rule that each job ran once and has one record, a success."""
     expected = Counter({(f"burst-{number}", "success"): 1 for number in range(JOBS)})
     found = Counter(
         {
@@ -69,7 +69,7 @@ def wrong(ledger: Ledger, records: Counter[tuple[str, str]]) -> str:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """With the limit before and after: a shared machine changes meanwhile."""
+    """Measure the limit before and after the burst, because the speed of a shared machine varies."""
     limit_ledger = Ledger(bench.folder / "burst-limit.txt")
     limits = [trampoline_rate(bench.folder / "burst-limit-1", LIMIT_RUNS, limit_ledger.command)]
     rate, amiss = burst(bench, Ledger(bench.folder / "burst.txt"))

@@ -10,7 +10,7 @@ LINE_BYTES = 33
 
 
 class Ledger:
-    """Who ran, by the word of the processes themselves."""
+    """The executions that ran, as written down by their own processes."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -26,5 +26,5 @@ class Ledger:
         return self._path.stat().st_size // LINE_BYTES
 
     def doubled(self) -> int:
-        """Starts beyond the first of their execution."""
+        """The number of repeated starts of executions."""
         return sum(count - 1 for count in Counter(self._path.read_text().split()).values())

@@ -17,7 +17,7 @@ from table import Figure
 
 AGENTS = 40
 PROCESSORS = 0.5
-"""What all of them may take together while nothing is due."""
+"""The goal: how many processors all agents together may use while nothing is due."""
 
 AT_ONCE = 2
 """How many agents start together: as many as there are processors."""
@@ -27,14 +27,14 @@ SETTLE_SECONDS = 20.0
 IDLE_SECONDS = 30.0
 BUSY_SECONDS = 60.0
 HOGS = 4
-"""Processes that only loop: two for each of two processors. They end by themselves should nobody end them."""
+"""The number of busy loops: two for each of two processors. They exit by themselves if nobody kills them."""
 
 HOG = f"import time\nend = time.monotonic() + {2 * BUSY_SECONDS}\nwhile time.monotonic() < end: pass"
 
 
 @contextmanager
 def busy_machine() -> Iterator[None]:
-    """Somebody else uses the processors."""
+    """Keep the processors busy with other processes."""
     hogs = [subprocess.Popen([sys.executable, "-c", HOG]) for _ in range(HOGS)]
     try:
         yield
@@ -45,7 +45,7 @@ def busy_machine() -> Iterator[None]:
 
 
 def formed(cluster: Cluster) -> bool:
-    """Whether the first agent tells of all, alive, and of a leader."""
+    """Whether the first agent reports all members alive, and a leader."""
     members = cluster.entrance.call("GET", "/v1/members")
     alive = [one for one in members if one["statusText"] == "alive"]
     return len(alive) == AGENTS and any(one["leader"] for one in alive)

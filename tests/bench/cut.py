@@ -1,8 +1,8 @@
-"""An agent's cable is cut: how soon another leader answers a write, how soon all others call the cut one failed, and
-whether a tick is late on them meanwhile.
+"""Cuts an agent's cable. Measures how soon a new leader answers a write, how soon the other agents report the agent as
+failed, and whether their ticks are late meanwhile.
 
-As in failover.py, but each agent is on a machine of its own (lans.py): no connection closes, and what is sent is lost.
-The cut one lives on alone, and comes back by itself.
+As in failover.py, but each agent has its own machine (lans.py): no connection closes, and packets are lost. The
+isolated agent keeps running, and rejoins by itself.
 """
 
 from __future__ import annotations
@@ -30,16 +30,16 @@ LED_GOAL, SEEN_GOAL = f"p99 <= {SILENT_P99_S:g} s", f"<= {SEEN_CUT_S:g} s"
 
 @dataclass
 class Cuts:
-    """Seconds."""
+    """The measured times, in seconds."""
 
     led: list[float] = field(default_factory=list)
     seen: list[float] = field(default_factory=list)
     took: list[float] = field(default_factory=list)
-    """By the switch, to cut: so much later than it is counted from a cut may have begun."""
+    """How long the switch took for each cut. A cut may have taken effect this long after its measurement began."""
 
 
 def rounds(watched: Watched, lan: lans.Lan, chance: random.Random) -> Cuts:
-    """Leaders, then other agents, each at any instant of a second, and plugged in again."""
+    """Cut off leaders, then other agents, each at a random point within a second, and reconnect them."""
     cuts = Cuts()
     for number in range(LEADERS + OTHERS):
         time.sleep(APART_SECONDS + chance.random())
@@ -64,7 +64,7 @@ def bare(lan: lans.Lan) -> list[float]:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """One cluster for all of it, where there can be networks."""
+    """Measure all figures on one cluster, if network namespaces are available."""
     if reason := why_not():
         yield unmeasured(LED, LED_GOAL, reason)
         yield unmeasured(TICKS_LATE.format(across=ACROSS), TICKS_GOAL, reason)

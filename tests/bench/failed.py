@@ -4,4 +4,4 @@ from __future__ import annotations
 
 
 class Failed(Exception):
-    """A figure could not be measured; the message says why, and counts as not met."""
+    """A figure could not be measured, so its goal counts as missed. The message says why."""

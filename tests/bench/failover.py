@@ -29,10 +29,10 @@ CALMS = 20
 WRITE_SECONDS = 20.0
 HEAL_SECONDS = 40.0
 HORIZON_US = 3 * SECOND_US
-"""Ticks are decided so far ahead: what an agent missed is decided anew for so long after it is back."""
+"""How far ahead ticks are decided. An agent stays excused for this long after it is back."""
 
 APART_SECONDS = 2.0
-"""With that an agent that was away is excused for so long that there is always one that is not."""
+"""The pause between two faults. It is long enough that the agents are never all excused at the same time."""
 
 RECORDS = 5000
 EVERYWHERE, ANYWHERE = "everywhere", "anywhere"
@@ -64,7 +64,7 @@ class Watched:
             self.cluster.entrance.call("POST", "/v1/jobs", body)
 
     def without(self, agent: Agent, gone: Callable[[], float], back: Callable[[], None]) -> float:
-        """What `gone` measures while the agent is away; returns when it is back and all vote again."""
+        """Return what `gone` measures while the agent is away, after the agent is back and all vote again."""
         from_us = now_us() - SECOND_US
         try:
             return gone()
@@ -74,7 +74,7 @@ class Watched:
             self._down.append(Down(agent.name, from_us, now_us() + HORIZON_US))
 
     def judged(self) -> Findings:
-        """All ticks; those of an agent that was away are excused."""
+        """Check all ticks. The ticks of an agent that was away are excused."""
         time.sleep(HORIZON_US / SECOND_US)
         return checked(self._jobs, self._starts, self._executions, self._down)
 
@@ -90,7 +90,7 @@ def now_us() -> int:
 
 
 def killed(agent: Agent) -> float:
-    """Kill it; returns when that was."""
+    """Kill the agent, and return the time of the kill."""
     began = time.perf_counter()
     agent.kill()
     return began
@@ -103,14 +103,14 @@ def stopped(agent: Agent) -> float:
 
 
 def written(others: Sequence[Agent], began: float) -> float:
-    """Seconds since then until the first of them that leads has answered a write."""
+    """Seconds from `began` until one of `others` leads and has answered a write."""
 
     def wrote() -> bool:
         for agent in others:
             try:
                 agent.call("GET", "/v1/isleader")
                 agent.call("PUT", f"/v1/jobs/{WRITTEN['name']}", WRITTEN)
-            except Failed:  # it does not lead, or only begins to
+            except Failed:  # the agent does not lead, or is still taking over
                 continue
             return True
         return False
@@ -120,7 +120,7 @@ def written(others: Sequence[Agent], began: float) -> float:
 
 
 def seen(others: Sequence[Agent], name: str, began: float) -> float:
-    """Seconds since then until each of them calls that member failed."""
+    """Seconds from `began` until all `others` report the member `name` as failed."""
 
     def knows(agent: Agent) -> bool:
         return any(one["Name"] == name and one["statusText"] == "failed" for one in agent.call("GET", "/v1/members"))
@@ -131,7 +131,7 @@ def seen(others: Sequence[Agent], name: str, began: float) -> float:
 
 @dataclass(frozen=True)
 class Calm:
-    """Seconds that the same takes where nothing is wrong: no fault is answered, or seen, sooner than that."""
+    """Seconds that a write and a poll of the members take without a fault: the lower bounds of the figures."""
 
     writes: list[float]
     looks: list[float]
@@ -157,7 +157,7 @@ class Calm:
 
 
 def rounds(watched: Watched, chance: random.Random) -> tuple[list[float], list[float], list[float]]:
-    """Leaders killed, leaders stopped, other agents killed, each at any instant of a second."""
+    """Kill leaders, stop leaders, then kill other agents, each at a random point within a second."""
 
     def one(agent: Agent, takes: Callable[[Sequence[Agent]], float], back: Callable[[], None]) -> float:
         others = watched.cluster.others(agent)
@@ -195,7 +195,7 @@ def ticks_late(across: str, found: Findings) -> Figure:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """One cluster for all of it."""
+    """Measure all figures on one cluster."""
     with bench.running("failover") as cluster:
         watched = Watched(cluster, bench.folder / "failover-starts")
         watched.begin(bench.goals.tags)

@@ -15,7 +15,7 @@ from machine import cpu_ns
 from table import Figure
 
 CLIENTS = 1000
-"""As many as an agent takes."""
+"""The most clients that an agent accepts."""
 
 WATCH_SECONDS = 45.0
 """Every client hears a comment each 15 s."""
@@ -27,7 +27,7 @@ COMMENT = b": nothing new"
 
 
 def follow(agent: Agent) -> socket.socket:
-    """One client, once its stream has begun."""
+    """Connect a client, and wait until its stream begins."""
     client = socket.create_connection(("127.0.0.1", agent.port), ANSWER_SECONDS)
     client.sendall(
         f"GET /v1/events HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {agent.token}\r\n\r\n".encode()
@@ -39,7 +39,7 @@ def follow(agent: Agent) -> socket.socket:
 
 
 def share(agent: Agent) -> float:
-    """Of one processor, all threads of the agent."""
+    """The share of one processor that all threads of the agent use together."""
     time.sleep(SETTLE_SECONDS)
     began, used = time.perf_counter(), cpu_ns(agent.pid)
     time.sleep(WATCH_SECONDS)

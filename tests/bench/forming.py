@@ -12,7 +12,7 @@ from table import Figure
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """By the word of each of them, asked all the while."""
+    """Poll every agent until all report the same cluster."""
     count = bench.goals.agents
     cluster = bench.made("forming")
     try:

@@ -1,4 +1,4 @@
-"""What is to be met, one value a figure, one constant a column; ratios are to the limit (docs/BENCHMARKS.md)."""
+"""The goals: a field for each figure, a constant for each column. Shares refer to the limit (docs/BENCHMARKS.md)."""
 
 from __future__ import annotations
 
@@ -12,13 +12,13 @@ class Goals:
     column: str
     agents: int
     tags: dict[str, str]
-    """Of each job: with several agents they have one of them run it."""
+    """The tags of each job. With several agents, they select one agent for each run."""
     lateness_p50_s: float
     lateness_p99_s: float
     burst_share: float
     sustained_share: float
     sustained_load: float
-    """What is due for that, of the same limit: a little more than could be run."""
+    """The runs due in the sustained benchmark, as a share of the limit: a little more than the agents can run."""
     get_share: float
     posts_per_s: float
     idle_rss_mib: float
@@ -66,7 +66,7 @@ ANSWER_S, RUN_S = 0.8, 1.0
 SIMULATOR_EVENTS_PER_S = 20_000
 
 MEMBERS_S, VOTERS_S = 3.0, 15.0
-"""From the start of three agents until all of them tell of three living members, and of three voters."""
+"""From the start of three agents until each reports three living members, and three voters."""
 
 KILLED_P50_S, KILLED_P99_S, SILENT_P99_S = 0.2, 0.6, 1.3
 """From a leader's kill -9, or its SIGSTOP or cut, until the next one answers a write."""
@@ -75,4 +75,4 @@ SEEN_KILLED_S, SEEN_CUT_S = 0.5, 2.5
 """From an agent's kill -9, or the cut of its cable, until all others call it failed."""
 
 LOSS_PERCENT, FALSE_DEATHS = 20, 0
-"""Members that anybody calls failed where all of them live, but so many of all packets are lost."""
+"""The packet loss, and how many living members may be reported as failed under that loss."""

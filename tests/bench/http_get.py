@@ -1,6 +1,6 @@
-"""`GET /v1/jobs/{name}` at 64 clients, against a bare Tornado handler that answers as many bytes, turn by turn.
+"""`GET /v1/jobs/{name}` at 64 clients, in turns with a bare Tornado handler that answers as many bytes.
 
-Of several agents one that does not lead is asked: it holds the log, and answers by itself.
+In a cluster the requests go to a follower, which holds the log and answers by itself.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ JOB = {"name": "bench_job", "schedule": "0 30 * * * *", "command": "/usr/bin/dat
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """Rates, and beside them processor time an answer: the steadier of the two where others use the machine."""
+    """Measure rates, and processor time per answer, which varies less on a shared machine."""
     with bench.running("http-get") as cluster:
         cluster.entrance.call("POST", "/v1/jobs", JOB)
         agent = next(iter(cluster.others(cluster.entrance)), cluster.entrance)
@@ -46,7 +46,7 @@ def measure(bench: Bench) -> Iterator[Figure]:
 
 
 def turn(port: int, token: str, pid: int) -> tuple[float, float, str]:
-    """Answers a second, nanoseconds of the server an answer, latencies."""
+    """Return answers per second, the server's processor time per answer in ns, and the latencies."""
     path = "/v1/jobs/bench_job"
     before = cpu_ns(pid)
     report = generate(Order(port, token, "GET", path, seconds=SECONDS, warm_up_seconds=WARM_UP_SECONDS))

@@ -32,8 +32,8 @@ def post(port: int, token: str, seconds: float, first: int = 0) -> Report:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """The rate after a warm-up, at the leader; every answered job is there. Then at another agent, which passes each
-    request on."""
+    """Measure the rate at the leader after a warm-up, and check that every acknowledged job is stored. Then measure at
+    a follower, which forwards each request."""
     through: Report | None = None
     shares: list[float] = []
     with bench.running("http-post") as cluster:

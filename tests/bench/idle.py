@@ -14,7 +14,7 @@ WATCH_SECONDS = 20.0
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """The dearest agent of the column."""
+    """Report the highest memory and processor use among the column's agents."""
     with bench.running("idle") as cluster:
         time.sleep(SETTLE_SECONDS)
         pids = [agent.pid for agent in cluster.agents]

@@ -15,7 +15,7 @@ from table import Figure
 
 JOBS = 1_000
 AHEAD_SECONDS = 8.0
-"""From the posting until they are due."""
+"""The time from posting the jobs until they are due."""
 
 RUN_SECONDS = 60.0
 RECORDED_SECONDS = 2.5

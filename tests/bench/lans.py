@@ -22,13 +22,13 @@ from tests.netns.network import Network, between, enter
 
 ADDRESS = "10.77.0.{number}"
 TRIP_SECONDS = 30.0
-"""However often its packets are lost, a round trip takes less."""
+"""An upper bound for a round trip, even with packet loss."""
 
 Made = TypeVar("Made")
 
 
 class ToInside(urllib.request.HTTPHandler):
-    """Asks the loopback of a namespace."""
+    """Sends requests to the loopback interface of a namespace."""
 
     def __init__(self, namespace: str) -> None:
         super().__init__()
@@ -36,7 +36,7 @@ class ToInside(urllib.request.HTTPHandler):
 
     def http_open(self, req: urllib.request.Request) -> http.client.HTTPResponse:
         port = int(req.host.rpartition(":")[2])
-        # Inside has a timeout of its own.
+        # `Inside` has its own timeout.
         return self.do_open(lambda host, timeout=0.0, **_: Inside(self._namespace, port), req)
 
 
@@ -49,12 +49,12 @@ class Plugged(Agent):
         self._opener = urllib.request.build_opener(urllib.request.ProxyHandler({}), ToInside(namespace))
 
     def _words(self) -> list[str]:
-        """It ends with us, however we end: nobody could reach it afterwards."""
+        """The command line. The agent dies with this process, because nobody could reach it afterwards."""
         return ["ip", "netns", "exec", self.namespace, "setpriv", "--pdeathsig", "KILL", *super()._words()]
 
 
 class Lan(Cluster):
-    """Agents that are each on a machine of its own."""
+    """A cluster in which each agent has its own machine."""
 
     def __init__(self, network: Network, agents: list[Plugged]) -> None:
         super().__init__(list(agents))
@@ -62,15 +62,15 @@ class Lan(Cluster):
         self._namespaces = [agent.namespace for agent in agents]
 
     def cut(self, agent: Agent) -> tuple[float, float]:
-        """Pull its cable, both ways. Returns when that began, and how many seconds the switch took for it."""
+        """Cut the agent off in both directions. Returns when the cut began, and how many seconds it took."""
         ways = between([agent.name], [other.name for other in self.others(agent)])
         began = time.perf_counter()
         self.network.cut(ways)
         return began, time.perf_counter() - began
 
     def trips(self, gap_seconds: float, over: Callable[[], bool]) -> list[float]:
-        """Seconds that a byte takes over bare TCP from the first machine to the second and back, again and again until
-        it is over. Both ends are here, in one thread: nothing waits for a processor but the packets."""
+        """Time round trips of one byte over bare TCP between the first two machines, in seconds, until `over()`. This
+        thread serves both ends, so only the packets wait for a processor."""
         here, there = self._namespaces[:2]
         near, far = connected(here, there, ADDRESS.format(number=2))
         took = []
@@ -86,7 +86,7 @@ class Lan(Cluster):
 
 
 def inside(namespace: str, make: Callable[[], Made]) -> Made:
-    """A socket stays where it was made: only the thread that makes it goes there."""
+    """Call `make` in a thread that enters the namespace. A socket stays in the namespace where it was created."""
     made: list[Made] = []
 
     def enter_and_make() -> None:
@@ -114,7 +114,7 @@ def connected(here: str, there: str, address: str) -> tuple[socket.socket, socke
 
 @contextmanager
 def running(bench: Bench, name: str) -> Iterator[Lan]:
-    """The column's agents on a network of this name, one cluster in which all vote; all gone at the end."""
+    """Run the column's agents on the network `name` as one cluster in which all vote. Removes both at the end."""
     network = Network(name)
     try:
         network.start()
@@ -125,7 +125,7 @@ def running(bench: Bench, name: str) -> Iterator[Lan]:
             yield lan
         finally:
             lan.stop()
-    except AssertionError as failure:  # so a network says what it cannot do
+    except AssertionError as failure:  # `Network` reports its failures by assertions
         raise Failed(str(failure)) from failure
     finally:
         network.close()

@@ -1,9 +1,8 @@
 """Start lateness: 50 jobs that are all due at the beginning of each second, and 50 runs a second asked for by hand.
 
-Taken from the executions' `started_at`, the wall clock right after the process exists, minus `scheduled_at`. Schedules
-know whole seconds only, so 50 jobs a second are 50 at one instant; the limit is a bare loop that starts 50 trampolines
-at one instant. A run by hand is due when the agent decides it; it is what a start costs that nothing was prepared for
-and that shares its instant with no other.
+Lateness is `started_at` (the wall clock right after the process exists) minus `scheduled_at`. Schedules have whole
+seconds only, so all 50 jobs are due at one instant; the limit is a bare loop that starts 50 trampolines at once. A run
+by hand is due when the agent decides it. It shows the cost of a single start that was not prepared in advance.
 """
 
 from __future__ import annotations
@@ -54,7 +53,7 @@ def text(second: int) -> str:
 
 
 def runs_by_hand(agent: Agent, job: dict[str, object]) -> list[float]:
-    """Lateness of runs that are asked for evenly in time."""
+    """Lateness of runs that are requested at even intervals."""
     agent.call("POST", "/v1/jobs", job)
     began = time.perf_counter()
     for number in range(HAND_RUNS):
@@ -70,7 +69,7 @@ def seconds(instant: str) -> float:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """All of the 50, and the first of each second: what the rest of them waits for is the machine."""
+    """Report all 50 starts, and the first of each second separately: the others wait for the machine."""
     limit = bare_lateness(bench.folder / "lateness-limit")
     with bench.running("lateness-by-hand") as cluster:
         by_hand = runs_by_hand(cluster.entrance, bench.job(BY_HAND))

@@ -19,7 +19,7 @@ TIMER_GAP_SECONDS = 0.01
 
 
 def commits(path: Path) -> list[float]:
-    """Seconds that each of some single-row commits takes, WAL and synchronous=FULL as in an agent's database."""
+    """Time single-row commits in seconds, with WAL and synchronous=FULL as in an agent's database."""
     connection = sqlite3.connect(path, isolation_level=None)
     connection.executescript("PRAGMA journal_mode=WAL; PRAGMA synchronous=FULL; CREATE TABLE t (a, b)")
     took = []
@@ -40,7 +40,7 @@ def bare_spawn_rate() -> float:
 
 
 async def timer_lateness() -> list[float]:
-    """How late each of some single timers of a quiet event loop is."""
+    """The lateness of single timers on an idle event loop."""
     loop = asyncio.get_running_loop()
     late: list[float] = []
 
@@ -56,7 +56,7 @@ async def timer_lateness() -> list[float]:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """The base limits; those of one figure stand beside it."""
+    """Measure the base limits. A limit that belongs to one figure is shown in that figure's row."""
     took = commits(bench.folder / "commits.db")
     yield Figure(
         "limit: one fsync'ed SQLite commit, p50 / p99", milliseconds([quantile(took, 0.5), quantile(took, 0.99)])

@@ -1,7 +1,7 @@
 """The load generator: a process of its own that sends one request after another on each of many connections.
 
-Run as a program it reads an `Order` as JSON from its standard input and prints a `Report`. It shares the machine's
-processors with what it measures: with two of them an agent still has one to itself, for an agent's loop uses one.
+As a program it reads an `Order` as JSON from standard input and prints a `Report`. It shares the processors with the
+agent. Two are enough, because an agent's event loop uses only one.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from failed import Failed
 from table import quantile
 
 CONNECTIONS = 64
-"""Clients of the speed table's HTTP figures."""
+"""The number of clients in the HTTP benchmarks."""
 
 NUMBER = b"@N@"
 """Where a request's number goes into its body."""
@@ -42,7 +42,7 @@ class Order(msgspec.Struct):
 
 
 class Report(msgspec.Struct):
-    """What came back while it counted."""
+    """The results after the warm-up."""
 
     answers: int
     seconds: float
@@ -124,7 +124,7 @@ class Connection(asyncio.Protocol):
 
 
 def answer_length(received: bytes) -> int:
-    """Bytes of a whole answer with its headers, 0 while the headers are not there yet. Ends at any but a 2xx."""
+    """The length of an answer with its headers; 0 while the headers are incomplete. Exits unless the status is 2xx."""
     head, ended, _ = received.partition(b"\r\n\r\n")
     if not ended:
         return 0
@@ -158,7 +158,7 @@ async def drive(order: Order) -> Report:
 
 
 def generate(order: Order) -> Report:
-    """Has a process of its own send what is ordered. Raises Failed with what went wrong."""
+    """Run the order in a separate process. Raises Failed with that process's error."""
     command = [sys.executable, str(Path(__file__))]
     done = subprocess.run(command, input=msgspec.json.encode(order), capture_output=True, check=False)
     if done.returncode:

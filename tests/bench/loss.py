@@ -1,6 +1,6 @@
-"""A fifth of all packets is lost, and a busy loop wants a processor: nobody is taken for dead.
+"""Checks that no agent is reported as failed while a fifth of all packets is lost and a busy loop uses a processor.
 
-All agents are asked all the while, on their own machines (lans.py), whom they call failed; all of them live.
+Each agent runs on its own machine (lans.py) and stays alive. All are polled for the members that they consider failed.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from tests.netns.network import why_not
 
 WATCH_SECONDS = 60.0
 LOOK_SECONDS = 0.05
-"""Between two looks: a beat comes each 250 ms, and with it whoever was failed is alive again."""
+"""The polling interval. It must be short: a heartbeat comes every 250 ms and makes a failed member alive again."""
 
 TRIP_GAP_SECONDS = 0.1
 HOG_SECONDS = 120
-"""It ends by itself should nobody end it."""
+"""The busy loop exits after this time if nobody kills it."""
 
 HOG = f"import time\nend = time.monotonic() + {HOG_SECONDS}\nwhile time.monotonic() < end: pass"
 NAME = f"false deaths, {LOSS_PERCENT} % loss and a CPU hog, {WATCH_SECONDS:.0f} s"
@@ -37,22 +37,22 @@ GOAL = str(FALSE_DEATHS)
 
 @dataclass
 class Seen:
-    """What the looks came to."""
+    """The results of the polls."""
 
     looks: int = 0
     silent: int = 0
-    """Looks that the agent did not answer."""
+    """Polls that the agent did not answer."""
     deaths: list[tuple[str, str]] = field(default_factory=list)
-    """Who called whom failed; anew only after it was called alive."""
+    """(observer, member) for each time that an observer began to report a member as failed."""
     leaders: int = 0
-    """Changes of the leader, as the first agent tells of them."""
+    """Changes of the leader, as the first agent reports them."""
     late: list[float] = field(default_factory=list)
     """Seconds that the bench's own sleeps were late, beside the agents and the hog."""
 
 
 @contextmanager
 def hog() -> Iterator[None]:
-    """A process that only wants a processor."""
+    """Run a busy loop in another process."""
     process = subprocess.Popen([sys.executable, "-c", HOG])
     try:
         yield
@@ -64,14 +64,14 @@ def hog() -> Iterator[None]:
 
 
 def failed_of(agent: Agent) -> tuple[str, set[str]]:
-    """Whom it takes for the leader, and whom it calls failed."""
+    """The leader and the failed members, as this agent reports them."""
     members = agent.call("GET", "/v1/members")
     leader = next((one["Name"] for one in members if one["leader"]), "")
     return leader, {one["Name"] for one in members if one["statusText"] == "failed"}
 
 
 def watch(agents: list[Agent], seconds: float) -> Seen:
-    """Ask each of them, again and again."""
+    """Poll every agent for `seconds`."""
     seen, leader = Seen(), ""
     called: dict[str, set[str]] = {agent.name: set() for agent in agents}
     until = time.perf_counter() + seconds
@@ -95,7 +95,7 @@ def watch(agents: list[Agent], seconds: float) -> Seen:
 
 
 def lossy(lan: lans.Lan) -> tuple[Seen, list[float]]:
-    """With the hog and the loss: what was seen, and how long bare round trips took meanwhile."""
+    """Poll the agents under the busy loop and packet loss. Also returns the bare round trip times meanwhile."""
     over = threading.Event()
     trips: list[float] = []
     beside = threading.Thread(target=lambda: trips.extend(lan.trips(TRIP_GAP_SECONDS, over.is_set)))
@@ -114,7 +114,7 @@ def lossy(lan: lans.Lan) -> tuple[Seen, list[float]]:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """Where there can be networks. An agent that answered none of the looks was not watched."""
+    """Measure if network namespaces are available. An unanswered poll misses the goal: it could hide a false death."""
     if reason := why_not():
         yield unmeasured(NAME, GOAL, reason)
         return

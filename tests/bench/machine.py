@@ -14,7 +14,7 @@ LOOK_SECONDS = 1.0
 
 
 def cpu_ns(pid: int) -> int:
-    """Processor time of all threads a process has now, user and system. Its children's is not in it."""
+    """User and system time of the current threads of a process, without its children."""
     return sum(int(task.read_text().split()[0]) for task in Path(f"/proc/{pid}/task").glob("*/schedstat"))
 
 

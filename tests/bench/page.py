@@ -36,7 +36,7 @@ def seconds_of(agent: Agent, path: str) -> float:
 
 
 def slowest(agent: Agent, until: Event) -> float:
-    """The slowest of many small answers, one after the other."""
+    """Request `/health` repeatedly until `until` is set, and return the slowest time."""
     worst = 0.0
     while not until.is_set():
         worst = max(worst, seconds_of(agent, "/health"))
@@ -44,7 +44,7 @@ def slowest(agent: Agent, until: Event) -> float:
 
 
 def looked_at(agent: Agent, looks: int, path: str = PAGE) -> tuple[list[float], float]:
-    """The times of the Overview, and the slowest small answer beside it."""
+    """The response times of `path`, and the slowest answer of `/health` meanwhile."""
     done = Event()
     with ThreadPoolExecutor(1) as other:
         small = other.submit(slowest, agent, done)
@@ -59,21 +59,21 @@ def looked_at(agent: Agent, looks: int, path: str = PAGE) -> tuple[list[float], 
 
 
 def open_page(agent: Agent, path: str, at: float, until: float) -> None:
-    """As a browser shows it while jobs run each second (web/static/frame.js). It says of which state its page is. After
-    each new page it rests for 30 times as long as that took, between one second and ten."""
+    """Reload the page as a browser does while jobs run each second (web/static/frame.js). Each request names the state
+    of the current page. The pause after it is 30 times its duration, between one second and ten."""
     time.sleep(max(0.0, at - time.time()))
     state = ""
     while time.time() < until:
         began = time.perf_counter()
         page = agent.read(path, X_Page_State=state).decode()
         rest = min(10.0, max(1.0, 30 * (time.perf_counter() - began)))
-        if page:  # nothing: the page is still true
+        if page:  # an empty answer means that the page is still current
             state = page.partition('data-state="')[2].partition('"')[0]
         time.sleep(rest)
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """An agent that was given all of it before it starts."""
+    """Write the jobs and executions to disk, then start the agents and measure."""
     with bench.running("page") as cluster:
         folders = [agent.folder for agent in cluster.agents]
     for folder in folders:

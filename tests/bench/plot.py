@@ -1,4 +1,4 @@
-"""A plot as an SVG, by hand: some panels beside each other, the numbers across on a logarithmic scale."""
+"""Draws an SVG plot without a library: panels side by side, with a logarithmic x axis."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ STYLE = """
 
 @dataclass(frozen=True)
 class Line:
-    """Its name stands above its last point."""
+    """A line of the plot. Its name is drawn above its last point."""
 
     name: str
     points: Sequence[tuple[float, float]]
@@ -35,7 +35,7 @@ class Line:
 
 @dataclass(frozen=True)
 class Panel:
-    """Two lines at most; `marks` are the numbers of the upright axis, lowest first."""
+    """A panel with at most two lines. `marks` are the labels of the y axis, lowest first."""
 
     title: str
     lines: Sequence[Line]
@@ -51,7 +51,7 @@ class Panel:
 
 
 def drawn(panels: Sequence[Panel], across: Sequence[float], unit: str) -> str:
-    """The whole SVG, in the colours that the reader's page has."""
+    """The whole SVG. It follows the reader's light or dark colour scheme."""
     width = WIDTH * len(panels)
     parts = [
         f'<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {width} {HEIGHT}" role="img">',

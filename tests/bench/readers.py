@@ -1,7 +1,7 @@
 """Long lists: what a page of 50 jobs costs among 20,000, and whether ticks wait while 100 people look at such pages.
 
-The cost is processor time, beside that of the same page on the same agent when it had only those 50 jobs. Lateness is
-judged by the same job, first without readers: whatever else the machine does delays both.
+The cost is processor time, compared with the same page when the agent had only 50 jobs. Lateness is compared with the
+same job without readers, because other load on the machine delays both.
 """
 
 from __future__ import annotations
@@ -21,14 +21,14 @@ from table import Figure, milliseconds, quantile
 JOBS = 20_000
 READERS = 100
 FEW_READERS = 4
-"""Of whole lists, which have 20 MB each."""
+"""The number of readers of the whole list, which has 20 MB."""
 EVERY_SECONDS = 5.0
 WATCH_SECONDS = 20
 SETTLE_SECONDS = 5.0
 FEW = 50
 PAGES = 200
 COST_MAX = 3.0
-"""A page among many jobs may cost so many times as much as one among few: the answers to all orders are shared."""
+"""The most that a page among many jobs may cost, relative to a page among few. Readers share the sorted lists."""
 DELAY_MAX_S = 0.2
 PAGE = "/v1/jobs?_start=0&_end=50"
 PAGES_OF = {
@@ -37,12 +37,12 @@ PAGES_OF = {
     "failed, by last error": f"{PAGE}&status=failed&_sort=last_error&_order=DESC",
 }
 Look = Callable[[Agent, str, float, float], None]
-"""One reader of a path, from one time to another."""
+"""A reader that requests a path from a start time to an end time."""
 JOB: dict[str, object] = {"name": "tick", "schedule": "* * * * * *", "command": "true"}
 
 
 def cost(agent: Agent, path: str) -> float:
-    """Processor time of the agent for a page, in seconds: of one reader who asks again and again."""
+    """The agent's processor time per page, in seconds, while one reader requests the page repeatedly."""
     agent.call("GET", path)
     used = cpu_ns(agent.pid)
     for _ in range(PAGES):
@@ -51,7 +51,7 @@ def cost(agent: Agent, path: str) -> float:
 
 
 def watched(agent: Agent, path: str, readers: int, look: Look | None = None) -> tuple[list[float], float]:
-    """How late each run of a while started, and the share of a processor that the agent used."""
+    """The lateness of each run during WATCH_SECONDS, and the share of a processor that the agent used."""
     began, used = time.time(), cpu_ns(agent.pid)
     with ThreadPoolExecutor(max(1, readers)) as people:
         pages = [
@@ -72,7 +72,7 @@ def watched(agent: Agent, path: str, readers: int, look: Look | None = None) -> 
 
 
 def read(agent: Agent, path: str, at: float, until: float) -> None:
-    """One open page."""
+    """Request `path` at regular intervals, as an open page does."""
     while at < until:
         time.sleep(max(0.0, at - time.time()))
         agent.read(path)
@@ -80,7 +80,7 @@ def read(agent: Agent, path: str, at: float, until: float) -> None:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """The worst tick of each order of the list against the worst one without readers."""
+    """For each sort order, compare the worst lateness with the worst lateness without readers."""
     with bench.running("readers") as cluster:
         folders = [agent.folder for agent in cluster.agents]
         for number in range(FEW):

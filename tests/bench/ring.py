@@ -27,10 +27,10 @@ SIZES = (10, 30, 100, 300, 1000)
 TRIALS = 7
 VOTERS = 5
 DELAY_US = (80, 500)
-"""Of a message in a LAN, as in tests/simulation."""
+"""The delay of a message in a LAN, as in tests/simulation."""
 
 CLOSED_US = (20_000, 60_000)
-"""Until another agent has noticed that a connection was closed and cannot be made anew, as there, too."""
+"""How long an agent takes to notice that a connection is closed and cannot be reopened, as in tests/simulation."""
 
 WARM_UP_US = 3 * SECOND_US
 LIMIT_US = 30 * SECOND_US
@@ -51,7 +51,7 @@ class Peer:
 
 
 class Ring:
-    """So many agents whose voters are known, the first of which leads."""
+    """A ring of `size` agents with fixed voters. The first voter leads."""
 
     def __init__(self, size: int, seed: int) -> None:
         self.random = random.Random(seed)
@@ -83,7 +83,7 @@ class Ring:
         heapq.heappush(self._queue, (self.now_us + delay_us, self._order, act))
 
     def run(self, until_us: int, over: Callable[[], bool] = lambda: False) -> bool:
-        """Let time pass until then; True as soon as it is over."""
+        """Advance the time to `until_us`. Returns True as soon as `over()` is true."""
         while self._queue and self._queue[0][0] <= until_us:
             self.now_us, _, act = heapq.heappop(self._queue)
             act()
@@ -150,7 +150,7 @@ class Ring:
     # the fault
 
     def lose(self, fault: Fault) -> float:
-        """Take one agent away that does not lead; seconds until all others call it failed."""
+        """Take away an agent other than the leader. Returns the seconds until all others consider it failed."""
         victim = self.random.choice(self.peers[1:])
         victim.gone, began_us = True, self.now_us
         if fault == "killed":
@@ -171,7 +171,7 @@ class Ring:
 
 @dataclass(frozen=True)
 class Row:
-    """What one size came to."""
+    """The results for one cluster size."""
 
     size: int
     killed: list[float]
@@ -182,7 +182,7 @@ class Row:
 
 
 def measured(size: int) -> Row:
-    """Some trials of each fault, each with a ring of its own; the beats are those before the fault."""
+    """Run the trials of each fault, each on a new ring. Heartbeats are counted before the fault."""
     took: dict[Fault, list[float]] = {"killed": [], "cut": []}
     beats: list[tuple[float, float]] = []
     for fault, times in took.items():
@@ -201,7 +201,7 @@ def _mean(beats: list[tuple[float, float]]) -> tuple[float, float]:
 
 
 def table(rows: Iterable[Row]) -> Iterator[str]:
-    """In Markdown."""
+    """The results as a Markdown table."""
     yield "| agents | killed: p50 / worst | power lost: p50 / worst | beats sent, heard a second | a voter's |"
     yield "| ---: | ---: | ---: | ---: | ---: |"
     for row in rows:

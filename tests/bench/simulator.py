@@ -1,6 +1,6 @@
-"""How many events the simulator of tests/simulation handles in a second of processor time, each followed by the
-invariants' check: seeds of one agent, or of clusters. It is one process without input or output: on a quiet machine
-that is a second."""
+"""How many events the simulator of tests/simulation handles per second of processor time, with the invariants checked
+after each. The seeds are single agents or clusters. The simulator is one process without I/O, so on a quiet machine
+processor time equals elapsed time."""
 
 from __future__ import annotations
 
@@ -23,17 +23,17 @@ BARE_PENDING = 100
 
 
 def events_of(seed: int, *, clusters: bool) -> int:
-    """Live through one seed, faults and all."""
+    """Run one seed with its faults, and return the number of events."""
     story = test_cluster_seeds.keeps_its_promise if clusters else test_seeds.live_through
     try:
         return story(seed).events
-    except Exception as failure:  # whatever a seed dies of; the other figures are measured all the same
+    except Exception as failure:  # a failing seed must not stop the other benchmarks
         first = f"{type(failure).__name__}: {failure}".splitlines()[0]
         raise Failed(f"seed {seed}: {first}") from failure
 
 
 def bare_rate() -> float:
-    """Events a second of processor time where each only has the next one queued, as the simulator queues them."""
+    """Events per second of processor time if each event only queues the next, in a queue like the simulator's."""
     dice, queue = random.Random(0), [(number, number, int) for number in range(BARE_PENDING)]
     began = time.process_time()
     for number in range(BARE_PENDING, BARE_PENDING + BARE_EVENTS):
@@ -44,7 +44,7 @@ def bare_rate() -> float:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """Whole seeds, one after another on one processor; with several agents those of scripts/seeds."""
+    """Run whole seeds in turn on one processor. A column with several agents uses the seeds of scripts/seeds."""
     clusters = bench.goals.agents > 1
     bare = bare_rate()
     seed, handled, began = 0, 0, time.process_time()

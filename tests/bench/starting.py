@@ -32,7 +32,7 @@ def one_start(bench: Bench, name: str) -> tuple[float, float]:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """The median of some starts, the first of which compiles."""
+    """Report the median of several starts. The first start compiles the bytecode and does not count."""
     starts = [one_start(bench, f"starting/{number}") for number in range(STARTS + 1)][1:]
     answer, run = (statistics.median(each) for each in zip(*starts, strict=True))
     yield Figure("`up` to first API answer", f"{answer:.2f} s", f"<= {ANSWER_S:g} s", met=answer <= ANSWER_S)

@@ -1,4 +1,4 @@
-"""Many job definitions as rows: what an agent that was given them one by one would hold on disk."""
+"""Many job definitions as database rows, as an agent would store them if they were posted one by one."""
 
 from __future__ import annotations
 
@@ -15,15 +15,15 @@ from meshcron.store.store import Store
 from meshcron.store.writer import Writer
 
 FIRST_UID = 1_000_000_000
-"""Far from the uids that an agent gives: the log index of the entry that made the job."""
+"""Far above the uids that an agent assigns. A uid is the log index of the entry that created the job."""
 
 DAY_US = 86_400 * SECOND_US
 GROUP = 1000
 
 
 def rows(count: int, wall_us: int, runs: int = 0) -> Iterator[tuple[Row, ...]]:
-    """Jobs of the size of the reference's example, whose ticks spread over the day after tomorrow, and so many
-    executions of each in the last day."""
+    """Rows for `count` jobs, each as large as the example in the API reference and with `runs` executions in the last
+    day. Their next ticks are spread over the day after tomorrow."""
     for number in range(count):
         uid, second = FIRST_UID + number, number % 86_400
         schedule = f"{second % 60} {second // 60 % 60} {second // 3600} * * *"
@@ -43,7 +43,7 @@ def rows(count: int, wall_us: int, runs: int = 0) -> Iterator[tuple[Row, ...]]:
 
 
 def executions(uid: int, runs: int, wall_us: int) -> Iterator[ExecutionRow]:
-    """Runs that went well but for one in fifty, evenly over the last day."""
+    """Executions spread evenly over the last day. One in fifty has failed."""
     for number in range(runs):
         at_us = wall_us - (runs - number) * (DAY_US // runs) - uid % 60 * SECOND_US
         run_id, failed = f"{uid}-0-{at_us // SECOND_US}", (uid + number) % 50 == 0
@@ -70,7 +70,7 @@ def executions(uid: int, runs: int, wall_us: int) -> Iterator[ExecutionRow]:
 
 
 def fill(folder: Path, count: int, runs: int = 0) -> None:
-    """Write them into the data directory of an agent that does not run."""
+    """Write `count` jobs into the data directory of a stopped agent."""
     store = Store(folder, machine_id())
     store.open(lambda: store.identity)
     failures: list[BaseException] = []

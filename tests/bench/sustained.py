@@ -20,7 +20,7 @@ WATCH_SECONDS = 20.0
 LIMIT_RUNS = 1500
 
 HISTORY = {"runs": 1}
-"""So that the watched time has its share of pruning: a job's records are pruned eleven at a time."""
+"""A short history, so that the measurement includes pruning: a job's records are pruned eleven at a time."""
 
 
 def recorded(agent: Agent) -> int:
@@ -44,7 +44,7 @@ def sustained(bench: Bench, ledger: Ledger, jobs: int) -> tuple[float, float]:
 
 
 def measure(bench: Bench) -> Iterator[Figure]:
-    """With the limit before and after, as for the burst."""
+    """Measure the limit before and after, as burst.py does."""
     limit_ledger = Ledger(bench.folder / "sustained-limit.txt")
     limits = [trampoline_rate(bench.folder / "sustained-limit-1", LIMIT_RUNS, limit_ledger.command)]
     ledger = Ledger(bench.folder / "sustained.txt")

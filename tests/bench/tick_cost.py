@@ -1,6 +1,6 @@
 """What a tick costs the core, from its decision to its recorded outcome, with few and with many other jobs stored.
 
-The core alone, or those of a cluster, in virtual time: on a real agent the cost of the process hides everything else.
+Only the cores run, in virtual time: on a real agent the cost of the job's process hides everything else.
 """
 
 from __future__ import annotations
@@ -24,21 +24,21 @@ from meshcron.rows import BallotRow, JobRow, JobStateRow, Loaded, MarkRow
 
 SIZES = (1_000, 10_000, 100_000)
 TICKING = 20
-"""Jobs among them that are due each second."""
+"""How many of the stored jobs are due each second."""
 
 WARM_UP_SECONDS = 10
 WATCH_SECONDS = 150
 ONE_OF_THEM = {"role": "web:1"}
-"""The tags that the agents of the simulation have."""
+"""Tags that select one of the simulated agents."""
 
 START_WALL_US = 1_800_000_000 * SECOND_US
 
 SLACK = 1.25
-"""Cold caches and noise, beyond the logarithm."""
+"""The factor allowed on top of logarithmic growth, for cold caches and noise."""
 
 
 def stored(count: int, tags: dict[str, str]) -> tuple[list[JobRow], list[JobStateRow]]:
-    """So many jobs, TICKING of which are due each second, for one of the agents with these tags."""
+    """Rows for `count` jobs. TICKING of them have these tags and are due each second."""
     others = list(itertools.islice(rows(count, START_WALL_US), count - TICKING))
     jobs, states = [job for job, _ in others], [state for _, state in others]
     for uid in range(1, TICKING + 1):
@@ -49,7 +49,7 @@ def stored(count: int, tags: dict[str, str]) -> tuple[list[JobRow], list[JobStat
 
 
 def loaded(count: int) -> Loaded:
-    """A disk of one agent with these jobs."""
+    """The disk of one agent with `count` jobs."""
     jobs, states = stored(count, {})
     return Loaded(
         ballot=BallotRow(0, ""),
@@ -69,7 +69,7 @@ def loaded(count: int) -> Loaded:
 
 
 def cost_alone(count: int) -> float:
-    """Seconds of processor time."""
+    """Processor seconds per run, for a single core."""
     agent = VirtualAgent(loaded(count), START_WALL_US)
     agent.run_until(agent.boot_us + WARM_UP_SECONDS * SECOND_US)
     gc.collect()
@@ -79,7 +79,7 @@ def cost_alone(count: int) -> float:
 
 
 def cost_together(count: int, agents: int) -> float:
-    """Of all cores of a cluster."""
+    """Processor seconds per run, for all cores of a cluster together."""
     cluster = VirtualCluster(agents, *stored(count, ONE_OF_THEM))
     cluster.run_for(WARM_UP_SECONDS)
     gc.collect()

@@ -8,14 +8,14 @@ from collections.abc import Sequence
 from pathlib import Path
 
 TRAMPOLINE = '/bin/sh -c "$1"; echo $? >"$0"'
-"""A shell that runs a shell and writes its exit status to a file: the least that outlives its agent."""
+"""A shell that runs a shell and writes its exit status to a file: the minimum for a job that outlives its agent."""
 
 IN_FLIGHT = 64
 """As many as an agent has slots."""
 
 
 class Spawner:
-    """Starts processes with nothing but a null device."""
+    """Starts processes with their standard streams on /dev/null."""
 
     def __init__(self) -> None:
         self._null = os.open(os.devnull, os.O_RDWR)
@@ -28,7 +28,7 @@ class Spawner:
         os.posix_spawn(argv[0], argv, {"PATH": "/usr/bin:/bin"}, file_actions=self._actions, setsid=True)
 
     def rate(self, commands: Sequence[list[str]], in_flight: int = IN_FLIGHT) -> float:
-        """Processes a second when so many are kept in flight."""
+        """Processes per second, with `in_flight` running at a time."""
         began, running = time.perf_counter(), 0
         for argv in commands:
             self.start(argv)
@@ -41,7 +41,7 @@ class Spawner:
         return len(commands) / (time.perf_counter() - began)
 
     def starts_of(self, commands: Sequence[list[str]]) -> list[float]:
-        """Seconds until each of some processes wanted at one instant has started."""
+        """Start all commands as fast as possible, and return the seconds until each has started."""
         began = time.perf_counter()
         took = []
         for argv in commands:
@@ -53,8 +53,8 @@ class Spawner:
 
 
 def trampolines(folder: Path, count: int, command: str) -> list[list[str]]:
-    """Commands of so many trampolines with status files of their own. Nothing is removed before the bench ends: ext4
-    makes files slowly where many were removed in the last minutes."""
+    """The commands of `count` trampolines, each with its own status file. Nothing is removed before the benchmark ends,
+    because ext4 creates files slowly for some minutes after many were removed."""
     folder.mkdir(parents=True)
     return [["/bin/sh", "-c", TRAMPOLINE, str(folder / str(number)), command] for number in range(count)]
 

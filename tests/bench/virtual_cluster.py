@@ -1,5 +1,5 @@
-"""Three cores in virtual time, on the network of tests/simulation without faults: the processor time of all of them is
-counted, and that of their world is not."""
+"""Three cores in virtual time, on the network of tests/simulation without faults. Only the processor time of the cores
+counts, not that of the simulator."""
 
 from __future__ import annotations
 
@@ -40,14 +40,14 @@ class Timed(Agent):
 
 
 class Unwatched(Cluster):
-    """Without those invariants that look at every job after every entry."""
+    """A cluster that skips the invariants that inspect every job after every entry."""
 
     def watch(self, host: Host) -> None:
         self.intended.update(host.agent.state.open)
 
 
 class VirtualCluster:
-    """So many voters, which have formed a cluster, and then found jobs on their disks at their next start."""
+    """`count` voters that form a cluster, and then restart with the given jobs on their disks."""
 
     def __init__(self, count: int, jobs: Iterable[JobRow], states: Iterable[JobStateRow]) -> None:
         self._world = Unwatched(SEED)
@@ -79,7 +79,7 @@ class VirtualCluster:
 
     @property
     def runs(self) -> int:
-        """Processes that were started, on all of them."""
+        """The number of processes started on all agents."""
         return len(self._world.starts)
 
     def run_for(self, seconds: float) -> None:
