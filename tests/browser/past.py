@@ -1,4 +1,4 @@
-"""A past for an agent that has just been made: rows of its database are written while it is down."""
+"""Gives a new agent a history by writing rows into its database while it is down."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from meshcron.store.store import Store
 from meshcron.store.writer import Writer
 
 RUNS_MAX = 1000
-"""More than a job of a test has."""
+"""More runs than any job in a test has."""
 
 
 def write(folder: Path, rows: Sequence[ExecutionRow | JobStateRow]) -> None:
@@ -27,7 +27,7 @@ def write(folder: Path, rows: Sequence[ExecutionRow | JobStateRow]) -> None:
 
 
 def make_older(folder: Path, name: str, by_us: int) -> None:
-    """All that a job did happened so much earlier."""
+    """Move the whole history of a job back by `by_us`."""
     with _opened(folder) as (store, loaded):
         uid = next(job.uid for job in loaded.jobs if job.name == name)
         state = next(one for one in loaded.job_states if one.uid == uid)

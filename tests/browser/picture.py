@@ -25,7 +25,7 @@ FULL = "echo 'rsync: write failed on /srv/photos: No space left on device (28)';
 
 DAILY = 24 * 60
 JOBS = (
-    # name, schedule, command; minutes between two runs, from midnight to the first, and that one takes
+    # name, schedule, command; then in minutes: interval, first run after midnight, duration
     ("photos", "0 4 * * *", FULL, DAILY, 4 * 60, 95),
     ("database", "30 2 * * *", "echo 412 MB saved", DAILY, 150, 50),
     ("reindex", "@manually", "for n in $(seq 600); do echo page $n; sleep 1; done", DAILY, 12 * 60, 130),
@@ -57,7 +57,7 @@ def night(folder: Path) -> Iterator[ExecutionRow]:
                 id=f"{-number:032x}",
                 uid=uids[name],
                 run_id=f"{uids[name]}:0:{due_us}",
-                index=number,  # before all that the agent records itself
+                index=number,  # negative, so it sorts before the agent's own records
                 revision=1,
                 attempt=1,
                 trigger="schedule",
