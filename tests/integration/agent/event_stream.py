@@ -20,8 +20,8 @@ def follow(agent: RealAgent) -> http.client.HTTPResponse:
 
 
 def next_event(stream: http.client.HTTPResponse) -> tuple[str, str, str]:
-    """Kind, name and id."""
-    while (line := stream.readline()).startswith(b":"):  # a comment breaks a long silence
+    """Read the next event, and return its kind, name and id."""
+    while (line := stream.readline()).startswith(b":"):  # skip keep-alive comments
         assert stream.readline() == b"\n"
     kind = line.decode().strip().removeprefix("event: ")
     data = json.loads(stream.readline().removeprefix(b"data: "))

@@ -25,7 +25,7 @@ LOOPBACK = (
     *("--name", "one", "--http", "127.0.0.1:0", "--bind", "127.0.0.1", "--no-mdns"),
     *("--gate-port", "0", "--mesh-port", "0", "--pub-port", "0"),
 )
-"""Nothing leaves the machine, and no port meets another test's."""
+"""Flags that keep all traffic on loopback and avoid port conflicts between tests."""
 
 PAGE = 5000
 """Records in one answer."""
@@ -43,18 +43,18 @@ def wait_for(condition: Callable[[], Found | None], what: str = "", seconds: flo
 
 
 def until_there(file: Path) -> str:
-    """A shell's loop that ends once a file is there, and after a minute for a test that failed."""
+    """A shell loop that waits for a file. It gives up after a minute, in case the test has failed."""
     return f"n=0; while ! test -e {file} && test $n -lt 3000; do n=$((n + 1)); sleep 0.02; done"
 
 
 def environment(**more: str) -> dict[str, str]:
-    """Ours without anything that is meant for another agent."""
+    """Our environment without MESHCRON_ variables, which are meant for another agent."""
     clean = {key: value for key, value in os.environ.items() if not key.startswith("MESHCRON_")}
     return clean | {"PYTHONPATH": str(ROOT)} | more
 
 
 def meshcron(*words: str | Path, **variables: str) -> subprocess.CompletedProcess[str]:
-    """One call of the command line, to its end."""
+    """Run a meshcron command and wait for it."""
     return subprocess.run(
         [sys.executable, "-m", "meshcron", *map(str, words)],
         env=environment(**variables),
@@ -66,7 +66,7 @@ def meshcron(*words: str | Path, **variables: str) -> subprocess.CompletedProces
 
 
 def refusal(folder: Path, *flags: str | Path, **variables: str) -> str:
-    """How a start on this data directory is refused: exit code 1 and exactly one line, which this returns."""
+    """Assert that a start on this data directory fails with exit code 1 and exactly one line. Returns the line."""
     done = meshcron("up", "--data-dir", folder, *LOOPBACK, *flags, **variables)
     assert (done.returncode, done.stdout) == (1, ""), done
     assert done.stderr.startswith("meshcron: "), done.stderr
@@ -77,7 +77,7 @@ def refusal(folder: Path, *flags: str | Path, **variables: str) -> str:
 
 
 def contents(folder: Path) -> dict[str, str]:
-    """Every file below a folder by its digest; but for `lock`, which says who looked last."""
+    """The digest of every file below a folder, except `lock`, which names the last process that opened the folder."""
     return {
         str(file.relative_to(folder)): hashlib.sha256(file.read_bytes()).hexdigest()
         for file in sorted(folder.rglob("*"))
@@ -86,8 +86,7 @@ def contents(folder: Path) -> dict[str, str]:
 
 
 class RealAgent:
-    """An agent on one data directory, with `flags` besides those that keep it on this machine; `before` are words that
-    stand before its command."""
+    """An agent on one data directory. `flags` are added to LOOPBACK, and `before` is a prefix for its command line."""
 
     def __init__(self, folder: Path, *flags: str, log: Path | None = None, before: Sequence[str] = ()) -> None:
         self.folder = folder
@@ -103,7 +102,7 @@ class RealAgent:
 
     @property
     def log(self) -> str:
-        """What it ever said, over all its starts."""
+        """The agent's output, over all its starts."""
         return self._log.read_text()
 
     @property
@@ -113,19 +112,19 @@ class RealAgent:
 
     @property
     def token(self) -> str:
-        """The one for programs on its machine, of the role admin."""
+        """The local token, which has the role admin."""
         return (self.folder / "local.token").read_text().strip()
 
     @property
     def client(self) -> Client:
-        """Sends whatever a test says, with the token."""
+        """A client that sends any request with the local token."""
         port = urlsplit(self.url).port
         assert port is not None
         return Client(port, self.token)
 
     @property
     def record(self) -> dict[str, Any]:
-        """What it wrote down of itself."""
+        """The contents of agent.json."""
         found: dict[str, Any] = json.loads((self.folder / "agent.json").read_text())
         return found
 
@@ -138,7 +137,7 @@ class RealAgent:
 
     @property
     def cpu_seconds(self) -> float:
-        """Used since its start, user and system."""
+        """User and system time since the agent's start."""
         assert self.process is not None
         words = Path(f"/proc/{self.process.pid}/stat").read_text().rpartition(")")[2].split()
         return (int(words[11]) + int(words[12])) / os.sysconf("SC_CLK_TCK")
@@ -158,7 +157,7 @@ class RealAgent:
         assert self.running, self.log
 
     def kill(self) -> None:
-        """As a power cut would: kill -9."""
+        """Kill the agent with -9, like a power cut."""
         assert self.process is not None
         self.process.send_signal(signal.SIGKILL)
         self.process.wait()
@@ -170,13 +169,13 @@ class RealAgent:
         return self.process.wait(READY_SECONDS)
 
     def call(self, method: str, path: str, body: object = None) -> Any:
-        """One request that succeeds."""
+        """Send a request, assert that it succeeds, and return its JSON."""
         answer = self.client(method, path, body)
         assert answer.status in {200, 201}, answer
         return answer.json
 
     def add(self, name: str, command: str = "true", schedule: str = "@manually", **more: object) -> Any:
-        """Store a job. A 201 is a promise: it is durable."""
+        """Store a job. The job is durable when this returns."""
         return self.call("POST", "/v1/jobs", {"name": name, "schedule": schedule, "command": command, **more})
 
     def jobs(self) -> list[str]:

@@ -1,5 +1,5 @@
-"""A job each second that writes down each of its starts outside of meshcron, and the checker (after Jepsen's Chronos
-test): ticks against starts against records, one to one."""
+"""A job that runs each second and writes down its starts outside of meshcron, and a checker (after Jepsen's Chronos
+test) that matches ticks, starts and records one to one."""
 
 from __future__ import annotations
 
@@ -36,12 +36,12 @@ class Ticks:
         return Counter(seconds_of(line) for line in self._file.read_text().split())
 
     def wait_for_more(self, count: int) -> None:
-        """Until so many more have started."""
+        """Wait until `count` more ticks have started."""
         wanted = self._file.read_text().count("\n") + count
         wait_for(lambda: self._file.read_text().count("\n") >= wanted, f"{count} more ticks", count + 20.0)
 
     def pass_by(self, count: int) -> None:
-        """Until so many more have fallen due, whether or not anybody could start them."""
+        """Wait until `count` more ticks were due, whether or not they started."""
         until = time.time() + count
         wait_for(lambda: time.time() > until, seconds=count + 5.0)
 
@@ -67,7 +67,7 @@ class Ticks:
         return {tick: state for tick, state in states.items() if self.first <= tick < end}
 
     def _settled(self, before: int) -> list[dict[str, Any]]:
-        """All records, once none of a tick before that second is open."""
+        """All records, or [] while a tick earlier than `before` is open."""
         found = self._agent.executions("tick")
         open_ = [one for one in found if one["status"] in {"armed", "running"}]
         return [] if any(seconds_of(one["scheduled_at"]) < before for one in open_) else found

@@ -31,7 +31,7 @@ CHECKS = (
 ).split()
 
 RAN, SPARE = "the_job_that_ran", "spare"
-"""The only job that runs, and the name of all that generated requests may change."""
+"""The name of the only job that runs, and the name of every object that generated requests may change."""
 
 IDLE = {"command": "true", "executor": "shell", "executor_config": {}, "tags": {"nobody": "has this tag"}}
 """These fields keep a job from running."""
@@ -94,7 +94,7 @@ class Session:
         self.agent.call("PUT", f"/v1/secrets/{SPARE}", {"value": "made up"})
 
     def name_what_exists(self, case: Case) -> None:
-        """Generated names and ETags alone would get little else than 404 and 412."""
+        """Makes the request name existing objects. Generated names and ETags would mostly get 404 and 412."""
         reads_history = "/executions" in case.path and case.method != "DELETE"
         known = {
             "name": RAN if reads_history else SPARE,

@@ -35,13 +35,18 @@ STEPS: Mapping[str, Callable[[Event | Effect], bool]] = {
     "started": lambda step: isinstance(step, MessageReceived) and isinstance(step.message, StartedReport),
     "result_ack": lambda step: isinstance(step, Send) and isinstance(step.message, ResultAck),
 }
-"""All are a leader's. `intent`: a decision to launch is about to leave it: no majority has it. `run`: it is committed,
-no order was given. `run_ack`: orders were given, and the leader has heard no answer. `started`: a process runs.
-`result_ack`: an outcome is committed, and its agent does not know."""
+"""The steps of a launch, all on the leader.
+
+`intent`: the leader is about to send a decision to launch; no majority has it yet.
+`run`: the decision is committed, but no order has been sent.
+`run_ack`: the orders are sent, but the leader has heard no answer.
+`started`: a process runs.
+`result_ack`: a result is committed, but its agent does not know that yet.
+"""
 
 
 def killer(text: str) -> Callable[[Event | Effect], None]:
-    """Is told of each event and effect, and kills the agent at the step that `text` names (`STEP:N`)."""
+    """Return a callback for events and effects that kills the agent at the step that `text` names (`STEP:N`)."""
     step, _, times = text.partition(":")
     reached, left = STEPS[step], int(times)
 
@@ -57,7 +62,7 @@ def killer(text: str) -> Callable[[Event | Effect], None]:
 
 
 def install(passing: Callable[[Event | Effect], None]) -> None:
-    """Tell it of each event right before the agent handles it, and of each effect right before it is performed."""
+    """Call `passing` right before the agent handles an event or performs an effect."""
     handle, do = Agent.handle, Driver._do
 
     def handle_after(agent: Agent, event: Event, now: Instant) -> list[Effect]:
@@ -73,6 +78,6 @@ def install(passing: Callable[[Event | Effect], None]) -> None:
 
 
 if __name__ == "__main__":
-    if text := os.environ.get("MESHCRON_FAIL"):  # else it was killed already, and starts again
+    if text := os.environ.get("MESHCRON_FAIL"):  # not set for the restart after the kill
         install(killer(text))
     main()

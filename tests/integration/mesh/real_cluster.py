@@ -17,29 +17,29 @@ from tests.checker import COMMAND, SECOND_US, Down, Findings, Job, checked
 from tests.integration.agent.real_agent import RealAgent, environment, wait_for
 
 FORM_SECONDS = 60.0
-"""Three vote 15 s after their start; the machine of a test may be busy."""
+"""Three agents all vote 15 s after their start. The rest is a margin for a busy machine."""
 
 HEAL_SECONDS = 40.0
 
 HORIZON_US = 3 * SECOND_US
-"""Ticks are decided so far ahead (`--horizon`)."""
+"""How far ahead ticks are decided (`--horizon`)."""
 
 RUNS_MAX = 100_000
-"""In the history of a job: all that a test can start in an hour."""
+"""The length of a job's history: enough for all runs that a test can start in an hour."""
 
 BUSY_LATE_US = SECOND_US
-"""On a machine that runs other tests beside this one; the goal of 200 ms is asked for after fifteen kills."""
+"""The lateness allowed while other tests share the machine. The test with fifteen kills checks the goal of 200 ms."""
 
 
 class MeshAgent(RealAgent):
-    """One of a cluster; it finds the others by mDNS, which never leaves the loopback interface."""
+    """An agent of a cluster. It finds the others by mDNS on the loopback interface only."""
 
     def __init__(self, folder: Path, key_file: Path, *flags: str) -> None:
         super().__init__(folder, *flags)
         self._key_file = key_file
         self.name = folder.name
         self.module = "meshcron"
-        """What is installed: `tests.next_build` is a later version."""
+        """The module to run. `tests.next_build` acts as a later version."""
 
     def spawn(self, *flags: str, **variables: str) -> None:
         """Start its process, and do not wait for it."""
@@ -60,7 +60,7 @@ class MeshAgent(RealAgent):
         self.wait()
 
     def wait(self) -> None:
-        """Until it answers."""
+        """Wait until the agent answers."""
         wait_for(lambda: not self.running or (self.folder / "agent.json").exists(), f"the start of {self.name}")
         assert self.running, self.log
 
@@ -77,12 +77,12 @@ class MeshAgent(RealAgent):
 
     @property
     def holds_log(self) -> bool:
-        """Whether it may vote: one that only runs jobs has no log."""
+        """Whether the agent may hold the log and vote. A worker may not."""
         return "never" not in self.flags
 
     @property
     def members(self) -> list[dict[str, Any]]:
-        """Every member as this agent tells it."""
+        """The members, as this agent reports them."""
         found: list[dict[str, Any]] = self.call("GET", "/v1/members")
         return found
 
@@ -94,7 +94,7 @@ class MeshAgent(RealAgent):
 
     @property
     def leader_name(self) -> str:
-        """Whom it takes for the leader; "" when it knows none, or does not answer."""
+        """The leader that this agent reports; "" if it knows none or does not answer."""
         try:
             answer = self.client("GET", "/v1/leader")
         except OSError:
@@ -103,14 +103,14 @@ class MeshAgent(RealAgent):
 
 
 class RealCluster:
-    """Some agents of one key."""
+    """Agents that share a cluster key."""
 
     def __init__(self, folder: Path, names: Sequence[str], key: ClusterKey | None = None) -> None:
         """Each agent's folder has its name; the last one has role=db, the others role=web."""
         folder.mkdir(exist_ok=True)
         self.folder = folder
         self.voters = 3
-        """How many vote once it is whole, as the last call said."""
+        """The number of voters to wait for, as last given to `start` or `heal`."""
         self.key = key or ClusterKey(os.urandom(SECRET_BYTES))
         self.key_file = folder / "cluster.key"
         self.key_file.touch(mode=0o600)
@@ -122,7 +122,7 @@ class RealCluster:
         ]
 
     def start(self, voters: int) -> None:
-        """Start them all in one instant; returns once they are one cluster in which so many vote."""
+        """Start all agents at once, and wait until they form one cluster with `voters` voters."""
         for agent in self.agents:
             agent.spawn()
         for agent in self.agents:
@@ -130,7 +130,7 @@ class RealCluster:
         self.heal(voters, FORM_SECONDS)
 
     def heal(self, voters: int = 0, seconds: float = HEAL_SECONDS) -> None:
-        """Whatever a test did: all run, hear each other, know one leader, and so many vote, or as many as before."""
+        """Resume or restart all agents, and wait for one cluster with a leader and `voters` voters (0 = as before)."""
         self.voters = voters or self.voters
         for agent in self.agents:
             if agent.running:
@@ -140,7 +140,7 @@ class RealCluster:
         wait_for(lambda: self.is_one(self.voters), f"one cluster of {self.names}", seconds)
 
     def is_one(self, voters: int) -> bool:
-        """Whether each agent tells of the same members, all alive, one leader, and so many voters."""
+        """Whether each agent reports the same members, all alive, one leader, and `voters` voters."""
         told = []
         for agent in self.agents:
             try:
@@ -163,7 +163,7 @@ class RealCluster:
 
     @property
     def leader(self) -> MeshAgent:
-        """The one that leads, as all that run say."""
+        """The leader. Waits until all running agents agree on it."""
         running = [agent for agent in self.agents if agent.running]
 
         def said() -> str:
@@ -174,12 +174,12 @@ class RealCluster:
 
     @property
     def followers(self) -> list[MeshAgent]:
-        """All others."""
+        """All agents except the leader."""
         leader = self.leader
         return [agent for agent in self.agents if agent is not leader]
 
     def close(self) -> None:
-        """End them all, stopped ones too."""
+        """Kill all agents, including paused ones."""
         for agent in self.agents:
             if agent.process is not None and agent.running:
                 agent.resume()
@@ -191,7 +191,7 @@ class Watch:
     on one that has role=web."""
 
     def __init__(self, cluster: RealCluster, label: str, *, everywhere: bool = True, then: str = "") -> None:
-        """`then`: what each start does after it has written itself down."""
+        """`then` is shell code that each run executes after it has written down its start."""
         self._cluster = cluster
         self._then = then
         self._file = cluster.folder / f"starts-{label}"
@@ -218,12 +218,12 @@ class Watch:
         self.wait_for_more(2)
 
     def wait_for_more(self, seconds: int) -> None:
-        """Until each job has started so many more times, wherever."""
+        """Wait until each job has started `seconds` more ticks, on any agent."""
         wanted = {job.name: self._count(job) + seconds for job in self._jobs}
         wait_for(lambda: all(self._count(job) >= wanted[job.name] for job in self._jobs), "more starts", seconds + 30.0)
 
     def _count(self, job: Job) -> int:
-        """Ticks that have started somewhere. Reads on where it left off: it is asked again and again."""
+        """Count the ticks that have started on any agent. Reads only new lines, because it is polled."""
         with self._file.open("rb") as starts:
             starts.seek(self._read)
             for line in starts:
@@ -235,21 +235,21 @@ class Watch:
         return len(self._ticks[job.name])
 
     def kill(self, agent: MeshAgent) -> None:
-        """Kill -9, under the checker's eyes."""
+        """Kill the agent with -9, and tell the checker."""
         self.away(agent)
         agent.kill()
 
     def away(self, agent: MeshAgent) -> None:
-        """From now on what is open there may stay open, be lost, or be skipped."""
+        """Excuse the agent from now on: its executions may stay open, be lost, or be skipped."""
         self._away[agent.name] = now_us()
 
     def back(self, agent: MeshAgent) -> None:
-        """It runs again: what is decided a horizon from now on is accounted for no more."""
+        """Note that the agent runs again. Its ticks stay excused for one more horizon."""
         self._down.append(Down(agent.name, self._away.pop(agent.name) - SECOND_US, now_us() + HORIZON_US))
 
     def end(self, late_us: int = BUSY_LATE_US) -> Findings:
-        """Check every tick: nothing missing, nothing doubled, on time but for those that were away. Every agent that
-        holds the log tells the same of all that has ended; the token of any other one sees no job."""
+        """Check that no tick is missing or doubled, or late on an agent that was not away. All log holders must report
+        the same finished executions. Workers are left out, because their tokens see no jobs."""
         self._cluster.heal()
         for name in [*self._away]:
             self.back(self._cluster[name])

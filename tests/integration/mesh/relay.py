@@ -1,9 +1,9 @@
-"""Relays that make a link slow, where the kernel has no netem (fault 16): each connection through one has a delay of
-its own in each direction, and jitter. What TCP carries stays in order within a connection; across connections, what is
-published beside what is sent to one alone, it does not.
+"""Relays that slow a link down on kernels without netem (fault 16). Each direction of each connection has its own
+delay, plus jitter. Bytes stay in order within a connection, but a published message and a direct message use different
+connections and may be reordered.
 
-An agent listens on 127.0.0.1; its relay has the same ports on another address of the loopback network, which the agent
-advertises: whoever dials it goes through.
+An agent listens on 127.0.0.1. Its relay listens on the same ports of another loopback address. The agent advertises
+that address, so its peers connect through the relay.
 """
 
 from __future__ import annotations
@@ -21,12 +21,12 @@ HERE = "127.0.0.1"
 READ_BYTES = 65536
 
 PORTS = range(10_000, 32_768)
-"""Whoever asks for any port gets none of these (ip_local_port_range): what is free stays so until it is used."""
+"""Ports below ip_local_port_range. The kernel never assigns them for port 0, so a free port stays free until used."""
 
 PORT_TRIES = 1000
 
 STARTING_SECONDS = 0.1
-"""Between two looks whether an agent that never ran has started. Hanging up would say that it holds another key."""
+"""The retry interval while an agent has not started yet. Closing the connection would look like a wrong cluster key."""
 
 
 class Delay(NamedTuple):
@@ -35,15 +35,15 @@ class Delay(NamedTuple):
     least: float = 0.0
     most: float = 0.0
     jitter: float = 0.0
-    """At most so much is added to each piece."""
+    """The most that is added to the delay of each chunk."""
 
 
 Waiting = asyncio.Queue[tuple[float, bytes]]
-"""When it is due, and what it is: nothing at the end."""
+"""A queue of (due time, data). Empty data marks the end of the stream."""
 
 
 def free_ports(hosts: Sequence[str], count: int) -> list[int]:
-    """Ports that nobody has on any of these addresses."""
+    """Ports that are free on all of these addresses."""
     ports: list[int] = []
     for port in random.sample(PORTS, PORT_TRIES):
         with suppress(OSError), ExitStack() as trials:
@@ -56,15 +56,15 @@ def free_ports(hosts: Sequence[str], count: int) -> list[int]:
 
 
 class Relay:
-    """All relays of a test, on a thread of their own. Each way of a connection draws its delay when it is made, and
-    again when another one is set."""
+    """All relays of a test, on their own thread. Each direction of a connection draws its delay on first use, and again
+    after `set_delay`."""
 
     def __init__(self, seed: int) -> None:
         self._chance = random.Random(seed)
         self._loop = asyncio.new_event_loop()
         self._thread = threading.Thread(target=self._loop.run_forever, name="relay")
         self.drawn: list[float] = []
-        """The delays of all ways that anything went since the last `set_delay`, in seconds."""
+        """The delays in seconds of all directions that carried data since the last `set_delay`."""
         self._delay = Delay()
         self._servers: list[asyncio.Server] = []
         self._ran: set[int] = set()
@@ -74,17 +74,17 @@ class Relay:
         self._thread.start()
 
     def set_delay(self, delay: Delay) -> None:
-        """From now on, also on connections that stand."""
+        """Change the delay, also for open connections."""
         self.drawn = []
         self._delay = delay
 
     def listen(self, host: str, ports: Sequence[int]) -> None:
-        """Whoever dials one of these on `host` gets the same port of this machine."""
+        """Forward these ports of `host` to the same ports of 127.0.0.1."""
         for port in ports:
             asyncio.run_coroutine_threadsafe(self._listen(host, port), self._loop).result()
 
     def close(self) -> None:
-        """Hang up on all."""
+        """Close all connections and stop the thread."""
         asyncio.run_coroutine_threadsafe(self._end(), self._loop).result()
         self._loop.call_soon_threadsafe(self._loop.stop)
         self._thread.join()
@@ -100,13 +100,13 @@ class Relay:
 
     async def _listen(self, host: str, port: int) -> None:
         async def caller(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-            # From `host`: an agent also dials the address that it sees, and would go past the relay.
+            # Connect from `host`: an agent also dials the source address that it sees, which would bypass the relay.
             while True:
                 try:
                     far_reader, far_writer = await asyncio.open_connection(HERE, port, local_addr=(host, 0))
                     break
                 except OSError:
-                    if port in self._ran:  # the agent does not run any more: nor does its relay, then
+                    if port in self._ran:  # the agent has stopped, so its relay must look stopped, too
                         writer.transport.abort()
                         return
                 await asyncio.sleep(STARTING_SECONDS)
@@ -117,7 +117,7 @@ class Relay:
         self._servers.append(await asyncio.start_server(caller, host, port))
 
     async def _way(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """One direction of a connection: read on while what was read waits for its time."""
+        """Relay one direction of a connection. Reading continues while earlier data is being delayed."""
         waiting: Waiting = asyncio.Queue()
         out = asyncio.ensure_future(self._out(waiting, writer))
         drawn_from, base, due = None, 0.0, 0.0

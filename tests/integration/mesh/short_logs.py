@@ -1,5 +1,5 @@
-"""The agent with a log that forgets early, so that whoever was away for half a minute needs a snapshot.
-`python -m tests.integration.mesh.short_logs up ...` is its command line."""
+"""An agent that keeps a short log, so that a member needs a snapshot after half a minute away.
+Run it with `python -m tests.integration.mesh.short_logs up ...`."""
 
 from __future__ import annotations
 

@@ -12,7 +12,7 @@ from meshcron.net.transport import Peer
 from tests.integration.net.net_stage import Station, append, heartbeat
 
 BEAT_SECONDS = 0.01
-"""Often enough that its last words are on their way when it dies."""
+"""Short enough that messages are in flight when the peer dies."""
 
 
 async def talk(node_id: str, public: str, secret: str, ports: list[int], peer: dict[str, object]) -> None:

@@ -37,7 +37,7 @@ S = TypeVar("S", bound=Struct)
 
 
 def sample(kind: type[S], **given: Any) -> S:
-    """A struct with the given fields; the others that it needs are empty, whatever they are called this week."""
+    """A struct with the given fields. All other required fields get empty values."""
     hints = get_type_hints(kind)
     needed = [field.name for field in fields(kind) if field.required and field.name not in given]
     return kind(**given, **{name: empty(hints[name]) for name in needed})
@@ -63,8 +63,8 @@ def heartbeat() -> Heartbeat:
 
 
 def inspected(context: zmq.Context[zmq.Socket[bytes]]) -> list[int]:
-    """The kinds of sockets of a context that touch the network, each looked at: CURVE, a ZAP domain that is enforced,
-    every limit. Nothing else is anywhere but inside the process."""
+    """Check that each network socket of a context has CURVE, an enforced ZAP domain and every limit, and that all other
+    sockets are inproc. Returns the types of the network sockets."""
     found: list[int] = []
     for each in context._sockets:
         if each.type in {zmq.PAIR, zmq.REP}:
@@ -77,7 +77,7 @@ def inspected(context: zmq.Context[zmq.Socket[bytes]]) -> list[int]:
         assert each.getsockopt(zmq.ZAP_ENFORCE_DOMAIN) == 1
         assert each.getsockopt(zmq.MAXMSGSIZE) == 1024 * 1024
         assert each.getsockopt(zmq.HANDSHAKE_IVL) == 2000
-        if not each.getsockopt(zmq.CURVE_SERVER):  # who has dialled asks, and tells the other end when to give up
+        if not each.getsockopt(zmq.CURVE_SERVER):  # the dialling side pings, and sets the other side's timeout
             beats = (zmq.HEARTBEAT_IVL, zmq.HEARTBEAT_TIMEOUT, zmq.HEARTBEAT_TTL)
             assert [each.getsockopt(one) for one in beats] == [1500, 2500, 4000]
         assert each.getsockopt(zmq.LINGER) == 0
@@ -85,7 +85,7 @@ def inspected(context: zmq.Context[zmq.Socket[bytes]]) -> list[int]:
 
 
 class Station:
-    """A node with an identity for life and, while it is up, a transport."""
+    """A node with a fixed identity and, while it is up, a transport."""
 
     def __init__(self, node_id: str, pair: CurvePair | None = None) -> None:
         self.node_id = node_id
@@ -111,7 +111,7 @@ class Station:
 
     @property
     def peer(self) -> Peer:
-        """How others are told of it."""
+        """This station as other stations know it."""
         ports = self.transport.mesh_port, self.transport.pub_port
         return Peer(self.node_id, self.pair.public.decode(), (HOST,), *ports)
 
@@ -120,18 +120,18 @@ class Station:
 
 
 def acquaint(*stations: Station) -> None:
-    """Everybody gets the same list of all."""
+    """Give every station the list of all stations."""
     for station in stations:
         station.transport.set_peers([each.peer for each in stations])
 
 
 def linked(*stations: Station) -> bool:
-    """Everybody's mesh port has let everybody in."""
+    """Whether every station is connected to the mesh port of every other station."""
     return all(one.transport.connected(other.node_id) for one in stations for other in stations if one is not other)
 
 
 async def subscribed(hearer: Station, speaker: Station, topic: str = "t") -> float:
-    """Wait until what one publishes reaches the other; returns the seconds it took."""
+    """Wait until `hearer` receives what `speaker` publishes; returns the seconds it took."""
     before = len(hearer.messages(speaker.node_id))
 
     def reached() -> bool:
@@ -143,7 +143,7 @@ async def subscribed(hearer: Station, speaker: Station, topic: str = "t") -> flo
 
 @asynccontextmanager
 async def stations(names: str, start: bool = True) -> AsyncIterator[list[Station]]:
-    """One station a letter, all acquainted and linked, with the topic "t" subscribed; closed in the end."""
+    """Run a station for each letter, subscribed to the topic "t" and, with `start`, linked to the others."""
     made = [Station(name) for name in names]
     try:
         for station in made:

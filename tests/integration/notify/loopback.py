@@ -20,12 +20,12 @@ WAIT_SECONDS = 20.0
 
 
 class Mailbox:
-    """A mail server. With `password` it wants that one of the user `ops`."""
+    """A mail server. With `password`, it requires a login as the user `ops`."""
 
     def __init__(self, *, password: str = "", tls: ssl.SSLContext | None = None, starttls: bool = False) -> None:
         self.mails: list[EmailMessage] = []
         self.refuses: dict[str, str] = {}
-        """Address -> what the server says about it."""
+        """The server's error reply for each refused address."""
         self._password = password.encode()
         auth: dict[str, Any] = {}
         if password:
@@ -45,7 +45,7 @@ class Mailbox:
         return int(self._controller.port)
 
     def wait(self, count: int) -> list[EmailMessage]:
-        """The mails, once there are so many."""
+        """Wait for `count` mails, and return all mails."""
         wait_until(lambda: len(self.mails) >= count)
         return self.mails
 
@@ -53,7 +53,7 @@ class Mailbox:
         assert isinstance(data, LoginPassword)
         return AuthResult(success=(data.login, data.password) == (b"ops", self._password), handled=False)
 
-    async def handle_RCPT(  # noqa: N802 - the name of aiosmtpd
+    async def handle_RCPT(  # noqa: N802 - aiosmtpd requires this name
         self, server: object, session: Session, envelope: Envelope, address: str, options: list[str]
     ) -> str:
         if address in self.refuses:
@@ -103,7 +103,7 @@ class Hook:
 
             do_GET = do_POST
 
-            def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - the name of http.server
+            def log_message(self, format: str, *args: object) -> None:  # noqa: A002 - http.server's name
                 pass
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
@@ -122,13 +122,13 @@ class Hook:
         return f"http://127.0.0.1:{self._server.server_port}"
 
     def wait(self, count: int) -> list[Request]:
-        """The requests, once there are so many."""
+        """Wait for `count` requests, and return all requests."""
         wait_until(lambda: len(self.requests) >= count)
         return self.requests
 
 
 def free_port() -> int:
-    """A port that nobody has at the moment."""
+    """A port that is free at the moment."""
     import socket
 
     with socket.socket() as one:
@@ -137,7 +137,7 @@ def free_port() -> int:
 
 
 def wait_until(is_true: Callable[[], bool]) -> None:
-    """Fails when it is not true in time."""
+    """Wait until `is_true()`. Fails after WAIT_SECONDS."""
     deadline = time.monotonic() + WAIT_SECONDS
     while not is_true():
         assert time.monotonic() < deadline, f"waited {WAIT_SECONDS:g} s in vain"

@@ -1,4 +1,4 @@
-"""One night's notification, and a way to send it."""
+"""A sample notification about a failed backup, and a function that sends it."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ MESSAGE = Message(id="m1", receiver="ops", notices=(FAILED,))
 
 
 def send(receiver: Receiver, *, listed: Collection[str] = ("127.0.0.0/8", "::1"), **changes: Any) -> str:
-    """What the sender says of one message to this receiver."""
+    """Send MESSAGE with `changes` to this receiver, and return the sender's result."""
 
     async def story() -> str:
         tasks = Tasks()

@@ -1,7 +1,7 @@
-"""A process that writes to a data directory as fast as it can and says what is durable; for test_crash.py.
+"""A process that writes to a data directory as fast as it can and reports what is durable; for test_crash.py.
 
-Usage: writing_process.py FOLDER ROWS_A_GROUP. On standard output: `start N` once, then `N` for each group told as
-persisted, N being the last log index in it; `low` and `failed: why` as the writer tells them.
+Usage: writing_process.py FOLDER ROWS_A_GROUP. It prints `start N` once, then the last log index of each persisted
+group, and `low` or `failed: why` when the writer reports them.
 """
 
 from __future__ import annotations
