@@ -26,30 +26,31 @@ from tests.integration.agent.real_agent import wait_for
 from tests.netns.machines import Lan, Machine
 
 SETTLED_SECONDS = 30.0
-"""What an agent missed while it was cut off is sent to it again within as long as it was, and runs then, late."""
+"""How long to wait for records. An agent that was cut off gets its missed orders again and runs them late. That may
+take as long as the cut lasted."""
 
 HORIZON_SECONDS = 3
-"""Ticks are decided so far ahead (`--horizon`), without those that are not heard then."""
+"""How far ahead ticks are decided (`--horizon`). Agents that are not heard at that moment are left out."""
 
 RUNS_MAX = 5000
-"""Of one job in the history, and in one answer."""
+"""The most runs in the job's history, and in one answer."""
 
 
 class Told(NamedTuple):
-    """A story that was found clean, for what else it must show."""
+    """The result of a clean check, for further assertions."""
 
     found: Findings
     starts: list[Start]
     records: list[Record]
 
     def states(self, machines: Iterable[Machine], ticks: Collection[int] | None = None) -> Counter[str]:
-        """How the ticks ended on these machines: all, or those of these seconds."""
+        """Count the statuses on these machines, for all ticks or for the seconds in `ticks`."""
         names = {one.name for one in machines}
         mine = (one for one in self.records if one.agent in names)
         return Counter(one.status for one in mine if ticks is None or one.tick_us // SECOND_US in ticks)
 
     def lateness_p99_ms(self, machines: Iterable[Machine]) -> int:
-        """By how much the starts on these machines were late, but for one in a hundred, as the jobs say."""
+        """The 99th percentile of start lateness on these machines, as the jobs measured it."""
         names = {one.name for one in machines}
         late = sorted((one.start_us - one.tick_us) // 1000 for one in self.starts if one.agent in names)
         return late[len(late) * 99 // 100]
@@ -88,17 +89,17 @@ class Everywhere:
         assert answer.status == 200, answer
 
     def starts(self) -> list[Start]:
-        """All that wrote themselves down."""
+        """All starts that the job has written down."""
         return read_starts(self._file)
 
     def away(self, *machines: Machine) -> None:
-        """From now on what is open there may be lost or skipped; on all others nothing may."""
+        """Excuse these machines from now on: only their executions may be lost or skipped."""
         now_us = int(time.time()) * SECOND_US
         self._away |= {one.name: now_us - SECOND_US for one in machines}
 
     def back(self, *machines: Machine) -> None:
-        """They are heard again, and have their share in what is decided from now on. Returns once a tick of that has
-        started everywhere: before it they are excused, after it no more."""
+        """Note that these machines are heard again. They stay excused for the ticks that are already decided. Returns
+        once a later tick has started on every machine."""
         now = int(time.time())
         self._down += [
             Down(one.name, self._away.pop(one.name), (now + HORIZON_SECONDS) * SECOND_US) for one in machines
@@ -116,15 +117,15 @@ class Everywhere:
         wait_for(together, f"a tick of {self.name} on {sorted(names)}")
 
     def pass_by(self, seconds: float, watch: Callable[[], object] = bool) -> None:
-        """Let so much time go by; `watch` is called again and again meanwhile."""
+        """Wait for `seconds`, and call `watch` repeatedly meanwhile."""
         until = time.monotonic() + seconds
         while time.monotonic() < until:
             watch()
             time.sleep(0.05)
 
     def check(self) -> Told:
-        """Every tick up to a moment ago is a success with exactly one start on each machine, but for those that are
-        away; there, too, nothing is missing and nothing doubled."""
+        """Check that every tick up to a moment ago succeeded with exactly one start on each machine. A machine that was
+        away is excused, but even there no tick may be missing or doubled."""
         assert not self._away, f"{self._away} never came back"
         until_us = int(time.time()) * SECOND_US - SETTLE_US
         job = Job(self.name, frozenset(one.name for one in self._lan.machines))

@@ -19,16 +19,16 @@ from tests.integration.agent.real_agent import environment, wait_for
 from tests.netns.network import Network, connection
 
 ANSWER_SECONDS = 10.0
-"""A write without a majority is given up by the agent after 5 s."""
+"""Longer than the 5 s after which an agent gives up a write without a majority."""
 
 STOPPED_SECONDS = 20.0
 """An agent hands its runs and its leadership over before it ends."""
 
 FORMED_SECONDS = 30.0
-"""Three members stand within 3 s and vote within 15; the machine of a test is slow and busy."""
+"""Three agents are members within 3 s and voters within 15 s. The rest is a margin for a slow, busy machine."""
 
 NOTHING: dict[str, Any] = {"cluster": "", "leader": "", "term": 0, "voters": 0, "members": 0, "alive": 0, "failed": 0}
-"""What an agent knows that is in no cluster yet: it answers 503."""
+"""The result of `mesh()` for an agent that answers 503 because it is not in a cluster yet."""
 
 
 class Answer(NamedTuple):
@@ -37,7 +37,7 @@ class Answer(NamedTuple):
 
 
 class Inside(http.client.HTTPConnection):
-    """To the loopback of a namespace."""
+    """An HTTP connection to the loopback interface of a namespace."""
 
     def __init__(self, namespace: str, port: int) -> None:
         super().__init__("127.0.0.1", port)
@@ -58,7 +58,7 @@ class Machine:
         self._log = folder / f"{name}.log"
         self._process: subprocess.Popen[bytes] | None = None
         self.module = "meshcron"
-        """What is installed."""
+        """The module to run as the agent."""
 
     @property
     def running(self) -> bool:
@@ -67,11 +67,11 @@ class Machine:
 
     @property
     def log(self) -> str:
-        """What it ever said, over all its starts."""
+        """The agent's output, over all its starts."""
         return self._log.read_text()
 
     def launch(self, *flags: str, before: Sequence[str] = ()) -> None:
-        """Start it, with the words `before` its command. The processes of a test end with the test, come what may."""
+        """Start the agent, with `before` as a prefix of its command line. The agent dies with the test process."""
         (self.folder / "agent.json").unlink(missing_ok=True)
         inside = ("ip", "netns", "exec", self._network.namespace(self.name), "setpriv", "--pdeathsig", "KILL")
         up = (sys.executable, "-m", self.module, "up", "--data-dir", str(self.folder), "--name", self.name)
@@ -80,7 +80,7 @@ class Machine:
             self._process = subprocess.Popen(words, env=environment(MESHCRON_KEY=self._key), stdout=log, stderr=log)
 
     def wait(self) -> None:
-        """Until it can be asked."""
+        """Wait until the agent answers."""
         wait_for(lambda: not self.running or (self.folder / "agent.json").exists(), f"the start of {self.name}")
         assert self.running, self.log
 
@@ -91,18 +91,18 @@ class Machine:
             self._process.wait()
 
     def stop(self) -> None:
-        """End it as systemd does, and wait for its end."""
+        """Send TERM as systemd does, and wait for the agent to exit."""
         assert self._process is not None
         self._process.send_signal(signal.SIGTERM)
         self._process.wait(STOPPED_SECONDS)
 
     def sleep(self) -> None:
-        """It does nothing until `wake`."""
+        """Pause the agent until `wake`."""
         assert self._process is not None
         self._process.send_signal(signal.SIGSTOP)
 
     def wake(self) -> None:
-        """It goes on where it was."""
+        """Resume the agent."""
         assert self._process is not None
         self._process.send_signal(signal.SIGCONT)
 
@@ -112,7 +112,7 @@ class Machine:
         return Answer(status, json.loads(said))
 
     def metrics(self) -> dict[tuple[str, ...], float]:
-        """What it counts: by name and the values of its labels."""
+        """The agent's metrics, by name and label values."""
         status, said = self._ask("GET", "/metrics")
         assert status == 200, said
         families = text_string_to_metric_families(said.decode())
@@ -152,7 +152,7 @@ class Lan:
     """Machines `a`, `b`, `c` ... on one network, 10.77.0.1 and on, with one key; all gone after `close`."""
 
     def __init__(self, name: str, folder: Path, count: int, module: str = "meshcron") -> None:
-        """`module`: what is installed on all of them."""
+        """`module` is the module that all machines run as their agent."""
         self._module = module
         self.network = Network(name)
         self.key = new_key().text
@@ -161,7 +161,7 @@ class Lan:
         self.machines: list[Machine] = []
 
     def start(self) -> None:
-        """All agents at once."""
+        """Create the network and start all agents at once."""
         self.network.start()
         for number in range(1, self._count + 1):
             self.add("abcdefgh"[number - 1], f"10.77.0.{number}", self.key).launch()
@@ -173,7 +173,7 @@ class Lan:
         return machine
 
     def add_bare(self, name: str, key: str | None = None) -> Machine:
-        """The same without a network card, and with the network's key where no other one is given; "" = without any."""
+        """Add a machine without a network card. `key` defaults to the network's key; "" means no key."""
         self.network.add_bare(name)
         machine = Machine(self.network, name, self._folder, self.key if key is None else key)
         machine.module = self._module
@@ -190,17 +190,17 @@ class Lan:
         return "\n".join(f"--- {one.name}\n{one.log}" for one in self.machines)
 
     def whole(self, machines: Iterable[Machine], voters: int) -> bool:
-        """These agents agree on one leader, on so many voters, and hear one another."""
+        """Whether these agents agree on one leader and on `voters` voters, and hear each other."""
         try:
             seen = [one.mesh() for one in machines]
-        except OSError:  # an agent that has met an older cluster starts anew, to join it
+        except OSError:  # an agent that meets an older cluster restarts to join it
             return False
         views = {(mesh["cluster"], mesh["leader"], mesh["term"], mesh["voters"]) for mesh in seen}
         agreed = len(views) == 1 and bool(seen[0]["leader"]) and seen[0]["voters"] == voters
         return agreed and all(mesh["alive"] == mesh["members"] == len(seen) for mesh in seen)
 
     def wait_until_whole(self, voters: int, seconds: float = FORMED_SECONDS) -> None:
-        """Until all is well among all of them. Says what is not, where it does not become so."""
+        """Wait until all machines are `whole`. On a timeout, fail with each agent's view and log."""
         for machine in self.machines:
             machine.wait()
         try:
@@ -209,11 +209,11 @@ class Lan:
             raise AssertionError(f"{error}: {[one.mesh() for one in self.machines]}\n{self.logs()}") from None
 
     def term(self, machines: Iterable[Machine] = ()) -> int:
-        """The highest one known: each election there ever was has taken at least one."""
+        """The highest term that these (or all) agents know. Each election raises it by at least one."""
         return max(int(one.mesh()["term"]) for one in machines or self.machines)
 
     def leader(self, machines: Iterable[Machine] = ()) -> Machine:
-        """Whom all of these (or all) agents take for the leader."""
+        """Wait until these (or all) agents agree on a leader, and return it."""
         asked = list(machines) or self.machines
 
         def agreed() -> str:
@@ -224,5 +224,5 @@ class Lan:
         return next(one for one in self.machines if one.name == name)
 
     def others(self, *without: Machine) -> list[Machine]:
-        """All but these."""
+        """All machines except these."""
         return [one for one in self.machines if one not in without]

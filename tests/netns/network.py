@@ -1,7 +1,7 @@
-"""Machines on one switch, made of network namespaces. Nothing of the machine that runs the tests is touched.
+"""Machines on one switch, made of network namespaces. The network of the test host is not changed.
 
-Each machine is a namespace with `eth0`; the switch is one more with a bridge and a port per machine. Its faults are
-rules of nft's bridge family there: a packet is dropped on its way from one port to another, so one way can be cut.
+Each machine is a namespace with `eth0`. The switch is another namespace, with a bridge and a port per machine. Faults
+are nft rules on that bridge. They drop packets from one port to another, so a single direction can be cut.
 """
 
 from __future__ import annotations
@@ -19,27 +19,27 @@ from typing import Literal
 PREFIX = "mesh-test"
 
 CLONE_NEWNET = 0x40000000
-"""Linux, setns(2); Python knows it from 3.12 on."""
+"""A flag of setns(2). Python defines it from 3.12 on."""
 
 NAMESPACES = Path("/run/netns")
 
 CABLE = "br0"
-"""What all machines are plugged into, where a test says nothing else."""
+"""The bridge that machines are plugged into by default."""
 
 LIBC = ctypes.CDLL(None, use_errno=True)
 
 Way = tuple[str, str]
-"""From one machine to another."""
+"""One direction of a link: (source machine, target machine)."""
 
 
 def run(*words: str, said: str = "") -> None:
-    """A command that succeeds, with `said` on its standard input."""
+    """Run a command with `said` on its standard input, and assert that it succeeds."""
     done = subprocess.run(words, input=said, capture_output=True, text=True, check=False, timeout=10)
     assert done.returncode == 0, f"{' '.join(words)}: {done.stderr.strip()}"
 
 
 def why_not() -> str:
-    """Why no network can be made here, "" where it can."""
+    """Why a test network cannot be created; "" if it can."""
     if os.geteuid() != 0:
         return "network namespaces need root"
     missing = [tool for tool in ("ip", "nft", "setpriv") if shutil.which(tool) is None]
@@ -58,12 +58,12 @@ def why_not() -> str:
 
 
 def both_ways(*pairs: Way) -> set[Way]:
-    """There and back."""
+    """These links in both directions."""
     return {*pairs, *((there, here) for here, there in pairs)}
 
 
 def between(some: Iterable[str], others: Iterable[str]) -> set[Way]:
-    """All ways from these machines to those, and back."""
+    """All links between `some` and `others`, in both directions."""
     far = list(others)
     return both_ways(*((one, other) for one in some for other in far))
 
@@ -81,11 +81,11 @@ class Network:
         return f"{self._prefix}-switch"
 
     def namespace(self, machine: str) -> str:
-        """Where its processes run."""
+        """The name of a machine's network namespace."""
         return f"{self._prefix}-{machine}"
 
     def start(self) -> None:
-        """An empty switch. What a killed test left behind is removed."""
+        """Create an empty switch, after removing what killed tests left behind."""
         sweep()
         run("ip", "netns", "add", self._switch)
         self._add_cable(CABLE)
@@ -97,12 +97,12 @@ class Network:
         self._cables.add(cable)
 
     def add(self, machine: str, address: str) -> None:
-        """One more machine, on a network of 24 bits."""
+        """Add a machine with this address in a /24 network."""
         self.add_bare(machine)
         self.plug(machine, address)
 
     def add_bare(self, machine: str) -> None:
-        """One more machine, without a network card."""
+        """Add a machine without a network card."""
         inside = self.namespace(machine)
         run("ip", "netns", "add", inside)
         self._machines.append(machine)
@@ -121,7 +121,7 @@ class Network:
             self.give(machine, address, card)
 
     def unplug(self, machine: str, card: str = "eth0") -> None:
-        """Take a network card away, as a USB adapter is pulled."""
+        """Remove a network card, as when a USB adapter is unplugged."""
         run("ip", "-n", self._switch, "link", "delete", _port(machine, card))
 
     def set_cable(self, machine: str, state: Literal["up", "down"], card: str = "eth0") -> None:
@@ -136,24 +136,24 @@ class Network:
         run("ip", "-n", inside, "address", "add", "172.17.0.1/16", "dev", "docker0")
 
     def give(self, machine: str, address: str, card: str = "eth0") -> None:
-        """One more address; an IPv6 address can be used at once."""
+        """Add an address to a card. An IPv6 address is usable at once."""
         words = (f"{address}/64", "nodad") if ":" in address else (f"{address}/24",)
         run("ip", "-n", self.namespace(machine), "address", "add", *words, "dev", card)
 
     def remove(self, machine: str) -> None:
-        """One machine less."""
+        """Remove a machine."""
         self._machines.remove(machine)
         run("ip", "netns", "delete", self.namespace(machine))
 
     def move(self, machine: str, address: str) -> None:
-        """Another address instead of the one it had."""
+        """Replace the address of a machine."""
         run("ip", "-n", self.namespace(machine), "address", "flush", "dev", "eth0")
         self.give(machine, address)
 
     def cut(self, ways: Iterable[Way]) -> None:
-        """Nothing arrives on these ways from now on, and everything on all others.
+        """Drop all packets in these directions, and none in the others.
 
-        Where only one way is cut ARP still passes: without its answers the other way would soon be dead too.
+        ARP still passes a one-way cut: without its answers the opposite direction would soon fail, too.
         """
         cut = set(ways)
         one = [f'iifname "p-{a}" oifname "p-{b}" ' for a, b in sorted(cut) if (b, a) in cut]
@@ -161,15 +161,15 @@ class Network:
         self._rules([f"{which}drop" for which in one + half])
 
     def lose(self, percent: int) -> None:
-        """So many of all packets are lost, by chance."""
+        """Drop this percentage of all IPv4 packets at random."""
         self._rules([f"ether type ip numgen random mod 100 < {percent} drop"])
 
     def heal(self) -> None:
-        """Everything arrives."""
+        """Remove all faults."""
         self._rules([])
 
     def _rules(self, rules: list[str]) -> None:
-        """In one step: no packet meets a half of them."""
+        """Replace the rules atomically, so that no packet sees only some of them."""
         chain = ["type filter hook forward priority 0;", *rules]
         anew = ["add table bridge faults", "delete table bridge faults", "table bridge faults {", "chain passing {"]
         table = "\n".join([*anew, *chain, "}", "}", ""])
@@ -189,7 +189,7 @@ def _port(machine: str, card: str) -> str:
 
 
 def sweep() -> None:
-    """Remove the namespaces of tests that were killed before they could."""
+    """Remove the namespaces that killed tests left behind."""
     for left in NAMESPACES.glob(f"{PREFIX}-*-*"):
         process = left.name.removeprefix(f"{PREFIX}-").partition("-")[0]
         if not Path("/proc", process).exists():
@@ -197,7 +197,7 @@ def sweep() -> None:
 
 
 def enter(namespace: str) -> None:
-    """The calling thread goes there, for good. Raises OSError."""
+    """Move the calling thread into the namespace permanently. Raises OSError."""
     with (NAMESPACES / namespace).open() as handle:
         if LIBC.setns(handle.fileno(), CLONE_NEWNET) != 0:
             raise OSError(ctypes.get_errno(), f"setns {namespace}")

@@ -27,7 +27,7 @@ RETURN = 0x06
 
 CALL_AT = 0
 FIRST_ARGUMENT_AT = 16
-"""Where struct seccomp_data has them."""
+"""Offsets in struct seccomp_data."""
 
 
 class Program(ctypes.Structure):
