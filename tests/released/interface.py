@@ -148,7 +148,7 @@ def served(meshcron: str, config: dict[str, Any] | None = None) -> dict[str, Any
 
 
 def lost(old: dict[str, Any], meshcron: str) -> Iterator[str]:
-    """What was there and is not."""
+    """The parts of the recorded interface that this build lacks."""
     for command, options in old["commands"].items():
         for option in options or ["--help"]:
             words = [*command.split(), option, "1", "--help"]
@@ -156,7 +156,7 @@ def lost(old: dict[str, Any], meshcron: str) -> Iterator[str]:
             unknown = re.search(r"(?i)no (?:such )?(?:option|command):? [\"']?([\w-]+)", ended.stderr)
             if unknown and unknown[1] in words[:-2]:  # the "1" may be taken for a command of a group
                 yield f"command: meshcron {command} {option}"
-    new = served(meshcron, old["configuration"])  # an agent that refuses one of the keys ends here, and says which
+    new = served(meshcron, old["configuration"])  # exits with the key's name if the agent refuses a key
     for path, methods in old["routes"].items():
         if gone := set(methods) - set(new["routes"][path]):
             yield f"route: {', '.join(sorted(gone))} {path}"
@@ -168,7 +168,7 @@ def lost(old: dict[str, Any], meshcron: str) -> Iterator[str]:
 
 
 def main() -> None:
-    """As the docstring above says."""
+    """Run `record` or `check`."""
     if len(sys.argv) == 3 and sys.argv[1] == "record":
         conf = HERE / "meshcron-480d0a9.toml"
         print(

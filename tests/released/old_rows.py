@@ -1,5 +1,5 @@
-"""Applies logs with the release, and prints the rows that each entry comes to. `test_rows.py` runs this as a program of
-the release, which has other modules than today's build."""
+"""Applies logs with the released build, and prints the rows that each entry produces. `test_rows.py` runs this as a
+separate program, because the release has different modules than today's build."""
 
 from __future__ import annotations
 
