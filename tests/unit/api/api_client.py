@@ -18,12 +18,12 @@ class Answer(NamedTuple):
 
     @property
     def json(self) -> Any:
-        """The body as JSON; every answer of the API but an output is."""
+        """The body, parsed as JSON. The API answers in JSON, except for job output."""
         return json.loads(self.body)
 
     @property
     def error(self) -> dict[str, Any]:
-        """The one shape of all errors."""
+        """The error object, which has the same shape for all errors."""
         error: dict[str, Any] = self.json["error"]
         return error
 
@@ -65,7 +65,7 @@ class Client:
             connection.close()
 
     def bytes(self, request: bytes, seconds: float = 5.0) -> bytes:
-        """What a connection answers to these bytes, until the other side closes it or is quiet for so long.
+        """Send raw bytes, and return the answer once the server closes the connection or is silent for `seconds`.
 
         Our own side stays open: Tornado drops a connection whose client has stopped sending.
         """

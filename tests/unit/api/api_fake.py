@@ -68,7 +68,7 @@ NODE_ID = "node-1"
 
 
 class Facts:
-    """A JobView as the core has it, before it is made."""
+    """The facts about a job from which the core builds a JobView."""
 
     def __init__(self, view: JobView) -> None:
         self.open_ids: tuple[str, ...] = ()
@@ -94,41 +94,41 @@ class FakeCluster(FakeNotifications):
         self.paused_parts: dict[str, Paused] = {}
         self.outputs: dict[str, bytes] = {}
         self.unread: BaseException | None = None
-        """Raised by the next looks at an output."""
+        """If set, reading an output raises this error."""
         self.ended: set[str] = set()
         self.commands: list[tuple[Command, str]] = []
         self.leader: str = "agent1"
         self.names = {"node-1": "agent1", "node-2": "agent2"}
-        """Of the members, by node id."""
+        """The members' names, by node id."""
         self.versions: dict[str, str] = {}
-        """Of members that do not have 0.1.0."""
+        """The members' versions, by name. The default is 0.1.0."""
         self.conditions = {"agent1": Condition(slots=8, cpus=4, load=0.42, started_wall_us=NOW_US)}
-        """Of members that tell theirs, by name."""
+        """The conditions of the members that report one, by name."""
         self.silent_us = 38_500
         """How long ago each member was heard."""
         self.not_ready: str | None = None
         self.waiting: dict[str, str] = {}
         """Armed executions that wait, and why."""
         self.fails: BaseException | None = None
-        """Raised by the next proposals, as if the cluster said so."""
+        """If set, proposals fail with this error."""
         self.runs_end = True
         self.step_us = SECOND_US
-        """Between two ticks of every schedule."""
+        """The interval between two ticks of every schedule."""
         self.words = "every day"
         """What every schedule means."""
         self.failed: Collection[str] = ()
-        """Names of the members that have."""
+        """The names of the failed members."""
         self.owed: dict[str, OwedRow] = {}
         self.audited = []
         self.disk_lags = 0
         """Entries that are known in memory and not yet on the disk."""
         self.on_open: Callable[[], None] = lambda: None
-        """Called before each look at what is open."""
+        """Called before each read of `open`."""
         self.index = 100
         self.reads = 0
-        """Of outputs."""
+        """Counts the reads of outputs."""
         self.looks = 0
-        """At which runs are open, and from the first of them on at what the disk holds."""
+        """Counts the reads of `run_open` and, after the first of them, the calls of `applied_index`."""
         for role in RANKS:
             self.add_token(role, SECRETS[role], role)
 
@@ -172,7 +172,7 @@ class FakeCluster(FakeNotifications):
         return row
 
     def note_end(self, name: str, status: str, wall_us: int) -> None:
-        """The catalog has heard how the last run of a job ended."""
+        """Record in the catalog how the last run of a job ended."""
         ended = {"last_success_wall_us" if status == "success" else "last_error_wall_us": wall_us}
         self.views[name] = msgspec.structs.replace(self.views[name], last_status=status, **ended)
 
@@ -341,12 +341,12 @@ class FakeCluster(FakeNotifications):
         return self.waiting.get(execution.id, "")
 
     def coming(self, name: str, count: int) -> tuple[int, ...]:
-        """As the schedule has them: `step_us` apart."""
+        """The next ticks of a stored job, `step_us` apart."""
         first = self.views[name].next_wall_us if name in self.views else None
         return tuple(first + at * self.step_us for at in range(count)) if first else ()
 
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
-        """One step later than the schedule alone has it."""
+        """The next ticks of a job, one step later than `explain` gives for its schedule alone."""
         return tuple(NOW_US + at * self.step_us for at in range(1, count + 1))
 
     def calendar_body(self, text: str) -> str:
@@ -372,7 +372,7 @@ class FakeCluster(FakeNotifications):
         except (NotFound, Conflict, PreconditionFailed) as error:
             return error
 
-    def _apply(self, command: Command) -> object:  # noqa: C901, PLR0912 - one arm a command
+    def _apply(self, command: Command) -> object:  # noqa: C901, PLR0912 - one case per command
         match command:
             case PutJob():
                 return self._put(command)
@@ -501,7 +501,7 @@ class FakeCluster(FakeNotifications):
         return OutputChunk(data, offset + len(data), final and offset + len(data) >= len(whole))
 
     def service(self) -> Service:
-        """The real Service; what a test replaces of this object later counts."""
+        """A real Service over this fake. It sees methods that a test replaces later, except `read_output`."""
 
         async def propose(command: Command, key: str) -> object:
             return await self.propose(command, key)

@@ -1,4 +1,4 @@
-"""What nobody should send: tables that the tests of the parts, of the API over a fake, and of a real agent share."""
+"""Tables of bad input, shared by the unit tests, the API tests over a fake, and the tests of a real agent."""
 
 # Empty lists and objects have no type to name.
 # mypy: disable-error-code="var-annotated"
@@ -91,7 +91,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("secrets.0", [bad]) for bad in (1, "", "A=1", "MESHCRON_RUN", None)],
     *[("parameters.0", [bad]) for bad in (1, "", "A=1", "a b", "MESHCRON_RUN", None)],
 ]
-"""What a field of a job is called where it is refused, and a value of the key in front of the first dot."""
+"""Bad fields of a job: (the field that the error names, the value for the key before its first dot)."""
 
 BAD_RUNS: list[tuple[str, object]] = [
     *[("env", bad) for bad in (1, [], "A=1", True)],
@@ -100,7 +100,7 @@ BAD_RUNS: list[tuple[str, object]] = [
     *[("env.A", {"A": bad}) for bad in ([], {}, "\x00", "\x1b")],
     ("env.", {"": "x"}),
 ]
-"""The same for what a manual run adds to the environment: field, env."""
+"""Bad environments of a manual run: (the field that the error names, env)."""
 
 BAD_TOKENS: list[tuple[str, dict[str, Any]]] = [
     ("name", {"role": "viewer"}),
@@ -112,10 +112,10 @@ BAD_TOKENS: list[tuple[str, dict[str, Any]]] = [
     *[("expires_at", {"name": "a", "role": "viewer", "expires_at": bad}) for bad in ("soon", 1, [], "2030-01-01")],
     ("expires_in", {"name": "a", "role": "viewer", "expires_in": "1h", "expires_at": "2030-01-01T00:00:00Z"}),
 ]
-"""The same for a token: field, body."""
+"""Bad token requests: (the field that the error names, body)."""
 
 BAD_NAMES = ("..%2Fx", "a%2Fb", "%00", "a%0D%0AX-Evil:%201", "%E2%80%AEx", "x" * 10_000, ".x", "a%20b")
-"""Names of jobs as they stand in a path (fault 42)."""
+"""Bad job names, encoded for a URL path (fault 42)."""
 
 REFUSED_BODIES = {
     b"": "is empty",
@@ -154,7 +154,7 @@ REFUSED_BODIES = {
     '{"a": 1}'.encode("utf-16-le"): "saved as UTF-16",
     b"\xed\xa0\x80": "not UTF-8",
 }
-"""Bodies that are no JSON object of ours -> what is said of them."""
+"""Bodies that are not acceptable JSON objects, each with a part of its error message."""
 
 HUGE_BODIES = {
     "deep arrays": b"[" * MIB,
@@ -175,7 +175,7 @@ HUGE_BODIES = {
     "unicode escapes": b'"' + b"\\u0041" * (MIB // 6) + b'"',
     "surrogates": b'"' + b"\\ud83d" * (MIB // 6) + b'"',
 }
-"""As large as a body may be, and as costly to read as it can be made."""
+"""Bodies of about the maximum size that are as costly to parse as possible."""
 
 
 def head(method: str, path: str, *lines: str, token: str | None = SECRETS["admin"]) -> bytes:
@@ -215,4 +215,4 @@ MALFORMED = {
     "negative chunk size": head("POST", "/v1/jobs", "Transfer-Encoding: chunked") + b"-1\r\n",
     "chunk without its end": head("POST", "/v1/jobs", "Transfer-Encoding: chunked") + b"1\r\nxyz",
 }
-"""What is not HTTP. The token is the fake's."""
+"""Requests that are not valid HTTP. They use the fake's token."""

@@ -16,7 +16,7 @@ from tests.unit.api.api_client import Answer
 
 ROUTES = (*app.ROUTES, *(route for route in web.ROUTES if route.path.startswith("/v1")))
 PATHS = Router(Route(path, path) for path, _ in ROUTES)
-"""Finds the path as the document writes it, in place of a handler."""
+"""A router that returns the path as the document writes it, instead of a handler."""
 
 
 @cache

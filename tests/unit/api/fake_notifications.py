@@ -15,7 +15,7 @@ class FakeNotifications:
         """How the last tries went."""
         self.tried: list[tuple[Message, Receiver]] = []
         self.trials: list[Trial] = []
-        """What comes of every test message."""
+        """The result of every test message."""
 
     def deliveries(self) -> list[Delivery]:
         return self.delivered

@@ -1,4 +1,4 @@
-"""A catalog fed by hand, entry by entry: after each one the rows on its disk must come to the state in memory."""
+"""A catalog fed entry by entry. After each entry, loading its disk must give the state that is in memory."""
 
 from __future__ import annotations
 
@@ -29,16 +29,16 @@ class Book:
         self.index = 0
         self.said: list[Entry] = []
         self.rows: list[Row] = []
-        """Those of the last entry."""
+        """The rows of the last entry."""
         self.wrote: list[list[bytes]] = []
-        """The rows of each entry, in an order of their own."""
+        """The rows of each entry, encoded and sorted."""
         self._catalog = Catalog(self.state)
         self.apply(entries.Formed(CLUSTER, member(1), (TOKEN,)))
         for number in range(2, members + 1):
             self.apply(entries.MemberPut(member(number)))
 
     def apply(self, entry: Entry) -> Applied:
-        """Fold one entry in, as it comes from the log: as bytes."""
+        """Apply one entry, after encoding and decoding it as the log does."""
         self.index += 1
         self.said.append(entry)
         decoded = entries.decode(entries.encode(entry))
@@ -52,7 +52,7 @@ class Book:
         return applied
 
     def _check_recorded(self) -> None:
-        """A job counts each of its records; what is pruned by age is not looked at."""
+        """Check that each job's count of records matches the disk. Pruned jobs are left out."""
         kept = Counter(one.uid for one in self.disk.executions() if one.status.final)
         pruned = {entry.uid for entry in self.said if isinstance(entry, entries.Prune)}
         for uid in self.state.jobs.keys() - pruned:
@@ -67,7 +67,7 @@ class Book:
     # entries with what the leader saw filled in
 
     def put(self, name: str = "job", *, cursor: int = 0, **fields: Any) -> Applied:
-        """A job whose cursor stands at second `cursor`, its next tick a second later."""
+        """Store a job with its cursor at second `cursor` and its next tick a second later."""
         old = self.state.named(name)
         return self.apply(
             entries.JobPut(
@@ -97,7 +97,7 @@ class Book:
         env: dict[str, str] | None = None,
         down: tuple[int, ...] = (),
     ) -> Intent:
-        """The decision to launch the tick of second `tick`; with `moves` it takes the cursor along."""
+        """The decision to launch the tick of second `tick`. With `moves` it advances the cursor."""
         job = self.state.named(name)
         assert job is not None
         return Intent(
@@ -150,7 +150,7 @@ class Book:
         moves: bool = True,
         epoch: int = 0,
     ) -> Applied:
-        """The tick of second `tick` waits for the open run; without `moves` a person asked for it."""
+        """Queue the tick of second `tick` behind the open run. Without `moves` it is a manual run."""
         job = self.state.named(name)
         assert job is not None
         return self.apply(
@@ -171,7 +171,7 @@ class Book:
     def end(
         self, execution: Execution, kind: ResultKind = "ended", *, success: bool = True, at: int = 50, reason: str = ""
     ) -> Applied:
-        """Apply the final word about an execution, committed at second `at`."""
+        """Apply the result of an execution, committed at second `at`."""
         return self.apply(self.result(execution, kind, success=success, at=at, reason=reason))
 
     @staticmethod
@@ -188,7 +188,7 @@ class Book:
         )
         return entries.Results(second(at), (item,))
 
-    # what came of it
+    # results
 
     @property
     def owed(self) -> list[OwedRow]:

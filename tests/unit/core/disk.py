@@ -107,7 +107,7 @@ class Disk:
 
 
 def contents(state: State) -> dict[str, object]:
-    """All that a state holds; an index that counts nothing is as good as none."""
+    """The fields of a state, without empty index entries."""
     held = {}
     for name, value in vars(state).items():
         held[name] = {k: v for k, v in value.items() if v} if isinstance(value, defaultdict) else value

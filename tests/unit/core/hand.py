@@ -1,4 +1,4 @@
-"""One agent's runner, given orders by hand: its rows on a disk, its processes in the story's power."""
+"""One agent's runner on a fake disk. The test gives the orders and controls the processes."""
 
 from __future__ import annotations
 
@@ -54,12 +54,12 @@ class Hand:
         self.starts: list[str] = []
         self.adopted: list[tuple[str, int]] = []
         self.adopted_limits: list[int] = []
-        """The limits on memory of what was adopted."""
+        """The memory limits of the adopted processes."""
         self.signals: list[tuple[str, bool]] = []
         self.results: list[ResultItem] = []
         self.forgotten: list[str] = []
         self.effects: list[Effect] = []
-        """Of the last turn."""
+        """The effects of the last turn."""
         self.runner: Runner
 
     # time
@@ -86,7 +86,7 @@ class Hand:
     # the runner
 
     def start(self) -> Hand:
-        """A session begins, with what is on the disk."""
+        """Start a new runner from the contents of the disk."""
         self.incarnation += 1
         self.persists = 0
         self.runner = Runner(NODE, "one", self.incarnation, self.slots, self.disk.load(), ClusterClock())
@@ -94,7 +94,7 @@ class Hand:
         return self
 
     def do(self, act: Callable[[Turn], None]) -> list[Effect]:
-        """One turn, and what it asked for."""
+        """Run one turn, and return its effects."""
         turn = Turn(self.now())
         act(turn)
         self.persists, self.effects = turn.close(self.persists)
@@ -136,7 +136,7 @@ class Hand:
     def run(
         self, *orders: Order, specs: tuple[Spec, ...] = (SPEC,), fence: Fence = FENCE, stamp_us: int = 0
     ) -> list[tuple[str, str]]:
-        """Give orders; (state, known) of each answer."""
+        """Send orders, and return (state, known) of each answer."""
         message = Run(fence, stamp_us or self.cluster_us, orders, specs)
         self._say(lambda turn: self.runner.run(LEADER, message, turn))
         return [(ack.state, ack.known) for ack in self.acks()]
@@ -149,7 +149,7 @@ class Hand:
         return reply.acks
 
     def stop(self, name: str = "x", *, kill: bool = True, start_by: float = 120, fence: Fence = FENCE) -> str:
-        """Stop or kill; what it met, "" where there was no answer."""
+        """Stop or kill an execution. Returns the state in the answer, or "" if there was no answer."""
         item = StopItem(execution_id=name, kill=kill, start_by_cluster_us=second(start_by))
         message = Stop(fence, self.cluster_us, (item,))
         self._say(lambda turn: self.runner.stop(LEADER, message, turn))
@@ -159,20 +159,20 @@ class Hand:
         return ""
 
     def acknowledge(self, *names: str) -> None:
-        """The outcomes are committed."""
+        """Tell the runner that these results are committed."""
         message = ResultAck(names, self.cluster_us)
         self._say(lambda turn: self.runner.result_ack(message, turn))
 
     # what processes do
 
     def started(self, name: str = "x", pid: int = 7) -> None:
-        """With its start by the kernel's clock: now."""
+        """Report that the process started just now, by the kernel's clock."""
         ticks = self.boot_us * 100 // SECOND_US
         event = events.ProcessStarted(name, pid, ticks, self.now().wall_us)
         self.do(lambda turn: self.runner.process(event, turn))
 
     def adopt(self, name: str = "x", pid: int = 7, *, started_s_ago: float = 0) -> None:
-        """It lives, and started a while ago."""
+        """Report that the process is alive and started `started_s_ago` seconds ago."""
         ticks = (self.boot_us - int(started_s_ago * SECOND_US)) * 100 // SECOND_US
         event = events.ProcessStarted(name, pid, ticks, self.now().wall_us - int(started_s_ago * SECOND_US))
         self.do(lambda turn: self.runner.process(event, turn))
@@ -200,7 +200,7 @@ class Hand:
     # what it knows
 
     def knows(self, name: str = "x") -> str:
-        """The state of an execution as another Run would hear it, "" when it is not known; asks without a trace."""
+        """The state that a repeated Run would be told, or "" if unknown. Reads the disk, so it has no side effects."""
         row = self.disk.tables["seen"].get(name)
         return "" if row is None else row.state
 

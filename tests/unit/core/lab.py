@@ -1,6 +1,6 @@
-"""One agent's core in virtual time: what these tests stand on.
+"""One agent's core in virtual time, for the tests of this folder.
 
-The only place here that knows how the core is built; the stories themselves give events and read records.
+Only this module knows how the core is built. The tests give events and read records.
 """
 
 from __future__ import annotations
@@ -22,10 +22,10 @@ from tests.fits import assert_fits
 from tests.unit.core.disk import BOOT_US, CLUSTER, NODE, START_WALL_US, TOKEN, Disk, ending, second, shown
 
 EVENTS_MAX = 50_000
-"""More events than this at one instant: the core spins."""
+"""More events than this at one instant mean that the core is in an endless loop."""
 
 TURN_US = 20
-"""What a wake-up costs in virtual time: whoever asks to be woken at once does not stop the clock."""
+"""The virtual time that a wake-up takes, so that a core that always wants to be woken at once cannot stop the clock."""
 
 
 class Lab:
@@ -39,12 +39,12 @@ class Lab:
         self.wall_shift_us = START_WALL_US - BOOT_US
         self.incarnation = 0
         self.boot_start = 0
-        """Of the first session since the machine booted; 0 = each session is one."""
+        """The number of the first start since the machine booted; 0 = every start follows a boot."""
         self.disk_answers = True
         self.loses: Callable[[Message], bool] = lambda message: False
         """Which messages get lost on the way."""
         self.spawns = True
-        """False: a process takes long to start."""
+        """If False, a process is reported as started only when the test calls `spawned`."""
         self.notified: list[tuple[int, notices.Message]] = []
         """Every try to send a notification, and in which second of the story."""
         self.receives: Callable[[notices.Message], str | None] = lambda message: ""
@@ -88,8 +88,8 @@ class Lab:
     # the agent
 
     def start(self, *, recovering: bool = False, generation: int = 0) -> Lab:
-        """A session begins; with a disk that answers it leads soon. `recovering`: its directory was salvaged;
-        `generation`: and so at an earlier start, which has chosen that one."""
+        """Start the agent. It leads soon if its disk answers. `recovering`: its directory was salvaged. `generation`:
+        the generation that an earlier start chose after the salvage."""
         self.incarnation += 1
         if recovering and not generation:
             generation = next_generation(self.disk.load().mark.generation, NODE)
@@ -116,26 +116,26 @@ class Lab:
         return self
 
     def crash(self, seconds_down: float = 0) -> Lab:
-        """Whatever was not durable is gone; processes run on. Then the next session."""
+        """Crash and restart the agent. What was not durable is lost; processes keep running."""
         self.boot_us += int(seconds_down * SECOND_US)
         return self.start()
 
     def give(self, event: Event) -> None:
-        """An event and all that follows from it at once."""
+        """Handle an event and all events that follow from it immediately."""
         self._inbox.append(event)
         self._drain()
 
     def hear(self, message: Message) -> None:
-        """A message from the agent itself: its leader talks to its runner and back like this."""
+        """Deliver a message from the agent to itself, as between its leader and its runner."""
         self.give(events.MessageReceived(NODE, message))
 
     def sync(self, most: int = EVENTS_MAX) -> None:
-        """The slow disk has written all it was given, or so many Persists of it."""
+        """Let the slow disk finish its pending Persists, at most `most` of them."""
         self._write(most)
         self._drain()
 
     def write_untold(self) -> None:
-        """The slow disk has written all it was given, and nobody was told."""
+        """Let the slow disk finish its pending Persists without telling the agent."""
         while self._unsynced:
             self.disk.write(self._unsynced.popleft().rows)
 
@@ -173,7 +173,7 @@ class Lab:
             else:
                 self._do(effect)
 
-    def _do(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one arm a kind of effect
+    def _do(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one case per kind of effect
         match effect:
             case effects.Persist():
                 self._unsynced.append(effect)
@@ -216,7 +216,7 @@ class Lab:
             self.spawned(launch.execution_id)
 
     def spawned(self, execution_id: str) -> None:
-        """The process lives."""
+        """Report that the process has started."""
         self._pid += 1
         ticks = self.boot_us * 100 // SECOND_US
         self._inbox.append(events.ProcessStarted(execution_id, self._pid, ticks, self.now().wall_us))
@@ -230,7 +230,7 @@ class Lab:
             self._inbox.append(events.ProcessLost(execution_id, "no trace of it"))
 
     def end(self, execution_id: str, code: int | None = 0, *, signal: int | None = None, unseen: bool = False) -> None:
-        """A process ends; `unseen` while the agent is down."""
+        """End a process. With `unseen` the agent is not told, as if it were down."""
         self.running.remove(execution_id)
         self.ended[execution_id] = ending(code, signal=signal, finished_wall_us=self.now().wall_us)
         if not unseen:
@@ -243,7 +243,7 @@ class Lab:
     # people
 
     def ask(self, command: commands.Command, key: str = "") -> Any:
-        """The outcome of a call, None while it has none. `last_call` names it."""
+        """Propose a command and return its outcome, or None if it has none yet. `last_call` is the call's id."""
         self.last_call = f"call-{len(self.asked)}"
         self.asked[self.last_call] = command
         self.give(events.Proposed(self.last_call, command, key))
@@ -256,12 +256,12 @@ class Lab:
         return answer
 
     def run(self, name: str = "job", **how: Any) -> str:
-        """Run a job now; the run's id."""
+        """Run a job now, and return the run's id."""
         answer = self.ask(commands.RunJob(name, **how))
         assert isinstance(answer, commands.JobAnswer), answer
         return answer.run_id
 
-    # what came of it
+    # results
 
     def view(self, name: str = "job") -> commands.JobView:
         view = self.agent.state.job_view(name)
@@ -269,7 +269,7 @@ class Lab:
         return view
 
     def executions(self, name: str = "job") -> list[Execution]:
-        """On the disk, oldest first."""
+        """The executions of a job on the disk, oldest first."""
         uid = self.view(name).uid
         return [one for one in self.disk.executions() if one.uid == uid]
 

@@ -11,7 +11,7 @@ from tests.unit.core.lab import Lab
 NAMES = "abc"
 
 SLOW_SECONDS = 0.05
-"""How long a slow disk takes for a write, and some more."""
+"""A little longer than a write to a slow disk takes."""
 
 
 class RandomLife:
@@ -22,7 +22,7 @@ class RandomLife:
         *("put", "put", "run", "run", "end", "end", "end", "wait", "wait", "wait"),
         *("stop", "pause", "unpause", "delete", "clear", "crash", "slow", "fast", "lose", "step_clock"),
     )
-    """By weight; each takes a number from 0 to 5 that says how."""
+    """The steps, repeated to weight them. Each takes a number from 0 to 5 that selects a variant."""
 
     def __init__(self, policies: list[str]) -> None:
         self._lab = Lab().start()

@@ -1,4 +1,4 @@
-"""Logs of all kinds of entries, drawn at random and mostly sensible: for the properties of state and catalog."""
+"""Random, mostly plausible logs with all kinds of entries, for the property tests of state and catalog."""
 
 from __future__ import annotations
 
@@ -27,7 +27,7 @@ Draw = st.DataObject
 
 
 class RandomLog:
-    """A book of two members, written on by one random step after another."""
+    """Applies random entries to a `Book` with two members."""
 
     def __init__(self, data: Draw) -> None:
         self.book = Book(members=2)
@@ -103,7 +103,7 @@ class RandomLog:
         if job is None:
             return
         targets = self._of(((), (1,), (2,), (1, 2)))
-        trigger = self._of(("schedule", "manual"))  # a tick takes the cursor along, or it would be decided twice
+        trigger = self._of(("schedule", "manual"))  # a tick must advance the cursor, or it is decided twice
         targets = self._of(((), (1,), (2,), (1, 2)))
         intent = self.book.intent(
             self._cursor(job) + self._of((1, 1, 2, 0)),
@@ -189,7 +189,7 @@ class RandomLog:
             self.book.apply(entries.Prune(job.uid, self._of((0, 1, 3)), clear=self._chance()))
 
     def _speak(self) -> None:
-        """Machines that are down make up for what they miss from protocol 3 on."""
+        """Choose protocol 2 or 3. From protocol 3 on, a machine that was down runs what it missed."""
         self.book.apply(entries.ProtocolVersion(self._of((2, 3))))
 
     def _step_clock(self) -> None:
@@ -243,7 +243,7 @@ class RandomLog:
     # notifications
 
     def _notified_acts(self) -> list[Callable[[], None]]:
-        """The steps of a log that is about notifications: a job that ends has somebody who is told."""
+        """Set up a receiver and a job, and return the steps for a log about notifications."""
         self.book.apply(entries.ProtocolVersion(3))
         self._receiver()
         self._put()

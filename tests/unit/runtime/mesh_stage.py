@@ -1,4 +1,4 @@
-"""A mesh that binds nothing and lets nobody in: what it hears a test says."""
+"""A mesh that binds no port and accepts no peer. The test supplies what it hears."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from meshcron.net.keys import ClusterKey, CurvePair
 from meshcron.runtime.peers.mesh import Mesh, MeshSettings
 
 CONDITION = Condition(slots=8, cpus=4, load=0.5, started_wall_us=1)
-"""Of the agent "me"."""
+"""The condition of the agent "me"."""
 
 
 def unopened_mesh(folder: Path) -> Mesh:
-    """Of the agent "me", with its database in this folder; nothing may be asked of its API."""
+    """The mesh of the agent "me", with its database in `folder`. It cannot serve API calls."""
     place = MeshSettings(
         bind="127.0.0.1",
         advertise="127.0.0.1",

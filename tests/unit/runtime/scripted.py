@@ -1,4 +1,4 @@
-"""A driver with a scripted core: what it writes, starts and signals comes into lists; its clock stands still."""
+"""A driver with a scripted core. Its writes, starts and signals are recorded in lists, and its clock stands still."""
 
 from __future__ import annotations
 
