@@ -24,21 +24,21 @@ LATE_US = 200_000
 """The goal: no tick starts later than this, also across the death of the leader."""
 
 SETTLE_US = 2 * SECOND_US
-"""A tick so young may still be on its way to its record."""
+"""A tick younger than this may not have its record yet."""
 
 SETTLE_SECONDS = 20.0
-"""How long `checked` waits for the records of older ones, where nobody says otherwise."""
+"""How long `checked` waits by default for the records of older ticks."""
 
 OPEN = frozenset({"armed", "waiting", "running"})
 MAY_HAVE_STARTED = OPEN | {"success", "failed", "timeout", "killed", "lost"}
 
 NOBODY_THERE = ("agent down", "missed: ")
-"""How the reason begins when a target was away at the tick; and when all were, for longer than it may be late."""
+"""Prefixes of skip reasons: a target was down at the tick; all agents were down past the tick's start deadline."""
 
 FOR_GOOD_US = sys.maxsize
 
 COMMAND = 'echo "$MESHCRON_JOB $MESHCRON_SCHEDULED_AT $MESHCRON_AGENT $MESHCRON_ATTEMPT $(date +%s%N)" >>{file}'
-"""What a job that is to be checked runs; the line is short enough to be appended in one piece."""
+"""The command of a checked job. Its line is short enough to be appended atomically."""
 
 
 class Start(NamedTuple):
@@ -52,7 +52,7 @@ class Start(NamedTuple):
 
 
 class Record(NamedTuple):
-    """What the API says of one tick, one agent and one attempt; `agent` "" = of the run as a whole."""
+    """The API's record of one tick, agent and attempt. An empty `agent` means the run as a whole."""
 
     job: str
     tick_us: int
@@ -63,19 +63,19 @@ class Record(NamedTuple):
 
 
 class Down(NamedTuple):
-    """An agent that was killed or stopped, and the ticks that this excuses: from those that were open when it went to
-    those that were decided before it was heard again."""
+    """An agent that was killed or stopped, and the range of ticks that this excuses: from the ticks that were open when
+    it went down to the ticks that were decided before it was heard again."""
 
     agent: str
     from_us: int = 0
     to_us: int = FOR_GOOD_US
 
     def explains(self, record: Record) -> bool:
-        """Whether it was away then."""
+        """Whether the record belongs to this agent and its downtime."""
         return self.agent == record.agent and self.from_us <= record.tick_us <= self.to_us
 
     def leaves_open(self, record: Record) -> bool:
-        """Whether nobody is there who could end it: one that is back tells of all that it was given."""
+        """Whether the record may stay open because its agent never returned. A returning agent reports every order."""
         return self.to_us == FOR_GOOD_US and record.status in OPEN and self.explains(record)
 
 
@@ -95,14 +95,14 @@ class Findings:
     doubled: list[str] = field(default_factory=list)
     late: list[str] = field(default_factory=list)
     excused: list[str] = field(default_factory=list)
-    """No faults: what a dead agent took with it."""
+    """Executions that an agent's downtime explains. They are not faults."""
     ticks: int = 0
     worst_us: int = 0
-    """The latest of all starts, on agents that were not down."""
+    """The greatest lateness of a start on an agent that was not down."""
 
     @property
     def clean(self) -> bool:
-        """Nothing missing, nothing doubled; lateness is the caller's to judge."""
+        """Whether nothing is missing or doubled. The caller judges lateness."""
         return not (self.missing or self.doubled)
 
     @property
@@ -111,7 +111,7 @@ class Findings:
         return f"missing {len(self.missing)} doubled {len(self.doubled)} late>{LATE_US // 1000}ms {len(self.late)}"
 
     def add(self, more: Findings) -> None:
-        """Those of another job."""
+        """Add the findings of another job."""
         self.missing += more.missing
         self.doubled += more.doubled
         self.late += more.late
@@ -120,18 +120,18 @@ class Findings:
         self.worst_us = max(self.worst_us, more.worst_us)
 
     def story(self) -> str:
-        """All of it, for a test that failed."""
+        """All faults as text, for the message of a failed test."""
         return "\n".join([self.line, *self.missing, *self.doubled, *self.late])
 
 
 def check(
     job: Job, starts: Iterable[Start], records: Iterable[Record], down: Collection[Down], until_us: int
 ) -> Findings:
-    """Every tick from the job's first one up to `until_us`: has each target one record, each record its start, and was
-    it a success? The records are those of a settled story: one that is open has been given its time.
+    """Check every tick from the job's first up to `until_us`: each target has one record, and each record has its start
+    and is a success. The caller must have given open records time to end (see `settled`).
 
-    What is `down` may have left ticks `lost`, `skipped` for that reason where nothing started, or open where it never
-    came back; that is accounted for, and nobody minds a late start. Everything else is not, nor is any second start.
+    An agent in `down` is excused for late starts, for `lost` ticks, for ticks `skipped` without a start because it was
+    down, and for open ticks if it never came back. Nothing else is excused, and never a second start.
     """
     found = Findings()
     told = _by_tick(each for record in records if record.job == job.name for each in _of_each(job, record))
@@ -147,7 +147,7 @@ def check(
 
 
 def _of_each(job: Job, record: Record) -> list[Record]:
-    """What is said of the run as a whole, said of each of its targets, where it is known which they are."""
+    """Expand a record of the run as a whole into a record for each target, if the targets are known."""
     if record.agent or isinstance(job.targets, int):
         return [record]
     return [record._replace(agent=one) for one in sorted(job.targets)]
@@ -161,7 +161,7 @@ def _by_tick(things: Iterable[Any]) -> defaultdict[int, list[Any]]:
 
 
 def _check_targets(job: Job, tick_us: int, records: Sequence[Record], found: Findings) -> None:
-    """One record for each target of the tick, no more."""
+    """Check that each target of the tick has exactly one record."""
     agents = [record.agent for record in records if record.attempt <= 1]
     if isinstance(job.targets, int):
         wanted, too_many = job.targets - len(agents), len(agents) - job.targets
@@ -177,7 +177,7 @@ def _check_targets(job: Job, tick_us: int, records: Sequence[Record], found: Fin
 def _match(
     tick_us: int, starts: Sequence[Start], records: Sequence[Record], down: Collection[Down], found: Findings
 ) -> None:
-    """Starts and records of one tick, one to one."""
+    """Match the starts and records of one tick, one to one."""
     left = defaultdict(list)
     for start in starts:
         left[start.agent, start.attempt].append(start)
@@ -201,7 +201,7 @@ def _match(
 
 
 def _account(where: str, record: Record, started: bool, away: Collection[Down], found: Findings) -> None:
-    """A record without a start, or one that never became a success."""
+    """Classify a record that has no start, or is not a success, as excused or missing."""
     excused = any(
         one.leaves_open(record)
         or record.status == "lost"
@@ -214,14 +214,14 @@ def _account(where: str, record: Record, started: bool, away: Collection[Down], 
 
 
 def _clock(tick_us: int) -> str:
-    return datetime.fromtimestamp(tick_us / SECOND_US).strftime("%H:%M:%S")  # noqa: DTZ006 - for a person, here
+    return datetime.fromtimestamp(tick_us / SECOND_US).strftime("%H:%M:%S")  # noqa: DTZ006 - local time, for people
 
 
 # where starts and records come from
 
 
 def microseconds(text: str) -> int:
-    """An instant of the API or of a job's environment."""
+    """Parse a timestamp from the API or from a job's environment."""
     return round(datetime.fromisoformat(text).timestamp() * SECOND_US)
 
 
@@ -254,9 +254,11 @@ Executions = Callable[[str], list[dict[str, Any]]]
 def settled(
     jobs: Sequence[Job], executions: Executions, down: Collection[Down], until_us: int, seconds: float = SETTLE_SECONDS
 ) -> list[Record]:
-    """The records of all ticks, once none before `until_us` is open but on an agent that is down for good; or, after so
-    many seconds, whatever they are: `check` calls missing what is open then. The last look begins after that time: one
-    at many records takes long, and what it reads first has had its time, too."""
+    """Return all records once no tick before `until_us` is open, except on agents that are down for good.
+
+    After `seconds`, return them as they are; `check` reports open records as missing. The last read begins after the
+    deadline, because reading many records is slow and the first of them must get the full time, too.
+    """
     deadline = time.monotonic() + seconds
     while True:
         last = time.monotonic() >= deadline
@@ -274,7 +276,7 @@ def checked(
     down: Collection[Down] = (),
     seconds: float = SETTLE_SECONDS,
 ) -> Findings:
-    """Check all ticks up to a moment ago, once they are settled or so many seconds are over."""
+    """Check all ticks up to a moment ago. Waits at most `seconds` for their records to settle."""
     until_us = int(time.time()) * SECOND_US - SETTLE_US
     records = settled(jobs, executions, down, until_us, seconds)
     starts, total = read_starts(file), Findings()

@@ -32,7 +32,7 @@ STARTS = {
     "America/New_York": ("2026-03-07", "2026-10-31", "2026-12-31"),
     "Australia/Lord_Howe": ("2026-10-03", "2026-04-04", "2026-12-31"),
 }
-"""Where 48 hours begin in which the clocks go forward, the clocks go back, and the year changes."""
+"""The first days of three 48-hour periods: the clocks go forward, the clocks go back, and the year changes."""
 
 KEYWORDS = {"@hourly": "0 * * * *", "@weekly": "0 0 * * 0", "@monthly": "0 0 1 * *"}
 KEYWORDS |= dict.fromkeys(("@daily", "@midnight"), "0 0 * * *") | dict.fromkeys(("@yearly", "@annually"), "0 0 1 1 *")
@@ -57,7 +57,8 @@ def minutes(zone: str, start: str) -> list[tuple[int, datetime]]:
 
 
 def cron_ticks(schedule: str, zone: str, start: str) -> list[int]:
-    """With a * before minute or hour, a line follows the clock. Any other line runs once for each time of the day."""
+    """The times at which cron starts a line. If its minute or hour begins with *, the line follows the clock. Any other
+    line runs once for each matching time of day."""
     if schedule == "@reboot":
         return []
     words = KEYWORDS.get(schedule, schedule).split()

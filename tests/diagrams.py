@@ -33,7 +33,7 @@ TABLES: dict[str, Changes] = {
     },
     "model.STATUS_CHANGES": STATUS_CHANGES,
 }
-"""Each table by the name that stands in its mark."""
+"""The tables, by the name used in their marks."""
 
 
 def diagram(changes: Changes) -> str:

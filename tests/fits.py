@@ -1,4 +1,4 @@
-"""What the simulated networks ask of each message: that the real codec takes it."""
+"""A check for the simulated networks: the real codec must accept every message."""
 
 from __future__ import annotations
 
@@ -7,7 +7,8 @@ from meshcron.net.codec import Header, Malformed, encode
 
 
 def assert_fits(message: Message) -> None:
-    """The shell drops what is too large (runtime/peers/mesh), and its sender would repeat just that for ever."""
+    """Fail if the codec refuses the message. The runtime drops a message that is too large (runtime/peers/mesh), and
+    the sender would repeat it for ever."""
     header = Header(getattr(message, "cluster", "c" * 32), getattr(message, "generation", 1 << 40))
     try:
         encode(header, message)

@@ -1,8 +1,8 @@
-"""The next build of the agent as an upgrade would bring it: it speaks one protocol more, which has one entry kind and
-one field of an old kind that this build does not know. `python -m tests.next_build up ...` is its command line.
+"""A stand-in for the next build of the agent. It speaks the next protocol, which adds an entry kind and a field of an
+existing kind. Run it with `python -m tests.next_build up ...`.
 
-While it leads it tries to write both, again and again, from its first turn on. Whether it may is not its to say: that
-is what the tests are about (meshcron/protocol.py).
+As leader it keeps trying to write both, from its first turn on. The tests check that it succeeds only when the
+cluster's protocol allows it (meshcron/protocol.py).
 """
 
 from __future__ import annotations
@@ -49,11 +49,11 @@ NEXT = Vocabulary(
 
 
 TOO_OLD = f"the cluster speaks protocol {NEXT.protocol}, this agent only {VOCABULARY.protocol}"
-"""What this build says where the next one has written."""
+"""The error of this build when it meets data of the next build."""
 
 
 class NextCatalog(Catalog):
-    """Knows what the new kind and the new field come to."""
+    """A catalog that applies the new kind and the new field."""
 
     def _route(self, entry: Entry) -> object:
         match cast("Any", entry):
@@ -66,7 +66,7 @@ class NextCatalog(Catalog):
 
 
 class NextAgent(Agent):
-    """Writes a remark and a signature in each term of its own."""
+    """Writes a remark and a signature in each term in which it leads."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
         super().__init__(replace(settings, vocabulary=NEXT), loaded)
