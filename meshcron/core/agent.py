@@ -24,6 +24,7 @@ from meshcron.core.members.ring import Ring
 from meshcron.core.runner.runner import Runner
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
+from meshcron.core.timing import earliest
 from meshcron.core.turn import Turn
 from meshcron.errors import NewerProtocol
 from meshcron.messages import Endpoint, Hello, MemberInfo
@@ -226,18 +227,17 @@ class Agent:
 
     def next_wakeup(self, now: Instant) -> int:
         """When the event Woke is due at the latest, on the clock that counts suspension."""
+        latest = now.boot_us + WAKE_MAX_US
         if self._over:
-            return now.boot_us + WAKE_MAX_US  # nothing is done any more: what is due stays due while a slow disk writes
-        wishes = [
-            now.boot_us + WAKE_MAX_US,
+            return latest  # nothing is done any more: what is due stays due while a slow disk writes
+        wish = earliest(
             self.ledger.next_wakeup(now.boot_us),
             self.runner.next_wakeup(),
             self._handshake.next_wakeup(now),
             self._heartbeats.next_wakeup(),
-        ]
-        if self.leadership.ours is not None:
-            wishes.append(self.leadership.ours.next_wakeup(now))
-        return min(wish for wish in wishes if wish is not None)
+            self.leadership.ours.next_wakeup(now) if self.leadership.ours is not None else None,
+        )
+        return latest if wish is None or wish > latest else wish
 
     def _close(self, turn: Turn) -> list[Effect]:
         self._persists, effects = turn.close(self._persists)
@@ -361,19 +361,21 @@ class Agent:
 
     def _advance(self, turn: Turn) -> None:
         """Apply what is committed; then, as the leader, decide what is due."""
-        written, led = False, self.leadership.leading
-        for _ in range(APPLY_SLICE):
-            if not self.ledger.has_committed():
-                break
-            self._apply(self.ledger.take_committed(), turn)
-            written = True
-        if written:
-            turn.write(self.digest.row())
-        if self.leadership.leading and not led:
-            self._heartbeats.announce(turn)
+        if self.ledger.has_committed():
+            self._apply_slice(turn)
         if self.leadership.ours is not None:
             self.leadership.ours.decide(turn)
         self.ledger.cut(turn)
+
+    def _apply_slice(self, turn: Turn) -> None:
+        led = self.leadership.leading
+        for _ in range(APPLY_SLICE):
+            self._apply(self.ledger.take_committed(), turn)
+            if not self.ledger.has_committed():
+                break
+        turn.write(self.digest.row())
+        if self.leadership.leading and not led:
+            self._heartbeats.announce(turn)
 
     def _apply(self, committed: Committed, turn: Turn) -> None:
         record = record_of(committed, self.state)

@@ -48,3 +48,12 @@ SLOW = Timing(
     stand_us=80 * MS,
     fsync_us=4000 * MS,
 )
+
+
+def earliest(*times_us: int | None) -> int | None:
+    """The earliest of the times that are set. It runs after every event, and `min` of a generator is slower."""
+    found = None
+    for time_us in times_us:
+        if time_us is not None and (found is None or time_us < found):
+            found = time_us
+    return found

@@ -944,7 +944,7 @@ MUTATIONS = (
     Mutation(
         "a new leader says so at once",
         Agent,
-        "_advance",
+        "_apply_slice",
         "self.leadership.leading and not led",
         "False",
         scripts.test_a_new_leader_says_so_at_once,

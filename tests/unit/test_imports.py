@@ -116,7 +116,7 @@ WALLS: dict[str, str] = {
     "core.joining": "core.effects core.events core.leader core.ledger core.members core.shared core.timing core.turn",
     "core.agent": (
         "core.catalog core.clocks core.effects core.events core.heartbeats core.joining core.leader core.ledger "
-        "core.members core.runner core.settings core.shared core.turn"
+        "core.members core.runner core.settings core.shared core.timing core.turn"
     ),
     "runtime.driver": "core.agent core.effects core.events",
     "runtime.logs": "",

@@ -110,6 +110,11 @@ class AwayRuns:
             heapq.heappop(self._looks)
         return self._looks[0][0] if self._looks else None
 
+    @property
+    def is_idle(self) -> bool:
+        """Whether no run waits for a machine, and no look is left."""
+        return not (self._state.away or self._looks or self._machines)
+
     def is_due(self, cluster_us: int) -> bool:
         """Whether a look is due."""
         next_us = self.next_cluster_us()

@@ -85,7 +85,7 @@ class IntentBuilder:
         if selected is None:
             selected = self._named(node_id) if named else self._selected(state, trigger, attempt, node_id, paused)
         targets, down = selected
-        held = tuple(number for number in down if number in paused)
+        held = tuple(number for number in down if number in paused) if paused else ()
         window_us = max(due_cluster_us, self._clock.cluster_us(now)) + START_WINDOW_US
         deadline_us = tick_wall_us - self._clock.offset_us + state.job.start_deadline_us
         start_by = min(deadline_us, window_us) if scheduled else window_us
@@ -105,12 +105,14 @@ class IntentBuilder:
             owed_key,
             paused[held[0]].reason if held else "" if targets or down else reason or nobody,
             env,
-            tuple(number for number in down if number not in paused),
+            tuple(number for number in down if number not in paused) if held else down,
             held,
         )
 
     def _paused(self, wall_us: int) -> dict[int, Quiet]:
         """The members that run nothing on a schedule at this time, by number."""
+        if not self._state.paused_parts:
+            return {}
         found = {one.number: self.quiet.of_machine(one.tags, wall_us) for one in self.candidates}
         return {number: quiet for number, quiet in found.items() if quiet}
 
@@ -134,8 +136,10 @@ class IntentBuilder:
         if trigger == "reboot":
             # It has just started, whatever the ring says: a new leader's verdict may be older than that.
             return Selected(tuple(one.number for one in self._alone(node_id)), ())
-        candidates = [replace(one, failed=True) if one.number in paused else one for one in self.candidates]
-        return select(state.job.tags, candidates if paused else self.candidates, self._load)
+        candidates = self.candidates
+        if paused:
+            candidates = [replace(one, failed=True) if one.number in paused else one for one in candidates]
+        return select(state.job.tags, candidates, self._load)
 
     def _named(self, node_ids: str) -> Selected:
         """The agents that somebody chose by name; their node ids stand with spaces between them."""

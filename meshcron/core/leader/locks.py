@@ -32,6 +32,8 @@ class LockQueue:
 
     def freed(self, undecided: Container[int]) -> list[str]:
         """The keys of the runs whose lock is free again. `undecided`: the jobs that an entry on its way is about."""
+        if not self._promised and not self._waiting:
+            return []
         self._promised = {lock: uid for lock, uid in self._promised.items() if uid in undecided}
         free = [lock for lock in self._waiting if self._is_free(lock)]
         return [key for lock in free for key in self._waiting.pop(lock)]

@@ -84,7 +84,10 @@ class OwedRuns:
         intents: list[Intent] = []
         proposals: list[tuple[set[int], Entry]] = []
         cluster_us = self._looked_us = self._clock.cluster_us(now)
-        self._look_again(self._locks.freed(undecided))
+        if freed := self._locks.freed(undecided):
+            self._look_again(freed)
+        if not self._heap:
+            return intents, proposals
         taken: set[str] = set()
         while self.is_due(cluster_us) and len(intents) < RUNS_PER_TURN:
             _, key = heapq.heappop(self._heap)

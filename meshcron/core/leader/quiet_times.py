@@ -51,7 +51,9 @@ class QuietTimes:
 
     def of_job(self, job: JobState, wall_us: int) -> Quiet | None:
         """Why a job does not run on its schedule at this time, on any machine; None = it does."""
-        pause = self._of_cluster(wall_us) or _of_pause(pauses.of_job(job.job), wall_us)
+        pause = self._of_cluster(wall_us) if self._state.pauses else None
+        if pause is None and job.job.paused_until:
+            pause = _of_pause(pauses.of_job(job.job), wall_us)
         return pause or (self._left_out(job.job, wall_us) if job.job.blackout or job.job.skip else None)
 
     def _left_out(self, job: Job, wall_us: int) -> Quiet | None:
@@ -145,8 +147,10 @@ class QuietTimes:
     def stops(self, candidates: Iterable[Candidate], offset_us: int) -> list[entries.StopEntry]:
         """The entries that stop what was armed before its time became quiet. `offset_us`: wall time less cluster
         time."""
+        if not self._changed:
+            return []
         changed, self._changed = self._changed, set()
-        tags = {one.node_id: one.tags for one in candidates} if changed else {}
+        tags = {one.node_id: one.tags for one in candidates}
         found: dict[str, list[str]] = {}
         for uid in sorted(changed):
             job = self._state.jobs.get(uid)

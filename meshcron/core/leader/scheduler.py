@@ -147,12 +147,14 @@ class Scheduler:
             tick, uid = self._heap[0]
             ahead_us = self._horizon_us if self._may_arm(self._state.jobs[uid], tick) else 0
             wishes.append(self._clock.boot_us(tick - ahead_us - self._clock.offset_us))
-        if ends_us := self._quiet.ends_wall_us:
-            wishes.append(self._clock.boot_us(ends_us - self._clock.offset_us))
         if not self._state.paused:
-            owed = self.owed.next_cluster_us(), self.away.next_cluster_us()
-            wishes += [self._clock.boot_us(owed_us) for owed_us in owed if owed_us is not None]
-        return min(wishes, default=None)
+            if (owed_us := self.owed.next_cluster_us()) is not None:
+                wishes.append(self._clock.boot_us(owed_us))
+            if (away_us := self.away.next_cluster_us()) is not None:
+                wishes.append(self._clock.boot_us(away_us))
+        elif ends_us := self._quiet.ends_wall_us:
+            wishes.append(self._clock.boot_us(ends_us - self._clock.offset_us))
+        return min(wishes) if wishes else None
 
     def _drop_stale(self) -> None:
         while self._heap and not self._current(*self._heap[0]):
@@ -166,24 +168,22 @@ class Scheduler:
 
     def decide(self, now: Instant) -> list[tuple[set[int], Entry]]:
         """The entries to propose now, at most a slice. `more` says whether there is more to do at once."""
-        self.more = False
+        self.more, self._spent = False, 0
         proposals: list[tuple[set[int], Entry]] = []
         if self._reseat:
             proposals.append(self._reseat_some(now))
-        proposals += [(set(), entry) for entry in self._quiet.stops(self._intents.candidates, self._clock.offset_us)]
-        if self._quiet.rests:
-            return proposals
-        if ended := self._quiet.end_pause(self._clock.wall_us(now)):
-            proposals.append((set(), ended))
-        self._spent = 0
+        if stops := self._quiet.stops(self._intents.candidates, self._clock.offset_us):
+            proposals += [(set(), entry) for entry in stops]
         intents: list[Intent] = []
         if not self._state.paused:
-            intents, waiting = self.owed.decide(now, self._undecided)
-            intents += self.away.decide(now, self._undecided)
-            proposals += waiting
-            cluster_us = self._clock.cluster_us(now)
-            self.more = self.owed.is_due(cluster_us) or self.away.is_due(cluster_us)
+            intents = self._decide_owed(now, proposals)
+        elif self._quiet.rests:
+            return proposals
+        elif ended := self._quiet.end_pause(self._clock.wall_us(now)):
+            proposals.append((set(), ended))
         self._decide_ticks(now, intents, proposals)
+        if not intents:
+            return proposals
         cut = pieces(intents, json_bytes, INTENTS_BYTES_MAX)
         return proposals + [({intent.uid for intent in some}, self._intents.entry(now, some)) for some in cut]
 
@@ -191,6 +191,17 @@ class Scheduler:
         """The entry about these jobs stands in the log at `index`. Leave them alone until it is applied."""
         for uid in uids:
             self._undecided[uid] = index
+
+    def _decide_owed(self, now: Instant, proposals: list[tuple[set[int], Entry]]) -> list[Intent]:
+        """The owed runs that start now. Entries about runs that must wait are added to `proposals`."""
+        intents, waiting = self.owed.decide(now, self._undecided)
+        proposals += waiting
+        cluster_us = self._clock.cluster_us(now)
+        self.more = self.owed.is_due(cluster_us)
+        if not self.away.is_idle:
+            intents += self.away.decide(now, self._undecided)
+            self.more = self.more or self.away.is_due(cluster_us)
+        return intents
 
     def _decide_ticks(self, now: Instant, intents: list[Intent], proposals: list[tuple[set[int], Entry]]) -> None:
         wall_us = self._clock.wall_us(now)
@@ -221,10 +232,10 @@ class Scheduler:
         """Why a tick runs nowhere, though agents have the tags of its job; None = nobody wants that."""
         if quiet := self._quiet.of_job(state, tick):
             return quiet
-        held = [quiet for quiet in self._intents.held_of(state.job, tick) if quiet]
-        if not held or len(held) < len(self._intents.held_of(state.job, tick)):
+        held = self._intents.held_of(state.job, tick)
+        if not held or not all(held):
             return None
-        return min(held, key=lambda quiet: quiet.until_wall_us)
+        return min(filter(None, held), key=lambda quiet: quiet.until_wall_us)
 
     def _decide_tick(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
         """Decide one tick, and the missed ones after it."""

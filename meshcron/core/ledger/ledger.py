@@ -13,7 +13,7 @@ from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.interface import Clocks, Committed, VoterHealth
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import Replication
-from meshcron.core.timing import Timing
+from meshcron.core.timing import Timing, earliest
 from meshcron.core.turn import Turn
 from meshcron.entries import ENTRY_BYTES_MAX, Entry, ProtocolVersion
 from meshcron.errors import Conflict, NotLeader, TooLarge
@@ -144,10 +144,8 @@ class RaftLedger:
 
     def next_wakeup(self, now_boot_us: int) -> int | None:
         """The time of the next timer, on the clock that counts suspension."""
-        wishes = [self._election.next_wakeup(), self._replication.next_wakeup(now_boot_us)]
-        if self.has_committed():
-            wishes.append(now_boot_us)
-        return min((wish for wish in wishes if wish is not None), default=None)
+        applying = now_boot_us if self.has_committed() else None
+        return earliest(self._election.next_wakeup(), self._replication.next_wakeup(now_boot_us), applying)
 
     def check_lease(self, turn: Turn) -> str:
         """Stop leading if this leader must, before anything else happens in this turn. Returns the reason, or ""."""
@@ -209,7 +207,7 @@ class RaftLedger:
     def send(self, turn: Turn, others: frozenset[str], cluster_us: int) -> None:
         """Send each holder of the log the entries that it lacks. A leader does so once a turn, at its end."""
         if self._raft.role == "leader":
-            self._replication.follow(set(others) - {self._raft.node_id}, turn)
+            self._replication.follow(others - {self._raft.node_id}, turn)
             self._replication.send(turn, cluster_us)
 
     def turn_closed(self, n: int, boot_us: int) -> None:

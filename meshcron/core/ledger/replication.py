@@ -91,8 +91,10 @@ class Replication:
         self._progress.clear()
         self._second = SecondCopy()
 
-    def follow(self, others: set[str], turn: Turn) -> None:
+    def follow(self, others: frozenset[str], turn: Turn) -> None:
         """Learn which other agents hold the log: the voters and the learners."""
+        if self._progress.keys() == others:
+            return
         for node_id in self._progress.keys() - others:
             del self._progress[node_id]
         for node_id in sorted(others - self._progress.keys()):
@@ -106,8 +108,8 @@ class Replication:
         """The time of the next idle append, of the end of the lease, or of the end of the wait for a learner."""
         if self._raft.role != "leader":
             return None
-        beat = min((one.beat_boot_us + self._pace_us(id_) for id_, one in self._progress.items()), default=None)
-        wishes = [] if beat is None else [max(now_boot_us, beat)]
+        beats = [one.beat_boot_us + self._pace_us(id_) for id_, one in self._progress.items()]
+        wishes = [max(now_boot_us, min(beats))] if beats else []
         if (waited := self._second.next_wakeup()) is not None:
             wishes.append(waited)
         if self._needs_others():
@@ -115,26 +117,27 @@ class Replication:
             since = self._raft.syncing_since_us()
             if since is not None:
                 wishes.append(since + disk_limit_for(self._raft.patience_us, self._raft.timing))
-        return min(wishes, default=None)
+        return min(wishes) if wishes else None
 
     def _lease_until_us(self) -> int:
         """Until when a majority, this agent included, follows this leader. It counts from the moment of sending."""
-        raft = self._raft
-        others = sorted(
-            (self._relied_on_until_us(one) for id_, one in self._progress.items() if id_ in raft.voters), reverse=True
-        )
-        needed = len(raft.voters) // 2 + (raft.node_id not in raft.voters)  # besides ourselves
+        raft, voters = self._raft, self._raft.voters
+        others = [self._relied_on_until_us(one) for id_, one in self._progress.items() if id_ in voters]
+        others.sort()
+        needed = len(voters) // 2 + (raft.node_id not in voters)  # besides ourselves
         if needed == 0:
             return 1 << 62
         if len(others) < needed:
             return self._led_boot_us + lease_for(raft.patience_us, raft.timing)
-        return others[needed - 1]
+        return others[-needed]
 
     def _relied_on_until_us(self, one: Progress) -> int:
         """Until when a voter helps nobody to replace this leader."""
         raft = self._raft
         if one.acked_sent_us <= self._led_boot_us:
             return self._led_boot_us + lease_for(raft.patience_us, raft.timing)
+        if one.promised_us <= raft.timing.sticky_us:
+            return one.acked_sent_us + raft.timing.lease_us
         promised_us = max(raft.timing.sticky_us, min(one.promised_us, raft.patience_us))
         return one.acked_sent_us + lease_for(promised_us, raft.timing)
 
@@ -162,8 +165,12 @@ class Replication:
             return ""
         if self._needs_others() and now_us > self._lease_until_us():
             return "no majority has answered within the lease"
-        since, limit_us = raft.syncing_since_us(), disk_limit_for(raft.patience_us, raft.timing)
-        if since is not None and now_us - since > limit_us and self._needs_others():
+        since = raft.syncing_since_us()
+        if (
+            since is not None
+            and now_us - since > disk_limit_for(raft.patience_us, raft.timing)
+            and self._needs_others()
+        ):
             return "its own disk does not answer"
         if not raft.votes and raft.roster_is_committed():
             return "it is no voter any more"
@@ -196,7 +203,7 @@ class Replication:
                     one.beat_boot_us = now_us
                     turn.at_once(Send(node_id, Forgotten(term=raft.term, match_index=one.forgotten_index)))
                 continue
-            if self._is_away(node_id, one, now_us):
+            if one.in_flight and self._is_away(node_id, one, now_us):
                 one.in_flight = []  # its place keeps up with our log: when it is back, its answer says where to go on
             if not one.snapshot and self._lacks_log(one):
                 one.snapshot, one.in_flight = True, []
@@ -315,7 +322,7 @@ class Replication:
         raft = self._raft
         if raft.role != "leader":
             return
-        matches = sorted(self._durable_at(node_id) for node_id in raft.voters)
+        matches = sorted(map(self._durable_at, raft.voters))
         if not matches:
             return
         index = matches[(len(matches) - 1) // 2]
@@ -326,8 +333,9 @@ class Replication:
     def _with_second(self, index: int, now_boot_us: int) -> int:
         """Up to which index to commit. Where this agent votes alone, its entries wait a moment for the copies of a
         living learner."""
-        living = [one.match_index for id_, one in self._progress.items() if not self._is_away(id_, one, now_boot_us)]
-        if self._needs_others() or not any(living):
+        learners = () if self._needs_others() else self._progress.items()
+        living = [one.match_index for id_, one in learners if not self._is_away(id_, one, now_boot_us)]
+        if not any(living):
             self._second.forget()
             return index
         return self._second.reaches(index, max(living), self._raft.log.last_index, now_boot_us)

@@ -124,7 +124,7 @@ class Runner:
             wishes.append(max(forgettable_boot_us, self._forgot_boot_us + FORGET_EVERY_US))
         if self.more:
             wishes.append(0)
-        return min(wishes, default=None)
+        return min(wishes) if wishes else None
 
     def woke(self, turn: Turn) -> None:
         self.more = False
