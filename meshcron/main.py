@@ -10,11 +10,11 @@ import socket
 import ssl
 import sys
 from collections.abc import Callable, Sequence
-from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
 import structlog
+from msgspec import Struct
 
 from meshcron import wiring
 from meshcron.api.app import Api, make_app
@@ -112,8 +112,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     return code
 
 
-@dataclass(frozen=True, slots=True, kw_only=True)
-class Parts:
+class Parts(Struct, frozen=True, kw_only=True):
     """What an agent consists of, built and not yet started."""
 
     local: Token

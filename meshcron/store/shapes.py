@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Sequence
-from dataclasses import dataclass
 from typing import Any, TypeAlias
 
 import msgspec
+from msgspec import Struct
 from msgspec.structs import astuple
 
 from meshcron.model import Execution, Member, Token
@@ -33,8 +33,7 @@ ONLY = 1
 """The key of a table that holds one row."""
 
 
-@dataclass(frozen=True, slots=True)
-class Shape:
+class Shape(Struct, frozen=True):
     """One table. `columns` begin with the `keys` columns of its key."""
 
     table: str

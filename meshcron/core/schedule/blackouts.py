@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass
 from datetime import date
 from functools import lru_cache
+
+from msgspec import Struct
 
 from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
 from meshcron.errors import InvalidRequest
@@ -26,8 +27,7 @@ _JOINTS = re.compile(r"\s*(\.\.|[-,/])\s*")
 _DASHES = str.maketrans("\u2013\u2014\u2212", "---")
 
 
-@dataclass(frozen=True, slots=True)
-class BlackoutWindow:
+class BlackoutWindow(Struct, frozen=True):
     """A window on each of its days. One that ends at an earlier time than it begins lasts into the next day."""
 
     weekdays: frozenset[int]

@@ -8,9 +8,10 @@ from __future__ import annotations
 import json
 import re
 from bisect import bisect_right
-from dataclasses import dataclass
 from datetime import date, timedelta
 from functools import lru_cache
+
+from msgspec import Struct
 
 from meshcron.core.schedule.icalendar import Days, is_icalendar, read_icalendar
 from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
@@ -29,8 +30,7 @@ _SLASHED = re.compile(r"\d\d?/\d\d?/\d{2,4}\b.*", re.ASCII)
 _DIGIT = re.compile(r"\d", re.ASCII)
 
 
-@dataclass(frozen=True, slots=True)
-class Calendar:
+class Calendar(Struct, frozen=True):
     """Days, as days since 1970-01-01 with the last day of each and its name, in order."""
 
     firsts: tuple[int, ...]

@@ -21,10 +21,10 @@ import shutil
 from collections import defaultdict, deque
 from collections.abc import Iterator
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from msgspec import Struct
 
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
 
@@ -48,14 +48,12 @@ _NO_OUTPUT = -1
 log = structlog.get_logger("meshcron")
 
 
-@dataclass(frozen=True, slots=True)
-class _Spare:
+class _Spare(Struct, frozen=True):
     execution_id: str
     uses: int
 
 
-@dataclass(frozen=True, slots=True)
-class Remains:
+class Remains(Struct, frozen=True):
     """The files that one execution has on the disk."""
 
     execution_id: str

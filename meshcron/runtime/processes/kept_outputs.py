@@ -4,8 +4,9 @@ from __future__ import annotations
 
 from asyncio import AbstractEventLoop
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from meshcron.runtime.processes.folder import Folders, Remains
 from meshcron.runtime.processes.output import read_output
@@ -15,8 +16,7 @@ DROPS_PER_TURN = 50
 """The most outputs removed in one turn of the loop. Each takes about 50 us."""
 
 
-@dataclass(frozen=True, slots=True)
-class _Left:
+class _Left(Struct, frozen=True):
     """An execution that ended since the agent started and is not forgotten yet."""
 
     empty: bool

@@ -16,8 +16,9 @@ import shutil
 import subprocess
 import sys
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from meshcron.errors import InvalidRequest
 from meshcron.model import Launch
@@ -41,8 +42,7 @@ HTTP_REQUEST = (sys.executable, "-I", "-S", str(Path(__file__).with_name("http_r
 _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\Z")
 
 
-@dataclass(frozen=True, slots=True)
-class RunAsPolicy:
+class RunAsPolicy(Struct, frozen=True):
     """Which users the jobs of an agent may run as.
 
     `allowed` lists user names. The agent's own user is allowed too, except root, which must always be listed. With
@@ -58,8 +58,7 @@ class RunAsPolicy:
         return user in self.allowed or (user == own and user != "root")
 
 
-@dataclass(frozen=True, slots=True)
-class User:
+class User(Struct, frozen=True):
     """One line of the machine's user database."""
 
     name: str
@@ -83,8 +82,7 @@ class User:
         return {"HOME": self.home, "LOGNAME": self.name, "PATH": path, "SHELL": SHELL, "USER": self.name}
 
 
-@dataclass(frozen=True, slots=True)
-class Tools:
+class Tools(Struct, frozen=True):
     """The paths of the helper programs; "" = not installed. They are searched once, in a PATH no job can change."""
 
     setpriv: str
@@ -111,8 +109,7 @@ def _is_of_util_linux(program: str) -> bool:
     return b"util-linux" in done.stdout
 
 
-@dataclass(frozen=True, slots=True)
-class Plan:
+class Plan(Struct, frozen=True):
     """What to spawn. `script` is for descriptor 3, `payload` for descriptor 0; empty = none.
 
     `uid` is the job's user. `gid` is set only if that is not the agent's user; then both become the output's owners.

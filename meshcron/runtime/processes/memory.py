@@ -10,7 +10,8 @@ import os
 from asyncio import AbstractEventLoop, Future, TimerHandle
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
-from dataclasses import dataclass
+
+from msgspec import Struct
 
 from meshcron.runtime.processes.table import PROC, ProcessStat, Quarry, Table
 
@@ -20,8 +21,7 @@ LOOK_SECONDS = 1.0
 _PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
 
 
-@dataclass(frozen=True, slots=True)
-class Limited:
+class Limited(Struct, frozen=True):
     """A running execution with a limit on its memory."""
 
     execution_id: str
@@ -30,8 +30,7 @@ class Limited:
     bytes_max: int
 
 
-@dataclass(frozen=True, slots=True)
-class Excess:
+class Excess(Struct, frozen=True):
     """An execution that uses more memory than it may."""
 
     execution_id: str

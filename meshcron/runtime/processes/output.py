@@ -19,8 +19,9 @@ import os
 import re
 import signal
 from collections.abc import Callable
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 from meshcron.model import OUTPUT_TAIL_BYTES
 
@@ -62,8 +63,7 @@ def punch_hole(fd: int, start: int, length: int) -> None:
         raise OSError(code, os.strerror(code))
 
 
-@dataclass(frozen=True, slots=True)
-class Gap:
+class Gap(Struct, frozen=True):
     """The dropped middle of an output, as the stream offsets [start, end).
 
     `resume` is the file offset of `end`. It equals `end` after a hole was punched, and is just after `start` after the

@@ -7,10 +7,10 @@ import signal
 from asyncio import AbstractEventLoop
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
 
 import structlog
+from msgspec import Struct
 
 from meshcron.model import Ending
 from meshcron.runtime.processes.output import OutputFile
@@ -34,8 +34,7 @@ They add up to 2 s; the usual wait is a millisecond.
 _log = structlog.get_logger(__name__)
 
 
-@dataclass(slots=True)
-class Process:
+class Process(Struct):
     """One trampoline, the job under it and what they write."""
 
     execution_id: str

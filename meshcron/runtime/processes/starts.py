@@ -8,9 +8,10 @@ from asyncio import AbstractEventLoop
 from collections import OrderedDict, deque
 from collections.abc import Callable
 from contextlib import suppress
-from dataclasses import dataclass
 from queue import SimpleQueue
 from threading import Thread
+
+from msgspec import Struct
 
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
 from meshcron.errors import InvalidRequest
@@ -35,8 +36,7 @@ _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 """The unit of a process's start time (proc(5), field 22)."""
 
 
-@dataclass(frozen=True, slots=True)
-class Spawned:
+class Spawned(Struct, frozen=True):
     """A trampoline that has been exec'ed."""
 
     pid: int
@@ -55,8 +55,7 @@ class Spawned:
 Outcome = Spawned | OSError
 
 
-@dataclass(frozen=True, slots=True)
-class _Wanted:
+class _Wanted(Struct, frozen=True):
     execution_id: str
     plan: Plan
     folder: str
@@ -146,8 +145,7 @@ TURN_SECONDS = 0.003
 """The time limit for preparing starts in one turn of the loop. Each takes about 0.1 ms."""
 
 
-@dataclass(slots=True)
-class _UnderWay:
+class _UnderWay(Struct):
     """A start that the kernel has not answered yet."""
 
     plan: Plan

@@ -11,8 +11,9 @@ import signal
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 PROC = Path("/proc")
 
@@ -23,8 +24,7 @@ _READ_BYTES = 4096
 """Enough for any /proc/PID/stat."""
 
 
-@dataclass(frozen=True, slots=True)
-class ProcessStat:
+class ProcessStat(Struct, frozen=True):
     """The part of /proc/PID/stat (proc(5)) that is used here. `start` is in clock ticks since boot."""
 
     pid: int
@@ -123,8 +123,7 @@ def hears_by_default(pid: int, number: int) -> bool:
     return bool(masks) and not any(mask >> (number - 1) & 1 for mask in masks)
 
 
-@dataclass(frozen=True, slots=True)
-class Quarry:
+class Quarry(Struct, frozen=True):
     """The criteria for finding the processes of an execution."""
 
     session: int
@@ -224,8 +223,7 @@ class Table:
         return self._traces[pid]
 
 
-@dataclass(frozen=True, slots=True)
-class _Trace:
+class _Trace(Struct, frozen=True):
     """The signs that identify an orphan: the files that it writes to, and its environment."""
 
     files: tuple[tuple[int, int], ...]

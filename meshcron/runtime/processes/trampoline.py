@@ -16,8 +16,9 @@ import shlex
 import signal
 import subprocess
 from collections.abc import Mapping, Sequence
-from dataclasses import dataclass
 from pathlib import Path
+
+from msgspec import Struct
 
 SHELL = "/bin/sh"
 
@@ -47,16 +48,14 @@ _AMBIGUOUS = frozenset({signal.SIGINT, signal.SIGPIPE})
 """Signals whose kills no shell reports (see dash's jobs.c). The code 128 + n counts as death by these signals."""
 
 
-@dataclass(frozen=True, slots=True)
-class Exit:
+class Exit(Struct, frozen=True):
     """How a command ended: exactly one of the two is set."""
 
     code: int | None
     signal: int | None
 
 
-@dataclass(frozen=True, slots=True)
-class StatusFile:
+class StatusFile(Struct, frozen=True):
     """What a status file says about one execution. `code` None: the trampoline has not finished, or never will."""
 
     code: int | None
