@@ -78,6 +78,9 @@ from meshcron.web import ROUTES
 SWITCH_SECONDS = 0.0005
 """How long a thread may hold the interpreter: at the default 5 ms a busy loop turns 0.2 ms commits into 20-40 ms."""
 
+GC_THRESHOLDS = (7000, 1, 10)
+"""When to look for garbage. At Python's 700 objects, most of the search goes over requests that are still open."""
+
 HTTP_PARTS = 4
 """HTTP connections get 1/HTTP_PARTS of the free file descriptors. Runs and the mesh need the rest."""
 
@@ -99,6 +102,9 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     `reread` loads the configuration again on SIGHUP. Raises StartRefused if the operator has to act.
     """
     sys.setswitchinterval(SWITCH_SECONDS)
+    gc.freeze()  # the imported modules stay for good
+    gc.set_threshold(*GC_THRESHOLDS)
+    gc.enable()
     fill_standard()
     configure_logs(config.log_level, config.log_format)
     for warning in config.warnings():

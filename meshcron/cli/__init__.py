@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import signal
 import sys
 
@@ -15,6 +16,7 @@ def main() -> None:
         # Systemd may ask for a reload in the first second of a start. HUP waits until the agent can obey (main.py), or
         # it would end the process. This comes first, because the imports take time.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
+        gc.disable()  # imports make little garbage, and the search for it takes a tenth of a start; `run` enables it
     from meshcron.cli.root import root  # noqa: PLC0415 - `import meshcron.cli` alone must not cost click
 
     root.main(prog_name="meshcron")

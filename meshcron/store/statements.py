@@ -11,7 +11,7 @@ from __future__ import annotations
 import sqlite3
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
-from importlib.resources import files
+from pathlib import Path
 
 from meshcron.model import OPEN_STATUSES
 from meshcron.rows import DropHistory
@@ -42,7 +42,7 @@ def queries() -> dict[str, str]:
 
 
 def _text(name: str) -> str:
-    return files("meshcron.store").joinpath(name).read_text(encoding="utf-8")
+    return Path(__file__).with_name(name).read_text(encoding="utf-8")
 
 
 def write_rows(connection: sqlite3.Connection, batch: Batch) -> None:

@@ -8,7 +8,6 @@ from types import MappingProxyType
 
 from msgspec.structs import replace
 
-from meshcron import yaml_text
 from meshcron.api import forms, views
 from meshcron.api.bodies import JsonObject
 from meshcron.api.job_sets import compact, refuse_unknown_keys
@@ -26,11 +25,19 @@ STAND_INS = MappingProxyType({"name": "job", "schedule": "@manually", "command":
 def written(job: Job) -> str:
     """The job as `meshcron export` writes it."""
     shown = compact(job)
-    return yaml_text.write(shown) if shown else ""
+    return _write(shown) if shown else ""
+
+
+def _write(value: object) -> str:
+    from meshcron import yaml_text  # noqa: PLC0415 - PyYAML takes 1 MiB, and most agents never show a form
+
+    return yaml_text.write(value)
 
 
 def read(text: str, stored: Job) -> Job:
     """Parses YAML into a job. Raises InvalidRequest for the field `yaml`, with the line number."""
+    from meshcron import yaml_text  # noqa: PLC0415 - as in `_write`
+
     try:
         documents = yaml_text.read(text, VALUES_MAX) or [({}, {})]
     except yaml_text.YamlError as error:
@@ -76,4 +83,4 @@ def by_key(job: Job) -> Texts:
 def together(mine: Job, theirs: Job, began_with: str) -> tuple[str, set[str]]:
     """Merges this user's job with the job that another user stored. Returns the YAML and the keys that conflict."""
     values, both = merged(by_key(mine), by_key(theirs), began_with)
-    return yaml_text.write({key: json.loads(text) for key, text in values.items() if text != "null"}), both
+    return _write({key: json.loads(text) for key, text in values.items() if text != "null"}), both

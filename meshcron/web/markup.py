@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterable
 from functools import cache
 from html import escape
-from importlib.resources import files
+from pathlib import Path
 
 from tornado.template import DictLoader
 
@@ -59,7 +59,7 @@ def templates() -> DictLoader:
 
     Tornado's own escaping gets bytes, and cannot tell Markup from other text. So `put` escapes instead.
     """
-    folder = files("meshcron.web").joinpath("templates")
+    folder = Path(__file__).with_name("templates")
     sources = {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".html")}
     escaped = {name: EXPRESSION.sub(r"{% raw put(\1) %}", source) for name, source in sources.items()}
     return DictLoader(escaped, autoescape=None, namespace={"put": put}, whitespace="single")

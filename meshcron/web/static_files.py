@@ -5,7 +5,7 @@ from __future__ import annotations
 import hashlib
 from functools import cache
 from http import HTTPStatus
-from importlib.resources import files
+from pathlib import Path
 from types import MappingProxyType
 from typing import ClassVar
 
@@ -35,7 +35,7 @@ class StaticFiles(Struct, frozen=True):
 @cache
 def static_files() -> StaticFiles:
     """Reads all files once and keeps them in memory. They are small."""
-    folder = files("meshcron.web").joinpath("static")
+    folder = Path(__file__).with_name("static")
     contents = {file.name: file.read_bytes() for file in folder.iterdir() if file.name.rpartition(".")[2] in TYPES}
     digest = hashlib.sha256()
     for name in sorted(contents):
