@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 from datetime import UTC, datetime, timedelta
+from functools import lru_cache
 
 from meshcron.model import SECOND_US
 
@@ -22,6 +23,7 @@ _INSTANT = re.compile(
 )
 
 
+@lru_cache(maxsize=256)  # many jobs share their next tick
 def instant_text(wall_us: int) -> str:
     """An instant as RFC 3339 in UTC, with a fraction only where there is one; 0 and before = NEVER."""
     if wall_us <= 0:
@@ -53,6 +55,7 @@ def instant_us(text: str) -> int:
     return wall_us
 
 
+@lru_cache(maxsize=256)  # most jobs keep the defaults
 def duration_text(us: int) -> str:
     """A duration as Go writes it: `1h30m0s`, `1.5s`, `20ms`, `0s`."""
     if us < SECOND_US:

@@ -25,6 +25,9 @@ heartbeat). At 512 KiB a message it holds at most 128 MiB.
 PUBLISHED_MESSAGES_MAX = 1000
 """The most unread messages from one peer: 250 s of heartbeats, or the orders of some 100,000 ticks."""
 
+_SEND_MORE = zmq.NOBLOCK | zmq.SNDMORE
+"""Joined once, because `|` of two enum flags is slow."""
+
 
 class Peer(Struct, frozen=True):
     """An agent that may talk to us.
@@ -124,7 +127,7 @@ class Link:
         *head, last = frames
         try:
             for frame in head:
-                self._dealer.send(frame, zmq.NOBLOCK | zmq.SNDMORE)
+                self._dealer.send(frame, _SEND_MORE)
             self._dealer.send(last, zmq.NOBLOCK)
         except zmq.ZMQError:  # includes zmq.Again
             return False
