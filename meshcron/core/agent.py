@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import assert_never
+
 from meshcron import entries, ledger_messages, messages
 from meshcron.core import events
 from meshcron.core.catalog.audit_log import AuditLog, record_of
@@ -37,6 +39,8 @@ WAKE_MAX_US = SECOND_US
 
 APPLY_SLICE = 200
 """How many committed entries one turn applies."""
+
+OF_PROCESSES = events.ProcessesChanged | events.ProcessEvent
 
 FORGOTTEN = (
     "this agent's disk has lost entries that it had acknowledged: its database is set aside and it joins anew, under a "
@@ -246,14 +250,16 @@ class Agent:
 
     def _route(self, event: Event, turn: Turn) -> None:  # noqa: C901, PLR0912 - one arm a kind of event
         match event:
+            case events.MessageReceived():
+                self._message(event.sender, event.message, turn)
             case events.Woke():
                 self._woke(turn)
             case events.Proposed():
                 self.leadership.propose(Asked(event.call_id, event.command, event.key), turn)
             case events.Persisted():
                 self.ledger.persisted(event.n, turn.now.boot_us)
-            case events.MessageReceived():
-                self._message(event.sender, event.message, turn)
+            case _ if isinstance(event, OF_PROCESSES):
+                self.runner.process(event, turn)
             case events.HigherGeneration():
                 if self.can_vote(event.sender):
                     self._merging.outlived(event.generation, turn)
@@ -282,7 +288,7 @@ class Agent:
                 self.known.moved(event.endpoint, event.addresses)
                 self._handshake.moved(turn)
             case _:
-                self.runner.process(event, turn)
+                assert_never(event)
 
     # messages
 
@@ -291,6 +297,9 @@ class Agent:
         if not own and self.known.member(sender) is None:
             return  # removed, or never a member
         match message:
+            case _ if isinstance(message, LedgerMessage):
+                if self.can_vote(sender) and self.cluster:
+                    self._ledger_message(sender, message, turn)
             case messages.Heartbeat():
                 self._heartbeats.heard(sender, message, turn)
             case messages.Run() | messages.Stop() | messages.ResultAck():
@@ -315,9 +324,6 @@ class Agent:
             case messages.Result():
                 if self.leadership.ours is not None:
                     self.leadership.ours.result(sender, message)
-            case _ if isinstance(message, LedgerMessage):
-                if self.can_vote(sender) and self.cluster:
-                    self._ledger_message(sender, message, turn)
             case _:
                 return  # the shell's own (Call, Reply, chunks) or the gate's
 

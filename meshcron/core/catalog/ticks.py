@@ -103,6 +103,8 @@ class Ticks:
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
         if item.targets:
             self._fold.rows += self._state.locks.take(state, run_id)
+            if not item.down and not item.held:
+                return
         waiting = [number for number in item.down if number in self._state.members and number not in item.targets]
         if waiting and self._away.waits(state, item.trigger):
             for number in waiting:

@@ -68,7 +68,7 @@ class KnownMembers:
 
     def roster(self) -> tuple[MemberInfo, ...]:
         """Every member, as far as this agent knows."""
-        news = self._newer_news()
+        news = self.news and self._newer_news()
         key = self._state.roster_index, self.places.changes, self._moves, news
         if self._roster_cache[0] != key:
             known = news.members if news is not None else self._state_infos()
@@ -115,7 +115,8 @@ class KnownMembers:
     def log_holders(self) -> frozenset[str]:
         """The node ids of the members that hold the log. What others tell of the voters takes none of them from a
         leader: only its own log says whose copies count."""
-        news, leads = self._newer_news(), self._ledger.leads
+        news = self.news and self._newer_news()
+        leads = news is not None and self._ledger.leads
         key = self._state.roster_index, self._ledger.voters, leads, news, self._ring.failed
         if self._holders[0] != key:
             members = self._state.members.values() if news is None else news.members
