@@ -7,6 +7,7 @@ import smtplib
 import socket
 import ssl
 import threading
+from base64 import b64encode
 from collections.abc import Callable
 from datetime import UTC, datetime
 from email.errors import MessageError
@@ -28,6 +29,10 @@ SILENCE_SECONDS = 15.0
 
 SECONDS_MAX = 60.0
 """The timeout for sending one mail."""
+
+AUTH_CONTINUE = 334
+AUTH_ACCEPTED = 235
+"""The reply codes of AUTH: the server wants the next answer, or has signed the user in."""
 
 log = structlog.get_logger("meshcron")
 
@@ -111,11 +116,30 @@ def _connected(server: MailServer, password: str) -> smtplib.SMTP:
             elif password:
                 _refuse_open_password(server)
         if password:
-            connection.login(server.user, password)
+            _sign_in(connection, server.user, password)
     except BaseException:
         connection.close()
         raise
     return connection
+
+
+def _sign_in(connection: smtplib.SMTP, user: str, password: str) -> None:
+    """Sign in. smtplib sends only ASCII, so this function sends other users and passwords itself, in UTF-8."""
+    if user.isascii() and password.isascii():
+        connection.login(user, password)
+        return
+    connection.ehlo_or_helo_if_needed()  # STARTTLS clears the server's features
+    offered = connection.esmtp_features.get("auth", "").upper().split()
+    answers = {"PLAIN": [f"\0{user}\0{password}"], "LOGIN": [user, password]}
+    method = next((name for name in answers if name in offered), None)
+    if method is None:
+        raise smtplib.SMTPNotSupportedError("a user or password outside ASCII needs AUTH PLAIN or AUTH LOGIN")
+    code, text = connection.docmd("AUTH", method)
+    for answer in answers[method]:
+        if code == AUTH_CONTINUE:
+            code, text = connection.docmd(b64encode(answer.encode()).decode())
+    if code != AUTH_ACCEPTED:
+        raise smtplib.SMTPAuthenticationError(code, text)
 
 
 def _refuse_open_password(server: MailServer) -> None:

@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+from aiosmtpd.smtp import SMTP
 from msgspec.structs import replace
 
 from meshcron.notices import Receiver
@@ -76,7 +77,10 @@ def test_a_password_opens_the_server() -> None:
 
 @pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
 @pytest.mark.parametrize("starttls", [True, False])
-def test_a_password_travels_only_in_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, *, starttls: bool) -> None:
+@pytest.mark.parametrize("password", ["right", "grün"])
+def test_a_password_travels_only_in_tls(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, password: str, *, starttls: bool
+) -> None:
     """And only to a server with a valid certificate. Without a password any certificate does."""
     made, key = certificate(tmp_path)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
@@ -84,13 +88,13 @@ def test_a_password_travels_only_in_tls(tmp_path: Path, monkeypatch: pytest.Monk
     really = socket.getaddrinfo
     names = {"web1.lan": "127.0.0.1"}
     monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **most: really(names.get(host, host), *more, **most))
-    with Mailbox(password="right", tls=context, starttls=starttls) as box, Mailbox(password="right") as plain:
+    with Mailbox(password=password, tls=context, starttls=starttls) as box, Mailbox(password=password) as plain:
         scheme = "smtp" if starttls else "smtps"
-        receiver = by(box, server=f"{scheme}://ops@web1.lan:{box.port}", password="right")
+        receiver = by(box, server=f"{scheme}://ops@web1.lan:{box.port}", password=password)
         assert send(receiver) == f"the certificate of web1.lan:{box.port} is not valid: self-signed certificate"
         monkeypatch.setenv("SSL_CERT_FILE", str(made))
         assert send(receiver) == ""
-        said = send(by(plain, server=f"smtp://ops@web1.lan:{plain.port}", password="right"))
+        said = send(by(plain, server=f"smtp://ops@web1.lan:{plain.port}", password=password))
     assert said == f"web1.lan:{plain.port} offers no TLS, so others could read the password on its way"
     assert (len(box.mails), len(plain.mails)) == (1, 0)
 
@@ -115,3 +119,23 @@ def test_what_a_job_is_called_and_writes_stays_text() -> None:
     assert box.mails[0]["Subject"] == "backup failed on x Bcc: all@example.org"
     assert box.mails[0]["X-Recipients"] == OPS
     assert "\n  red\n  .\n  QUIT\n" in box.mails[0].get_content()
+
+
+@pytest.mark.parametrize("missing", ["auth_PLAIN", "auth_LOGIN"])
+def test_a_password_outside_ascii(monkeypatch: pytest.MonkeyPatch, missing: str) -> None:
+    """The server offers only LOGIN, or only PLAIN. Both carry the password in UTF-8."""
+    monkeypatch.delattr(SMTP, missing)
+    with Mailbox(password="grün€") as box:
+        server = f"smtp://ops@127.0.0.1:{box.port}"
+        assert send(by(box, server=server, password="grün€")) == ""
+        said = send(by(box, server=server, password="weiß"))
+    assert said.startswith(f"127.0.0.1:{box.port} does not accept the user and the password: 535 ")
+    assert len(box.mails) == 1
+
+
+def test_a_password_outside_ascii_needs_plain_or_login() -> None:
+    """The server offers neither, and the error says so."""
+    with Mailbox() as box:
+        said = send(by(box, server=f"smtp://ops@127.0.0.1:{box.port}", password="grün"))
+    why = "a user or password outside ASCII needs AUTH PLAIN or AUTH LOGIN"
+    assert said == f"127.0.0.1:{box.port} cannot do what this mail needs: {why}"
