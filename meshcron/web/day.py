@@ -126,9 +126,9 @@ def counts(found: Sequence[Count], asked: Mapping[str, object], times: Times) ->
 
 
 def _hours(window: Window, times: Times) -> Iterator[tuple[int, int]]:
-    """The time and number of each full local hour. This also works in zones with a half-hour offset."""
-    half_us = HOUR_US // 2
-    for at in range(-(-window.from_us // half_us) * half_us, window.to_us, half_us):
+    """The time and number of each full local hour. The offset of a zone may end in :30 or :45."""
+    quarter_us = HOUR_US // 4
+    for at in range(-(-window.from_us // quarter_us) * quarter_us, window.to_us, quarter_us):
         local = times.local(at)
         if local.minute == 0:
             yield at, local.hour
