@@ -113,8 +113,12 @@ class Words:
             lines += ["", f"{one_line(whole.reason)}."]
         page = self._page()
         lines += ["", f"Read more: {page}/ui/history" if page else "Read more: meshcron history --problems"]
-        well = "all went well" if whole.count else "nothing failed"
-        said = f"{counted(len(failed), 'job')} failed" if failed else well
+        if failed:
+            said = f"{counted(len(failed), 'job')} failed"
+        elif skipped:
+            said = f"{counted(len(skipped), 'job')} skipped"
+        else:
+            said = "all went well" if whole.count else "nothing failed"
         return Letter(f"Summary: {runs}, {said}", "\n".join(lines) + "\n")
 
     def _block(self, notice: Notice, zone: tzinfo, *, is_alone: bool) -> Iterator[str]:

@@ -127,3 +127,10 @@ def test_spans_and_ordinals() -> None:
         "21st",
         "113th",
     ]
+
+
+def test_the_title_of_a_summary_counts_skipped_jobs() -> None:
+    """No job failed, but a job was skipped. The title must not say that all went well."""
+    day = Notice(occasion="digest", job="", at_wall_us=NOW_US, count=82)
+    skipped = replace(day, job="sync", status="skipped", count=3, reason="agent down")
+    assert letter(day, skipped)[0] == "Summary: 82 runs, 1 job skipped"
