@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable, Mapping, Sequence
 
-from msgspec import Struct
+from msgspec import Struct, field
 
 from meshcron.api.auth import Authenticator
 from meshcron.api.changes import Changes
@@ -54,5 +54,7 @@ class Context(Struct, frozen=True, kw_only=True):
     headers: tuple[tuple[str, str], ...]
     """Sent with every answer."""
     try_receiver: TryReceiver
+    trials: dict[tuple[str, str], Sequence[Trial]] = field(default_factory=dict)
+    """(receiver, id of the test) -> the results that the receiver's page shows, oldest first."""
     forwarder: Forwarder | None = None
     """Forwards requests to other agents; None in tests without a cluster."""

@@ -8,11 +8,12 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from meshcron.api import fields, notify
+from meshcron.api import auth, fields, notify
 from meshcron.errors import InvalidRequest
 from meshcron.notices import Delivery, Occasion, Receiver, Trial
 from meshcron.receivers import shown_address
 from meshcron.service import Service
+from meshcron.web import links
 from meshcron.web.page import Page
 
 TOLD: Mapping[Occasion, str] = MappingProxyType(
@@ -33,6 +34,9 @@ KINDS = MappingProxyType({"": "As the address says", "ping": "Ping (Healthchecks
 
 BLANK = MappingProxyType({"receiver": "", "to": "", "kind": "", "server": "", "password": ""})
 """The fields of the form for a new receiver."""
+
+TESTS_KEPT = 32
+"""The agent keeps the results of this many tests in memory, so that several admins can test at the same time."""
 
 
 class ShownReceiver(Struct, frozen=True):
@@ -72,7 +76,7 @@ def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery]) -> Sho
 
 
 class ReceiverPage(Page):
-    """`/ui/receivers/{name}`: sends test messages."""
+    """`/ui/receivers/{name}?test=ID`: sends test messages."""
 
     NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
     HERE = "Settings"
@@ -80,19 +84,23 @@ class ReceiverPage(Page):
     """This agent asks the other agents itself, as in `ReceiverTestHandler`."""
 
     def get(self, name: str) -> None:
-        """The receiver."""
+        """Shows the receiver, and the results of the test that the URL names."""
         notify.refuse_without_log(self)
-        self._show(name)
+        self._show(name, self.context.trials.get((name, self.query.text("test") or ""), ()))
 
     async def post(self, name: str) -> None:
-        """Sends a test message and shows the results. A later GET of the page sends nothing."""
+        """Sends a test message and redirects to the results, so that a reload sends nothing."""
         form = self.form()
         try:
             trials = await notify.try_out(self, name, fields.email(form.get("to", ""), "to"))
         except InvalidRequest as error:
             self._show(name, wrong=error)
         else:
-            self._show(name, trials)
+            kept, test_id = self.context.trials, auth.new_id()
+            kept[name, test_id] = trials
+            if len(kept) > TESTS_KEPT:
+                del kept[next(iter(kept))]
+            self.go(links.page_url("receivers", name, test=test_id))
 
     def _show(self, name: str, trials: Sequence[Trial] = (), wrong: InvalidRequest | None = None) -> None:
         service = self.context.service

@@ -48,7 +48,7 @@ def test_send_a_test(admin: Browser, cluster: FakeCluster) -> None:
     assert "The owner of each job is told of failures" in words(page(admin, path))
     assert "has no address of its own" in words(admin.send(path, form_on=PATH, to="").body.decode())
     cluster.trials = [Trial(agent="one", said="", took_ms=84), Trial(agent="two", said="<it> is down")]
-    said = words(admin.send(path, form_on=PATH, to="me@example.org").body.decode())
+    said = words(page(admin, admin.send(path, form_on=PATH, to="me@example.org").headers["Location"]))
     assert "one arrived 84 ms two failed &lt;it&gt; is down 0 ms" in said
     assert [message.to for message, _ in cluster.tried] == ["me@example.org"]
     assert admin.get("/ui/receivers/none").status == 404
@@ -57,3 +57,18 @@ def test_send_a_test(admin: Browser, cluster: FakeCluster) -> None:
 def test_only_an_admin_sends_tests(visit: Visit) -> None:
     """As with everything on the page of the settings."""
     assert visit().sign_in("editor").get("/ui/receivers/ops").status == 403
+
+
+def test_a_reload_sends_no_second_test(admin: Browser, cluster: FakeCluster, monkeypatch) -> None:
+    """The results have their own URL. The agent keeps only the newest results."""
+    path = "/ui/receivers/ops"
+    admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
+    cluster.trials = [Trial(agent="one", said="", took_ms=84)]
+    answer = admin.send(path)
+    assert answer.status == 303
+    first = answer.headers["Location"]
+    assert ["84 ms" in words(page(admin, url)) for url in (first, first, path)] == [True, True, False]
+    assert len(cluster.tried) == 1
+    monkeypatch.setattr("meshcron.web.notify.TESTS_KEPT", 1)
+    second = admin.send(path).headers["Location"]
+    assert ["84 ms" in words(page(admin, url)) for url in (first, second)] == [False, True]
