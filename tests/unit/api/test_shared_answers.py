@@ -103,3 +103,29 @@ def test_each_goes_on_in_a_turn_of_its_own(pages: int) -> None:
         assert len(set(turns)) == pages
 
     asyncio.run(tell())
+
+
+def test_two_lookups_fail_together() -> None:
+    """The second lookup has replaced the first in the cache. Both callers get the real error."""
+
+    async def tell() -> None:
+        scene = Scene()
+        scene.fails = True
+        found = await asyncio.gather(scene.ask(), scene.ask(anew=True), return_exceptions=True)
+        assert [type(error) for error in found] == [NoLeader] * 2
+
+    asyncio.run(tell())
+
+
+def test_a_cancelled_caller_does_not_block_the_others() -> None:
+    """The caller that began the lookup is cancelled. The second caller repeats the lookup."""
+
+    async def tell() -> None:
+        scene = Scene()
+        first, second = asyncio.create_task(scene.ask()), asyncio.create_task(scene.ask())
+        await asyncio.sleep(0)
+        first.cancel()
+        assert await asyncio.wait_for(second, 5) == 2
+        assert first.cancelled()
+
+    asyncio.run(tell())
