@@ -11,7 +11,7 @@ from meshcron.api.output import piece
 from meshcron.api.runs import is_over
 from meshcron.api.timeline import RunSummary, runs_of, usual_us
 from meshcron.commands import RunJob, StopRun
-from meshcron.errors import InvalidRequest, NoLeader
+from meshcron.errors import Conflict, InvalidRequest, NoLeader
 from meshcron.model import Execution
 from meshcron.web import ansi, links
 from meshcron.web.markup import Markup
@@ -86,7 +86,10 @@ class RunPage(Page):
                 await service.stop_run(StopRun(run_id=run_id, actor=self.actor))
                 self.go(links.run_url(run_id))
             case "run":
-                name = service.job_name(service.run(run_id)[0].uid)
+                executions = service.run(run_id)
+                if not executions:
+                    raise Conflict("run", "this run has not started yet", "wait until it has ended")
+                name = service.job_name(executions[0].uid)
                 answer = await service.run_job(RunJob(name=name, actor=self.actor))
                 self.go(links.page_url("runs", answer.run_id, job=name))
             case _:

@@ -317,3 +317,12 @@ def test_a_job_that_calls_a_url(admin, cluster):
     """Its request stands in the place of the command."""
     cluster.add_job("a", command="", executor="http", executor_config={"url": "https://example.org"})
     assert "Request GET https://example.org" in words(page(admin, "/ui/jobs/a"))
+
+
+def test_run_that_waits_cannot_run_again(admin: Browser, cluster: FakeCluster) -> None:
+    """The run has no execution yet. The page says so, and starts nothing."""
+    uid = cluster.add_job("report", lock="db").uid
+    cluster.owed["r0"] = OwedRow("lock|r0", uid, "lock", "r0", 1, "manual", 0, 0, "", "")
+    answer = admin.send("/ui/runs/r0", do="run")
+    assert (answer.status, cluster.commands) == (409, [])
+    assert "run has not started yet" in words(answer.body.decode())
