@@ -120,12 +120,12 @@ async def ask_inside(
     except HTTPInputError:
         status, own, text = api.plain_refusal(InvalidRequest("request", "is not well-formed HTTP/1.1"))
         return ForwardedAnswer(status, dict(own.get_all()), text)
-    intake = api.start_request(None, connection)
+    guard = api.start_request(None, connection)
     try:
-        intake.headers_received(start_line, checked)
+        guard.headers_received(start_line, checked)
         if body:
-            intake.data_received(body)
-        intake.finish()
+            guard.data_received(body)
+        guard.finish()
         return await connection.told
     finally:
         connection.close()

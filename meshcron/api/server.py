@@ -35,15 +35,15 @@ class ApiServer(HTTPServer):
 
     port: int
     _listening: Sequence[socket.socket]
-    _entrance: ConnectionLimit
+    _connection_limit: ConnectionLimit
 
     def admit(self, sockets: Sequence[socket.socket], most: int, say: Say) -> None:
         """Listens on these sockets, with at most `most` connections at a time. This replaces `add_sockets`, which uses
         up all file descriptors and then logs a traceback in each turn of the loop."""
         self.port = int(sockets[0].getsockname()[1])
         self._listening = sockets
-        self._entrance = ConnectionLimit(self._take, most=most, say=say)
-        self._entrance.open(sockets)
+        self._connection_limit = ConnectionLimit(self._take, most=most, say=say)
+        self._connection_limit.open(sockets)
 
     @property
     def api(self) -> Api:
@@ -54,19 +54,19 @@ class ApiServer(HTTPServer):
 
     def stop(self) -> None:
         """Take no more connections, and give the port back."""
-        self._entrance.close()
+        self._connection_limit.close()
         for one in self._listening:
             one.close()
 
     def handle_stream(self, stream: IOStream, address: tuple[Any, ...]) -> None:
         """Counts and serves a new connection."""
-        self._entrance.came()
+        self._connection_limit.came()
         super().handle_stream(stream, address)
 
     def on_close(self, server_conn: object) -> None:
         """Counts a closed connection."""
         super().on_close(server_conn)
-        self._entrance.went()
+        self._connection_limit.went()
 
     def _take(self, connection: socket.socket, address: tuple[Any, ...]) -> None:
         """Wraps an accepted connection in our stream class. Tornado's class closes some without an answer."""

@@ -15,7 +15,6 @@ from meshcron.api.seen import seen_of
 from meshcron.api.timeline import usual_us
 from meshcron.commands import RunJob
 from meshcron.errors import InvalidRequest, UnknownJob
-from meshcron.model import DAY_US
 from meshcron.pauses import of_job
 from meshcron.service_sources import JobFacts
 from meshcron.web import charts, links, where
@@ -25,8 +24,6 @@ from meshcron.web.text import end_of_pause, schedule_words
 
 RUNS_SHOWN = 15
 NEXT_SHOWN = 5
-AHEAD_US = 400 * DAY_US
-"""How far the next ticks may lie."""
 
 
 class JobPage(Page):
