@@ -188,7 +188,7 @@ class Config:
     proxy: tuple[str, ...] = _key(
         values.listed(values.network),
         [],
-        "A reverse proxy that signs people in: who calls from there is whom its headers name.",
+        "A reverse proxy that signs people in. The agent trusts the user and groups in its headers.",
         "ADDR",
         repeatable=True,
     )
@@ -263,9 +263,9 @@ class Config:
             missing = "tls_key" if self.tls_key is None else "tls_cert"
             raise InvalidRequest(missing, "certificate and private key go together", "give both tls_cert and tls_key")
         if self.proxy and not self.proxy_role:
-            raise InvalidRequest("proxy_role", "is missing: nobody whom the proxy signs in has a role", "admins=admin")
+            raise InvalidRequest("proxy_role", "is missing, so the users of the proxy have no role", "admins=admin")
         if self.output_total_max_bytes < self.output_max_bytes:
-            why = f"{self.output_total_max_bytes} bytes for all outputs are less than output_max allows one of them"
+            why = f"{self.output_total_max_bytes} bytes is less than output_max, the limit for a single output"
             raise InvalidRequest("output_total_max", why, f"at least {self.output_max_bytes}, or a lower output_max")
         self._refuse_shared_ports()
 
@@ -290,7 +290,7 @@ class Config:
         """Warnings about settings that are allowed but risky. They are logged at each start."""
         said = []
         if self.adopt_data_dir:
-            said.append("adopt_data_dir is set: leave it out next time, or a copy of data_dir goes on unasked")
+            said.append("adopt_data_dir is set, so the agent accepts a copied data_dir. Remove it after this start")
         if values.is_loopback(self.http.host):
             return said
         if self.tls_cert is None:

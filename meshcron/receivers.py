@@ -95,7 +95,9 @@ def check_template(template: str) -> None:
         raise InvalidRequest("template", "is nested too deep", '{"content": "{text}"}') from None
     unknown = next(iter(_PLACEHOLDER.findall(left)), "")
     if unknown:
-        raise InvalidRequest("template", f"no message has {{{unknown}}}", f"one of {', '.join(PLACEHOLDERS)}")
+        raise InvalidRequest(
+            "template", f"{{{unknown}}} is not a known placeholder", f"one of {', '.join(PLACEHOLDERS)}"
+        )
 
 
 def fill(template: str, values: Mapping[str, str]) -> object:

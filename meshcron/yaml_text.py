@@ -70,7 +70,7 @@ def read(text: str, values_max: int = VALUES_MAX) -> list[tuple[Any, Lines]]:
     except yaml.YAMLError as error:  # a control character
         found_at = yaml.reader.Reader.NON_PRINTABLE.search(text)
         line = text.count("\n", 0, found_at.start() if found_at else 0) + 1
-        raise YamlError(line, f"is not YAML: {str(error).splitlines()[0]}", "Remove what no editor shows") from None
+        raise YamlError(line, f"is not YAML: {str(error).splitlines()[0]}", "Remove the invisible character") from None
     found = []
     for node in nodes:
         reader = _Reader(min(values_max, VALUES_PER_CHAR * len(text)))
@@ -153,7 +153,7 @@ class _Reader:
                     shared = self._shared(one, path, depth) | shared
                 continue
             if key in found:
-                raise YamlError(line, f"the key {key!r} stands there twice", "Name each key once")
+                raise YamlError(line, f"the key {key!r} appears twice", "Name each key once")
             self.lines[where] = line
             found[key] = self.value(value_node, where, depth + 1, as_text=as_text or key in TEXTS)
         return shared | found

@@ -233,7 +233,11 @@ def tags(value: object, path: str) -> dict[str, str]:
         line()(tag, where)
         counted = _COUNTED.fullmatch(tag)
         if ":" in tag and (counted is None or int(counted[2]) > COUNT_MAX):
-            raise InvalidRequest(where, f"{printable(tag)!r} ends in no count", f'"web:2"; 1 to {COUNT_MAX}')
+            raise InvalidRequest(
+                where,
+                f"{printable(tag)!r} has no valid count after the colon",
+                f'"web:2", with a count from 1 to {COUNT_MAX}',
+            )
     return found
 
 

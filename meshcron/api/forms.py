@@ -337,7 +337,7 @@ def token_form(body: JsonObject) -> TokenForm:
         if key not in given:
             raise InvalidRequest(key, "is missing", "a name and one of " + ", ".join(ROLES))
     if "expires_at" in given and "expires_in" in given:
-        raise InvalidRequest("expires_in", "stands beside expires_at", "send one of the two")
+        raise InvalidRequest("expires_in", "cannot be used together with expires_at", "send one of the two")
     expires_in_us = fields.duration(given.get("expires_in", 0), "expires_in")
     if "expires_in" in given and not expires_in_us:
         # Internally 0 means "never". A request for a lifetime of zero must not get a token that never expires.

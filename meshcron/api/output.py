@@ -139,7 +139,7 @@ class OutputHandler(Handler):
             if not follow or not await self.sent():
                 return
             if self.context.monotonic() >= deadline:
-                raise NoLeader("how it ended is not committed yet; try again")
+                raise NoLeader("the cluster has not stored the result of this execution yet; try again")
             if await self.pause(pause):
                 return
             pause = min(pause * 2, LOOK_SECONDS_MAX)

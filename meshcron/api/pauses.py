@@ -33,7 +33,7 @@ class UnpauseHandler(Handler):
         jobs = fields.items(body.get("jobs") or [], "jobs", fields.name)
         tag = _tag(body.get("tag") or "", "tag")
         if jobs and tag:
-            raise InvalidRequest("tag", "stands beside jobs", "send one of the two")
+            raise InvalidRequest("tag", "cannot be used together with jobs", "send one of the two")
         for name in jobs:
             self.context.service.job(name)
         for name in jobs:
@@ -47,7 +47,7 @@ class UnpauseHandler(Handler):
     def _until_us(self, body: JsonObject) -> int:
         """When the pause ends; 0 = no end was given. Raises InvalidRequest."""
         if body.get("until") and body.get("for"):
-            raise InvalidRequest("for", "stands beside until", "send one of the two")
+            raise InvalidRequest("for", "cannot be used together with until", "send one of the two")
         now_us = self.context.wall_clock_us()
         if body.get("for") is not None:
             length_us = fields.duration(body["for"], "for")

@@ -36,7 +36,7 @@ async def make(handler: Handler, body: JsonObject) -> tuple[Token, str]:
     now_us = handler.context.wall_clock_us()
     expires_us = form.expires_wall_us or (now_us + form.expires_in_us if form.expires_in_us else 0)
     if expires_us and expires_us <= now_us:
-        raise InvalidRequest("expires_at", "has passed", "a time to come")
+        raise InvalidRequest("expires_at", "has passed", "a time in the future")
     secret = auth.new_secret()
     token = Token(
         id=auth.new_id(),

@@ -58,8 +58,8 @@ class _CountsWords(click.Command):
 @click.argument("schedule")
 @click.argument("command", metavar="-- COMMAND...", nargs=-1)
 @settings
-@click.option("--run-now", is_flag=True, help="Run it once at once, too.")
-@click.option("--replace", is_flag=True, help="Overwrite the job of this name; what is not named goes.")
+@click.option("--run-now", is_flag=True, help="Also run the job once now.")
+@click.option("--replace", is_flag=True, help="Overwrite the job of this name, and reset all other settings.")
 @prints
 @talks
 def add(
@@ -104,7 +104,7 @@ def add(
         if sys.stdout is not None and not sys.stdout.isatty():  # `> file` may belong to the command
             screen.aside(f"the command is: {job['command']}")
     if dropped := _dropped(before or {}, answer.value, job):
-        screen.warning(f'dropped what was not named: {dropped}. "meshcron set {name}" changes only what is named')
+        screen.warning(f'reset the settings you left out: {dropped}. "meshcron set {name}" keeps such settings')
     warn(client, screen, answer.value, job, command)
 
 

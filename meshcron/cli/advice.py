@@ -21,9 +21,9 @@ CRONTAB_VARIABLES = {
     "SHELL": ("the command runs in /bin/sh", "meshcron set {job} -- {value} -c {command}"),
     "HOME": ("the command does not start in that folder", "meshcron set {job} --cwd {value}"),
     "CRON_TZ": ("the schedule keeps its time zone", "meshcron set {job} --tz {value}"),
-    "LOGNAME": ("the command runs as the same user as without it", "meshcron set {job} --user {value}"),
+    "LOGNAME": ("it does not change which user runs the command", "meshcron set {job} --user {value}"),
     "MAILTO": ("no mail is sent to that address", "meshcron notify add me {value} --on output --on failure"),
-    "RANDOM_DELAY": ("runs start on time", "meshcron set {job} --schedule 'H 3 * * *', a minute by the job's name"),
+    "RANDOM_DELAY": ("runs start on time", "meshcron set {job} --schedule 'H 3 * * *' (H picks a minute for each job)"),
 }
 """Variables that cron obeys and meshcron does not. Each has what happens here, and the command to use instead."""
 
@@ -46,7 +46,7 @@ def say_stored(screen: Screen, verb: str, job: Job, holds_from: str = "") -> Non
         return
     place = where(job) + (" (--one for a single one)" if where(job) == EVERY_AGENT else "")
     state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
-    since = f"; holds from {screen.when(holds_from)} on" if holds_from not in {"", job["next"]} else ""
+    since = f"; applies from {screen.when(holds_from)} on" if holds_from not in {"", job["next"]} else ""
     screen.line(f'{verb} "{job["name"]}": {_when(screen, job)}')
     screen.line(f"on {place}, {state}{since}")
 

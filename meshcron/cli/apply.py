@@ -74,7 +74,7 @@ def _yaml(jobs: Sequence[Job]) -> str:
 @click.argument("more", metavar="[FILE|DIR]...", nargs=-1)
 @click.option("-f", "--file", "files", metavar="FILE|DIR", multiple=True, help="YAML, JSON, TOML; - = standard input.")
 @click.option("--prune", is_flag=True, help="Delete jobs that an earlier apply made and that are in no file.")
-@click.option("--source", default=SOURCE, metavar="NAME", help="Name of these files: --prune leaves others alone.")
+@click.option("--source", default=SOURCE, metavar="NAME", help="Name of these files. --prune keeps other sources.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @click.option("--yes", is_flag=True, help="Delete without a question.")
 @prints
@@ -138,7 +138,7 @@ def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:
     found: dict[str, FileJob] = {}
     for job in jobs:
         if before := found.get(job.body["name"]):
-            said = f"{job.place('name')}: the job {job.body['name']!r} stands in {before.place()}, too"
+            said = f"{job.place('name')}: the job {job.body['name']!r} is defined in {before.place()}, too"
             raise Failure(f"{said}. Remove one", USAGE)
         found[job.body["name"]] = job
     return found

@@ -75,13 +75,11 @@ class Secured(http.client.HTTPConnection):
             self.sock = self._context().wrap_socket(self.sock, server_hostname=self.host)
         except TimeoutError:
             where = f"{_bracketed(self.host)}:{self.port}"
-            said = f"what listens at {where} does not answer in TLS within {TLS_SECONDS:g} s"
-            raise Broken(f"{said}; where it is an agent without tls_cert, say --url http://{where}") from None
+            said = f"the server at {where} does not answer in TLS within {TLS_SECONDS:g} s"
+            raise Broken(f"{said}; if it is an agent without tls_cert, use --url http://{where}") from None
         found = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
         if self.tls_sha256 and not secrets.compare_digest(found, self.tls_sha256):
-            said = (
-                f"what listens at {_bracketed(self.host)}:{self.port} has another certificate than the agent had there"
-            )
+            said = f"the server at {_bracketed(self.host)}:{self.port} does not have the agent's certificate"
             raise Broken(f"{said}. Try again, or name the agent with --url")
         self.sock.settimeout(ANSWER_SECONDS)
 
@@ -238,7 +236,7 @@ class Client:
         if isinstance(error, dict):
             raise failures.refusal(response.status, error, NEXT_STEPS.get(str(error.get("code")), ""))
         if not http.HTTPStatus.OK <= response.status < http.HTTPStatus.MULTIPLE_CHOICES or isinstance(value, bytes):
-            said = f"what answers at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
+            said = f"the server at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
             raise Failure(f"{said}; name the right one with --url", NO_AGENT)
         return ApiResponse(response.headers, value)
 

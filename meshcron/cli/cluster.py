@@ -111,7 +111,7 @@ def _hint_at_a_third(screen: Screen, members: list[Member]) -> None:
     if len(members) == 2 and len(voters) == 1 and not leaving:
         screen.aside(
             f'two agents, and only "{voters[0]}" votes: while it is down the other one starts nothing new; '
-            "with a third agent any one may die"
+            "add a third agent, so that any one agent can fail"
         )
 
 
@@ -141,7 +141,7 @@ def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context) -
         return
     given = [each for each in ctx.command.params if ctx.get_parameter_source(str(each.name)) != ParameterSource.DEFAULT]
     if given:  # the subcommand would ignore --url, and remove an agent of the wrong cluster
-        raise click.UsageError(f"put {given[0].opts[0]} behind {ctx.invoked_subcommand}", ctx)
+        raise click.UsageError(f"put {given[0].opts[0]} after {ctx.invoked_subcommand}", ctx)
 
 
 @members.command("rm")

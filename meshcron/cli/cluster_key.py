@@ -43,7 +43,7 @@ def key() -> None:
 def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
     """Show the fingerprint of this machine's cluster key.
 
-    It is looked for as a start does. Refused where the agent that runs here has another one.
+    The command looks for the key as "meshcron up" does. It fails if the running agent has another key.
     """
     settings = load(flags)
     found = find_key(settings.key_file, settings.data_dir, os.environ)

@@ -28,7 +28,7 @@ PLACES = "--tag role=web, --on web2, or --all"
 )
 @click.option("--user", "run_as_user", metavar="USER", help="Run as this user (the agent's --run-as must allow it).")
 @click.option("--cwd", metavar="DIR", help="Run in this folder.")
-@click.option("--timeout", metavar="TIME", help="Kill what takes longer, such as 10m.")
+@click.option("--timeout", metavar="TIME", help="Kill the command after this time, such as 10m.")
 @RAW
 @prints
 @talks
@@ -54,7 +54,7 @@ def exec_(
     if not any(word.strip() for word in command):
         raise Failure("name a command. Try: meshcron exec --all -- uptime", USAGE)
     if [bool(tags), bool(agents), everywhere].count(True) != 1:
-        raise Failure(f"say where it runs, in one way: {PLACES}", USAGE)
+        raise Failure(f"choose the agents with exactly one of these: {PLACES}", USAGE)
     where = {"tags": tags} if tags else {"agents": agents} if agents else {"all": True}
     body = {"command": command_line(command), **where, **{key: value for key, value in settings.items() if value}}
     with needs_newer_leader("exec"):
@@ -75,7 +75,7 @@ def _is_terminal() -> bool:
 
 def _interrupted(client: Client, name: str, run_id: str) -> str:
     """Ask the user whether to kill the command. Returns what happened to the command."""
-    goes_on = f"it runs on; meshcron output {name} -f shows it, meshcron kill {name} ends it"
+    goes_on = f"the command is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it"
     if not _is_terminal():
         return goes_on
     try:

@@ -79,7 +79,7 @@ def history(
 ) -> None:
     """List what ran, newest first.
 
-    Of all jobs, or of one.
+    The list covers all jobs, or the job that you name.
     """
     if name:
         get_job(client, name)
@@ -161,16 +161,16 @@ def ending(execution: Execution) -> str:
 @click.command()
 @NAME
 @ID
-@click.option("-f", "--follow", is_flag=True, help="Go on as it writes, until it ends.")
+@click.option("-f", "--follow", is_flag=True, help="Print new output until the execution ends.")
 @RAW
 @prints
 @talks
 def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
     """Print what an execution wrote.
 
-    Of the last run of a job, or of the execution with this ID ("meshcron history NAME" lists them). If the run had
-    several agents, a failed one comes first. With --json the execution itself, its output in it; with --follow once it
-    has ended.
+    The output comes from the last run of a job, or from the execution with this ID ("meshcron history NAME" lists
+    them). If the run had several agents, a failed one comes first. --json prints the execution with its output.
+    Together with --follow, it waits until the execution has ended.
     """
     chosen = execution_id or last_execution(client, screen, name, follow=follow)
     if follow or not screen.as_json:
@@ -255,10 +255,10 @@ def executions(client: Client, name: str, query: dict[str, str | int]) -> list[E
 @prints
 @talks
 def kill(client: Client, screen: Screen, name: str, execution_id: str | None) -> None:
-    """Kill what runs of a job.
+    """Kill the running executions of a job.
 
-    All of it, with attempts and runs that wait, or the execution with this ID and its own retry: TERM to its process
-    group, KILL after 10 seconds. An ID alone will do, also when its job was removed.
+    Waiting retries and runs are cancelled, too. With an ID, only that execution and its retry end. The process group
+    gets TERM, then KILL after 10 seconds. An ID alone will do, also when its job was removed.
     """
     if not execution_id and EXECUTION_ID.fullmatch(name) and find_job(client, name) is None:
         name, execution_id = _job_of(client, name), name

@@ -89,7 +89,11 @@ def crontab(
     to run them until you say --take-over.
     """
     if all_agents and (take_over or file or user or system or agent or tz):
-        raise Failure("--all-agents stands alone. To take over a crontab, say --take-over on its machine", USAGE)
+        raise Failure(
+            "--all-agents cannot be used with FILE, --user, --system, --agent, --tz or --take-over. "
+            "To take over a crontab, use --take-over on its machine",
+            USAGE,
+        )
     if user and system:
         raise Failure("a system crontab names its users itself. Say --user or --system", USAGE)
     if take_over and file == "-":
@@ -125,7 +129,7 @@ def crontab(
             if all_agents
             else "the same command with --take-over"
         )
-        screen.aside(f"{new} added, disabled: cron still runs them. To let meshcron do it, say {how}")
+        screen.aside(f"{new} added, disabled: cron still runs them. To let meshcron run them, use {how}")
 
 
 def _ask(question: str) -> None:

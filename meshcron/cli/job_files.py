@@ -132,7 +132,7 @@ def _unique(pairs: list[tuple[str, Any]]) -> Body:
     found = dict(pairs)
     if len(found) != len(pairs):
         keys = [key for key, _ in pairs]
-        raise ValueError(f"the key {next(key for key in keys if keys.count(key) > 1)!r} stands there twice")
+        raise ValueError(f"the key {next(key for key in keys if keys.count(key) > 1)!r} appears twice")
     return found
 
 
@@ -182,7 +182,9 @@ def _jobs(file: str, value: Any, lines: dict[str, int]) -> list[FileJob]:
     if isinstance(value, dict) and "jobs" in value:
         if unknown := [key for key in value if key != "jobs" and not str(key).startswith("x-")]:
             place = lines.get(str(unknown[0]), 1)
-            raise Wrong(f"{file}:{place}", f"{unknown[0]!r} stands beside jobs", "Move it into a job, or remove it")
+            raise Wrong(
+                f"{file}:{place}", f"{unknown[0]!r} is not allowed next to jobs", "Move it into a job, or remove it"
+            )
         value, at = value["jobs"], "jobs"
         if isinstance(value, dict):
             return [

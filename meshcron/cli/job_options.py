@@ -64,7 +64,7 @@ FIELDS = (
         metavar="ZONE",
         help="Time zone of the schedule, such as Europe/Berlin (UTC); local = that of the terminal.",
     ),
-    _word("--concurrency", "concurrency", "What a tick does while a run is open."),
+    _word("--concurrency", "concurrency", "What a tick does while the job is still running."),
     _text("--lock", "lock", "NAME", "Never run together with jobs that have the same lock."),
     _text("--timeout", "timeout", "TIME", "Kill a run that takes longer, such as 10m."),
     _count("--retries", "retries", "Attempts after a failed one."),
@@ -91,14 +91,14 @@ FIELDS = (
     _text("--cwd", "cwd", "DIR", "Run in this folder."),
     _word("--catch-up", "catch_up", "What happens to ticks that were missed."),
     _text("--start-deadline", "start_deadline", "TIME", "Skip what could not start within this time (1h)."),
-    _word("--on-lost", "on_lost", "What happens to a run of unknown fate."),
+    _word("--on-lost", "on_lost", "What happens to a run whose result is unknown."),
     _text("--owner", "owner", "NAME", "Whose job it is."),
     _text("--owner-email", "owner_email", "MAIL", "Where notifications go."),
     NOTIFY,
-    _text("--display-name", "displayname", "TEXT", "What people call it."),
+    _text("--display-name", "displayname", "TEXT", "The name to display."),
     _pairs("--meta", "metadata", "K=V", "A note to search by"),
     click.option("--parent", "parent_jobs", metavar="NAME", multiple=True, help="Run after this job (repeatable)."),
-    _word("--when", "when", "After which endings of the parents."),
+    _word("--when", "when", "Which results of the parents start this job."),
     click.option("--success-code", "success_exit_codes", type=int, multiple=True, help="Exit code of success (0)."),
     _count("--nice", "nice", "Added to the niceness that the agent was started with, 0 to 19."),
     click.option(
@@ -108,7 +108,7 @@ FIELDS = (
     _count("--weeks", "weeks", "Only every N-th week, counted from --starts-at."),
     _text("--jitter", "jitter", "TIME", "Start each tick later, by up to this time."),
     _text("--starts-at", "starts_at", "TIME", "No tick before: tomorrow, 2030-01-31, or 30d from now."),
-    _text("--expires-at", "expires_at", "TIME", "No tick after."),
+    _text("--expires-at", "expires_at", "TIME", "No tick after this time."),
     click.option("--ephemeral/--no-ephemeral", default=None, help="Remove the job after its first success."),
     click.option("--disabled/--enabled", default=None, help="Do not let it run on its schedule yet."),
     click.option(
@@ -171,7 +171,7 @@ def named_zone(zone: str, environment: Mapping[str, str]) -> str:
 def command_line(words: tuple[str, ...]) -> str:
     """The words after `--` as one command. A single word stays unchanged, and several words are quoted."""
     if not words:
-        raise click.UsageError("the command is missing; it stands at the end, after --", click.get_current_context())
+        raise click.UsageError("the command is missing; put it at the end, after --", click.get_current_context())
     return words[0] if len(words) == 1 else shlex.join(words)
 
 
@@ -191,5 +191,5 @@ def one_of(client: Client, tags: dict[str, str]) -> dict[str, str]:
     members = [] if tags else client.get(url_path("members"))
     narrowed = on_one_agent(tags, [str(each["facts"][OS_FACT]) for each in members if OS_FACT in each["facts"]])
     if not narrowed:
-        raise Failure("no agent says yet which system it has; try again, or name a --tag", NO_AGENT)
+        raise Failure("no agent has reported its operating system yet; try again, or name a --tag", NO_AGENT)
     return narrowed

@@ -65,7 +65,7 @@ TIMES = frozenset({"next", "last_success", "last_error", "starts_at", "expires_a
 @click.option(
     "--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only jobs with this tag (repeatable)."
 )
-@click.option("--status", metavar="STATUS", help="Only jobs whose last run ended so: success, failed, untriggered.")
+@click.option("--status", metavar="STATUS", help="Only jobs with this last status: success, failed, untriggered.")
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs that no agent can run: none that is alive has their tags.")
 @prints
@@ -81,7 +81,7 @@ def ls(
 ) -> None:
     """List the jobs, when each runs next and how it went last.
 
-    TEXT keeps those with it in their name.
+    With TEXT, list only the jobs whose names contain it.
     """
     query: dict[str, str] = {f"tags[{key}]": value for key, value in tags.items()}
     if text:
@@ -204,7 +204,7 @@ def last_run(screen: Screen, job: Job) -> str:
 @prints
 @talks
 def show(client: Client, screen: Screen, name: str) -> None:
-    """Show all that is known of one job."""
+    """Show the details of one job."""
     job = get_job(client, name)
     if screen.as_json:
         screen.data(job)
@@ -281,8 +281,8 @@ def with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove jobs and their history.
 
-    What runs goes on to its end; "meshcron kill ID" stops it. Of several the others are removed where one does not
-    exist; the exit code is 3 then.
+    A running execution continues; "meshcron kill ID" stops it. If a name does not exist, the others are still removed,
+    and the exit code is 3.
     """
     removed: list[Job] = []
     missing: dict[str, ApiFailure] = {}
@@ -345,7 +345,7 @@ def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) 
 def disable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
     """Keep jobs from running on their schedule.
 
-    "meshcron run" still runs them: a person asked.
+    "meshcron run" still runs them.
     """
     chosen = _chosen(client, names, every=every, disabled=False)
     _switch(client, screen, chosen, True)

@@ -211,9 +211,9 @@ def _with_local_token(url: str, record: AgentRecord) -> ApiAccess:
     except (OSError, UnicodeDecodeError):
         return ApiAccess(url, "", f"there is no {file}")
     if not record.reached_by(url):
-        return ApiAccess(url, "", f"{file} is for the agent at {record.url or 'no address known'} only")
+        return ApiAccess(url, "", f"{file} is for the agent at {record.url or 'an unknown address'} only")
     if not record.runs:
-        return ApiAccess(url, "", f"the agent that {file} is for does not run")
+        return ApiAccess(url, "", f"{file} belongs to an agent that is not running")
     return ApiAccess(url if urlsplit(url).scheme == "https" else record.url, token)
 
 

@@ -37,9 +37,9 @@ def notify() -> None:
 @click.argument("to", required=False, callback=filled)
 @click.option("--kind", type=click.Choice(KINDS), help="What TO is (an address: mail; http: webhook; else apprise).")
 @click.option(
-    "--on", type=click.Choice(OCCASIONS), multiple=True, help="Told of this, repeatable (failure, recovery, missed)."
+    "--on", type=click.Choice(OCCASIONS), multiple=True, help="Event to report, repeatable (failure, recovery, missed)."
 )
-@click.option("--only-named", is_flag=True, help="Told only of the jobs that name this receiver, not of every job.")
+@click.option("--only-named", is_flag=True, help="Report only the jobs that name this receiver.")
 @click.option("--digest", metavar="HH:MM", help="Also send a daily summary at this time.")
 @click.option("--tz", "timezone", metavar="ZONE", help="Time zone of the summary and of all times in messages (UTC).")
 @click.option("--server", metavar="URL", help="Mail server, such as smtp://USER@mail.example.org:587 (localhost).")
@@ -133,7 +133,7 @@ def _last(one: Receiver, screen: Screen) -> tuple[str, str]:
 
 @notify.command()
 @click.argument("name", callback=filled)
-@click.option("--to", metavar="ADDRESS", help="Another mail address than the receiver's own.")
+@click.option("--to", metavar="ADDRESS", help="Send the test to this mail address instead.")
 @prints
 @talks
 def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
@@ -162,7 +162,7 @@ def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove receivers, and what waits for them.
 
-    Of several the others are removed where one does not exist; the exit code is 3 then.
+    If a name does not exist, the others are still removed, and the exit code is 3.
     """
     removed: list[Receiver] = []
     missing: list[str] = []
@@ -175,7 +175,7 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             missing.append(name)
             continue
         if not screen.as_json:
-            screen.line(f"{name} is told no more")
+            screen.line(f"{name} gets no more notifications")
     if screen.as_json:
         screen.data(removed)
     if missing:

@@ -36,5 +36,5 @@ NOTIFY = click.option(
     metavar="WHO",
     multiple=True,
     callback=_rule,
-    help="Tell this receiver, or none; on=failure,long: of this; after=3: after 3 failures in a row (repeatable).",
+    help="Tell this receiver, or none; on=failure,long: these events; after=3: after 3 failures in a row (repeatable).",
 )

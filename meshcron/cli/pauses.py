@@ -36,7 +36,7 @@ TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair
 def pause(
     client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], length: str | None, until: str | None
 ) -> None:
-    """Let jobs not run on their schedule for a while.
+    """Pause the schedules of jobs for a while.
 
     Without JOB and --tag no job of the cluster runs, and the cluster takes no new ones. What runs goes on, and
     "meshcron run" still runs a job. Ticks are recorded as skipped: "meshcron resume" does not make up for them.

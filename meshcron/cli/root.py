@@ -38,9 +38,9 @@ class Entry(NamedTuple):
 SECTIONS: dict[str, dict[str, Entry]] = {
     "Jobs": {
         "add": Entry("add:add", "Add a job: what runs when, and where."),
-        "set": Entry("set_job:set_", "Change settings of a job; all that is not named stays."),
+        "set": Entry("set_job:set_", "Change some settings of a job, and keep the others."),
         "ls": Entry("jobs:ls", "List the jobs, when each runs next and how it went last."),
-        "show": Entry("jobs:show", "Show all that is known of one job."),
+        "show": Entry("jobs:show", "Show the details of one job."),
         "rm": Entry("jobs:rm", "Remove jobs and their history."),
         "toggle": Entry("jobs:toggle", "Disable an enabled job, enable a disabled one."),
         "enable": Entry("jobs:enable", "Let jobs run on their schedule."),
@@ -57,14 +57,14 @@ SECTIONS: dict[str, dict[str, Entry]] = {
     "Runs": {
         "run": Entry("run:run", "Run a job now."),
         "exec": Entry("exec:exec_", "Run a command at once on the machines that match."),
-        "kill": Entry("executions:kill", "Kill what runs of a job."),
+        "kill": Entry("executions:kill", "Kill the running executions of a job."),
         "history": Entry("executions:history", "List what ran, newest first."),
         "output": Entry("executions:output", "Print what an execution wrote."),
     },
     "Cluster": {
         "status": Entry("cluster:status", "Show this agent and its place in the cluster."),
         "members": Entry("cluster:members", "List the agents of the cluster."),
-        "pause": Entry("pauses:pause", "Let jobs not run on their schedule for a while."),
+        "pause": Entry("pauses:pause", "Pause the schedules of jobs for a while."),
         "resume": Entry("pauses:resume", 'Let jobs run on their schedules again, after "meshcron pause".'),
         "calendar": Entry("calendars:calendar", "Manage lists of days on which jobs do not run."),
         "leave": Entry("cluster:leave", "Take the agent on this machine out of its cluster for good."),

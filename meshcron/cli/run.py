@@ -41,8 +41,8 @@ def run(
     """Run a job now.
 
     It runs where its tags match, or on the agents that --on names. With --wait the exit code is the job's own: 124 when
-    it timed out, 128 + n when signal n ended it, 1 when it was lost or skipped; of several agents' the first that is
-    not 0.
+    it timed out, 128 + n when signal n ended it, 1 when it was lost or skipped. With several agents, the first code
+    that is not 0 counts.
     """
     try:
         answer = _start(client, name, env, agents)
@@ -67,7 +67,7 @@ def run(
     try:
         executions = follow(client, screen, answer.value, run_id, raw=raw)
     except KeyboardInterrupt:
-        said = f'"{name}" runs on; meshcron output {name} -f shows it, meshcron kill {name} ends it'
+        said = f'"{name}" is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it'
         raise Failure(said, INTERRUPTED) from None
     if screen.as_json:
         screen.data(executions)
@@ -108,7 +108,7 @@ def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, 
             give_up = 0.0
         except Failure as failure:
             if failure.exit_code == NOT_FOUND and job.get("ephemeral"):
-                screen.aside(f'"{job["name"]}" is gone, as an ephemeral job is after its success')
+                screen.aside(f'"{job["name"]}" was removed: an ephemeral job is removed after it succeeds')
                 return []
             give_up = _outlast(client, failure, give_up, job["name"])
             continue
@@ -133,7 +133,9 @@ def _outlast(client: Client, failure: Failure, give_up: float, name: str) -> flo
     except Failure:
         if failure.exit_code == NOT_FOUND:
             raise
-        raise Failure(f'{failure}; "{name}" runs on; meshcron output {name} -f shows it', failure.exit_code) from None
+        raise Failure(
+            f'{failure}; "{name}" is still running; meshcron output {name} -f shows it', failure.exit_code
+        ) from None
 
 
 class _Printer:
@@ -178,7 +180,7 @@ class _Printer:
             self._said.add(name)
             if missing:
                 later = f"meshcron output {self._job} {name} may show it later"
-                self._screen.aside(f"{execution['node_name']}: the rest of the output is not to be had; {later}")
+                self._screen.aside(f"{execution['node_name']}: the rest of the output is not available; {later}")
             self._say_ending(execution)
 
     def _write_lines(self, execution: Execution, content: bytes, *, ended: bool) -> None:

@@ -72,7 +72,7 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
 @click.argument("schedule", nargs=-1, required=True, callback=_one_word)
 @COUNT
 @ZONE
-@click.option("--job", "name", metavar="NAME", default="", help="The job's name, which H and ~ are spread by.")
+@click.option("--job", "name", metavar="NAME", default="", help="The job's name. It decides the values of H and ~.")
 @prints
 @may_talk
 def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str, name: str) -> None:

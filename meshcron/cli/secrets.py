@@ -39,7 +39,7 @@ def set_(client: Client, screen: Screen, name: str) -> None:
     value from their next run on.
     """
     if click.get_current_context().args:
-        raise Failure(f"other users can read a command line. Try: meshcron secret set {name}, which asks", USAGE)
+        raise Failure(f"other users can read a command line, so omit the value. Try: meshcron secret set {name}", USAGE)
     value = _value(name)
     with needs_newer_leader("secrets"):
         stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value

@@ -70,7 +70,7 @@ def set_(
     clear: tuple[str, ...],
     **fields: Any,
 ) -> None:
-    """Change settings of a job; all that is not named stays.
+    """Change some settings of a job, and keep the others.
 
     --tag, --env and --meta change the keys that they name; --parent and --success-code replace the whole list.
     """
@@ -86,7 +86,7 @@ def set_(
     if one is not None:
         changes["tags"] = _placed(client, get_job(client, name)["tags"], changes.get("tags", {}), one=one)
     if not changes:
-        raise click.UsageError("name what is to change, such as --schedule '30 2 * * *'", ctx)
+        raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *'", ctx)
     try:
         answer = client.call("PATCH", url_path("jobs", name), body=changes)
     except ApiFailure as refusal:

@@ -49,7 +49,7 @@ def list_(client: Client, screen: Screen) -> None:
 @token.command()
 @click.argument("name", callback=filled)
 @click.option("--role", type=click.Choice(ROLES), default="viewer", show_default=True, help="What it may do.")
-@click.option("--expires", "expires_in", metavar="TIME", help="Valid for so long, such as 90d (for ever).")
+@click.option("--expires", "expires_in", metavar="TIME", help="How long the token is valid, such as 90d (for ever).")
 @prints
 @talks
 def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | None) -> None:
@@ -71,9 +71,9 @@ def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | 
 @prints
 @talks
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
-    """Remove tokens; who holds one is refused from now on.
+    """Remove tokens, so that the API refuses them.
 
-    Of several the others are removed where one does not exist; the exit code is 3 then.
+    If a name does not exist, the others are still removed, and the exit code is 3.
     """
     removed: list[Token] = []
     missing: list[str] = []

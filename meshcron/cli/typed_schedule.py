@@ -43,7 +43,7 @@ def is_name(text: str) -> bool:
 def refuse_command_in(text: str, name: str = "NAME", *, is_there: bool = False) -> None:
     """Raise Failure where a line of a crontab stands in place of a schedule. `is_there`: the job is to be changed."""
     if found := split_line(text):
-        said = f'"{found[1]}" is not part of a schedule; the command belongs behind --'
+        said = f'"{found[1]}" is not part of a schedule; put the command after --'
         raise Failure(f"{said}. Try: {_right_line(name, *found, is_there=is_there)}", USAGE)
 
 

@@ -39,9 +39,9 @@ SHUT_SECONDS = 1.0
 REFUSALS_SURE = 3
 """This many refusals in a row mean that a gate has another key. A single one may come from a stopping agent."""
 
-ANOTHER_KEY = "the gate at {}:{} does not accept this key: another cluster's?"
+ANOTHER_KEY = "the gate at {}:{} does not accept this key; it may belong to another cluster"
 
-NO_ADDRESS = "no address is found for this name: correct --join, or what this machine knows of it (DNS, /etc/hosts)"
+NO_ADDRESS = "no address is found for this name: correct --join, or add the name to DNS or /etc/hosts"
 
 IPV4_IN_IPV6 = "::ffff:"
 """How a socket that listens on both versions writes an IPv4 address."""
@@ -183,11 +183,11 @@ class Gate:
             self._open.discard(descriptor)
         else:
             self.counters.refused += 1
-            self._complaints.say("knocks refused: another key, none, or broken off")
+            self._complaints.say("join requests refused: the key was wrong or missing, or the connection broke")
         if len(self._open) > CONNECTIONS_MAX:
             self._open.clear()
             self.counters.shut += 1
-            self._complaints.say("the gate is flooded and shut for a moment")
+            self._complaints.say("the gate port is flooded, so the agent closes it for a moment")
             self._listener.rebind(SHUT_SECONDS)
 
     def _take(self, parts: list[zmq.Frame]) -> None:
@@ -195,17 +195,17 @@ class Gate:
         key = str(parts[1].get(b"User-Id"))
         who, *frames = [part.bytes for part in parts]
         if not self._allowed(key):
-            self._uninvited("knocks of an agent that is no member any more")
+            self._uninvited("ignored join requests from an agent that is no longer a member")
             return
         try:
             _header, hello = decode(frames, KNOCKS)
         except Malformed as why:
             self.counters.malformed += 1
-            self._complaints.say("malformed knock", str(parts[1].get(b"Peer-Address")), str(why))
+            self._complaints.say("malformed join request", str(parts[1].get(b"Peer-Address")), str(why))
             return
         assert isinstance(hello, Hello)
         if key.encode() != self._client.public and key != hello.profile.public_key:
-            self._uninvited("knocks with a member's key about another agent")
+            self._uninvited("ignored join requests that use a member's key but name another agent")
             return
         address = str(parts[1].get(b"Peer-Address")).removeprefix(IPV4_IN_IPV6)
         if (answer := self._knocked(self._seen(hello, address))) is not None:

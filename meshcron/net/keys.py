@@ -107,11 +107,11 @@ def parse_key(text: str) -> ClusterKey:
         raise StartRefused(f'the cluster key does not begin with "{PREFIX}"; {REMEDY}')
     body = letters.removeprefix(PREFIX).replace("-", "")
     if len(body) != TEXT_LETTERS:
-        raise StartRefused(f'the cluster key has {len(body)} letters behind "{PREFIX}", not {TEXT_LETTERS}; {REMEDY}')
+        raise StartRefused(f'the cluster key has {len(body)} letters after "{PREFIX}", not {TEXT_LETTERS}; {REMEDY}')
     try:
         raw = base64.b32decode(body, casefold=True)
     except ValueError:
-        raise StartRefused(f"the cluster key has a letter that is none of a-z, 2-7; {REMEDY}") from None
+        raise StartRefused(f"the cluster key has a character other than a-z and 2-7; {REMEDY}") from None
     secret, checksum = raw[:SECRET_BYTES], raw[SECRET_BYTES:]
     if not hmac.compare_digest(checksum, _checksum(secret)):
         raise StartRefused(f"the cluster key is mistyped (its check sum does not match); {REMEDY}")

@@ -261,14 +261,14 @@ class Transport:
             resend_soon(value)
             return
         self.counters.refused += 1
-        self._complaints.say_if_often("handshakes failed: another key, none, or broken off")
+        self._complaints.say_if_often("handshakes failed: the key was wrong or missing, or the connection broke")
 
     def _take(self, parts: list[zmq.Frame]) -> None:
         """A message at the ROUTER: routing id (libzmq's, of no use to us), then our frames."""
         peer = self._by_key.get(str(parts[1].get(b"User-Id")))
         if peer is None:
             self.counters.uninvited += 1
-            self._complaints.say("messages of an agent that is no member any more")
+            self._complaints.say("ignored messages from an agent that is no longer a member")
             return
         self._take_from(peer, [part.bytes for part in parts[1:]], MESH)
 

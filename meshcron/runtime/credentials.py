@@ -64,9 +64,9 @@ def refuse_new_key(folder: Path, *, joins: bool) -> None:
     With a new key the agent would stay alone for ever, and still say "ready".
     """
     if joins:
-        why = "`join` names a cluster, and its key is not here"
+        why = "`join` names a cluster, but the cluster key is missing"
     elif _has_had_a_key(folder):
-        why = f"{folder} is that of an agent which has a cluster, and its key is not here"
+        why = f"{folder} belongs to a member of a cluster, but the cluster key is missing"
     else:
         return
     raise StartRefused(

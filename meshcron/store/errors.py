@@ -44,7 +44,7 @@ _BY_SQLITE: Mapping[int, str] = MappingProxyType(
     {
         sqlite3.SQLITE_FULL: _FREE_SPACE,
         sqlite3.SQLITE_IOERR_SHMSIZE: _FREE_SPACE,
-        sqlite3.SQLITE_IOERR: "the disk fails or a limit of this process is met: look at the system's log",
+        sqlite3.SQLITE_IOERR: "the disk fails or this process has reached a limit: look at the system's log",
         sqlite3.SQLITE_BUSY: "end the other program that has it open",
         sqlite3.SQLITE_READONLY: _OTHER_FOLDER,
         sqlite3.SQLITE_CANTOPEN: _OTHER_FOLDER,

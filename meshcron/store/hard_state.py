@@ -75,7 +75,7 @@ class HardStateFile:
         whole = [found for n in range(SLOTS) if (found := _read_slot(data[n * SLOT_BYTES : (n + 1) * SLOT_BYTES]))]
         if not whole:
             self.close()
-            raise damaged(self._path, "neither of its two copies is whole")
+            raise damaged(self._path, "both of its copies are damaged")
         self._sequence, payload = max(whole)
         self.state = self._decode(payload)
 

@@ -76,7 +76,7 @@ def migrate(connection: sqlite3.Connection) -> None:
     ValueError for a version that never was."""
     while (version := connection.execute("PRAGMA user_version").fetchone()[0]) < VERSION:
         if version not in STEPS:
-            raise ValueError(f"version {version} is none of ours")
+            raise ValueError(f"version {version} is not a database version of meshcron")
         connection.execute("BEGIN IMMEDIATE")
         try:
             STEPS[version](connection)

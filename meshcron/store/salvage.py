@@ -247,11 +247,11 @@ def _rescue(work: Path, proof: HardState, applied: Callable[[dict[str, str]], Lo
         tables = Tables(target)
         meta = tables.meta()
         if not complete["meta"]:
-            raise StartRefused("too much of the catalog is damaged to go on with. Restore a backup.")
+            raise StartRefused("the catalog is too damaged to salvage. Restore a backup.")
         try:
             entry = applied(meta)
         except (KeyError, ValueError):
-            raise StartRefused("the catalog does not say what it stands for. Restore a backup.") from None
+            raise StartRefused("the catalog has lost its position in the log. Restore a backup.") from None
         found = readable_log(source)
         base, log = chain_through(entry, _base(source, found), found)
         write_base(target, base)

@@ -18,7 +18,7 @@ VERBS = {
     "delete": "removed",
     "run": "ran",
     "kill": "killed",
-    "seen": "said that it can wait:",
+    "seen": "acknowledged a failure of",
     "clear_history": "cleared the history of",
     "pause": "paused",
     "resume": "resumed",

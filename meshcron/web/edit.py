@@ -58,7 +58,7 @@ OTHERWISE = (Forbidden, Unauthenticated, UnknownJob)
 
 NOTHING: Mapping[str, object] = MappingProxyType({})
 
-BOTH = "Somebody else changed this, too. Stored is now: "
+BOTH = "Somebody else changed this, too. The stored value is: "
 
 
 class Stored(Struct, frozen=True):
@@ -208,8 +208,8 @@ class JobForm(Page):
             return
         now = _draft(stored)
         texts, both = merged(draft.texts, now.texts, draft.began_with)
-        said = "Somebody else saved this job while you wrote. That version counts, and yours is not saved yet. "
-        said += "Below are both changes" + (", and yours where they differ." if both else " together.")
+        said = "Somebody else saved this job while you wrote. That version is stored, and yours is not saved yet. "
+        said += "The form combines both versions." + (" Where they conflict, it shows your value." if both else "")
         wrong = {name: BOTH + (now.texts[name] or "nothing") for name in both}
         text, keys = job_yaml.together(mine, stored.job, draft.keys_began_with)
         if others := sorted(keys - both):

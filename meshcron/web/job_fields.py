@@ -162,7 +162,9 @@ def wanted_tags(texts: Texts, systems: Iterable[str]) -> dict[str, str]:
         return found
     narrowed = on_one_agent(found, systems)
     if not narrowed:
-        raise InvalidRequest("tags", "are needed: no agent says yet which system it has", "role=db, or try again")
+        raise InvalidRequest(
+            "tags", "are needed: no agent has reported its operating system yet", "role=db, or try again"
+        )
     return narrowed
 
 

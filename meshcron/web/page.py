@@ -142,7 +142,7 @@ class Page(Handler):
         except ValueError:
             raise InvalidRequest("form", "cannot be read") from None
         if not hmac.compare_digest(given.get(FORM_KEY, "").encode(), self._form_key().encode()):
-            raise Forbidden("this form is not of your present session. Try: go back, load the page anew, send it again")
+            raise Forbidden("this form belongs to another session. Try: go back, reload the page, send the form again")
         return given
 
     def go(self, url: str) -> None:

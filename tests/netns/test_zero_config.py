@@ -23,7 +23,7 @@ HERE_SECONDS = 3.0
 
 REFUSED = ("meshcron_refused_total", "gate", "handshake")
 KNOCKS = 3
-SAID = "knocks refused: another key"
+SAID = "join requests refused: the key was wrong"
 
 
 @pytest.fixture

@@ -73,7 +73,7 @@ def test_a_template_takes_text_only_into_texts() -> None:
 
 @pytest.mark.parametrize(
     ("template", "said"),
-    [("{", "is not JSON"), ('"{titel}"', "no message has {titel}"), ("[" * 100_000, "is nested too deep")],
+    [("{", "is not JSON"), ('"{titel}"', "{titel} is not a known placeholder"), ("[" * 100_000, "is nested too deep")],
 )
 def test_a_wrong_template_is_refused(template: str, said: str) -> None:
     """Before the first failure needs it."""

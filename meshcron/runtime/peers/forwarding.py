@@ -153,7 +153,7 @@ class MeshForwarder:
     async def _told(self, method: str, answer: Answered) -> ForwardedAnswer:
         shown = not self._agent.holds_log or await self._is_shown(answer.applied_index)
         if not shown and method not in READS:
-            raise OutcomeUnknown(f"written, and not to be seen at this agent within {SHOWN_SECONDS:g} s")
+            raise OutcomeUnknown(f"the change is stored, but it did not reach this agent within {SHOWN_SECONDS:g} s")
         return ForwardedAnswer(answer.status, answer.headers, answer.body)
 
     def _new_leader(self, method: str) -> str:

@@ -140,7 +140,7 @@ class RemoteCalls:
     def _move(self) -> None:
         for waiting in self._waiting.values():
             if waiting.for_leader and self._leader not in {"", waiting.to} and not waiting.pieces:
-                waiting.end(Unanswered("leads no more", moved=True))
+                waiting.end(Unanswered("no longer leads", moved=True))
 
     async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Answered | None:
         """Call another agent: the leader, or for OUTPUT and TRIAL one specific agent.
@@ -167,8 +167,10 @@ class RemoteCalls:
         if answer.moved and (method in READS or headers.get(KEY_HEADER)):
             return None
         if method in READS:
-            raise NoLeader(f"the agent that knows {answer.why}")
-        raise OutcomeUnknown(f"the leader {answer.why}; the write may have been done, or still be")
+            raise NoLeader(f"the agent that has this data {answer.why}")
+        raise OutcomeUnknown(
+            f"the leader {answer.why}; the change may be stored now or later, so check before you repeat it"
+        )
 
     async def _answer_or_why(self, call: Call, to: str) -> Answered | Unanswered:
         seconds = DIRECT_SECONDS.get(call.method, CALL_SECONDS)
@@ -206,14 +208,14 @@ class RemoteCalls:
         if waiting is None or waiting.to != sender or waiting.done.done() or reply.number != len(waiting.pieces):
             return
         if reply.number == 0 and reply.status == ENDED:
-            waiting.end(Unanswered("was started again, or does not remember"))
+            waiting.end(Unanswered("was restarted, or has forgotten the request"))
             return
         waiting.first = waiting.first or reply
         piece = b"".join(reply.payload)
         waiting.pieces.append(piece)
         waiting.size += len(piece)
         if waiting.size > ANSWER_BYTES_MAX:
-            waiting.end(Unanswered(f"answers more than {ANSWER_BYTES_MAX} bytes"))
+            waiting.end(Unanswered(f"sent an answer of more than {ANSWER_BYTES_MAX} bytes"))
         elif reply.last:
             first = waiting.first
             body = b"".join(waiting.pieces)

@@ -43,7 +43,7 @@ def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interf
         ours = held(store.open(new_identity), store.identity.node_id)
         key = find_key(key_file, folder, os.environ)
         if key is None:
-            raise StartRefused(f"{folder}: without the cluster key nobody can be asked; give it with --key-file")
+            raise StartRefused(f"{folder}: the cluster key is needed to ask the other agents; give it with --key-file")
         answers = asyncio.run(_ask_survivors(ours, store, key.key, join, interfaces))
         if why := why_not(ours, answers):
             raise StartRefused(f"nothing was changed: {why}")
@@ -70,7 +70,7 @@ def _recovered_lines(ours: Held, answers: Sequence[GateMessage]) -> list[str]:
     lines = [f"generation {number}: the cluster goes on from this agent alone, with its log up to entry {ours.last[1]}"]
     if silent:
         lines.append(f"not reached: {', '.join(silent)}; if one of them still works, this was a mistake")
-    lines.append("what is open, and each tick since the last one decided, will be recorded as lost")
+    lines.append("unfinished runs, and all ticks after the last decided tick, will be recorded as lost")
     lines.append('start the agent with "meshcron up"; other agents then join it as new ones, and vote')
     return lines
 

@@ -35,9 +35,9 @@ async def why_it_may_go(
         raise damage
     store.directory.lock()  # the failed open has released the lock
     if key is None:
-        raise DamagedStore(f"{damage} It cannot join anew by itself: it does not have the cluster key.")
+        raise DamagedStore(f"{damage} The cluster key is missing, so this agent cannot rejoin by itself.")
     places = [(address.host, address.port) for address in join]
     leader = await voter_note.leader_without(known, store.identity, key, places, interfaces)
     if not leader:
-        raise DamagedStore(f"{damage} It cannot join anew by itself: nobody says that others lead its cluster.")
-    return f"{what_of(damage)}; {leader} leads its cluster, which goes on without it"
+        raise DamagedStore(f"{damage} No member reports another leader, so this agent cannot rejoin by itself.")
+    return f"{what_of(damage)}; {leader} leads the cluster, which continues without this agent"

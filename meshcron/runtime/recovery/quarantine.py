@@ -66,7 +66,7 @@ def finish(folder: Path) -> None:
             directory.lock()
             _finish(directory, msgspec.json.decode((folder / PLAN_FILE).read_bytes(), type=Quarantine))
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise StartRefused(f"{folder / PLAN_FILE} is garbled: put a new data directory in this one's place") from None
+        raise StartRefused(f"{folder / PLAN_FILE} is garbled: replace this data directory with an empty one") from None
     except OSError as error:
         raise StartRefused(words(error, folder)) from error
     finally:

@@ -77,7 +77,8 @@ def why_not(ours: Held, answers: Iterable[GateMessage]) -> str:
             present.add(answer.profile.node_id)
     voting = present & ours.voters
     if 2 * len(voting) > len(ours.voters):
-        return f'{len(voting)} of {len(ours.voters)} voters are there: start this agent with "meshcron up", they elect'
+        why = f"{len(voting)} of {len(ours.voters)} voters are there, enough to elect a leader"
+        return f'{why}: start this agent with "meshcron up"'
     return ""
 
 

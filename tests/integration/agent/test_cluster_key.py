@@ -64,7 +64,7 @@ def test_no_new_key_for_an_agent_of_a_cluster(agent: RealAgent, tmp_path: Path) 
     before = contents(agent.folder)
     line = refusal(agent.folder)
     assert contents(agent.folder) == before
-    assert line.startswith(f"{agent.folder} is that of an agent which has a cluster, and its key is not here: put it")
+    assert line.startswith(f"{agent.folder} belongs to a member of a cluster, but the cluster key is missing: put it")
     agent.start("--key-file", str(key))
     assert fingerprint(agent) == read_key(key).fingerprint
     assert not (agent.folder / "cluster.key").exists()
@@ -72,7 +72,9 @@ def test_no_new_key_for_an_agent_of_a_cluster(agent: RealAgent, tmp_path: Path) 
 
 def test_no_new_key_for_who_is_to_join(joined: RealAgent) -> None:
     """Nothing is made but the folder."""
-    assert refusal(joined.folder, *joined.flags).startswith("`join` names a cluster, and its key is not here: put it")
+    assert refusal(joined.folder, *joined.flags).startswith(
+        "`join` names a cluster, but the cluster key is missing: put it"
+    )
     assert contents(joined.folder) == {}
 
 

@@ -75,8 +75,8 @@ def refused_unchanged(agent: RealAgent, *flags: str | Path, **variables: str) ->
 KEY_FILES = {
     "empty": (b"\n", "the cluster key is empty"),
     "something else": (b"correct horse battery staple", 'does not begin with "mk1-"'),
-    "too short": (b"mk1-abcdefgh", 'has 8 letters behind "mk1-", not 56'),
-    "a wrong letter": (b"mk1-" + b"1" * 56, "has a letter that is none of a-z, 2-7"),
+    "too short": (b"mk1-abcdefgh", 'has 8 letters after "mk1-", not 56'),
+    "a wrong letter": (b"mk1-" + b"1" * 56, "has a character other than a-z and 2-7"),
     "mistyped": (KEY[:-1].encode() + (b"b" if KEY[-1] == "a" else b"a"), "is mistyped"),
     "guessable": (guessable(), "follows a pattern anyone may guess"),
     "saved as UTF-16": (KEY.encode("utf-16"), "is saved as UTF-16; save it as UTF-8"),

@@ -63,7 +63,7 @@ def test_the_life_of_a_job(cli: Cli) -> None:
     assert "life" in cli("ls", "li").stdout
     assert "timeout" in cli("show", "life").stdout
     assert "there is a job" in cli("add", "life", "@daily", "--", "true", code=2).stderr
-    assert "holds from" in cli("add", "life", "@daily", "--replace", "--", "true").stdout
+    assert "applies from" in cli("add", "life", "@daily", "--replace", "--", "true").stdout
     cli("run", "life", "--wait")
     assert "success" in cli("history", "life", "--since", "90000h").stdout
     assert cli("output", "life").stdout == cli("output", "life", "--follow").stdout != ""
@@ -105,7 +105,7 @@ def test_every_field_is_understood(cli: Cli) -> None:
         ),
         (
             ["add", "x", "@daily", "--tag", "role=web:0", "--", "true"],
-            "tags.role: 'web:0' ends in no count; \"web:2\"; 1 to 1000000",
+            "tags.role: 'web:0' has no valid count after the colon; \"web:2\", with a count from 1 to 1000000",
         ),
         (
             ["add", "x", "@daily", "--env", "MESHCRON_JOB=x", "--", "true"],

@@ -45,7 +45,7 @@ def test_the_command_line_trusts_its_own_agent(agent: RealAgent) -> None:
     file = agent.folder / "agent.json"
     file.write_text(json.dumps(json.loads(file.read_text()) | {"tls_sha256": "0" * 64}))
     refused = meshcron("status", "--data-dir", agent.folder)
-    assert (refused.returncode, "has another certificate than the agent had there" in refused.stderr) == (4, True)
+    assert (refused.returncode, "does not have the agent's certificate" in refused.stderr) == (4, True)
 
 
 def test_others_judge_the_certificate(agent: RealAgent, tmp_path: Path) -> None:

@@ -90,7 +90,7 @@ def test_24_a_flipped_bit_on_a_follower(cluster: RealCluster, damage: Callable[[
     [aside] = set(hurt.folder.glob("set-aside-*")) - aside_before
     assert str(file) in loud
     assert str(aside) in loud
-    assert f"{other.name} leads its cluster" in loud
+    assert f"{other.name} leads the cluster" in loud
     there = contents(aside)
     assert {"database", "database-wal", HARD_STATE, "why"} <= there.keys()
     kept = there.keys() - {"why", "database-shm"}  # SQLite's own, made anew whenever it looks
@@ -114,12 +114,12 @@ def test_a_damaged_voter_is_refused_where_nobody_says_that_others_lead(cluster: 
     file = flip_the_database(hurt.folder)
     (hurt.folder / "agent.json").unlink()
     before = contents(hurt.folder)
-    assert "its key is not here" in refusal(hurt.folder)
+    assert "the cluster key is missing" in refusal(hurt.folder)
     for _ in range(2):
         line = refusal(hurt.folder, "--key-file", cluster.key_file)
         assert line.startswith(f"{file}: ")
         assert "`meshcron recover --salvage` sets the damaged files aside" in line
-        assert "It cannot join anew by itself: nobody says that others lead its cluster" in line
+        assert "No member reports another leader, so this agent cannot rejoin by itself" in line
         assert contents(hurt.folder) == before
         if not beside.running:
             beside.start()

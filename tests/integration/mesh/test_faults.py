@@ -321,7 +321,7 @@ def test_38_another_key_stays_outside(cluster: RealCluster, watch: Watch, folder
         wait_for(lambda: not stranger.agents[0].running, "its end")
         assert "does not accept the key" in stranger.agents[0].log
         watch.wait_for_more(3)
-        assert any("knocks refused: another key" in agent.log for agent in cluster.agents)
+        assert any("join requests refused: the key was wrong" in agent.log for agent in cluster.agents)
         assert [len(agent.members) for agent in cluster.agents] == [3, 3, 3]
         watch.end()
     finally:

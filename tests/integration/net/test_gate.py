@@ -134,7 +134,9 @@ async def test_a_member_enters_with_its_own_key() -> None:
         assert await client.knock(HOST, server.port, own) == welcome(own)
         with capture_logs() as lines:
             assert await client.knock(HOST, server.port, hello("a friend")) is None
-        assert [line["event"] for line in lines] == ["knocks with a member's key about another agent"]
+        assert [line["event"] for line in lines] == [
+            "ignored join requests that use a member's key but name another agent"
+        ]
         assert server.counters.uninvited == 1
         server.set_members([])
         assert await client.knock(HOST, server.port, own) is None
@@ -173,7 +175,7 @@ async def test_another_key_is_said_once_in_words() -> None:
             assert await client.knock(HOST, second.port, hello()) is None
         said = [line["event"] for line in lines if "does not accept" in line["event"]]
         assert said == [
-            f"the gate at {HOST}:{port} does not accept this key: another cluster's?"
+            f"the gate at {HOST}:{port} does not accept this key; it may belong to another cluster"
             for port in (server.port, second.port)
         ]
         assert client.counters.another_key == 6
@@ -210,7 +212,7 @@ async def test_what_is_no_hello_is_dropped() -> None:
                 for frames in ([b""], [b"{}"], [b"x"] * 9000, [b'{"v":1,"type":"run"}'], [b"\xff" * 1000]):
                     raw.send_multipart(frames)
                 await until(lambda: server.counters.malformed == 5)
-            assert [line["sender"] for line in lines if line["event"] == "malformed knock"] == [HOST]
+            assert [line["sender"] for line in lines if line["event"] == "malformed join request"] == [HOST]
             assert await client.knock(HOST, server.port, hello()) == welcome(hello())
         finally:
             context.destroy(linger=0)

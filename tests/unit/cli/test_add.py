@@ -147,7 +147,7 @@ def test_replace_says_what_it_drops(cli: Any, agent: Any) -> None:
     result = cli("add", "backup", "30 2 * * *", "--replace", "--owner", "Bob", "--", "true")
     said = "tags role=db:1, timezone Europe/Berlin, env PASSWORD"
     assert remarks(result) == (
-        f'warning: dropped what was not named: {said}. "meshcron set backup" changes only what is named\n'
+        f'warning: reset the settings you left out: {said}. "meshcron set backup" keeps such settings\n'
     )
 
 
@@ -162,8 +162,8 @@ def test_replace_says_what_it_drops(cli: Any, agent: Any) -> None:
         (["@every", "1h", "--", "ls", "/srv"], "Try: meshcron add x '@every 1h' -- 'ls /srv'"),
         (["H", "H", "*", "*", "*", "--", "true"], "in quotes. Try: meshcron add x 'H H * * *' -- true"),
         (["TZ=UTC", "0", "3", "*", "*", "*", "ls"], "in quotes. Try: meshcron add x 'TZ=UTC 0 3 * * *' -- ls"),
-        (["0 3 * * * /bin/ls /srv"], "behind --. Try: meshcron add x '0 3 * * *' -- '/bin/ls /srv'"),
-        (["@daily /bin/ls", "--", "x"], "behind --. Try: meshcron add x @daily -- /bin/ls"),
+        (["0 3 * * * /bin/ls /srv"], "after --. Try: meshcron add x '0 3 * * *' -- '/bin/ls /srv'"),
+        (["@daily /bin/ls", "--", "x"], "after --. Try: meshcron add x @daily -- /bin/ls"),
         (["0 3 * * * root /bin/ls -l"], "Try: meshcron add x '0 3 * * *' --user root -- '/bin/ls -l'"),
     ],
     ids=[
@@ -270,8 +270,8 @@ def test_a_tag_that_no_agent_has(cli: Any, agent: Any, tags: list[str], said: li
     [
         (InvalidSchedule("minute 60 is above 59", "0-59", 1), "schedule: minute 60 is above 59 (column 1); 0-59"),
         (
-            InvalidRequest("tags.role", "'web:0' ends in no count", "1 to 9"),
-            "tags.role: 'web:0' ends in no count; 1 to 9",
+            InvalidRequest("tags.role", "'web:0' has no valid count after the colon", "1 to 9"),
+            "tags.role: 'web:0' has no valid count after the colon; 1 to 9",
         ),
         (TooLarge("command", "makes the job 70000 bytes", "65536"), "command: makes the job 70000 bytes; 65536"),
         (Conflict("name", "the name is taken", "choose another"), "name: the name is taken; choose another"),
@@ -293,7 +293,7 @@ def test_a_missing_command_is_explained(cli: Any, agent: Any) -> None:
     result = cli("add", "hello", "@daily")
     assert result.exit_code == 2
     assert result.stderr == (
-        'meshcron: the command is missing; it stands at the end, after --; see "meshcron add --help"\n'
+        'meshcron: the command is missing; put it at the end, after --; see "meshcron add --help"\n'
     )
     assert agent.requests == []
 
@@ -322,7 +322,7 @@ def test_one_counts_the_members_that_were_heard(cli: Any, agent: Any) -> None:
     assert stored(agent)["tags"] == {"meshcron.os": "linux:1"}
     agent.members = [silent]
     result = cli("add", "other", "@daily", "--one", "--", "true")
-    said = "meshcron: no agent says yet which system it has; try again, or name a --tag\n"
+    said = "meshcron: no agent has reported its operating system yet; try again, or name a --tag\n"
     assert (result.exit_code, result.stderr) == (4, said)
 
 
@@ -408,7 +408,7 @@ def test_replace_says_from_when_it_holds(cli: Any, agent: Any) -> None:
     headers = {"X-Meshcron-From": "2026-01-31T12:00:03Z"}
     agent.will_answer("POST", "/v1/jobs", type("R", (), {"status": 201, "value": stored_job, "headers": headers})())
     result = cli("add", "hello", "@daily", "--replace", "--utc", "--", "true")
-    assert "disabled; holds from 2026-01-31 12:00:03Z (" in result.stdout
+    assert "disabled; applies from 2026-01-31 12:00:03Z (" in result.stdout
 
 
 def test_the_words_are_the_models() -> None:

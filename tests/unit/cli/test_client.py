@@ -297,7 +297,7 @@ def test_https_to_a_port_of_plain_http(monkeypatch: pytest.MonkeyPatch) -> None:
         with pytest.raises(Failure) as failure:
             Client(ApiAccess(f"https://{where}", "")).get("/v1/")
     assert str(failure.value) == (
-        f"what listens at {where} does not answer in TLS within 0.2 s; "
-        f"where it is an agent without tls_cert, say --url http://{where}"
+        f"the server at {where} does not answer in TLS within 0.2 s; "
+        f"if it is an agent without tls_cert, use --url http://{where}"
     )
     assert failure.value.exit_code == 4

@@ -122,7 +122,7 @@ def test_rm_of_an_unknown_member(cli: Any, agent: Any) -> None:
 def test_an_option_of_the_list_before_rm_is_refused(cli: Any, agent: Any, options: list[str]) -> None:
     """The agent meant by it would not be asked, but the one at hand, which would remove its own member for good."""
     result = cli("members", *options, "rm", "two")
-    line = f'meshcron: put {options[0]} behind rm; see "meshcron members --help"\n'
+    line = f'meshcron: put {options[0]} after rm; see "meshcron members --help"\n'
     assert (result.exit_code, result.stdout, result.stderr) == (2, "", line)
     assert agent.requests == []
 
@@ -146,7 +146,7 @@ def test_a_lonely_agent_is_told_how_to_get_company(cli: Any) -> None:
 def test_two_agents_with_one_vote_are_told_of_a_third(cli: Any, agent: Any) -> None:
     """They look safe. One short line on stderr, which a program never sees; none where no agent or two vote,
     or where one is about to go."""
-    said = 'two agents, and only "one" votes: while it is down the other one starts nothing new; with a third agent'
+    said = 'two agents, and only "one" votes: while it is down the other one starts nothing new; add a third agent'
     for votes, told in (((True, False), 1), ((True, True), 0), ((False, False), 0), ((True, False, False), 0)):
         agent.members = [member(name, voter=vote) for name, vote in zip(("one", "two", "three"), votes, strict=False)]
         for command in ("status", "members"):

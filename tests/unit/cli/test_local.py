@@ -157,7 +157,7 @@ def test_a_dead_agents_port_gets_no_token(tmp_path: Path) -> None:
     an_agent(tmp_path, pid=gone.pid)
     found = find(given(tmp_path))
     assert found[:2] == ("http://127.0.0.1:1234", "")
-    assert "does not run" in found.why_no_token
+    assert "is not running" in found.why_no_token
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="gives a file to another user")

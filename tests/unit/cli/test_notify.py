@@ -80,7 +80,7 @@ def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> Non
     agent.will_answer("DELETE", "/v1/notify/x", refused(404, "not_found", "no receiver named 'x'"))
     agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
     result = cli("notify", "rm", "x", "ops")
-    assert (result.exit_code, result.stdout) == (3, "ops is told no more\n")
+    assert (result.exit_code, result.stdout) == (3, "ops gets no more notifications\n")
     assert result.stderr == 'meshcron: no receiver "x"; "meshcron notify ls" lists them\n'
     agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
     assert json.loads(cli("notify", "rm", "ops", "--json").stdout) == [receiver("ops")]

@@ -149,7 +149,10 @@ def test_an_ephemeral_job_goes_with_its_success(cli: Any, agent: Any) -> None:
     script(agent, lambda: agent.executions.append(execution(status="running")), agent.executions.clear)
     agent.jobs["hello"] |= {"ephemeral": True}
     result = cli("run", "hello", "--wait")
-    assert (result.exit_code, result.stderr) == (0, '"hello" is gone, as an ephemeral job is after its success\n')
+    assert (result.exit_code, result.stderr) == (
+        0,
+        '"hello" was removed: an ephemeral job is removed after it succeeds\n',
+    )
 
 
 def test_several_agents_share_no_line(cli: Any, agent: Any) -> None:
@@ -238,7 +241,7 @@ def test_wait_outlives_what_passes(cli: Any, agent: Any, monkeypatch: pytest.Mon
 
 
 def test_an_agent_that_dies_holds_up_nobody(cli: Any, agent: Any) -> None:
-    """Its output is not to be had, for longer than a restart takes: that of the other agent comes meanwhile, and once
+    """Its output is not available, for longer than a restart takes: that of the other agent comes meanwhile, and once
     its execution counts as lost the run ends with that."""
     both = [execution(status="running"), execution("1-two", node_name="two", status="running")]
     script(
@@ -253,7 +256,7 @@ def test_an_agent_that_dies_holds_up_nobody(cli: Any, agent: Any) -> None:
     )
     result = cli("run", "hello", "--wait")
     assert (result.exit_code, result.stdout) == (1, "one: a\ntwo: b\n")
-    said = "one: the rest of the output is not to be had; meshcron output hello 1-one may show it later\n"
+    said = "one: the rest of the output is not available; meshcron output hello 1-one may show it later\n"
     assert result.stderr == said + "one: lost, attempt 1\n"
     assert [each.path for each in agent.requests].count("/v1/runs/run-1") == 4
 
@@ -266,7 +269,7 @@ def test_wait_gives_up_and_says_that_the_job_runs_on(cli: Any, agent: Any, monke
     agent.will_answer("GET", "/v1/runs/run-1", *[refused(503, "no_leader")] * 1_000)
     result = cli("run", "hello", "--wait")
     assert result.exit_code == 4
-    assert result.stderr.endswith('; "hello" runs on; meshcron output hello -f shows it\n')
+    assert result.stderr.endswith('; "hello" is still running; meshcron output hello -f shows it\n')
 
 
 def test_an_interrupt_ends_the_watching_only(cli: Any, agent: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -280,7 +283,7 @@ def test_an_interrupt_ends_the_watching_only(cli: Any, agent: Any, monkeypatch: 
     result = cli("run", "hello", "--wait")
     assert result.exit_code == 130
     assert result.stderr == (
-        'meshcron: "hello" runs on; meshcron output hello -f shows it, meshcron kill hello ends it\n'
+        'meshcron: "hello" is still running; meshcron output hello -f shows it, meshcron kill hello ends it\n'
     )
 
 

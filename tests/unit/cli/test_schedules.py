@@ -135,7 +135,7 @@ def test_habits_from_a_crontab(cli: Any, command: str) -> None:
     assert f"{said}'30 4 * * *'\n" in cli(command, "30", "4", "*", "*", "*", env=NO_AGENT).stderr
     assert f"{said}'0 3 * * *'\n" in cli(command, "30", "4", "docs", "tests", "docs", env=NO_AGENT).stderr
     line = cli(command, "0 3 * * * /usr/bin/backup", env=NO_AGENT)
-    assert (line.exit_code, "the command belongs behind --" in line.stderr) == (2, True)
+    assert (line.exit_code, "put the command after --" in line.stderr) == (2, True)
 
 
 def test_a_typed_schedule_follows_the_crontab_rule(cli: Any, agent: Any) -> None:

@@ -76,10 +76,10 @@ def test_another_command(cli: Any, agent: Any) -> None:
     ("words", "code", "said"),
     [
         (["a", "30 2 * * *"], 2, "put --schedule before a schedule, and -- before a command"),
-        (["a"], 2, "name what is to change"),
+        (["a"], 2, "name a setting to change"),
         (["a", "--clear", "tmeout"], 2, 'no setting "tmeout", did you mean "timeout"?'),
         (["a", "--clear", "name"], 2, 'no setting "name"'),
-        (["a", "--schedule", "@daily /bin/ls"], 2, "behind --. Try: meshcron set a --schedule @daily -- /bin/ls"),
+        (["a", "--schedule", "@daily /bin/ls"], 2, "after --. Try: meshcron set a --schedule @daily -- /bin/ls"),
         (["a", "--schedule", "0", "4", "*", "*", "*"], 2, "in quotes. Try: meshcron set a --schedule '0 4 * * *'"),
         (["ab", "--nice", "5"], 3, 'no job named "ab", did you mean "a"?'),
         (["a", "--"], 2, "the command is missing"),

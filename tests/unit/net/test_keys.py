@@ -59,8 +59,8 @@ def test_one_wrong_letter_is_refused(position: int, letter: str) -> None:
         (KEY.text[:-1], "has 55 letters"),
         (KEY.text + "a", "has 57 letters"),
         ("mk1-", "has 0 letters"),
-        (KEY.text[:-1] + "1", "none of a-z"),
-        (KEY.text[:-1] + "ä", "none of a-z"),
+        (KEY.text[:-1] + "1", "other than a-z"),
+        (KEY.text[:-1] + "ä", "other than a-z"),
     ],
 )
 def test_malformed_text_is_refused(text: str, why: str) -> None:

@@ -154,7 +154,11 @@ def test_a_kept_key_stays_as_it_is(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("joins", "left", "why"),
-    [(True, "lock", "`join` names"), (False, "local.token", "is that of"), (False, "node.json.old-1", "is that of")],
+    [
+        (True, "lock", "`join` names"),
+        (False, "local.token", "belongs to a member"),
+        (False, "node.json.old-1", "belongs to a member"),
+    ],
 )
 def test_a_key_that_others_have_is_not_made_anew(tmp_path: Path, joins: bool, left: str, why: str) -> None:
     """Nor for an agent that has had one, salvaged or adopted since; a first start that died before it may go on. The

@@ -79,7 +79,7 @@ def test_both_slots_gone_is_damage(file: HardStateFile, tmp_path: Path) -> None:
     """Nobody can say in which term this agent voted."""
     path = tmp_path / "hard_state"
     path.write_bytes(bytes(2 * SLOT_BYTES))
-    with pytest.raises(DamagedStore, match=r"neither .* whole.*meshcron recover --salvage"):
+    with pytest.raises(DamagedStore, match=r"both .* damaged.*meshcron recover --salvage"):
         reread(path)
 
 

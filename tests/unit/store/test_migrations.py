@@ -98,6 +98,6 @@ def test_there_is_a_step_from_every_version() -> None:
 def test_a_version_that_never_was_is_an_error() -> None:
     """Not ours, or not a database of anybody's."""
     connection = sqlite3.connect(":memory:", isolation_level=None)
-    with pytest.raises(ValueError, match="version 0 is none of ours"):
+    with pytest.raises(ValueError, match="version 0 is not a database version of meshcron"):
         migrations.migrate(connection)
     connection.close()

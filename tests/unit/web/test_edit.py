@@ -100,7 +100,7 @@ def test_two_people_edit_a_job(admin: Browser, cluster: FakeCluster) -> None:
     html = answer.body.decode()
     assert answer.status == 412
     assert "Somebody else saved this job while you wrote." in words(html)
-    assert "Somebody else changed this, too. Stored is now: @hourly" in words(html)
+    assert "Somebody else changed this, too. The stored value is: @hourly" in words(html)
     assert cluster.views["a"].job.schedule == "@hourly"
     assert admin.post("/ui/jobs/a/edit", **fields(html)).status == 303
     job = cluster.views["a"].job

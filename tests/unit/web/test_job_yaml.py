@@ -66,7 +66,7 @@ def test_two_people_change_what_only_the_yaml_shows(admin: Browser, cluster: Fak
     form = fields(page(admin, EDIT))
     cluster.add_job("a", shell=False, nice=1)
     html = admin.post(EDIT, **form | {"yaml": form["yaml"] + "nice: 5\nretries: 2"}).body.decode()
-    assert "Stored is now: nice: 1" in html
+    assert "The stored value is: nice: 1" in html
     assert admin.post(EDIT, **fields(html)).status == 303
     job = cluster.views["a"].job
     assert (job.shell, job.nice, job.retries) == (False, 5, 2)

@@ -270,7 +270,7 @@ def test_a_new_leader_ends_the_wait_for_the_old_one(method: str) -> None:
         if method == "GET":
             assert await plain is None
         else:
-            with pytest.raises(OutcomeUnknown, match="leads no more"):
+            with pytest.raises(OutcomeUnknown, match="no longer leads"):
                 await plain
         assert not output.done()
         pair.a.gone("b")
@@ -323,7 +323,7 @@ def test_an_answer_without_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> N
 
     async def story() -> None:
         pair = Pair()
-        with pytest.raises(NoLeader, match="answers more than"):
+        with pytest.raises(NoLeader, match="an answer of more than"):
             await pair.ask("GET")
         await pair.tasks.close()
 
@@ -336,7 +336,7 @@ def test_a_restarted_agent_does_not_what_its_earlier_session_was_asked() -> None
     async def story() -> None:
         pair = Pair()
         pair.a.met("b", 1)
-        with pytest.raises(OutcomeUnknown, match="started again"):
+        with pytest.raises(OutcomeUnknown, match="restarted"):
             await pair.a.ask("b", "POST", "/", {})
         assert pair.asked == []
         await pair.tasks.close()

@@ -212,7 +212,7 @@ def test_a_write_that_does_not_come_to_this_disk_is_not_called_done(monkeypatch:
     """It is done, and the next read here would not show it. A read is answered all the same."""
     monkeypatch.setattr(forwarding, "SHOWN_SECONDS", 0.0)
     written = Answered(200, {}, b"done", 8)
-    with pytest.raises(OutcomeUnknown, match="not to be seen at this agent"):
+    with pytest.raises(OutcomeUnknown, match="did not reach this agent"):
         asyncio.run(others(Holder(), FakeCalls(written)).ask("old", "POST", "/v1/jobs", {}, b""))
     assert asyncio.run(others(Holder(), FakeCalls(written)).ask("old", "GET", "/v1/jobs", {}, b"")) is not None
 

@@ -22,7 +22,7 @@ from meshcron.values import Address
 
 KNOWN = Others("cluster", (("192.0.2.2", 8946),))
 DAMAGE = DamagedStore(f"page 3 is bad. {SALVAGE_HINT}")
-ALONE = f"{DAMAGE} It cannot join anew by itself: "
+ALONE = "so this agent cannot rejoin by itself."
 
 
 def decided(folder: Path, others: Others | None, key: ClusterKey | None) -> str:
@@ -43,9 +43,9 @@ def decided(folder: Path, others: Others | None, key: ClusterKey | None) -> str:
     ("others", "has_key", "leader", "answer", "asks"),
     [
         (None, True, "two", str(DAMAGE), False),  # nobody else voted
-        (KNOWN, False, "two", f"{ALONE}it does not have the cluster key.", False),
-        (KNOWN, True, "", f"{ALONE}nobody says that others lead its cluster.", True),
-        (KNOWN, True, "two", "page 3 is bad; two leads its cluster, which goes on without it", True),
+        (KNOWN, False, "two", f"{DAMAGE} The cluster key is missing, {ALONE}", False),
+        (KNOWN, True, "", f"{DAMAGE} No member reports another leader, {ALONE}", True),
+        (KNOWN, True, "two", "page 3 is bad; two leads the cluster, which continues without this agent", True),
     ],
 )
 def test_a_damaged_database_goes_only_where_others_lead(
