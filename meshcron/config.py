@@ -50,7 +50,7 @@ EVERYWHERE = ("0.0.0.0", "::")
 
 Role = Literal["viewer", "operator", "editor", "admin"]
 ROLES: tuple[Role, ...] = ("viewer", "operator", "editor", "admin")
-"""The roles for users that a reverse proxy has signed in (API.md, Who may)."""
+"""The roles for users that a reverse proxy has signed in."""
 
 SLOTS_MAX = 10_000
 """Processes at once; more would meet the system's own limits on processes and open files first."""

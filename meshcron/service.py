@@ -49,7 +49,7 @@ from meshcron.service_sources import (
 Outcome = TypeVar("Outcome")
 
 COMMIT_WAIT_SECONDS = 5.0
-"""A write that is not seen committed within this time gets 503 `outcome_unknown` (API.md, Errors)."""
+"""A write that is not seen committed within this time gets 503 `outcome_unknown`."""
 
 STOP_WAIT_SECONDS = 0.5
 """How long a delete or disable waits for the agents to report on the job's armed executions."""

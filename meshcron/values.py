@@ -22,7 +22,7 @@ from meshcron import durations
 from meshcron.errors import InvalidRequest
 
 NAME_BYTES_MAX = 128
-"""Agent names have the same limit as job names (API.md, Fields)."""
+"""Agent names have the same limit as job names."""
 
 TAG_BYTES_MAX = 255
 """The limit for a whole `K=V`. Tags travel in every heartbeat and name topics, so a longer tag is a mistake."""
@@ -286,7 +286,7 @@ def mapped(item: Reader) -> Reader:
 
 
 def tags(place: str, value: object) -> dict[str, str]:
-    """`K=V` texts or a TOML table. `meshcron.*` is reserved for the facts of a machine (API.md, Jobs)."""
+    """`K=V` texts or a TOML table. `meshcron.*` is reserved for the facts of a machine."""
     found: dict[str, str] = {}
     for name, content in _tag_pairs(place, value):
         if not name or len(f"{name}={content}".encode()) > TAG_BYTES_MAX:

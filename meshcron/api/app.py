@@ -258,7 +258,7 @@ def make_app(
 
 
 def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> Refusal:
-    """Turns an error into its answer (API.md, Errors). `asked`: the request headers."""
+    """Turns an error into its answer. `asked`: the request headers."""
     if isinstance(error, HTTPError):
         return _http_refusal(error.status_code)
     for kind in type(error).__mro__:

@@ -28,7 +28,7 @@ Need = Role | Literal["open"]
 
 WRONG_TOKENS_MAX = 10
 WINDOW_SECONDS = 60.0
-"""An address may send this many wrong tokens within this time (API.md, Who may)."""
+"""An address may send this many wrong tokens within this time."""
 
 ADDRESSES_MAX = 4096
 """How many addresses the throttle remembers. It first forgets the address that has been quiet the longest."""

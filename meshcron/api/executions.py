@@ -39,7 +39,7 @@ class NewestFirstHandler(Handler):
     DESCENDING: ClassVar[bool] = True
 
     async def get(self, name: str) -> None:
-        """The job's executions, paged and sorted (API.md, Lists)."""
+        """The job's executions, paged and sorted."""
         query = self.query
         page = query.page(descending=self.DESCENDING)
         limit = query.whole("output_size_limit")

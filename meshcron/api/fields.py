@@ -28,7 +28,7 @@ TEXT_CHARS_MAX = 1024 * 1024
 size of the whole job (413)."""
 
 NAME_BYTES_MAX = 128
-"""A job's name in UTF-8 (API.md, Fields)."""
+"""A job's name in UTF-8."""
 
 ITEMS_MAX = 256
 """Entries of one map or list of a job."""
@@ -76,7 +76,7 @@ def text(value: object, path: str) -> str:
 
 
 def name(value: object, path: str) -> str:
-    """The name of a job: letters of any script, digits, `_ - .`, no leading dot, 1-128 bytes, NFC (API.md, Fields)."""
+    """The name of a job: letters of any script, digits, `_ - .`, no leading dot, 1-128 bytes, NFC."""
     found = _string(value, path, TEXT_CHARS_MAX)
     if _ASCII_NAME.fullmatch(found):
         return found
@@ -212,7 +212,7 @@ def timezone(value: object, path: str) -> str:
 
 
 def scalar(value: object, path: str) -> str:
-    """A string, number or boolean as text, as Dkron's clients send them in maps (API.md, Fields)."""
+    """A string, number or boolean as text, as Dkron's clients send them in maps."""
     if isinstance(value, bool):
         return "true" if value else "false"
     if isinstance(value, int | float):

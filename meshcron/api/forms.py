@@ -1,6 +1,6 @@
 """Converts JSON bodies into a Job, the parameters of a run, or a token. Checks only syntax, without clock or cluster.
 
-Both API dialects are accepted (API.md, Fields), so some fields have two names. A client may edit one of them in an
+Both API dialects are accepted, so some fields have two names. A client may edit one of them in an
 answer and send the whole answer back. Then the value that differs from the stored job wins. Unknown keys, counters and
 other computed fields are ignored.
 """

@@ -199,7 +199,7 @@ class JobLists:
         return sorted(keys, key=itemgetter(0), reverse=page.descending)
 
     def _filter(self, query: Query) -> Test | None:
-        """The test for the filters of a query (API.md, Lists); None if there are no filters."""
+        """The test for the filters of a query; None if there are no filters."""
         tests: list[Test] = []
         if words := (query.text("q") or "").casefold():
             tests.append(lambda facts: words in facts.job.name.casefold() or words in facts.job.displayname.casefold())

@@ -42,7 +42,7 @@ class JobsHandler(Handler):
     NEEDS: ClassVar = {"GET": "viewer", "POST": "editor", "PATCH": "editor"}
 
     async def get(self) -> None:
-        """The jobs, filtered, sorted and paged (API.md, Lists)."""
+        """The jobs, filtered, sorted and paged."""
         service, lists = self.context.service, self.context.job_lists
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0
         size = RECENT_SLICE if recent else SLICE

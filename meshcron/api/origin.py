@@ -50,7 +50,7 @@ def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
     """Raises Unsupported for a compressed body, or for a body that a page of another site could have sent.
 
     A client with a token may use any media type, as Dkron's quick start does, because other sites have no token. With
-    authentication off, any type is allowed only without a cookie and without `Origin` (API.md, Who may).
+    authentication off, any type is allowed only without a cookie and without `Origin`.
     """
     if headers.get("Content-Encoding", "identity").lower() != "identity":
         raise Unsupported("Content-Encoding", "compressed bodies are not supported", "send the JSON as it is")

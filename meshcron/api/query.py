@@ -102,7 +102,7 @@ class Query:
                     yield _text(name, match[2].encode("latin-1")), value
 
     def page(self, columns: Collection[str] | None = None, *, descending: bool = False) -> Paging:
-        """Reads `_start`, `_end`, `_sort` and `_order` (API.md, Lists); `descending` is the default order.
+        """Reads `_start`, `_end`, `_sort` and `_order`; `descending` is the default order.
 
         `columns`: the allowed values of `_sort` for a list that has only one order. With None, the caller checks it.
         """

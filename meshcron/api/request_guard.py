@@ -80,7 +80,7 @@ class RequestGuard(HTTPMessageDelegate):
         found = self._api.router.find(request.path)
         handler = found.handler if found else NoSuchPathHandler
         clearance = self._admit(request, handler)
-        # Only the content of a body counts (API.md, Who may). With a form type, Tornado would refuse other content.
+        # Only the content of a body counts. With a form type, Tornado would refuse other content.
         if "Content-Type" in headers:
             del headers["Content-Type"]
         early = self._early_refusal(request, headers, clearance) or _garbled(found, clearance)

@@ -9,7 +9,7 @@ from msgspec import Struct
 from meshcron.model import Role
 
 BODY_BYTES_MAX = 1024 * 1024
-"""The largest request body of any route (API.md, Errors: 413)."""
+"""The largest request body of any route."""
 
 HEADER_BYTES_MAX = 16 * 1024
 """The limit for all header names and values together, and also for the URL. nginx and node allow 8-16 KiB."""

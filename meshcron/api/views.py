@@ -74,7 +74,7 @@ def job(
 
 
 def definition(job: Job) -> Shown:
-    """The part of a job that a person wrote, under both dialects' names (API.md, Fields)."""
+    """The part of a job that a person wrote, under both dialects' names."""
     return {
         "id": job.name,
         "name": job.name,
@@ -151,8 +151,7 @@ def execution_status(found: Execution) -> str:
 
 
 def execution(found: Execution, job_name: str, output: str | None = None, output_limit: int | None = None) -> Shown:
-    """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows (API.md, Executions
-    and runs).
+    """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows.
 
     `output` is the text to show where more than the recorded tail is at hand. `output_limit` keeps its last bytes, on
     a character boundary.
@@ -195,7 +194,7 @@ def last_bytes(text: str, most: int) -> str:
 
 
 def member(found: MemberView) -> Shown:
-    """A member under the names that serf gives its fields, and ours (API.md, The cluster)."""
+    """A member under the names that serf gives its fields, and ours."""
     condition = found.condition
     return {
         "Name": found.name,
@@ -222,7 +221,7 @@ def member(found: MemberView) -> Shown:
 
 
 def status(agent: AgentView, members: list[MemberView]) -> Shown:
-    """The status page: `serf` in strings as Dkron's clients expect, `mesh` typed (API.md, The cluster)."""
+    """The status page: `serf` in strings as Dkron's clients expect, `mesh` typed."""
     counts = {word: sum(m.status == number for m in members) for number, word in MEMBER_STATUS.items()}
     mesh: Shown = {
         "cluster": agent.cluster,

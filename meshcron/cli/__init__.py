@@ -11,7 +11,7 @@ AGENT_WORDS = frozenset({"up", "agent"})
 
 
 def main() -> None:
-    """Run the command line on `sys.argv` and exit with its code (docs/CLI.md, Exit codes)."""
+    """Run the command line on `sys.argv` and exit with its code."""
     if sys.argv[1:2] and sys.argv[1] in AGENT_WORDS:
         # Systemd may ask for a reload in the first second of a start. HUP waits until the agent can obey (main.py), or
         # it would end the process. This comes first, because the imports take time.

@@ -34,7 +34,7 @@ meshcron add backup '0 3 * * *' --tag role=db:1 --timeout 2h -- \\
 """The text below the help. \\b stops click from wrapping the lines."""
 
 HOLDS_FROM = "X-Meshcron-From"
-"""The header with the first tick to which an edit applies (API.md, Jobs)."""
+"""The header with the first tick to which an edit applies."""
 
 EXISTS_STATUSES = frozenset({409, 412})
 """What the API answers to `If-None-Match: *` where there is such a job."""

@@ -18,7 +18,7 @@ from meshcron.cli.local import ApiAccess
 from meshcron.version import RELEASE
 
 ANSWER_SECONDS = 30.0
-"""How long to wait for a silent agent. A write takes at most 5 s (API.md, Errors)."""
+"""How long to wait for a silent agent. A write takes at most 5 s."""
 
 TLS_SECONDS = 5.0
 """How long to wait for a TLS handshake. A plain HTTP port never answers, because it waits for a line of text."""
@@ -37,8 +37,7 @@ PASSING_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
 
 OVER = "X-Meshcron-Over"
 OFFSET = "X-Meshcron-Offset"
-"""Headers of a run, or of a piece of an output: whether nothing more will come, and where the next piece begins
-(API.md, Executions and runs)."""
+"""Headers of a run, or of a piece of an output: whether nothing more will come, and where the next piece begins."""
 
 CHUNK_BYTES = 64 * 1024
 """The largest piece of an output that is read at once."""

@@ -19,7 +19,7 @@ Member = dict[str, Any]
 """A member as the API answers it."""
 
 STATUS_WORDS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
-"""Serf's numbers (API.md, The cluster)."""
+"""Serf's numbers."""
 
 SKEW_MS_SHOWN = 50
 """The smallest clock difference that is shown. Smaller differences are normal in a LAN."""

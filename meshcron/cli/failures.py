@@ -36,7 +36,7 @@ EXIT_BY_STATUS = {
     431: USAGE,
     503: NO_AGENT,
 }
-"""The exit code for each refusal of the API (API.md, Errors). Any other status gives JOB_FAILED."""
+"""The exit code for each refusal of the API. Any other status gives JOB_FAILED."""
 
 
 OTHER_WORDS = {

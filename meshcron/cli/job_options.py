@@ -1,4 +1,4 @@
-"""The settings of a job as options of `add` and `set`, each named for the field that it sets (API.md, Jobs)."""
+"""The settings of a job as options of `add` and `set`, each named for the field that it sets."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from meshcron.errors import MeshcronError
 from meshcron.model import on_one_agent
 
 OS_FACT = "meshcron.os"
-"""A tag that every agent has by itself (API.md, Jobs). With a count it selects one agent of the cluster."""
+"""A tag that every agent has by itself. With a count it selects one agent of the cluster."""
 
 NAME_FACT = "meshcron.host"
 """The tag with an agent's name."""

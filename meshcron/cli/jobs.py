@@ -33,7 +33,7 @@ UNDO_MAX = 20
 """The maximum number of names in the line that undoes `disable --all`."""
 
 EVERY_AGENT = "every agent"
-"""Where a job without tags runs (API.md, Jobs)."""
+"""Where a job without tags runs."""
 
 SKIPPED = "skipped"
 WAITING = "waiting"

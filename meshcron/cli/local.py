@@ -1,4 +1,4 @@
-"""Finding the agent on this machine and the token to talk to it with (CLI.md, Which agent, which token)."""
+"""Finding the agent on this machine and the token to talk to it with."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from meshcron.cli.failures import NO_AGENT, NOT_ALLOWED, USAGE, Failure
 from meshcron.files import AGENT_FILE, LOCAL_FILE, SAVE_AS_UTF_8, saved_text
 
 URL_DEFAULT = "http://127.0.0.1:8080"
-"""The default of `http` (CLI.md, Which agent, which token)."""
+"""The default of `http`."""
 
 LOOPBACK_HOSTS = frozenset({"127.0.0.1", "::1", "localhost"})
 EVERY_INTERFACE = {"0.0.0.0": "127.0.0.1", "::": "::1"}

@@ -13,7 +13,7 @@ from meshcron import durations
 from meshcron.cli.failures import USAGE, Failure
 
 NEVER = "0001-01-01T00:00:00Z"
-"""How the API writes "never" (API.md, What holds everywhere)."""
+"""How the API writes "never"."""
 
 INSTANT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d{1,9})?Z")
 

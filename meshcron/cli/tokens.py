@@ -17,7 +17,7 @@ Token = dict[str, Any]
 """A token as the API answers it."""
 
 ROLES = ("viewer", "operator", "editor", "admin")
-"""Weakest first (API.md, Who may)."""
+"""Weakest first."""
 
 
 @click.group()

@@ -36,7 +36,7 @@ ONE_TIME = re.compile(r"At (\d\d:\d\d(?::\d\d)?)(, .*)?")
 
 
 def is_name(text: str) -> bool:
-    """True for what can only be a job's name: no schedule is a single word without "@" (docs/SCHEDULES.md)."""
+    """True for what can only be a job's name: no schedule is a single word without "@"."""
     return not text.startswith("@") and len(text.split()) == 1
 
 

@@ -1,6 +1,6 @@
 """Creates an agent's credentials: its identity, the cluster key, the admin token and the local token.
 
-The local token is for the command line on the agent's machine (API.md, Who may). This module also saves a cluster key
+The local token is for the command line on the agent's machine. This module also saves a cluster key
 that the agent was given.
 """
 

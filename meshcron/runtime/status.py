@@ -72,7 +72,7 @@ def _url(profile: Profile) -> str:
 
 
 def machine_facts(host: str, run_as: Sequence[str] = ()) -> dict[str, str]:
-    """The machine facts that jobs can select besides tags (API.md, Fields, `tags`).
+    """The machine facts that jobs can select besides tags.
 
     `run_as`: the users that jobs may run as, besides the agent's own.
     """
@@ -292,7 +292,7 @@ class AgentStatus:
         if old is None and command.from_file and schedule.kind == "at":
             return
         if old is None or old.job.schedule != job.schedule:
-            # A time in the past still runs if it is less than start_deadline ago (API.md, Fields).
+            # A time in the past still runs if it is less than start_deadline ago.
             grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))
 
     def coming(self, name: str, count: int) -> tuple[int, ...]:

@@ -83,8 +83,7 @@ class MemberChanges:
 
     def _says(self, member: Member) -> Member:
         """A member with the name, the priority and the eligibility that it last gave itself; unchanged where it was not
-        heard. No worker gets a vote by its own word: that takes the cluster key, which a worker need not have
-        (SECURITY.md)."""
+        heard. No worker gets a vote by its own word: that takes the cluster key, which a worker need not have."""
         said: Settings | Profile = self._settings
         if member.node_id != self._settings.node_id:
             beat = self._ring.beat_of(member.node_id)
@@ -201,7 +200,7 @@ class MemberChanges:
         if self._state.dissolved or not self._ledger.can_propose(turn.now.boot_us):
             return
         if any(one.public_key == profile.public_key != "" for one in self._state.members.values()):
-            return  # it is one already; under a second name it would be what it may not become (SECURITY.md)
+            return  # it is one already; under a second name it would be what it may not become
         since = self._admitting.get(profile.node_id)
         if self._state.member_of(profile.node_id) or (since and turn.now.boot_us - since < ADMIT_US):
             return

@@ -1,4 +1,4 @@
-"""Decides what becomes of a run when an earlier run of the same job is not over (API.md, Jobs, `concurrency`), or
+"""Decides what becomes of a run when an earlier run of the same job is not over, or
 when a run of another job holds its lock.
 
 Ticks, children, starts of an agent and requests of a person all ask here, and nowhere else.

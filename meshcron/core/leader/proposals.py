@@ -126,7 +126,7 @@ class Proposals:
             schedule = job_schedule(job, old.created_wall_us if old else wall_us)
         cursor = max(wall_us, old.cursor_wall_us) if old else wall_us
         if schedule.kind == "at" and (old is None or old.job.schedule != job.schedule):
-            # Late by less than start_deadline, it runs (API.md, Fields): the instant may lie a little behind us. But
+            # Late by less than start_deadline, it runs: the instant may lie a little behind us. But
             # not behind what is decided: a run of that instant may have been, and it would be that run once more (P1).
             decided = old.cursor_wall_us if old else 0
             cursor = max(decided, wall_us - job.start_deadline_us)

@@ -29,7 +29,7 @@ RECENT_US = 10 * SECOND_US
 decides."""
 
 CATCH_UP_MOST = 100
-"""The most ticks that `catch_up: all` makes up for (API.md, Jobs)."""
+"""The most ticks that `catch_up: all` makes up for."""
 
 SLICE = 100
 """How many jobs one turn decides: at up to 150 us each (croniter) that is under the 20 ms of a turn. Missed ticks that
@@ -380,7 +380,7 @@ class Scheduler:
 
 def _recent_us(job: Job, schedule: Schedule) -> int:
     """How late a tick of this job may be decided before it counts as missed."""
-    if schedule.kind == "at":  # late by less than start_deadline, it runs (API.md, Fields)
+    if schedule.kind == "at":  # late by less than start_deadline, it runs
         return job.start_deadline_us
     return min(RECENT_US, job.start_deadline_us)
 

@@ -1,4 +1,4 @@
-"""Selects the members that run a tick, by their tags (API.md, Jobs, `tags`)."""
+"""Selects the members that run a tick, by their tags."""
 
 from __future__ import annotations
 
