@@ -165,8 +165,8 @@ class Config:
         values.listed(values.ip), [], "Address of an interface for mDNS (all that have one).", "ADDR", repeatable=True
     )
     bind: str = _key(values.ip, "::", "Address the three mesh ports listen on (all, IPv4 and IPv6).", "ADDR")
-    advertise: str = _key(values.optional_host, "", "Address under which others reach this agent (found out).", "ADDR")
-    gate_port: int = _key(values.port, GATE_PORT, "Port where newcomers knock; 0 = any free one.", "PORT")
+    advertise: str = _key(values.optional_host, "", "Address under which others reach this agent (detected).", "ADDR")
+    gate_port: int = _key(values.port, GATE_PORT, "Port where new agents join; 0 = any free one.", "PORT")
     mesh_port: int = _key(values.port, 8947, "Port for messages between members; 0 = any free one.", "PORT")
     pub_port: int = _key(values.port, 8948, "Port where orders are published; 0 = any free one.", "PORT")
     http: Address = _key(

@@ -62,14 +62,13 @@ def up(ctx: click.Context, /, print_unit: bool, print_config: bool, **flags: Any
 
 
 @click.command()
-@click.option("--salvage", is_flag=True, help="Set damaged files aside and go on with the part that is whole.")
+@click.option("--salvage", is_flag=True, help="Set damaged files aside and keep the intact data.")
 @prints
 def recover(screen: Screen, /, salvage: bool, **flags: Any) -> None:
     """Bring back a cluster without its majority, or an agent with a damaged database.
 
-    Works offline, on this machine's data directory, while its agent is down. Without --salvage this agent goes on
-    alone with all that it holds, because the majority of the voters is gone for good; the others are asked first, and
-    it is refused while they can go on or know more.
+    Stop this machine's agent first. Without --salvage, this agent becomes the only voter. Use that when most voters
+    are gone for good. The command asks the other agents, and refuses if they can elect a leader or have newer data.
     Nothing is deleted: damaged files are set aside, and what may be missing is recorded as lost.
     """
     settings = load(flags)

@@ -101,14 +101,14 @@ def encode(header: Header, message: Message) -> list[bytes]:
     fields: dict[str, Any] = msgspec.to_builtins(message, builtin_types=(bytes,))
     payload: tuple[bytes, ...] = fields.pop(PAYLOAD, ())
     if fields.setdefault("cluster", header.cluster) != header.cluster:
-        raise Malformed(f"a {fields['type']} about another cluster than its header")
+        raise Malformed(f"a {fields['type']} names another cluster than its header")
     if fields.setdefault("generation", header.generation) != header.generation:
-        raise Malformed(f"a {fields['type']} about another generation than its header")
+        raise Malformed(f"a {fields['type']} names another generation than its header")
     fields["v"] = VERSION
     try:
         text = _encoder.encode(fields)
     except (ValueError, OverflowError) as error:
-        raise Malformed(f"a {fields['type']} that is no JSON: {error}") from None
+        raise Malformed(f"a {fields['type']} cannot be written as JSON: {error}") from None
     frames = [text, *payload]
     _refuse_size(frames)
     return frames
@@ -126,9 +126,9 @@ def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[He
         header = _header(envelope)
         kind = known.get(envelope.type)
         if kind is None:
-            raise Malformed("a type not known here")
+            raise Malformed("unknown message type")
         if envelope.payload is not UNSET or (len(frames) > 1 and not kind.has_payload):
-            raise Malformed("a payload where none belongs")
+            raise Malformed("this message type has no payload")
         message = kind.decoder.decode(text)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
         raise Malformed(str(error)[:ERROR_CHARS_MAX]) from None
@@ -137,9 +137,9 @@ def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[He
 
 def _refuse_size(frames: Sequence[bytes]) -> None:
     if len(frames) > FRAMES_MAX:
-        raise Malformed(f"{len(frames)} frames, {FRAMES_MAX} are the limit")
+        raise Malformed(f"{len(frames)} frames; the limit is {FRAMES_MAX}")
     if (size := sum(map(len, frames))) > MESSAGE_BYTES_MAX:
-        raise Malformed(f"{size} bytes, {MESSAGE_BYTES_MAX} are the limit")
+        raise Malformed(f"{size} bytes; the limit is {MESSAGE_BYTES_MAX}")
 
 
 def _refuse_unsafe(raw: bytes, text: str) -> None:

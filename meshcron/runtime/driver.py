@@ -329,7 +329,7 @@ class Driver:
         except OSError:
             if not isinstance(effect, OF_ONE_PROCESS):
                 raise
-            log.exception("the system refused it", effect=type(effect).__name__)
+            log.exception("the system refused an action on a process", effect=type(effect).__name__)
 
     def _act(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one arm a kind of effect
         match effect:

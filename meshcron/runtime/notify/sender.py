@@ -58,7 +58,7 @@ class Sender:
             why = str(error)
         except Exception:
             log.exception("a notification failed", receiver=message.receiver)
-            why = f"{self._agent} failed at it; its log has the reason"
+            why = f"{self._agent} had an internal error; its log has the reason"
         else:
             log.info("a notification was sent", receiver=message.receiver, id=message.id)
             return ""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import types
+from functools import cache
 from collections.abc import Sequence
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
@@ -51,6 +52,7 @@ SIMPLE: dict[Any, st.SearchStrategy[Any]] = {
 }
 
 
+@cache
 def values_of(hint: Any) -> st.SearchStrategy[Any]:
     """Every value that a field of this type may have."""
     if hint in SIMPLE:
@@ -242,7 +244,7 @@ def test_the_payload_of_a_message_is_never_read_from_its_json() -> None:
     """A message whose kind has a payload is refused, too, where its JSON names one."""
     first, *payload = encode(HEADER, APPEND)
     for value in (b"null", b'["b25l"]', b"7"):
-        with pytest.raises(Malformed, match="where none belongs"):
+        with pytest.raises(Malformed, match="has no payload"):
             decode([first[:-1] + b',"payload":' + value + b"}", *payload])
 
 
@@ -251,7 +253,7 @@ def test_only_known_kinds_are_read(tag: str) -> None:
     """A socket reads the kinds that belong there, whatever others there are."""
     with pytest.raises(Malformed):
         decode([b'{"v":1,"cluster":"c","generation":0,"type":%s,"term":1}' % tag.encode()], MESH)
-    with pytest.raises(Malformed, match="not known here"):
+    with pytest.raises(Malformed, match="unknown message type"):
         decode(encode(HEADER, APPEND), PUBLISHED)
 
 
@@ -290,5 +292,5 @@ def test_a_message_agrees_with_its_header() -> None:
 def test_what_is_no_utf8_is_not_sent() -> None:
     """A lone surrogate, e.g. from a file name, is the sender's mistake already."""
     run = Run(fence=None, cluster_us=1, orders=("\ud800",))  # type: ignore[arg-type]
-    with pytest.raises(Malformed, match="no JSON"):
+    with pytest.raises(Malformed, match="cannot be written as JSON"):
         encode(HEADER, run)
