@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import gc
+
+import pytest
+import structlog
 from hypothesis import HealthCheck, settings
 
 # An example is not wrong for being slow: how long it takes is the machine's affair, and Hypothesis gives it 200 ms.
@@ -9,3 +13,18 @@ settings.register_profile("random", derandomize=False, deadline=None, suppress_h
 # Each run tries the same examples. `--hypothesis-profile random` searches for new ones.
 settings.register_profile("meshcron", settings.get_profile("random"), derandomize=True, database=None)
 settings.load_profile("meshcron")
+
+gc.set_threshold(20_000)  # at Python's 700, the collector takes 6 % of the unit tests
+
+
+def pytest_collection_finish() -> None:
+    """Hide the collected tests from the garbage collector. They live until the end."""
+    gc.freeze()
+
+
+@pytest.fixture(autouse=True, scope="session")
+def plain_tracebacks() -> None:
+    """Log tracebacks as an agent does. By default structlog draws them with rich, which takes two seconds each."""
+    for processor in structlog.get_config()["processors"]:
+        if isinstance(processor, structlog.dev.ConsoleRenderer):
+            processor.exception_formatter = structlog.dev.plain_traceback

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 import types
-from functools import cache
 from collections.abc import Sequence
+from functools import cache
 from typing import Any, Literal, Union, get_args, get_origin, get_type_hints
 
 import pytest
