@@ -122,6 +122,7 @@ def outcomes(runs: list[Execution]) -> list[tuple[int, Status, str]]:
     return [(one.attempt, one.status, one.reason) for one in runs]
 
 
+@pytest.mark.slow
 def test_an_order_that_was_taken_and_never_started_is_made_up_for() -> None:
     """The laptop has taken the order, and is switched off before it is due. It is back after start_by: its next attempt
     runs, once."""
@@ -138,6 +139,7 @@ def test_an_order_that_was_taken_and_never_started_is_made_up_for() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_an_order_that_never_arrived_is_made_up_for() -> None:
     """The laptop is switched off in the moment in which its order is sent. Nobody knows that it never started, until
     the laptop is back and is asked."""

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import RealCluster
 
@@ -9,6 +11,7 @@ COMMAND = "echo begin $MESHCRON_EXECUTION >> {file}; sleep 0.4; echo end $MESHCR
 """Whoever gets in between the two lines of a run overlaps it."""
 
 
+@pytest.mark.slow
 def test_jobs_with_one_lock_take_turns_while_leaders_are_killed(cluster: RealCluster) -> None:
     """Both want to run each second, on another agent each. A killed leader leaves its processes running."""
     file = cluster.folder / "turns"

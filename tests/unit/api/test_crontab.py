@@ -29,6 +29,7 @@ def assert_as_cron(text: str, zone: str) -> None:
 
 @pytest.mark.parametrize("zone", STARTS)
 @pytest.mark.parametrize("text", SCHEDULES)
+@pytest.mark.slow
 def test_two_days_of_ticks_are_those_of_cron(text: str, zone: str) -> None:
     assert_as_cron(text, zone)
 

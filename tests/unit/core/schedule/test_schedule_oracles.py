@@ -437,6 +437,7 @@ def compare_with_cronsim(job: Job, change: Change, after: int) -> set[str]:
 
 @pytest.mark.parametrize("change", CHANGES, ids=NAMES)
 @pytest.mark.parametrize("seconds", [False, True], ids=["five-fields", "six-fields"])
+@pytest.mark.slow
 def test_against_cronsim_at_a_change(change: Change, seconds: bool) -> None:
     """From up to 40 hours before a change to 26 hours after it, every difference is one that we know."""
 
