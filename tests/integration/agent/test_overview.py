@@ -15,7 +15,7 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
     """With a job that went well, one that failed, and one that never ran."""
     real = RealAgent(tmp_path_factory.mktemp("agent") / "data", "--tag", "role=db")
     real.start()
-    real.add("good", schedule="0 * * * *")
+    real.add("good", "sleep 0.3", schedule="0 * * * *")
     real.add("bad", "exit 3", schedule="@every 2h")
     real.add("other", schedule="0 0 1 1 *")
     for name in ("good", "bad"):
