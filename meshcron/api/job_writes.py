@@ -176,7 +176,7 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> None:
 def warnings(handler: Handler, body: JsonObject, job: Job) -> list[str]:
     """Warnings for input that is accepted but is probably a mistake."""
     told = forms.unknown_keys(body) + forms.without_effect(job)
-    return told + no_agent(job, handler.context.service.members()) if job.tags else told
+    return told + (no_agent(job, handler.context.service.members()) if job.tags else [])
 
 
 def no_agent(job: Job, members: Sequence[MemberView]) -> list[str]:

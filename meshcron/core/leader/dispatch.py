@@ -1,4 +1,7 @@
-"""Sends the orders of open executions, and the stops, and repeats each until it is acknowledged."""
+"""Sends the orders of open executions, and the stops, and repeats each until it is acknowledged.
+
+`lost` gives up the executions of an agent that stays silent.
+"""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
-"""Decides what becomes of a run when an earlier run of the same job is not over, or
-when a run of another job holds its lock.
+"""Decides what becomes of a run when an earlier run of the same job is not over, or another job holds its lock.
 
-Ticks, children, starts of an agent and requests of a person all ask here, and nowhere else.
+Ticks, children, starts of an agent and requests of a person ask here. Retries (owed_runs.py) and runs for an
+absent machine (away.py) only wait.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Tells what the wall clocks of a time zone show at an instant, and when they show a given time.
+"""Handles daylight saving: what the clocks of a time zone show at an instant, and when they show a given time.
 
 An *instant* is a whole number of Unix seconds. A *reading* is what a wall clock shows, as the number of seconds since
 1970-01-01 00:00:00 on that clock. Readings can be compared and counted like instants. But where a zone changes its

@@ -1,4 +1,4 @@
-"""Enforces a job's memory limit: checks each second how much memory all its processes really use together.
+"""Checks each second how much memory a job's processes use together. processes.py kills a job above its limit.
 
 A limit on the address space (RLIMIT_AS) would not work. Go and Java reserve far more than they use, and the kernel
 counts each process separately.

@@ -251,7 +251,7 @@ def test_long_output_shows_its_end(admin: Browser, cluster: FakeCluster) -> None
     run = cluster.add_execution("a", Status.FAILED, output_bytes=2_000_000)
     cluster.outputs[run.id] = b"x" * 1_999_900 + b"\n" + b"y" * 92 + b"\nerror\n"
     html = page(admin, f"/ui/runs/{run.run_id}")
-    assert "This is its end." in html
+    assert "This is the end of the output." in html
     assert html.count('<li id="L') == 2
     assert len(html) < 20_000
 

@@ -55,4 +55,4 @@ def test_all_schedules(admin: Browser, cluster: FakeCluster) -> None:
 def test_what_a_job_leaves_out(admin: Browser, cluster: FakeCluster) -> None:
     cluster.add_job("backup", blackout=("Mon-Fri 08:00-18:00",), skip=("holidays",), weeks=2, jitter=600 * SECOND_US)
     said = words(page(admin, "/ui/jobs/backup"))
-    assert "Not in Mon-Fri 08:00-18:00, holidays Weeks one in 2 Starts up to 10 min later" in said
+    assert "Never during Mon-Fri 08:00-18:00, holidays Weeks one in 2 Starts up to 10 min later" in said

@@ -77,7 +77,7 @@ def test_agent_that_was_never_heard(admin: Browser, cluster: FakeCluster) -> Non
     """Nobody knows its version, so it is no other one."""
     cluster.versions = {"agent2": ""}
     said = words(page(admin, PATH))
-    assert "All agents that were heard have the same." in said
+    assert "All agents that have reported run the same version." in said
     assert "agent2 not heard yet" in said
     cluster.versions = {"agent2": "0.2.0"}
     assert "The agents have different versions." in words(page(admin, PATH))
