@@ -762,6 +762,15 @@ MUTATIONS = (
         "lead in the same instant",
     ),
     Mutation(
+        "a leader that lost its lease asks for votes soon",
+        Election,
+        "_set_timer",
+        "self._raft.term != self._lease_lost_term",
+        "True",
+        script("lease_lost_among_patient_voters"),
+        "a: leader expected, follower found",
+    ),
+    Mutation(
         "the leader's verdict needs another watcher",
         Ring,
         "_has_failed",

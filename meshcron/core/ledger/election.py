@@ -35,6 +35,8 @@ class Election:
         next answer."""
         self._gone = ""
         """The leader whose process is gone, as far as this agent has evidence. "" = none."""
+        self._lease_lost_term: int | None = None
+        """The last term that this agent led until its lease ran out."""
         self._hand_over = False
         self._marks: dict[str, int] = {}
         self._walls: dict[str, int] = {}
@@ -79,6 +81,14 @@ class Election:
         self._tries = 0
         self._set_timer(turn)
 
+    def lease_lost(self) -> None:
+        """Note that this agent's lease ran out. For the rest of this term its timer does not grow with the patience.
+
+        Patience is for a leader that may only be slow. This agent knows that it does not lead, and its voters learn
+        that only when it asks for their votes.
+        """
+        self._lease_lost_term = self._raft.term
+
     def gone(self, node_id: str, turn: Turn) -> None:
         """Take in our own evidence that a process is gone: its host closed our connection and refuses new ones."""
         if node_id != self._raft.leader or self._raft.role != "follower":
@@ -94,7 +104,9 @@ class Election:
     def _set_timer(self, turn: Turn) -> None:
         timing = self._raft.timing
         wait_us = timing.sticky_us + self._place() * timing.rank_us + self._dice(timing.jitter_us)
-        self._due_boot_us = turn.now.boot_us + wait_us * self._raft.patience_us // timing.sticky_us
+        if self._raft.term != self._lease_lost_term:
+            wait_us = wait_us * self._raft.patience_us // timing.sticky_us
+        self._due_boot_us = turn.now.boot_us + wait_us
 
     def _place(self) -> int:
         """This agent's place among the voters by rank; 0 = the highest."""
@@ -132,7 +144,7 @@ class Election:
         raft = self._raft
         silent_us = turn.now.boot_us - raft.heard_boot_us
         if sender == raft.leader and message.term > raft.term and silent_us >= raft.timing.sticky_us:
-            self._gone = sender  # our leader asks for votes: it was restarted, and does not lead any more
+            self._gone = sender  # our leader asks for votes: it was restarted, or its lease ran out
         theirs = message.last_term, message.last_index
         ours = raft.log.last_term, raft.log.last_index
         lost = self._lost_leader(turn)

@@ -12,7 +12,7 @@ from meshcron.core.ledger.election import Election
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.interface import Clocks, Committed, VoterHealth
 from meshcron.core.ledger.raft_state import RaftState
-from meshcron.core.ledger.replication import Replication
+from meshcron.core.ledger.replication import LEASE_LOST, Replication
 from meshcron.core.timing import Timing, earliest
 from meshcron.core.turn import Turn
 from meshcron.entries import ENTRY_BYTES_MAX, Entry, ProtocolVersion
@@ -154,6 +154,8 @@ class RaftLedger:
             self._raft.become("follower")
             self._raft.leader = ""
             turn.at_once(Alarm("stepped_down", f"no longer leader of term {self.term}: {why}"))
+            if why == LEASE_LOST:
+                self._election.lease_lost()
             self._election.heard_leader(turn)
         return why
 

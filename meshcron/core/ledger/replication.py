@@ -29,6 +29,9 @@ IN_FLIGHT_MAX = 16
 AWAY_BEATS = 3
 """A follower is away when it has answered nothing for this many idle appends. Then nothing is in flight to it."""
 
+LEASE_LOST = "no majority has answered within the lease"
+"""One of the reasons to step down."""
+
 
 class Progress(Struct):
     """What the leader knows of one follower."""
@@ -164,7 +167,7 @@ class Replication:
         if raft.role != "leader":
             return ""
         if self._needs_others() and now_us > self._lease_until_us():
-            return "no majority has answered within the lease"
+            return LEASE_LOST
         since = raft.syncing_since_us()
         if (
             since is not None
