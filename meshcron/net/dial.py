@@ -13,14 +13,27 @@ import zmq
 from meshcron.net.address import endpoint
 from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
 
+TCP_THIN_LINEAR_TIMEOUTS = 16
 TCP_RTO_MIN_US = 45
-"""Linux 6.16, tcp(7); Python does not know it yet."""
+"""Two options of Linux that Python does not name. The second one needs Linux 6.16."""
 
 RTO_MIN_US = 50_000
 """The shortest TCP retransmission timeout; the kernel's default is 200 ms.
 
-The timeout doubles each time. So two losses in a row cause 150 ms of silence instead of 600 ms, a leader's whole lease.
-With 20% packet loss the leader changes once or twice in 100 s, and 9 times with the default.
+With the default, three losses in a row cause 600 ms of silence, a leader's whole lease.
+"""
+
+RESEND_OPTIONS: tuple[tuple[int, int | bytes], ...] = (
+    (TCP_RTO_MIN_US, RTO_MIN_US),
+    (TCP_THIN_LINEAR_TIMEOUTS, 1),
+    (socket.TCP_CONGESTION, b"reno"),
+)
+"""The TCP options that keep a connection moving while packets are lost.
+
+TCP doubles its timeout after each loss, so a few losses in a row silence a connection for seconds. With linear timeouts
+it first tries six times at the same pace, if fewer than four packets are on their way. Linux does that only after the
+first slow start has ended. With Reno a loss ends it; with BBR a connection as quiet as ours stays in it. Every kernel
+has Reno, and lets every user choose it.
 """
 
 REDIAL_SECONDS = 0.1
@@ -171,9 +184,9 @@ class Dial:
 
 
 def resend_soon(descriptor: int) -> None:
-    """Lower the retransmission timeout of a TCP connection, or of all that a listening socket will accept.
+    """Make a TCP connection repeat lost packets soon, or all connections that a listening socket will accept.
 
-    Does nothing if the kernel lacks the option or the connection is already closed.
+    Skips the options that the kernel lacks. Does nothing if the connection is already closed.
     """
     try:
         ours = os.dup(descriptor)
@@ -184,5 +197,7 @@ def resend_soon(descriptor: int) -> None:
     except OSError:  # the descriptor was reused for a file or a pipe
         os.close(ours)
         return
-    with connection, suppress(OSError):
-        connection.setsockopt(socket.IPPROTO_TCP, TCP_RTO_MIN_US, RTO_MIN_US)
+    with connection:
+        for option, value in RESEND_OPTIONS:
+            with suppress(OSError):
+                connection.setsockopt(socket.IPPROTO_TCP, option, value)

@@ -15,14 +15,15 @@ FLAP_SECONDS = 0.7
 LEADER_CHANGES_MAX = 2
 
 LED_SECONDS = 20
-"""So long a leader stays where a fifth of all packets is lost, on average; without `resend_soon` (net/dial.py) half as
-long. A lease of 0.6 s is over when its appends or their answers to both followers are lost three times in a row."""
+"""How long a leader must stay on average where a fifth of all packets is lost. Its lease ends when the connections to
+both followers stall for 0.6 s."""
 
 PATIENT_SECONDS = 21
 """For so long after bad times the voters wait longer for a silent leader (core/ledger/election_timeout.py)."""
 
 LATE_MS_MAX = 1000
-"""At p99: what is armed ahead has three seconds to arrive."""
+"""At p99: what is armed ahead has three seconds to arrive. This needs a kernel that lets `resend_soon` (net/dial.py)
+lower the retransmission timeout."""
 
 
 def lossy(lan: Lan, ticks: Everywhere, seconds: float) -> None:
