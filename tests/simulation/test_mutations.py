@@ -771,6 +771,15 @@ MUTATIONS = (
         "a: leader expected, follower found",
     ),
     Mutation(
+        "an outage adds no patience",
+        replication.Replication,
+        "_time_answer",
+        "message.sent_boot_us >= one.back_boot_us",
+        "True",
+        script("outages_are_not_slowness"),
+        "c: leader expected, follower found",
+    ),
+    Mutation(
         "the leader's verdict needs another watcher",
         Ring,
         "_has_failed",

@@ -13,7 +13,14 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.core.effects import Alarm, Send, SendSnapshot
-from meshcron.core.ledger.election_timeout import WINDOW_US, Slowest, disk_limit_for, lease_for, patience_for
+from meshcron.core.ledger.election_timeout import (
+    PATIENCE_MAX_US,
+    WINDOW_US,
+    Slowest,
+    disk_limit_for,
+    lease_for,
+    patience_for,
+)
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
 from meshcron.ledger_messages import Append, Appended, Forgotten, LogHead, TakeOver
@@ -50,6 +57,8 @@ class Progress(Struct):
     acked_sent_us: int = 0
     """When the last append that the follower has answered was sent, on our clock."""
     heard_boot_us: int = 0
+    back_boot_us: int = 0
+    """When the follower was first heard after its last outage."""
     beat_boot_us: int = 0
     """When the last append without entries was sent to the follower. One is sent every `append_us`, whatever else is
     sent: an answer to entries waits for the follower's disk, and the lease must not wait for it."""
@@ -268,8 +277,7 @@ class Replication:
             self._disown(sender, one, turn)
         if one.forgotten_index:
             return
-        one.heard_boot_us = turn.now.boot_us
-        one.slowest.add(turn.now.boot_us - message.sent_boot_us, turn.now.boot_us)
+        self._time_answer(one, message, turn.now.boot_us)
         if message.sent_boot_us >= one.acked_sent_us:
             one.acked_sent_us, one.promised_us = message.sent_boot_us, message.patience_us
         self._choose_patience(turn.now.boot_us)
@@ -293,6 +301,16 @@ class Replication:
         else:
             one.next_index = max(1, one.match_index + 1, min(one.next_index - 1, message.match_index + 1))
             one.in_flight = []
+
+    @staticmethod
+    def _time_answer(one: Progress, message: Appended, now_boot_us: int) -> None:
+        """Note how long an answer took. A silence that no patience would bridge is an outage. TCP may deliver old
+        appends after it, and their answers say nothing about the follower's speed."""
+        if now_boot_us - max(one.heard_boot_us, one.acked_sent_us) > PATIENCE_MAX_US:
+            one.back_boot_us = now_boot_us
+        one.heard_boot_us = now_boot_us
+        if message.sent_boot_us >= one.back_boot_us:
+            one.slowest.add(now_boot_us - message.sent_boot_us, now_boot_us)
 
     @staticmethod
     def _matched(one: Progress, index: int, turn: Turn) -> None:
