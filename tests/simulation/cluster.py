@@ -74,10 +74,14 @@ def own_dice(seed: int, what: str) -> random.Random:
     return random.Random(f"{seed} {what}")
 
 
-def _durable_index(disk: Disk) -> int:
+def applied_on(disk: Disk) -> int:
+    """The index of the last entry whose rows are on this disk."""
     applied = disk.tables["meta"].get("applied")
-    installed = int(applied.value.split()[0]) if isinstance(applied, MetaRow) else 0
-    return max(int(disk.last_index), installed)
+    return int(applied.value.split()[0]) if isinstance(applied, MetaRow) else 0
+
+
+def _durable_index(disk: Disk) -> int:
+    return max(int(disk.last_index), applied_on(disk))
 
 
 def _holds(disk: Disk, index: int, term: int) -> bool:

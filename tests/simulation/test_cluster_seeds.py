@@ -24,7 +24,7 @@ from meshcron import commands
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.model import SECOND_US, Resource
 from meshcron.notices import Receiver
-from tests.simulation.cluster import Cluster, Weather, own_dice
+from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import awaits_the_dead, check_all
 from tests.simulation.networks import Networks
@@ -319,10 +319,18 @@ def check(world: Cluster) -> None:
     world.run_for(2)
     _wait(world, lambda: _all_told(world), DRAINED_S, "somebody is not told of what happened")
     _wait(world, still, LED_S, "18: no leader")  # a hand-over may fall into this very instant
+    written = world.run_until(lambda: _all_written(world) and still(), LED_S)
+    assert written, f"5: a disk never holds what its agent has applied\n{world.describe()}"
     leader = world.leader()
     assert leader is not None
     stepped = leader.agent.state.epoch > 0 or world.alarms["clock_step"] > world.healed_steps
     check_all(world, leader, world.settled_wall_us, POLICIES, accounted=not stepped)
+
+
+def _all_written(world: Cluster) -> bool:
+    """Whether every disk has the last entry that its agent applied. Paused jobs still get a record for each tick."""
+    holders = [host for host in world.hosts if host.is_up and host.agent.holds_log]
+    return all(applied_on(host.disk) == host.agent.state.applied[0] for host in holders)
 
 
 def _all_told(world: Cluster) -> bool:
