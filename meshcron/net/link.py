@@ -94,6 +94,9 @@ class Link:
         self._dealer.setsockopt(zmq.RCVHWM, 1)
         self._opened.callback(attend(self._dealer))
         self._sub = self._socket(zmq.SUB)
+        # Each connection gets its own queue. If a full queue outlives its connection, reading it aborts the process
+        # (libzmq 4.3.5, issue 3937).
+        self._sub.setsockopt(zmq.IMMEDIATE, 1)
         self._sub.setsockopt(zmq.RCVHWM, PUBLISHED_MESSAGES_MAX)
         self.subscribe(topics, frozenset())
         reader = Reader(self._sub, self._take)

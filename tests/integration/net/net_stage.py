@@ -14,7 +14,7 @@ from msgspec.structs import fields
 
 from meshcron.ledger_messages import Append, Fence
 from meshcron.messages import Heartbeat, Message, Run
-from meshcron.net.curve import DOMAIN
+from meshcron.net.curve import DOMAIN, LAN, SocketTimeouts
 from meshcron.net.keys import CurvePair, new_curve_pair
 from meshcron.net.transport import Peer, Transport
 
@@ -87,8 +87,9 @@ def inspected(context: zmq.Context[zmq.Socket[bytes]]) -> list[int]:
 class Station:
     """A node with a fixed identity and, while it is up, a transport."""
 
-    def __init__(self, node_id: str, pair: CurvePair | None = None) -> None:
+    def __init__(self, node_id: str, pair: CurvePair | None = None, timeouts: SocketTimeouts = LAN) -> None:
         self.node_id = node_id
+        self.timeouts = timeouts
         self.pair = pair or new_curve_pair()
         self.heard: list[tuple[str, int, Message]] = []
         self.gone: list[str] = []
@@ -104,6 +105,7 @@ class Station:
             heard=lambda *what: self.heard.append(what),
             gone=self.gone.append,
             clock=time.monotonic,
+            patience=self.timeouts,
         )
         self.transport.start()
         if cluster:
@@ -142,9 +144,9 @@ async def subscribed(hearer: Station, speaker: Station, topic: str = "t") -> flo
 
 
 @asynccontextmanager
-async def stations(names: str, start: bool = True) -> AsyncIterator[list[Station]]:
+async def stations(names: str, start: bool = True, timeouts: SocketTimeouts = LAN) -> AsyncIterator[list[Station]]:
     """Run a station for each letter, subscribed to the topic "t" and, with `start`, linked to the others."""
-    made = [Station(name) for name in names]
+    made = [Station(name, timeouts=timeouts) for name in names]
     try:
         for station in made:
             station.up()

@@ -19,7 +19,7 @@ from meshcron.messages import Order, Run
 from meshcron.net import transport as module
 from meshcron.net.address import endpoint
 from meshcron.net.codec import MESSAGE_BYTES_MAX, Header, Malformed, decode, encode
-from meshcron.net.curve import harden
+from meshcron.net.curve import SocketTimeouts, harden
 from meshcron.net.transport import Peer
 from tests.integration.net.net_stage import (
     CLUSTER,
@@ -349,8 +349,8 @@ async def test_who_does_not_read_costs_little() -> None:
 
 async def test_a_subscriber_that_does_not_read_is_left_out() -> None:
     """More is published than may wait for it: the rest it never gets. Who reads gets all of it, and what is published
-    once the slow one reads again reaches it, too."""
-    async with stations("abc") as (a, b, c):
+    once the slow one reads again reaches it, too. Pings are rare here, because a full queue hides their answers."""
+    async with stations("abc", timeouts=SocketTimeouts(ping_ms=600_000)) as (a, b, c):
         await subscribed(b, a)
         await subscribed(c, a)
         unread = b.transport._links["a"]._sub
@@ -376,6 +376,33 @@ async def test_a_subscriber_that_does_not_read_is_left_out() -> None:
         await until(read)
         print(f"{waited} of {PUBLISHED} had waited")
         assert 0 < waited < PUBLISHED
+
+
+async def test_a_subscriber_survives_a_lost_connection_with_a_full_queue() -> None:
+    """Its queue is full, so it misses the answer to a ping and connects anew. Then it reads again."""
+    async with stations("ab") as (a, b):
+        await subscribed(b, a)
+        link, loop = b.transport._links["a"], asyncio.get_running_loop()
+        places: list[object] = []
+        link._hear._changed = places.append
+        loop.remove_reader(int(link._sub.getsockopt(zmq.FD)))
+        order = run()
+
+        def connected_anew() -> bool:
+            for _ in range(10):
+                a.transport.publish("t", order)
+            return any(places)
+
+        await until(connected_anew)
+
+        def heard_again() -> bool:
+            a.transport.publish("t", run(99))
+            while link._sub.poll(0):
+                if decode(link._sub.recv_multipart()[1:])[1] == run(99):
+                    return True
+            return False
+
+        await until(heard_again)
 
 
 async def test_a_flood_starves_nobody() -> None:
