@@ -21,9 +21,11 @@ from msgspec.structs import replace
 
 import meshcron.core
 from meshcron import commands
+from meshcron.core.catalog.state import State
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.model import SECOND_US, Resource
 from meshcron.notices import Receiver
+from meshcron.rows import OwedRow
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import awaits_the_dead, check_all
@@ -121,6 +123,9 @@ LED_S = 10
 DRAINED_S = 150
 """Within so much quiet everything that was due during the trouble is over. The longest is a queue's backlog, and
 `on_lost: rerun` where the only agent that matches is gone: ten attempts, each given START_WINDOW_US."""
+
+SHORT_RUN_US = SECOND_US // 10
+"""Runs of this length leave every job idle between two ticks."""
 
 
 @contextmanager
@@ -274,14 +279,24 @@ def _quiet(world: Cluster, faults: Faults) -> None:
         dead = awaits_the_dead(leader, cluster_us)
         owed = [one for one in state.owed.values() if one.kind != "late" and one.key.removeprefix("away|") not in dead]
         # After a step back of the clocks, what was due before it has a wall time that is still to come.
-        waits = any(one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us for one in owed)
-        if behind or waits or any(one.due_cluster_us <= cluster_us for one in state.open.values()):
+        waits = [one for one in owed if one.scheduled_wall_us <= wall_us or 0 < one.due_cluster_us <= cluster_us]
+        if behind or any(one.due_cluster_us <= cluster_us for one in state.open.values()):
+            return False
+        if waits:
+            if ago_us > DRAINED_S * SECOND_US // 2 and all(_is_overtaken(state, one) for one in waits):
+                world.lasts_us = SHORT_RUN_US
             return False
         world.settled_wall_us = wall_us
         return True
 
     world.run_for(6)
     _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over")
+
+
+def _is_overtaken(state: State, owed: OwedRow) -> bool:
+    """Whether a run that makes up for an absence waits behind a queued tick. Later runs do not wait for it, so it
+    starts only when the runs of its job become shorter than the time between two ticks."""
+    return owed.kind == "away" and state.has_owed("queued", owed.uid)
 
 
 def _told(world: Cluster, command: commands.Command) -> bool:
