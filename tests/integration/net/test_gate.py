@@ -90,8 +90,9 @@ async def test_every_answer_comes_through(answer: GateMessage) -> None:
 
 async def test_a_large_cluster_fits() -> None:
     """A thousand members in one Welcome."""
-    async with gate(lambda who: welcome(who, 1000)) as server, gate() as client:
-        assert await client.knock(HOST, server.port, hello()) == welcome(hello(), 1000)
+    answer = welcome(hello(), 1000)  # before the knock, whose timeout would count this time
+    async with gate(lambda _hello: answer) as server, gate() as client:
+        assert await client.knock(HOST, server.port, hello()) == answer
 
 
 async def test_another_key_is_told_apart_from_nobody() -> None:
