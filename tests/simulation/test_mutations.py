@@ -780,6 +780,15 @@ MUTATIONS = (
         "c: leader expected, follower found",
     ),
     Mutation(
+        "a voter that refuses a candidate lets the election end",
+        Election,
+        "vote",
+        "turn.now.boot_us + raft.timing.sticky_us",
+        "0",
+        script("a_refused_candidate_gets_its_time"),
+        "b: leader expected, follower found",
+    ),
+    Mutation(
         "the leader's verdict needs another watcher",
         Ring,
         "_has_failed",

@@ -215,6 +215,8 @@ class Election:
             return
         if message.term > raft.term:
             raft.enter_term(message.term, turn)
+            # The candidate may win without our vote. If we asked for the next term now, we would depose it.
+            self._due_boot_us = max(self._due_boot_us, turn.now.boot_us + raft.timing.sticky_us)
         complete = (message.last_term, message.last_index) >= (raft.log.last_term, raft.log.last_index)
         granted = complete and raft.voted_for in ("", sender) and raft.role != "leader"
         if granted and not raft.voted_for:
