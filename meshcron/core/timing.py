@@ -26,6 +26,8 @@ class Timing(Struct, frozen=True):
     stand_us: int = 20 * MS
     """How soon a voter of higher rank stands after it has answered. Also the step between ranks where the leader is
     known to be gone."""
+    vote_us: int = 250 * MS
+    """How long a voter that would vote for an asker waits for its `Vote`, before it follows the lost leader again."""
     fsync_us: int = 1000 * MS
     """A leader whose own disk takes longer than this steps down."""
     stable_us: int = 10_000 * MS
@@ -46,6 +48,7 @@ SLOW = Timing(
     jitter_us=800 * MS,
     lease_us=2400 * MS,
     stand_us=80 * MS,
+    vote_us=1000 * MS,
     fsync_us=4000 * MS,
 )
 

@@ -789,6 +789,15 @@ MUTATIONS = (
         "b: leader expected, follower found",
     ),
     Mutation(
+        "an old append does not undo a voter's yes",
+        Election,
+        "pre_vote",
+        "turn.now.boot_us + raft.timing.vote_us",
+        "0",
+        script("an_old_append_during_an_election"),
+        "b: leader expected, candidate found",
+    ),
+    Mutation(
         "the leader's verdict needs another watcher",
         Ring,
         "_has_failed",

@@ -14,7 +14,7 @@ from meshcron.core.ledger.election_timeout import bounded
 from meshcron.core.ledger.interface import Clocks
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import PreVote, PreVoteReply, TakeOver, Vote, VoteReply
+from meshcron.ledger_messages import Append, PreVote, PreVoteReply, TakeOver, Vote, VoteReply
 
 Rank = tuple[int, str]
 """(priority, node id): the higher one tries first."""
@@ -37,6 +37,8 @@ class Election:
         """The leader whose process is gone, as far as this agent has evidence. "" = none."""
         self._lease_lost_term: int | None = None
         """The last term that this agent led until its lease ran out."""
+        self._awaits_vote_until_us = 0
+        """This agent said that it would vote for an asker. It expects the `Vote` until this time."""
         self._hand_over = False
         self._marks: dict[str, int] = {}
         self._walls: dict[str, int] = {}
@@ -79,7 +81,17 @@ class Election:
         self._gone = ""
         self._deaf = False
         self._tries = 0
+        self._awaits_vote_until_us = 0
         self._set_timer(turn)
+
+    def ignores(self, sender: str, message: Append, turn: Turn) -> bool:
+        """Whether to drop an append of the lost leader, because a `Vote` is about to arrive.
+
+        TCP delivers old appends when a cut ends. One of them would make this voter sticky again. The candidate would
+        then lack its vote, although the old leader has stepped down.
+        """
+        raft = self._raft
+        return turn.now.boot_us < self._awaits_vote_until_us and (sender, message.term) == (raft.leader, raft.term)
 
     def lease_lost(self) -> None:
         """Note that this agent's lease ran out. For the rest of this term its timer does not grow with the patience.
@@ -149,6 +161,8 @@ class Election:
         ours = raft.log.last_term, raft.log.last_index
         lost = self._lost_leader(turn)
         granted = message.term > raft.term and theirs >= ours and lost
+        if granted:
+            self._awaits_vote_until_us = turn.now.boot_us + raft.timing.vote_us
         standing = False
         if raft.votes and raft.role == "follower" and lost and message.term > raft.term and ours > theirs:
             # The asker lacks entries, so it cannot win. This voter may, and its own timer may be long.

@@ -194,7 +194,7 @@ class RaftLedger:
             case VoteReply():
                 self._election.vote_reply(sender, message, turn)
             case Append():
-                if self._follower.append(sender, message, turn):
+                if not self._election.ignores(sender, message, turn) and self._follower.append(sender, message, turn):
                     self._election.heard_leader(turn)
                     self._lost_leader = False
                     return True
