@@ -32,6 +32,8 @@ RETURN_SECONDS = 60.0
 
 FORGOT = "this agent's disk has lost entries that it had acknowledged"
 
+GIVES_UP = "; free some space on its disk"
+
 
 def flip_the_database(folder: Path) -> Path:
     """A bit of a page that the `-wal` holds no newer copy of; returns the damaged file."""
@@ -201,18 +203,21 @@ def small_disks(folders: list[Path]) -> Iterator[dict[str, Disk]]:
 
 
 def until_it_ends(agent: MeshAgent, leader: MeshAgent) -> None:
-    """Its disk is full: writes go on until it cannot do them, and it ends with a line that says so."""
+    """Its disk is full: writes go on until it cannot do them, and it ends with a line that says so.
+
+    Each write adds a job. Changes of one job would only fill the log, whose limit may fit into the reserve.
+    """
     body = {"schedule": "@manually", "command": f"echo {'x' * 60_000}"}
     for number in range(2000):
-        if not agent.running:
-            break
+        if GIVES_UP in agent.log:
+            break  # its exit may take seconds, and more jobs would fill the other disks
         try:
-            leader.client("POST", "/v1/jobs", body | {"name": f"fat-{number % 3}"})
+            leader.client("POST", "/v1/jobs", body | {"name": f"fat-{agent.name}-{number}"})
         except OSError:
             break  # the leader itself
     assert agent.process is not None
     assert agent.process.wait(20) == 1
-    assert agent.log.strip().splitlines()[-1].endswith("; free some space on its disk")
+    assert agent.log.strip().splitlines()[-1].endswith(GIVES_UP)
 
 
 @pytest.mark.slow
