@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -155,6 +156,8 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
     watch = Watch(cluster, "torn", everywhere=False)  # the old member is a target, too
     watch.begin()
     watch.wait_for_more(3)
+    # Not as a job starts: if a disk loses the durable note of a start, no agent can know that the job ran.
+    wait_for(lambda: 0.3 < time.time() % 1 < 0.45, "a moment between two ticks")
     watch.kill(torn)
     before = ballot(torn.folder)
     wal = torn.folder / "database-wal"
