@@ -8,7 +8,8 @@ import subprocess
 import sys
 import time
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -246,6 +247,13 @@ class Watch:
     def back(self, agent: MeshAgent) -> None:
         """Note that the agent runs again. Its ticks stay excused for one more horizon."""
         self._down.append(Down(agent.name, self._away.pop(agent.name) - SECOND_US, now_us() + HORIZON_US))
+
+    @contextmanager
+    def without_a_majority(self) -> Iterator[None]:
+        """Excuse the ticks of this block if they are recorded as missed. Such a record names no agent."""
+        from_us = now_us()
+        yield
+        self._down.append(Down("", from_us, now_us()))
 
     def end(self, late_us: int = BUSY_LATE_US) -> Findings:
         """Check that no tick is missing or doubled, or late on an agent that was not away. All log holders must report

@@ -75,11 +75,12 @@ def test_21_a_wiped_disk(cluster: RealCluster) -> None:
     ports = [(f"--{name}-port", str(wiped.record[f"{name}_port"])) for name in ("gate", "mesh", "pub")]
     same_place = [word for port in ports for word in port]
     watch.kill(wiped)
-    for one in cluster.agents:
-        if one is not wiped:
-            watch.kill(one)
-            one.start()
-    wait_for(lambda: other.leader_name, "a leader without it")
+    with watch.without_a_majority():
+        for one in cluster.agents:
+            if one is not wiped:
+                watch.kill(one)
+                one.start()
+        wait_for(lambda: other.leader_name, "a leader without it")
     for path in wiped.folder.iterdir():
         if path.is_dir():
             shutil.rmtree(path)
