@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import re
+from pathlib import Path
 
 import pytest
 from axe_playwright_python.sync_playwright import Axe
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, Route, expect
 
 from tests.browser.conftest import WAIT_MS, link
-from tests.integration.agent.real_agent import RealAgent
+from tests.integration.agent.real_agent import RealAgent, until_there
 
 pytestmark = pytest.mark.browser
 
@@ -54,6 +55,28 @@ def test_run_watch_and_kill(page: Page, with_script: bool) -> None:
         page.locator("#L20").wait_for(timeout=WAIT_MS)  # without a click or a reload
     page.get_by_role("button", name="Kill").click()
     renewed(page, "It was killed")
+
+
+@pytest.mark.parametrize("page", [True], ids=["script"], indirect=True)
+def test_the_end_of_a_run_does_not_cancel_a_click(page: Page, agent: RealAgent, tmp_path: Path) -> None:
+    """A run's page reloads when the run ends. A link that is still loading at that moment opens all the same."""
+    done = tmp_path / "done"
+    agent.add("ending", f"echo begun; {until_there(done)}")
+    page.goto(re.sub("/ui/.*", "/ui/jobs/ending", page.url))
+    page.get_by_role("button", name="Run now").click()
+    expect(page.locator(".log li")).to_have_text("begun", timeout=WAIT_MS)
+
+    def answer_after_the_end(route: Route) -> None:
+        done.touch()
+        page.wait_for_timeout(2000)
+        route.continue_()
+
+    page.route("**/ui/jobs/ending", answer_after_the_end)
+    try:
+        page.get_by_role("link", name="ending").click()
+        expect(page.get_by_role("link", name="Edit")).to_be_visible()
+    finally:
+        agent.call("DELETE", "/v1/jobs/ending")
 
 
 def test_switch_off_and_on(page: Page) -> None:

@@ -68,7 +68,14 @@ if ($('[data-live]')) {
   document.addEventListener('visibilitychange', () => { watch(); document.hidden || soon(true); });
 }
 
-if ($('[data-soon]')) setTimeout(() => location.reload(), 700); // a run that is about to start
+// A reload would cancel a link that is still loading, so it waits. A download never leaves the page, so the wait ends.
+const LOADING_MS = 10000;
+let leftAt = -Infinity;
+addEventListener('beforeunload', () => { leftAt = performance.now(); });
+export function reloadIn(ms) {
+  setTimeout(() => performance.now() - leftAt < LOADING_MS ? reloadIn(ms) : location.reload(), ms);
+}
+if ($('[data-soon]')) reloadIn(700); // a run that is about to start
 
 // ---- The clock of the agent, which may differ from the browser's.
 const clock = $('[data-clock]');

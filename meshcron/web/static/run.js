@@ -1,5 +1,5 @@
 // The output of a run: finding, wrapping, and what comes while it runs.
-import {$, $$, renew} from './frame.js';
+import {$, $$, reloadIn, renew} from './frame.js';
 
 const log = $('.log'), box = $('pre', log), list = $('ol', box), query = new URLSearchParams(location.search);
 for (const tool of $$('.tools [hidden]')) tool.hidden = false;
@@ -57,7 +57,7 @@ if (log.dataset.follow) {
     stream.close();
     if (rest) add(rest);
     renew();
-    setTimeout(() => location.reload(), 300); // the finished page says how it ended
+    reloadIn(300); // the finished page says how it ended
   });
   box.addEventListener('wheel', event => { if (event.deltaY < 0) follow.checked = false; }, {passive: true});
 }
