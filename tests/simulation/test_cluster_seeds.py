@@ -48,7 +48,7 @@ LONG_AGENTS_MAX = 5
 """What they say to one another grows with the square: 2 hours of seven take a minute."""
 
 LONG_CRASH_CHANCES = (0, 0.0002, 0.001)
-"""Of a burst of trouble in them: how likely a machine crashes before an effect."""
+"""How likely a machine crashes before an effect, during a burst of trouble in a long seed."""
 
 SILENT_CHANCE = 0.5
 """How likely a crash is one that nobody sees: the power fails."""

@@ -37,7 +37,7 @@ class Election:
         """The leader whose process is gone, as far as this agent has evidence. "" = none."""
         self._lease_lost_term: int | None = None
         """The last term that this agent led until its lease ran out."""
-        self._awaits_vote_until_us = 0
+        self._vote_due_boot_us = 0
         """This agent said that it would vote for an asker. It expects the `Vote` until this time."""
         self._hand_over = False
         self._marks: dict[str, int] = {}
@@ -81,7 +81,7 @@ class Election:
         self._gone = ""
         self._deaf = False
         self._tries = 0
-        self._awaits_vote_until_us = 0
+        self._vote_due_boot_us = 0
         self._set_timer(turn)
 
     def ignores(self, sender: str, message: Append, turn: Turn) -> bool:
@@ -91,7 +91,7 @@ class Election:
         then lack its vote, although the old leader has stepped down.
         """
         raft = self._raft
-        return turn.now.boot_us < self._awaits_vote_until_us and (sender, message.term) == (raft.leader, raft.term)
+        return turn.now.boot_us < self._vote_due_boot_us and (sender, message.term) == (raft.leader, raft.term)
 
     def lease_lost(self) -> None:
         """Note that this agent's lease ran out. For the rest of this term its timer does not grow with the patience.
@@ -162,7 +162,7 @@ class Election:
         lost = self._lost_leader(turn)
         granted = message.term > raft.term and theirs >= ours and lost
         if granted:
-            self._awaits_vote_until_us = turn.now.boot_us + raft.timing.vote_us
+            self._vote_due_boot_us = turn.now.boot_us + raft.timing.vote_us
         standing = False
         if raft.votes and raft.role == "follower" and lost and message.term > raft.term and ours > theirs:
             # The asker lacks entries, so it cannot win. This voter may, and its own timer may be long.

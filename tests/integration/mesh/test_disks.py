@@ -156,7 +156,7 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
     watch = Watch(cluster, "torn", everywhere=False)  # the old member is a target, too
     watch.begin()
     watch.wait_for_more(3)
-    # Not as a job starts: if a disk loses the durable note of a start, no agent can know that the job ran.
+    # Kill it between two starts. If its disk loses the note of a start, the agent cannot know that the job ran.
     wait_for(lambda: 0.3 < time.time() % 1 < 0.45, "a moment between two ticks")
     watch.kill(torn)
     before = ballot(torn.folder)
@@ -226,8 +226,8 @@ def until_it_ends(agent: MeshAgent, leader: MeshAgent) -> None:
 @pytest.mark.slow
 @pytest.mark.skipif(os.geteuid() != 0, reason="mounting a tmpfs needs root")
 def test_22_a_full_disk(folder: Path) -> None:
-    """Of a follower: it gives its reserve back, then it acknowledges nothing more and ends. Of the leader: it ends, and
-    another one leads. Each comes back once there is room, and every tick has its record."""
+    """A follower with a full disk gives its reserve back, then acknowledges nothing more and ends. A leader with a full
+    disk ends, and another agent leads. Each comes back once there is room, and every tick has its record."""
     names = ["one", "two", "three"]
     with small_disks([folder / name for name in names]) as disks:
         cluster = RealCluster(folder, names)

@@ -17,7 +17,7 @@ PAIR_SECONDS = 20.0
 """Two that start in the same instant are one cluster after 3 s."""
 
 PASSING = shutil.ignore_patterns("agent.json", "lock", "executions", "*.new")
-"""Of the process that runs there, and what comes and goes while it does: a copy would meet some of it half gone."""
+"""A copy leaves out the files of the running agent, because they may vanish while they are copied."""
 
 
 def pair_story(folder: Path, rounds: int) -> None:

@@ -64,7 +64,7 @@ async def gate(
 
 
 async def test_who_holds_the_key_is_answered() -> None:
-    """And gets the answer to its own question, however many ask at once."""
+    """Each client gets the answer to its own question, however many ask at once."""
     async with gate() as server, gate() as client:
         asked = [hello(f"n{number}") for number in range(50)]
         answers = await asyncio.gather(*(client.knock(HOST, server.port, each) for each in asked))
