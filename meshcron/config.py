@@ -19,10 +19,10 @@ from typing import Any, Literal
 import platformdirs
 from msgspec import Struct
 
-from meshcron import values
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.files import SAVE_AS_UTF_8, saved_text
-from meshcron.values import Address, Reader
+from meshcron.text import values
+from meshcron.text.values import Address, Reader
 
 DEFAULT_FILE = Path("/etc/meshcron/meshcron.toml")
 """This file is read if it exists. Then `conf.d/*.toml` beside it are read in the order of their names."""

@@ -1,6 +1,6 @@
 """The errors that meshcron raises on purpose. Each docstring says whether any state has changed.
 
-`api/app.py` maps them to a status once; `cli/` maps them to an exit code once.
+`api/routes.py` maps them to a status once; `cli/` maps them to an exit code once.
 """
 
 from __future__ import annotations

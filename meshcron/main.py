@@ -17,24 +17,23 @@ import structlog
 from msgspec import Struct
 
 from meshcron import wiring
-from meshcron.api.app import Api, make_app
+from meshcron.api.application import Api, ask_inside
 from meshcron.api.connection_limit import CONNECTIONS_MAX
-from meshcron.api.local import ask_inside
+from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, close_server, listen, serve_on, tls
 from meshcron.config import Config
 from meshcron.core.agent import Agent
 from meshcron.core.events import Delivered, Event, Found, TagsChanged
 from meshcron.core.settings import Settings
+from meshcron.domain.model import Token
+from meshcron.domain.notices import Message, Receiver
 from meshcron.errors import DamagedStore, NoLeader, StartRefused
 from meshcron.files import LOCAL_FILE
-from meshcron.messages import Call, Endpoint
-from meshcron.model import Token
+from meshcron.formats.messages import Call, Endpoint
+from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.rows import Loaded
 from meshcron.net.keys import FILE_NAME, CurvePair, FoundKey, find_key
 from meshcron.net.throttled_log import ThrottledLog
-from meshcron.notices import Message, Receiver
-from meshcron.protocol import VOCABULARY
-from meshcron.reload import Reload
-from meshcron.rows import Loaded
 from meshcron.runtime.agent_file import prepare, withdraw
 from meshcron.runtime.credentials import (
     admin_token,
@@ -54,26 +53,27 @@ from meshcron.runtime.peers.mesh import Mesh
 from meshcron.runtime.peers.other_clusters import OtherClusters
 from meshcron.runtime.peers.receiver_tests import Trials
 from meshcron.runtime.peers.rpc import ANSWER_BYTES_MAX, TRIAL, Answered, Serve
-from meshcron.runtime.processes.agent_limits import fill_standard, raise_limit, share
-from meshcron.runtime.processes.boot import first_start, this_boot
 from meshcron.runtime.processes.cleanup import Cleanup
-from meshcron.runtime.processes.disk import DataDisk
+from meshcron.runtime.processes.host.agent_limits import fill_standard, raise_limit, share
+from meshcron.runtime.processes.host.boot import first_start, this_boot
+from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 from meshcron.runtime.readiness import Readiness
 from meshcron.runtime.recovery import commands, damaged_database, marker, quarantine, voter_note
+from meshcron.runtime.reload import Reload
 from meshcron.runtime.shutdown import START_OVER, Shutdown
 from meshcron.runtime.status import AgentStatus, condition
 from meshcron.runtime.tasks import Tasks
-from meshcron.service import Service
+from meshcron.service.service import Service
 from meshcron.store.database import DATABASE
-from meshcron.store.directory import machine_id
 from meshcron.store.errors import words
+from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
-from meshcron.values import Address
+from meshcron.text.values import Address
 from meshcron.vault import LABEL
-from meshcron.web import ROUTES
+from meshcron.web.routes import ROUTES
 
 SWITCH_SECONDS = 0.0005
 """How long a thread may hold the interpreter: at the default 5 ms a busy loop turns 0.2 ms commits into 20-40 ms."""

@@ -5,18 +5,18 @@ from __future__ import annotations
 from collections.abc import Callable
 from contextlib import suppress
 
-from meshcron.api.settings import ApiSettings, ProxySettings, allowed_hosts
+from meshcron.api.access.settings import ApiSettings, ProxySettings, allowed_hosts
 from meshcron.config import Config, this_machine
 from meshcron.core.settings import Settings
 from meshcron.core.timing import LAN, SLOW
-from meshcron.messages import Endpoint
-from meshcron.model import Token
-from meshcron.protocol import VOCABULARY
+from meshcron.domain.model import Token
+from meshcron.formats.messages import Endpoint
+from meshcron.formats.protocol import VOCABULARY
 from meshcron.runtime.notify.sender import Sender
 from meshcron.runtime.peers.mesh import MeshSettings
 from meshcron.runtime.status import Facts, machine_facts
 from meshcron.runtime.tasks import Tasks
-from meshcron.store.directory import Identity
+from meshcron.store.files.directory import Identity
 from meshcron.version import version
 
 

@@ -14,7 +14,7 @@ from typing import Any
 from meshcron.core.catalog.members import STANDING_CHANGES
 from meshcron.core.ledger.raft_state import ROLE_CHANGES
 from meshcron.core.runner.execution import DEAD, SEEN_CHANGES
-from meshcron.model import STATUS_CHANGES
+from meshcron.domain.model import STATUS_CHANGES
 
 PAGES = sorted((Path(__file__).parents[1] / "meshcron").rglob("DESIGN.md"))
 

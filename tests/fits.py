@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.messages import Message
+from meshcron.formats.messages import Message
 from meshcron.net.codec import Header, Malformed, encode
 
 

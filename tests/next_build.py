@@ -2,7 +2,7 @@
 existing kind. Run it with `python -m tests.next_build up ...`.
 
 As leader it keeps trying to write both, from its first turn on. The tests check that it succeeds only when the
-cluster's protocol allows it (meshcron/protocol.py).
+cluster's protocol allows it (meshcron/formats/protocol.py).
 """
 
 from __future__ import annotations
@@ -13,16 +13,17 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import entries, main
+from meshcron import main
 from meshcron.cli import main as command_line
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
-from meshcron.entries import Entry
 from meshcron.errors import Conflict
-from meshcron.protocol import VOCABULARY, Vocabulary
-from meshcron.rows import Loaded, MetaRow
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry
+from meshcron.formats.protocol import VOCABULARY, Vocabulary
+from meshcron.formats.rows import Loaded, MetaRow
 
 
 class Remark(Struct, frozen=True, tag="remark"):

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from meshcron import wiring
 from meshcron.cli import main as command_line
-from meshcron.model import SECOND_US
+from meshcron.domain.model import SECOND_US
 
 wiring.__dict__["LAN"] = replace(wiring.LAN, agreed_us=5 * SECOND_US)
 

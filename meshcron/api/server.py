@@ -13,12 +13,11 @@ from tornado.httpserver import HTTPServer
 from tornado.iostream import IOStream
 from tornado.netutil import bind_sockets, ssl_wrap_socket
 
-from meshcron.api.app import Api
+from meshcron.api.application import DRAIN_BYTES_MAX, Api
+from meshcron.api.base.streams import ApiStream, ApiTlsStream
 from meshcron.api.connection_limit import CONNECTIONS_MAX, ConnectionLimit, Say
-from meshcron.api.request_guard import DRAIN_BYTES_MAX
-from meshcron.api.streams import ApiStream, ApiTlsStream
 from meshcron.errors import StartRefused
-from meshcron.values import Address
+from meshcron.text.values import Address
 
 IDLE_SECONDS = 60.0
 """How long a connection may be silent between requests, and take for its headers (slowloris)."""

@@ -17,7 +17,7 @@ from typing import Any, NamedTuple
 
 import click
 
-from meshcron.cli import failures
+from meshcron.cli.base import failures
 from meshcron.errors import MeshcronError
 from meshcron.version import version
 
@@ -37,47 +37,47 @@ class Entry(NamedTuple):
 
 SECTIONS: dict[str, dict[str, Entry]] = {
     "Jobs": {
-        "add": Entry("add:add", "Add a job: what runs when, and where."),
-        "set": Entry("set_job:set_", "Change some settings of a job, and keep the others."),
-        "ls": Entry("jobs:ls", "List the jobs, when each runs next and how it went last."),
-        "show": Entry("jobs:show", "Show the details of one job."),
-        "rm": Entry("jobs:rm", "Remove jobs and their history."),
-        "toggle": Entry("jobs:toggle", "Disable an enabled job, enable a disabled one."),
-        "enable": Entry("jobs:enable", "Let jobs run on their schedule."),
-        "disable": Entry("jobs:disable", "Keep jobs from running on their schedule."),
-        "next": Entry("schedules:next_", "Show when a job or a schedule fires next."),
-        "explain": Entry("schedules:explain", "Say in words what a schedule means, or when a job runs."),
+        "add": Entry("jobs.add:add", "Add a job: what runs when, and where."),
+        "set": Entry("jobs.set_job:set_", "Change some settings of a job, and keep the others."),
+        "ls": Entry("jobs.jobs:ls", "List the jobs, when each runs next and how it went last."),
+        "show": Entry("jobs.jobs:show", "Show the details of one job."),
+        "rm": Entry("jobs.jobs:rm", "Remove jobs and their history."),
+        "toggle": Entry("jobs.jobs:toggle", "Disable an enabled job, enable a disabled one."),
+        "enable": Entry("jobs.jobs:enable", "Let jobs run on their schedule."),
+        "disable": Entry("jobs.jobs:disable", "Keep jobs from running on their schedule."),
+        "next": Entry("jobs.schedules:next_", "Show when a job or a schedule fires next."),
+        "explain": Entry("jobs.schedules:explain", "Say in words what a schedule means, or when a job runs."),
     },
     "Jobs as files": {
-        "export": Entry("apply:export", 'Print jobs as a file for "meshcron apply".'),
-        "apply": Entry("apply:apply", "Make the jobs of the cluster equal to those in files."),
-        "import": Entry("import_jobs:import_", "Take over jobs from a crontab or from Dkron."),
-        "edit": Entry("apply:edit", "Change a job in your editor, as YAML."),
+        "export": Entry("files.apply:export", 'Print jobs as a file for "meshcron apply".'),
+        "apply": Entry("files.apply:apply", "Make the jobs of the cluster equal to those in files."),
+        "import": Entry("files.import_jobs:import_", "Take over jobs from a crontab or from Dkron."),
+        "edit": Entry("files.apply:edit", "Change a job in your editor, as YAML."),
     },
     "Runs": {
-        "run": Entry("run:run", "Run a job now."),
-        "exec": Entry("exec:exec_", "Run a command at once on the machines that match."),
-        "kill": Entry("executions:kill", "Kill the running executions of a job."),
-        "history": Entry("executions:history", "List what ran, newest first."),
-        "output": Entry("executions:output", "Print what an execution wrote."),
+        "run": Entry("runs.run:run", "Run a job now."),
+        "exec": Entry("runs.exec:exec_", "Run a command at once on the machines that match."),
+        "kill": Entry("runs.executions:kill", "Kill the running executions of a job."),
+        "history": Entry("runs.executions:history", "List what ran, newest first."),
+        "output": Entry("runs.executions:output", "Print what an execution wrote."),
     },
     "Cluster": {
-        "status": Entry("cluster:status", "Show this agent and its place in the cluster."),
-        "members": Entry("cluster:members", "List the agents of the cluster."),
-        "pause": Entry("pauses:pause", "Pause the schedules of jobs for a while."),
-        "resume": Entry("pauses:resume", 'Let jobs run on their schedules again, after "meshcron pause".'),
-        "calendar": Entry("calendars:calendar", "Manage lists of days on which jobs do not run."),
-        "leave": Entry("cluster:leave", "Take the agent on this machine out of its cluster for good."),
-        "notify": Entry("notify:notify", "Say who is told when something happens to a job."),
-        "secret": Entry("secrets:secret", "Manage the secrets that jobs get."),
-        "token": Entry("tokens:token", "Manage the keys to the API."),
-        "ui": Entry("ui:ui", "Open the web page, signed in with your token."),
+        "status": Entry("cluster.cluster:status", "Show this agent and its place in the cluster."),
+        "members": Entry("cluster.cluster:members", "List the agents of the cluster."),
+        "pause": Entry("jobs.pauses:pause", "Pause the schedules of jobs for a while."),
+        "resume": Entry("jobs.pauses:resume", 'Let jobs run on their schedules again, after "meshcron pause".'),
+        "calendar": Entry("jobs.calendars:calendar", "Manage lists of days on which jobs do not run."),
+        "leave": Entry("cluster.cluster:leave", "Take the agent on this machine out of its cluster for good."),
+        "notify": Entry("cluster.notify:notify", "Say who is told when something happens to a job."),
+        "secret": Entry("cluster.secrets:secret", "Manage the secrets that jobs get."),
+        "token": Entry("cluster.tokens:token", "Manage the keys to the API."),
+        "ui": Entry("cluster.ui:ui", "Open the web page, signed in with your token."),
     },
     "This machine": {
-        "up": Entry("agent:up", "Start an agent on this machine and stay in the foreground."),
-        "key": Entry("cluster_key:key", "Show, make or change the cluster key."),
+        "up": Entry("cluster.agent:up", "Start an agent on this machine and stay in the foreground."),
+        "key": Entry("cluster.cluster_key:key", "Show, make or change the cluster key."),
         "recover": Entry(
-            "agent:recover", "Bring back a cluster without its majority, or an agent with a damaged database."
+            "cluster.agent:recover", "Bring back a cluster without its majority, or an agent with a damaged database."
         ),
     },
 }

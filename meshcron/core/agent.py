@@ -4,12 +4,11 @@ from __future__ import annotations
 
 from typing import assert_never
 
-from meshcron import entries, ledger_messages, messages
 from meshcron.core import events
-from meshcron.core.catalog.audit_log import AuditLog, record_of
 from meshcron.core.catalog.catalog import Catalog
-from meshcron.core.catalog.digest import Digest
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.audit_log import AuditLog, record_of
+from meshcron.core.catalog.state.digest import Digest
+from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Alarm, Effect, Halt, StartOver
 from meshcron.core.events import Event
@@ -28,11 +27,12 @@ from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.timing import earliest
 from meshcron.core.turn import Turn
+from meshcron.domain.model import SECOND_US, Instant
 from meshcron.errors import NewerProtocol
-from meshcron.messages import Endpoint, Hello, MemberInfo
-from meshcron.model import SECOND_US, Instant
-from meshcron.protocol import protocol_of
-from meshcron.rows import Loaded
+from meshcron.formats import entries, ledger_messages, messages
+from meshcron.formats.messages import Endpoint, Hello, MemberInfo
+from meshcron.formats.protocol import protocol_of
+from meshcron.formats.rows import Loaded
 
 WAKE_MAX_US = SECOND_US
 """The longest time between two wake-ups. A step of the clock, or a suspension, is noticed within it."""

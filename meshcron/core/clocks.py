@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from meshcron.model import SECOND_US, Instant
+from meshcron.domain.model import SECOND_US, Instant
 
 STEP_US = 30 * SECOND_US
 """A difference above this is committed as a step. The clock follows a smaller one slowly."""

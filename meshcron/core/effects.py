@@ -9,10 +9,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from meshcron import notices
-from meshcron.messages import Hello, MemberInfo, Message
-from meshcron.model import Launch
-from meshcron.rows import Row
+from meshcron.domain import notices
+from meshcron.domain.model import Launch
+from meshcron.formats.messages import Hello, MemberInfo, Message
+from meshcron.formats.rows import Row
 
 
 class Persist(Struct, frozen=True):

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from meshcron.commands import Command
-from meshcron.messages import Endpoint, GateMessage, Hello, Message
-from meshcron.model import Ending
-from meshcron.rows import Loaded
+from meshcron.domain.commands import Command
+from meshcron.domain.model import Ending
+from meshcron.formats.messages import Endpoint, GateMessage, Hello, Message
+from meshcron.formats.rows import Loaded
 
 
 class Woke(Struct, frozen=True):

@@ -5,15 +5,15 @@ A heartbeat says who leads and what the time is, who is not heard and who has fa
 
 from __future__ import annotations
 
-from meshcron.core.catalog.digest import Digest
+from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.members.ring import PAUSE_BEATS, SMALL, to_hear
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Heartbeat
-from meshcron.model import SECOND_US
+from meshcron.domain.model import SECOND_US
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Heartbeat
 
 BEHIND_US = SECOND_US
 """How long an agent that gets the log may lack a change of the members before it is told of it besides. An entry is

@@ -5,9 +5,9 @@ from __future__ import annotations
 from msgspec import Struct
 
 from meshcron.core.timing import LAN, Timing
-from meshcron.messages import Endpoint
-from meshcron.model import Token
-from meshcron.protocol import VOCABULARY, Vocabulary
+from meshcron.domain.model import Token
+from meshcron.formats.messages import Endpoint
+from meshcron.formats.protocol import VOCABULARY, Vocabulary
 
 NOWHERE = Endpoint("", 0, 0, 0)
 """An agent that listens nowhere: alone, in tests."""

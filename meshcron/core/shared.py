@@ -6,7 +6,7 @@ from collections.abc import Callable
 
 from msgspec import Struct
 
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.ledger.interface import Ledger
 from meshcron.core.members.descriptions import Descriptions

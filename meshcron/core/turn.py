@@ -27,8 +27,8 @@ from meshcron.core.effects import (
     StartOver,
     StartProcess,
 )
-from meshcron.model import Instant
-from meshcron.rows import Row
+from meshcron.domain.model import Instant
+from meshcron.formats.rows import Row
 
 Deferrable = Send | Answer | StartProcess | ForgetProcess | StartOver | Deliver
 Immediate = (

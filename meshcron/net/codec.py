@@ -17,7 +17,7 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
-from meshcron.messages import Heartbeat, Hello, MeshMessage, Message, Refused, Run, Wait, Welcome
+from meshcron.formats.messages import Heartbeat, Hello, MeshMessage, Message, Refused, Run, Wait, Welcome
 
 VERSION = 1
 """The version of the framing itself; what a message means is negotiated by `protocol` in the profile."""

@@ -13,17 +13,17 @@ import zmq
 from msgspec import Struct
 
 from meshcron.errors import StartRefused
-from meshcron.messages import GateMessage, Hello
+from meshcron.formats.messages import GateMessage, Hello
 from meshcron.net.address import is_address, resolve
 from meshcron.net.codec import KNOCKS, Header, Malformed, decode, encode
-from meshcron.net.curve import LAN, SocketTimeouts, harden
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair
 from meshcron.net.knock import KnockConnection
-from meshcron.net.listener import Listener
-from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
-from meshcron.net.reader import Reader
+from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
+from meshcron.net.sockets.listener import Listener
+from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
+from meshcron.net.sockets.reader import Reader
+from meshcron.net.sockets.zap import Zap
 from meshcron.net.throttled_log import ThrottledLog
-from meshcron.net.zap import Zap
 
 UNREAD_KNOCKS_MAX = 16
 """The most unread knocks from one client. A client needs only one."""

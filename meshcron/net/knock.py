@@ -7,13 +7,13 @@ from contextlib import ExitStack
 
 import zmq
 
-from meshcron.messages import GateMessage, Hello, Message
+from meshcron.formats.messages import GateMessage, Hello, Message
 from meshcron.net.address import endpoint
 from meshcron.net.codec import GATE_ANSWERS, Header, Malformed, decode, encode
-from meshcron.net.curve import SocketTimeouts, harden
 from meshcron.net.keys import CurvePair
-from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
-from meshcron.net.reader import Reader
+from meshcron.net.sockets.curve import SocketTimeouts, harden
+from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
+from meshcron.net.sockets.reader import Reader
 
 
 class KnockConnection:

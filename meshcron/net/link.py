@@ -10,10 +10,10 @@ from msgspec import Struct
 
 from meshcron.net.address import are_ports, is_address
 from meshcron.net.crash_evidence import Evidence
-from meshcron.net.curve import LAN, SocketTimeouts, harden
-from meshcron.net.dial import Dial, Place
 from meshcron.net.keys import CurvePair
-from meshcron.net.reader import Reader, attend
+from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
+from meshcron.net.sockets.dial import Dial, Place
+from meshcron.net.sockets.reader import Reader, attend
 
 WAITING_MESSAGES_MAX = 256
 """The most messages queued for one peer.

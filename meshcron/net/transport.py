@@ -14,17 +14,17 @@ import zmq
 from msgspec import Struct
 
 from meshcron.errors import StartRefused
-from meshcron.messages import Message
+from meshcron.formats.messages import Message
 from meshcron.net.codec import MESH, PUBLISHED, Header, Kind, Malformed, decode, encode
-from meshcron.net.curve import LAN, SocketTimeouts, harden
-from meshcron.net.dial import resend_soon
 from meshcron.net.keys import CurvePair
 from meshcron.net.link import PUBLISHED_MESSAGES_MAX, Link, Peer
-from meshcron.net.listener import Listener
-from meshcron.net.monitor import HANDSHAKE_FAILED, Monitor
-from meshcron.net.reader import Reader, attend
+from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
+from meshcron.net.sockets.dial import resend_soon
+from meshcron.net.sockets.listener import Listener
+from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
+from meshcron.net.sockets.reader import Reader, attend
+from meshcron.net.sockets.zap import Zap
 from meshcron.net.throttled_log import ThrottledLog
-from meshcron.net.zap import Zap
 
 __all__ = ["Counters", "Peer", "Transport"]
 

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from meshcron.files import AGENT_FILE
-from meshcron.messages import Endpoint
+from meshcron.formats.messages import Endpoint
 from meshcron.net.keys import VARIABLE, FoundKey
 from meshcron.runtime.credentials import prepare_private
 

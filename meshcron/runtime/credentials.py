@@ -17,11 +17,11 @@ from pathlib import Path
 
 import structlog
 
+from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
-from meshcron.model import Token
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
-from meshcron.store.directory import NODE_FILE, Identity
+from meshcron.store.files.directory import NODE_FILE, Identity
 
 ADMIN_FILE = "admin.token"
 TOKEN_BYTES = 32

@@ -17,7 +17,6 @@ from typing import Protocol, assert_never
 
 import structlog
 
-from meshcron.commands import Command
 from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
@@ -32,12 +31,13 @@ from meshcron.core.events import (
     Proposed,
     Woke,
 )
+from meshcron.domain.commands import Command
+from meshcron.domain.model import Instant, Launch
+from meshcron.domain.notices import Message as Notification
+from meshcron.domain.notices import Receiver
 from meshcron.errors import NoLeader, OutcomeUnknown
-from meshcron.messages import GateMessage, Hello, Message
-from meshcron.model import Instant, Launch
-from meshcron.notices import Message as Notification
-from meshcron.notices import Receiver
-from meshcron.rows import Row
+from meshcron.formats.messages import GateMessage, Hello, Message
+from meshcron.formats.rows import Row
 
 ENDING = "this agent is ending; ask another one"
 

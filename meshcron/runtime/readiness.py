@@ -10,11 +10,11 @@ from pathlib import Path
 
 import structlog
 
-from meshcron.commands import PutToken
 from meshcron.core.agent import Agent
 from meshcron.core.events import Proposed
+from meshcron.domain.commands import PutToken
+from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
-from meshcron.model import Token
 from meshcron.runtime.credentials import ADMIN_FILE
 from meshcron.runtime.driver import Driver
 from meshcron.runtime.shutdown import Shutdown

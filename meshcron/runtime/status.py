@@ -14,24 +14,24 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from meshcron.cluster_views import AgentView, MemberView
-from meshcron.commands import PutJob, RunCounts
 from meshcron.core.agent import Agent
-from meshcron.core.catalog.state import JobState
-from meshcron.core.leader.quiet_times import QuietTimes
-from meshcron.core.leader.scheduler import next_tick
+from meshcron.core.catalog.state.state import JobState
+from meshcron.core.leader.scheduling.quiet_times import QuietTimes
+from meshcron.core.leader.scheduling.scheduler import next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.blackouts import read_window
 from meshcron.core.schedule.calendars import calendar_body
 from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.domain.commands import PutJob, RunCounts
+from meshcron.domain.model import SECOND_US, Condition, Execution, Instant, Job, Status
+from meshcron.domain.notices import Delivery
+from meshcron.domain.pauses import FOR_GOOD_US
 from meshcron.errors import InvalidRequest
-from meshcron.ledger_messages import generation_number
-from meshcron.messages import MemberInfo, Profile
-from meshcron.model import SECOND_US, Condition, Execution, Instant, Job, Status
-from meshcron.notices import Delivery
-from meshcron.pauses import FOR_GOOD_US
-from meshcron.service_sources import Explained
-from meshcron.values import Address
+from meshcron.formats.ledger_messages import generation_number
+from meshcron.formats.messages import MemberInfo, Profile
+from meshcron.service.cluster_views import AgentView, MemberView
+from meshcron.service.sources import Explained
+from meshcron.text.values import Address
 from meshcron.version import version
 
 ALIVE = 1
@@ -110,7 +110,7 @@ def unreached(deliveries: Iterable[Delivery]) -> Iterator[str]:
 
 
 class Disk(Protocol):
-    """The disk of the data directory (runtime/processes/disk.py)."""
+    """The disk of the data directory (runtime/processes/host/disk.py)."""
 
     def is_full(self) -> bool: ...
     def warning(self) -> str: ...

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
 
-from meshcron.rows import Drop, DropHistory, ExecutionRow, KeyedRow, LogCut, LogRow, Row
+from meshcron.formats.rows import Drop, DropHistory, ExecutionRow, KeyedRow, LogCut, LogRow, Row
 from meshcron.store.shapes import SHAPES, Key
 
 

@@ -19,10 +19,10 @@ import msgspec
 from meshcron.errors import StartRefused
 from meshcron.files import sync_folder, write_new
 from meshcron.store.errors import damaged, words
+from meshcron.store.files.page_sums import PageSums, pages_of
+from meshcron.store.files.wal import WalIndex, WalReach, images
 from meshcron.store.migrations import VERSION, migrate
-from meshcron.store.page_sums import PageSums, pages_of
 from meshcron.store.statements import schema
-from meshcron.store.wal import WalIndex, WalReach, images
 
 DATABASE = "database"
 WAL = "database-wal"

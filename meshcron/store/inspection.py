@@ -10,13 +10,13 @@ from __future__ import annotations
 from pathlib import Path
 
 from meshcron.errors import StartRefused
-from meshcron.rows import BallotRow
+from meshcron.formats.rows import BallotRow
 from meshcron.store.database import DATABASE, SUMS, WAL
 from meshcron.store.errors import damaged
-from meshcron.store.hard_state import HardState
+from meshcron.store.files.hard_state import HardState
+from meshcron.store.files.page_sums import PageSums
+from meshcron.store.files.wal import WalScan, images, scan
 from meshcron.store.migrations import VERSION
-from meshcron.store.page_sums import PageSums
-from meshcron.store.wal import WalScan, images, scan
 
 _SQLITE = b"SQLite format 3\0"
 _VERSION_AT = slice(60, 64)  # PRAGMA user_version in the header of page 1

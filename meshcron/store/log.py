@@ -7,8 +7,8 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from meshcron.entries import CHAIN_START, chain
-from meshcron.rows import LogRow
+from meshcron.formats.entries import CHAIN_START, chain
+from meshcron.formats.rows import LogRow
 from meshcron.store.batch import LogChange
 from meshcron.store.statements import insert, queries
 

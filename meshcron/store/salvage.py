@@ -16,18 +16,18 @@ from msgspec import Struct
 
 from meshcron.errors import DamagedStore, StartRefused
 from meshcron.files import PRIVATE_FOLDER_MODE, sync_folder
-from meshcron.rows import BallotRow, LogRow
+from meshcron.formats.rows import BallotRow, LogRow
 from meshcron.store.database import DATABASE, PAGE_BYTES, SHM, SUMS, WAL, create_empty, settle, translated
-from meshcron.store.hard_state import HardState, HardStateFile
+from meshcron.store.files.hard_state import HardState, HardStateFile
+from meshcron.store.files.page_sums import PageSums
+from meshcron.store.files.wal import WalScan, copy_repaired, scan
 from meshcron.store.inspection import refuse_newer
 from meshcron.store.log import LogBase, intact_rows, log_end, read_base, write_base, write_entries
 from meshcron.store.migrations import migrate
-from meshcron.store.page_sums import PageSums
 from meshcron.store.shapes import BY_TABLE, SHAPES, Shape, SqlValue
 from meshcron.store.statements import upsert
 from meshcron.store.store import HARD_STATE
 from meshcron.store.tables import Tables
-from meshcron.store.wal import WalScan, copy_repaired, scan
 
 _ROWS_COPIED = 256
 """How many rows are copied at a time."""

@@ -1,4 +1,4 @@
-"""The tables for the rows of meshcron/rows.py: their names, keys and columns, and the conversion of rows."""
+"""The tables for the rows of meshcron/formats/rows.py: their names, keys and columns, and the conversion of rows."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import astuple
 
-from meshcron.model import Execution, Member, Token
-from meshcron.rows import (
+from meshcron.domain.model import Execution, Member, Token
+from meshcron.formats.rows import (
     BallotRow,
     CallRow,
     ExecutionRow,

@@ -11,7 +11,7 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from meshcron.rows import KeyedRow
+from meshcron.formats.rows import KeyedRow
 from meshcron.store.database import read_only
 from meshcron.store.shapes import BY_TABLE, CATALOG, Shape
 

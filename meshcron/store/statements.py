@@ -13,8 +13,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from functools import cache
 from pathlib import Path
 
-from meshcron.model import OPEN_STATUSES
-from meshcron.rows import DropHistory
+from meshcron.domain.model import OPEN_STATUSES
+from meshcron.formats.rows import DropHistory
 from meshcron.store.batch import Batch
 from meshcron.store.shapes import BY_TABLE, Shape, SqlValue
 

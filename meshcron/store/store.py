@@ -7,16 +7,16 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from meshcron.rows import BallotRow, Loaded
+from meshcron.formats.rows import BallotRow, Loaded
 from meshcron.store.database import DATABASE, WAL, Database, translated
-from meshcron.store.directory import DataDirectory, Identity
 from meshcron.store.errors import damaged
-from meshcron.store.hard_state import HardStateFile
+from meshcron.store.files.directory import DataDirectory, Identity
+from meshcron.store.files.hard_state import HardStateFile
+from meshcron.store.files.reserve import Reserve
+from meshcron.store.files.wal import WalReach, WalScan
 from meshcron.store.inspection import inspect, rolled_back
 from meshcron.store.log import LogBase, log_end, read_base
-from meshcron.store.reserve import Reserve
 from meshcron.store.tables import Tables
-from meshcron.store.wal import WalReach, WalScan
 
 HARD_STATE = "hard_state"
 RESERVE = "reserve"

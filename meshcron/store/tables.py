@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from meshcron.audit import Record, key_of
-from meshcron.model import OPEN_STATUSES, Execution, Status
-from meshcron.rows import BallotRow, Loaded, MarkRow
+from meshcron.domain.audit import Record, key_of
+from meshcron.domain.model import OPEN_STATUSES, Execution, Status
+from meshcron.formats.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.log import read_log
 from meshcron.store.shapes import BY_TABLE, executions_from
 from meshcron.store.statements import queries

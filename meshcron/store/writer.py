@@ -16,7 +16,7 @@ from typing import Protocol
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.rows import BallotRow, ExecutionRow, JobRow, LogRow, Row
+from meshcron.formats.rows import BallotRow, ExecutionRow, JobRow, LogRow, Row
 from meshcron.store.batch import Batch, fold
 from meshcron.store.log import LogBase, write_base, write_log
 from meshcron.store.shapes import CATALOG, ONLY

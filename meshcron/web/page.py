@@ -13,16 +13,16 @@ from types import MappingProxyType
 from typing import ClassVar, NamedTuple
 from urllib.parse import parse_qsl
 
-from meshcron.api.auth import Need
-from meshcron.api.handler import Handler
-from meshcron.api.job_cache import JobCache
-from meshcron.cluster_views import ALIVE, MemberView
+from meshcron.api.access.auth import Need
+from meshcron.api.base.handler import Handler
+from meshcron.domain.model import RANKS, Role
 from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
-from meshcron.forwarder_interface import ForwardedAnswer
-from meshcron.model import RANKS, Role
-from meshcron.web import day, links, pictures, states, text
-from meshcron.web.markup import Markup, tag, templates
+from meshcron.service.cluster_views import ALIVE, MemberView
+from meshcron.service.forwarder import ForwardedAnswer
+from meshcron.service.job_cache import JobCache
 from meshcron.web.static_files import static_url
+from meshcron.web.widgets import day, links, pictures, states, text
+from meshcron.web.widgets.markup import Markup, tag, templates
 
 HEADERS = MappingProxyType(
     {

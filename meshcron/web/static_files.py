@@ -12,7 +12,7 @@ from typing import ClassVar
 from msgspec import Struct
 from tornado.web import HTTPError
 
-from meshcron.api.handler import Handler
+from meshcron.api.base.handler import Handler
 
 TYPES = MappingProxyType(
     {"css": "text/css; charset=UTF-8", "js": "text/javascript; charset=UTF-8", "svg": "image/svg+xml"}

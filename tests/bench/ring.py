@@ -19,9 +19,9 @@ from plot import Line, Panel, drawn
 from meshcron.core.members.ring import Ring as MemberRing
 from meshcron.core.members.ring import to_hear
 from meshcron.core.timing import LAN
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Endpoint, Heartbeat, MemberInfo, Profile
-from meshcron.model import SECOND_US
+from meshcron.domain.model import SECOND_US
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Endpoint, Heartbeat, MemberInfo, Profile
 
 SIZES = (10, 30, 100, 300, 1000)
 TRIALS = 7

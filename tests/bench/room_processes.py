@@ -23,7 +23,7 @@ from pathlib import Path
 from trampolines import Spawner, trampolines
 
 from meshcron.core.events import Event, ProcessEnded, ProcessStarted
-from meshcron.model import Launch, Limits
+from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 

@@ -22,11 +22,11 @@ from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
 
-from meshcron.entries import chain
-from meshcron.model import Execution, Status
-from meshcron.rows import BallotRow, ExecutionRow, JobRow, JobStateRow, LogRow, MetaRow, Row
-from meshcron.store import wal
-from meshcron.store.directory import Identity
+from meshcron.domain.model import Execution, Status
+from meshcron.formats.entries import chain
+from meshcron.formats.rows import BallotRow, ExecutionRow, JobRow, JobStateRow, LogRow, MetaRow, Row
+from meshcron.store.files import wal
+from meshcron.store.files.directory import Identity
 from meshcron.store.inspection import inspect
 from meshcron.store.log import LogBase
 from meshcron.store.store import Store

@@ -8,9 +8,9 @@ from pathlib import Path
 
 import msgspec
 
-from meshcron.model import SECOND_US, Execution, History, Job, Status, execution_id
-from meshcron.rows import ExecutionRow, JobRow, JobStateRow, Row
-from meshcron.store.directory import machine_id
+from meshcron.domain.model import SECOND_US, Execution, History, Job, Status, execution_id
+from meshcron.formats.rows import ExecutionRow, JobRow, JobStateRow, Row
+from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
 

@@ -19,8 +19,8 @@ from table import Figure
 from virtual import VirtualAgent
 from virtual_cluster import VirtualCluster
 
-from meshcron.model import SECOND_US, Job
-from meshcron.rows import BallotRow, JobRow, JobStateRow, Loaded, MarkRow
+from meshcron.domain.model import SECOND_US, Job
+from meshcron.formats.rows import BallotRow, JobRow, JobStateRow, Loaded, MarkRow
 
 SIZES = (1_000, 10_000, 100_000)
 TICKING = 20

@@ -9,8 +9,8 @@ from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.settings import Settings
-from meshcron.model import SECOND_US, Ending, Instant
-from meshcron.rows import Loaded
+from meshcron.domain.model import SECOND_US, Ending, Instant
+from meshcron.formats.rows import Loaded
 
 NODE = "a" * 32
 BOOT_US = 1_000_000_000

@@ -11,8 +11,8 @@ from failed import Failed
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
-from meshcron.model import Instant
-from meshcron.rows import JobRow, JobStateRow, Row
+from meshcron.domain.model import Instant
+from meshcron.formats.rows import JobRow, JobStateRow, Row
 from tests.simulation.cluster import Cluster, Host
 
 SEED = 0

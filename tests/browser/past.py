@@ -11,8 +11,8 @@ from threading import Event
 
 from msgspec.structs import replace
 
-from meshcron.rows import ExecutionRow, JobStateRow, Loaded
-from meshcron.store.directory import machine_id
+from meshcron.formats.rows import ExecutionRow, JobStateRow, Loaded
+from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
 

@@ -15,8 +15,8 @@ from pathlib import Path
 
 from playwright.sync_api import sync_playwright
 
-from meshcron.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Execution, Status
-from meshcron.rows import ExecutionRow
+from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.formats.rows import ExecutionRow
 from tests.browser.conftest import link
 from tests.browser.past import write
 from tests.integration.agent.real_agent import ROOT, RealAgent

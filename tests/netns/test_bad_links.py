@@ -22,8 +22,8 @@ PATIENT_SECONDS = 21
 """For so long after bad times the voters wait longer for a silent leader (core/ledger/election_timeout.py)."""
 
 LATE_MS_MAX = 1000
-"""At p99: what is armed ahead has three seconds to arrive. This needs a kernel that lets `resend_soon` (net/dial.py)
-lower the retransmission timeout."""
+"""At p99: what is armed ahead has three seconds to arrive. This needs a kernel that lets `resend_soon`
+(net/sockets/dial.py) lower the retransmission timeout."""
 
 
 def lossy(lan: Lan, ticks: Everywhere, seconds: float) -> None:

@@ -11,7 +11,7 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
-from meshcron.store.directory import DataDirectory, machine_id
+from meshcron.store.files.directory import DataDirectory, machine_id
 from tests.integration.agent.real_agent import RealAgent, wait_for
 from tests.released.conftest import RELEASED, unpack
 

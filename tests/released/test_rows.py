@@ -13,11 +13,11 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.fold import Applied
-from meshcron.entries import Entry
-from meshcron.model import Job
-from meshcron.protocol import FIRST, JOB_FIELDS, VOCABULARY
+from meshcron.domain.model import Job
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry
+from meshcron.formats.protocol import FIRST, JOB_FIELDS, VOCABULARY
 from tests.integration.agent.real_agent import environment
 from tests.unit.core.book import Book
 from tests.unit.core.random_log import RandomLog

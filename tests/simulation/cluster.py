@@ -17,14 +17,13 @@ from itertools import pairwise
 
 from msgspec import Struct
 
-from meshcron import commands, entries, ledger_messages, messages, notices
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.catalog import away, members
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.members import HOLD_DOWN_MAX_US
 from meshcron.core.catalog.retries import RERUNS_MAX
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.heartbeats import HEARTBEATS
@@ -36,9 +35,11 @@ from meshcron.core.ledger.replication import IN_FLIGHT_MAX
 from meshcron.core.members.places import hosts_of, in_present_words, seen_at
 from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
-from meshcron.messages import Endpoint, MemberInfo
-from meshcron.model import SECOND_US, Ending, Execution, Instant, Member, Status
-from meshcron.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, OwedRow, Row, SeenRow
+from meshcron.domain import commands, notices
+from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Member, Status
+from meshcron.formats import entries, ledger_messages, messages
+from meshcron.formats.messages import Endpoint, MemberInfo
+from meshcron.formats.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, OwedRow, Row, SeenRow
 from tests.fits import assert_fits
 from tests.simulation.network import LAN, Card, address_seen, machine_at
 from tests.simulation.world import START_WALL_US, Disk
@@ -255,7 +256,7 @@ class Host:
 
     def reaches(self, peer: Host) -> bool:
         """Whether this host is connected to a peer, or can connect at a known address. A working connection is kept
-        even if the peer announces other addresses (net/dial.py)."""
+        even if the peer announces other addresses (net/sockets/dial.py)."""
         told = self.known.get(peer.node_id)
         line = self.lines.get(peer)
         if line is not None and line.told is told and line.ports == peer.ports and line.rewired == self.world.rewired:

@@ -8,8 +8,8 @@ from functools import partial
 
 import msgspec
 
-from meshcron import commands
-from meshcron.model import SECOND_US, Concurrency, Job
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Concurrency, Job
 from tests.simulation.cluster import Cluster, Host, Weather, own_dice
 from tests.simulation.networks import Networks
 

@@ -7,13 +7,13 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable
 from itertools import pairwise
 
-from meshcron import entries
 from meshcron.core.catalog.catalog import Catalog
-from meshcron.core.catalog.state import State
-from meshcron.core.leader import intents
+from meshcron.core.catalog.state.state import State
+from meshcron.core.leader.scheduling import intents
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.runner.runner import FORGET_EVERY_US
-from meshcron.model import Status
+from meshcron.domain.model import Status
+from meshcron.formats import entries
 from tests.simulation.cluster import Cluster, Host, unlike
 from tests.simulation.world import Disk, unaccounted_ticks
 

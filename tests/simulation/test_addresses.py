@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron import messages
 from meshcron.core.effects import Effect, Publish, Send
+from meshcron.formats import messages
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.network import LAN, Card, containers
 

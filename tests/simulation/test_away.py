@@ -8,9 +8,9 @@ from datetime import UTC, datetime
 import pytest
 from msgspec.structs import replace
 
-from meshcron import messages
 from meshcron.core.timing import LAN, Timing
-from meshcron.model import HOUR_US, SECOND_US, Execution, Status
+from meshcron.domain.model import HOUR_US, SECOND_US, Execution, Status
+from meshcron.formats import messages
 from tests.simulation.cluster import SHORT, Cluster, Host
 from tests.simulation.test_scripts import armed_at, at_end, changed, led, put, runs_of, voters_are
 

@@ -20,12 +20,12 @@ import pytest
 from msgspec.structs import replace
 
 import meshcron.core
-from meshcron import commands
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.timing import LAN, SLOW, Timing
-from meshcron.model import SECOND_US, Resource
-from meshcron.notices import Receiver
-from meshcron.rows import OwedRow
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Resource
+from meshcron.domain.notices import Receiver
+from meshcron.formats.rows import OwedRow
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import awaits_the_dead, check_all
@@ -65,32 +65,34 @@ LONG_TIMES_US = {
     "meshcron.core.leader.member_changes.NAME_SILENCE_US": 30 * SECOND_US,
     "meshcron.core.leader.member_changes.HAND_OVER_STABLE_US": 30 * SECOND_US,
     "meshcron.core.leader.member_changes.DRAIN_US": 600 * SECOND_US,
-    "meshcron.core.leader.intents.START_WINDOW_US": 120 * SECOND_US,
+    "meshcron.core.leader.scheduling.intents.START_WINDOW_US": 120 * SECOND_US,
     "meshcron.core.ledger.voters.DEAD_US": 600 * SECOND_US,
     "meshcron.core.joining.merging.LEADERLESS_US": 30 * SECOND_US,
-    "meshcron.core.catalog.idempotency.REPEAT_US": 600 * SECOND_US,
+    "meshcron.core.catalog.state.idempotency.REPEAT_US": 600 * SECOND_US,
     "meshcron.core.runner.specs.SPEC_KEPT_US": 3600 * SECOND_US,
     "meshcron.core.runner.specs.SPEC_LOOK_US": 60 * SECOND_US,
     "meshcron.core.joining.handshake.REFUSED_EVERY_US": 600 * SECOND_US,
     "meshcron.core.joining.admission.STRANGER_FORGOTTEN_US": 75 * 60 * SECOND_US,
     "meshcron.core.joining.admission.FORGOTTEN_US": 24 * 3600 * SECOND_US,
     "meshcron.core.leader.pruning.PRUNE_EVERY_US": 6 * 3600 * SECOND_US,
-    "meshcron.core.catalog.digest.COMPARE_US": 60 * SECOND_US,
+    "meshcron.core.catalog.state.digest.COMPARE_US": 60 * SECOND_US,
     "meshcron.core.catalog.members.HOLD_DOWN_US": 300 * SECOND_US,
     "meshcron.core.catalog.members.HOLD_DOWN_MAX_US": 3600 * SECOND_US,
     "meshcron.core.catalog.pauses.REMEMBERED_US": 3600 * SECOND_US,
-    "meshcron.core.catalog.notice_queues.TOGETHER_US": 60 * SECOND_US,
-    "meshcron.core.catalog.notice_queues.RETRY_MAX_US": 3600 * SECOND_US,
-    "meshcron.core.catalog.notice_queues.GIVE_UP_US": 24 * 3600 * SECOND_US,
-    "meshcron.core.catalog.notice_tracks.AGAIN_US": 60 * SECOND_US,
-    "meshcron.core.catalog.notice_tracks.AGAIN_MAX_US": 12 * 3600 * SECOND_US,
-    "meshcron.core.catalog.notice_tracks.WELL_US": 15 * 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_queues.TOGETHER_US": 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_queues.RETRY_MAX_US": 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_queues.GIVE_UP_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.AGAIN_US": 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.AGAIN_MAX_US": 12 * 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.WELL_US": 15 * 60 * SECOND_US,
     "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
 }
 UNSCALED_US = {
     "meshcron.core.clocks.STEP_US": "clocks step in seeds by up to an hour, as people set them",
-    "meshcron.core.leader.scheduler.RESEAT_STEP_US": "the same; what lies three hours ahead is for directed stories",
+    "meshcron.core.leader.scheduling.scheduler.RESEAT_STEP_US": (
+        "the same; what lies three hours ahead is for directed stories"
+    ),
     "meshcron.core.catalog.retries.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",

@@ -10,8 +10,8 @@ from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.fold import Fold
-from meshcron.core.catalog.state import JobState
-from meshcron.model import Execution
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import Execution
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.test_scripts import START_BY_S, at_end, changed, follower, grown, led, put, voters_are
 
@@ -103,7 +103,7 @@ def test_what_another_build_has_computed_is_not_compared() -> None:
     world.run_for(5)
     assert not compares(upgraded)
     begin = upgraded.agent.state.applied[0] + 10
-    with changed("meshcron.core.catalog.digest.BEGIN_EVERY", begin):
+    with changed("meshcron.core.catalog.state.digest.BEGIN_EVERY", begin):
         world.run_for(NOTICED_S)
     assert compares(upgraded)
     assert not world.alarms["rows_differ"]

@@ -6,9 +6,9 @@ from collections import Counter
 
 import pytest
 
-from meshcron import messages
 from meshcron.core import effects
 from meshcron.core.agent import Agent
+from meshcron.formats import messages
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.test_scripts import grown, led
 from tests.simulation.test_upgrades import Older, install

@@ -35,16 +35,16 @@ from pathlib import Path
 
 import pytest
 
-from meshcron import entries
 from meshcron.core import effects
 from meshcron.core.ledger import replication
 from meshcron.core.ledger.ledger import LedgerMessage, RaftLedger
 from meshcron.core.timing import LAN, MS
 from meshcron.core.turn import Turn
-from meshcron.entries import CHAIN_START, chain
-from meshcron.ledger_messages import Vote, VoteReply
-from meshcron.model import Instant, Member
-from meshcron.rows import LogRow, Row
+from meshcron.domain.model import Instant, Member
+from meshcron.formats import entries
+from meshcron.formats.entries import CHAIN_START, chain
+from meshcron.formats.ledger_messages import Vote, VoteReply
+from meshcron.formats.rows import LogRow, Row
 from tests.simulation.world import Disk
 
 DATA = Path(__file__).parent / "data"

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from meshcron import commands
-from meshcron.model import SECOND_US, Status
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Status
 from tests.simulation.test_scripts import START_BY_S, at_end, grown, led, put, runs_of, voters_are
 
 

@@ -10,8 +10,8 @@ import pytest
 from meshcron.core.agent import Agent
 from meshcron.core.members.descriptions import KEY
 from meshcron.core.turn import Turn
-from meshcron.entries import ProtocolVersion
-from meshcron.model import SECOND_US, Status
+from meshcron.domain.model import SECOND_US, Status
+from meshcron.formats.entries import ProtocolVersion
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.network import LAN, Card
 from tests.simulation.test_scripts import at_end, follower, grown, led, put, runs_of, voters_are

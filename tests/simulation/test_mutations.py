@@ -17,9 +17,9 @@ from msgspec import Struct
 
 from meshcron.core.agent import Agent
 from meshcron.core.catalog import catalog, cluster, members, ticks
-from meshcron.core.catalog.digest import Digest
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.retries import Retries
+from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.admission import Admission
@@ -27,10 +27,10 @@ from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader import dispatch, leader
 from meshcron.core.leader.calls import Calls
-from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.proposals import Proposals
+from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger import replication
 from meshcron.core.ledger.election import Election

@@ -7,12 +7,13 @@ from collections.abc import Callable
 import msgspec
 import pytest
 
-from meshcron import commands, entries
 from meshcron.core import effects
-from meshcron.core.catalog.notice_queues import WAITING
-from meshcron.model import SECOND_US, Resource
-from meshcron.notices import Receiver
-from meshcron.rows import LogRow, MetaRow
+from meshcron.core.catalog.state.notice_queues import WAITING
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Resource
+from meshcron.domain.notices import Receiver
+from meshcron.formats import entries
+from meshcron.formats.rows import LogRow, MetaRow
 from tests.simulation.cluster import DELIVERY_US, Cluster, Host
 from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now
 

@@ -7,9 +7,9 @@ import os
 import msgspec
 import pytest
 
-from meshcron import commands
-from meshcron.core.catalog.state import State
-from meshcron.model import SECOND_US, Job, Status
+from meshcron.core.catalog.state.state import State
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Job, Status
 from tests.simulation.invariants import check_recorded
 from tests.simulation.replay import replayed
 from tests.simulation.world import World, unaccounted_ticks

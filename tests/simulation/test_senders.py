@@ -15,14 +15,15 @@ import pytest
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import commands, entries, ledger_messages, messages
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.leader.reports import RESULTS_BYTES_MAX
-from meshcron.entries import ENTRY_BYTES_MAX
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Endpoint, MeshMessage, Profile
-from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US, Ending, Instant, Token
+from meshcron.domain import commands
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, Ending, Instant, Token
+from meshcron.formats import entries, ledger_messages, messages
+from meshcron.formats.entries import ENTRY_BYTES_MAX
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Endpoint, MeshMessage, Profile
 from tests.fits import assert_fits
 from tests.simulation.cluster import Cluster, Host
 from tests.simulation.test_scripts import ask, at_end, grown, led, put, run_now

@@ -9,12 +9,13 @@ from collections.abc import Callable, Collection
 
 import pytest
 
-from meshcron import commands, messages
 from meshcron.core import effects
 from meshcron.core.catalog.members import STANDING_CHANGES
 from meshcron.core.ledger.raft_state import ROLE_CHANGES
 from meshcron.core.runner.execution import SEEN_CHANGES
-from meshcron.model import SECOND_US, STATUS_CHANGES, Status
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, STATUS_CHANGES, Status
+from meshcron.formats import messages
 from tests.simulation import test_elections as elections
 from tests.simulation import test_scripts as scripts
 from tests.simulation.cluster import Cluster, Host
@@ -86,7 +87,7 @@ def nothing_starts_story(away_s: float) -> None:
     a tick that a pause stops."""
     world = scripts.grown(72)
     where = scripts.follower(world)
-    with scripts.changed("meshcron.core.leader.intents.START_WINDOW_US", 2 * SECOND_US):
+    with scripts.changed("meshcron.core.leader.scheduling.intents.START_WINDOW_US", 2 * SECOND_US):
         uid = scripts.put(world, "tick", "* * * * * *", tags={"at": str(where.number)}, concurrency="allow")
         world.run_for(5)
         world.hold = lambda source, to, message: to is where and isinstance(message, messages.Run)

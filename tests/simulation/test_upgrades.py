@@ -7,16 +7,16 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from meshcron import entries
-from meshcron.commands import JobAnswer, PutJob
 from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
-from meshcron.entries import JobPut
+from meshcron.domain.commands import JobAnswer, PutJob
+from meshcron.domain.model import SECOND_US, Job
 from meshcron.errors import Conflict, NewerProtocol
-from meshcron.model import SECOND_US, Job
-from meshcron.protocol import FIRST, VOCABULARY, Vocabulary
-from meshcron.rows import Loaded
+from meshcron.formats import entries
+from meshcron.formats.entries import JobPut
+from meshcron.formats.protocol import FIRST, VOCABULARY, Vocabulary
+from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
 from tests.simulation.cluster import SHORT, Cluster, Host
 from tests.simulation.test_scripts import ask, at_end, follower, grown, led, put, voters_are

@@ -11,12 +11,12 @@ import pytest
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.catalog.members import standing
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.runner.execution import LocalExecution
 from meshcron.core.runner.runner import Runner
-from meshcron.rows import ExecutionRow, Row
+from meshcron.formats.rows import ExecutionRow, Row
 
 Change = tuple[str | None, str | None]
 

@@ -13,16 +13,17 @@ from itertools import pairwise
 
 import msgspec
 
-from meshcron import commands, rows
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event, SnapshotArrived
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.settings import Settings
-from meshcron.entries import chain
-from meshcron.model import SECOND_US, Ending, Execution, Instant, Job
-from meshcron.rows import BallotRow, Loaded, LogRow, MarkRow
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Job
+from meshcron.formats import rows
+from meshcron.formats.entries import chain
+from meshcron.formats.rows import BallotRow, Loaded, LogRow, MarkRow
 
 START_WALL_US = 1_800_000_000 * SECOND_US
 NODE = "a" * 32

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from meshcron import model
 from meshcron.config import GATE_PORT, KEYS, OTHER_VARIABLES, ROLES, Config, Machine, config_files, load
+from meshcron.domain import model
 from meshcron.errors import InvalidRequest, StartRefused
-from meshcron.values import Address
+from meshcron.text.values import Address
 
 MACHINE = Machine("host1", Path("/state"))
 SHIPPED = Path(__file__).parents[2] / "conf" / "meshcron.toml"

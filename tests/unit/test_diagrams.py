@@ -6,8 +6,8 @@ import pytest
 
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.timing import LAN
-from meshcron.protocol import VOCABULARY
-from meshcron.rows import BallotRow
+from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.rows import BallotRow
 from tests import diagrams
 
 

@@ -7,11 +7,11 @@ import signal
 
 import pytest
 
-from meshcron import entries
 from meshcron.core.effects import Effect, Publish, Send
 from meshcron.core.events import Event, MessageReceived, Woke
-from meshcron.ledger_messages import Append, Fence, LogHead
-from meshcron.messages import ResultAck, Run, RunAck, StartedReport
+from meshcron.formats import entries
+from meshcron.formats.ledger_messages import Append, Fence, LogHead
+from meshcron.formats.messages import ResultAck, Run, RunAck, StartedReport
 from tests.integration.mesh.failpoint import STEPS, killer
 from tests.unit.runtime.scripted import NODE
 

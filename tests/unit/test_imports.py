@@ -6,6 +6,7 @@ import ast
 import re
 from collections.abc import Iterator
 from functools import cache
+from graphlib import TopologicalSorter
 from pathlib import Path
 
 import pytest
@@ -13,85 +14,35 @@ import pytest
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 
-INNER = set(
-    "audit notices entries commands durations errors ledger_messages messages model pauses rows protocol".split()
-)
+INNER = {"domain", "formats", "errors", "text.durations"}
 """What everybody may import: plain values, which import nothing of ours but each other."""
 
 ROOMS: dict[str, set[str]] = {
-    **dict.fromkeys(INNER, INNER),
     "__init__": set(),
-    "__main__": {"cli"},
+    "errors": set(),
     "files": set(),
     "version": set(),
-    "yaml_text": set(),
     "vault": {"errors"},
-    "values": {"durations", "errors"},
-    "config": {"values", "errors", "files"},
-    "receivers": {"errors", "notices"},
-    "reload": {"config", "errors"},
-    "wiring": INNER
-    | {
-        "config",
-        "version",
-        "core.settings",
-        "core.timing",
-        "api.settings",
-        "runtime.notify.sender",
-        "runtime.peers.mesh",
-        "runtime.status",
-        "runtime.tasks",
-        "store.directory",
-    },
+    "domain": {"domain"},
+    "formats": {"formats", "domain", "errors"},
+    "text": {"text", "domain", "errors"},
+    "config": {"text.values", "errors", "files"},
+    "service": {"service", "domain", "errors"},
     "core": INNER | {"core"},
-    "store": INNER | {"files", "store"},
-    "net": INNER | {"files", "net"},
+    "store": INNER | {"store", "files"},
+    "net": INNER | {"net", "files"},
     "runtime": INNER
-    | {
-        "files",
-        "forwarder_interface",
-        "version",
-        "values",
-        "core",
-        "store",
-        "net",
-        "runtime",
-        "service",
-        "service_sources",
-        "cluster_views",
-    }
-    | {"receivers", "vault"},
-    "service_sources": {"audit", "cluster_views", "model", "commands", "notices", "pauses"},
-    "cluster_views": {"model"},
-    "service": {"audit", "service_sources", "cluster_views", "model", "errors", "commands", "notices", "pauses"},
-    "forwarder_interface": {"cluster_views", "model", "service", "service_sources"},
-    "api": INNER
-    | {
-        "cluster_views",
-        "files",
-        "forwarder_interface",
-        "receivers",
-        "values",
-        "service",
-        "service_sources",
-        "vault",
-        "api",
-    },
-    "web": INNER
-    | {"cluster_views", "forwarder_interface", "receivers", "service", "service_sources", "api", "web", "yaml_text"},
+    | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}
+    | {"text.receivers", "text.values"},
+    "api": INNER | {"api", "service", "files", "vault", "text.crontab", "text.receivers", "text.times", "text.values"},
+    "web": INNER | {"web", "api", "service", "text.receivers", "text.times", "text.yaml_text"},
+    "wiring": INNER
+    | {"api.access.settings", "core.settings", "core.timing", "store.files.directory", "config", "version"}
+    | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
     "cli": INNER
-    | {
-        "files",
-        "version",
-        "values",
-        "config",
-        "main",
-        "cli",
-        "core.schedule.schedule",
-        "net.keys",
-        "vault",
-        "yaml_text",
-    },
+    | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
+    | {"text.values", "text.yaml_text"},
+    "__main__": {"cli"},
 }
 """What the modules of a room may import of ours. `main` is not here: it alone sees all."""
 
@@ -120,6 +71,7 @@ WALLS: dict[str, str] = {
         "core.members core.runner core.settings core.shared core.timing core.turn"
     ),
     "runtime.driver": "core.agent core.effects core.events",
+    "runtime.reload": "",
     "runtime.logs": "",
     "runtime.tasks": "",
     "runtime.notify": "runtime.tasks",
@@ -147,7 +99,7 @@ LIBRARIES: dict[str, str] = {
     "psutil": r"net/interfaces\.py|runtime/.*",
     "sqlite3": r"store/.*",
     "tornado": r"api/.*|web/.*|runtime/.*|main\.py|cli/root\.py",
-    "yaml": r"yaml_text\.py",
+    "yaml": r"text/yaml_text\.py",
     "zeroconf": r"net/discovery\.py",
     "zmq": r"net/.*|cli/root\.py",
 }
@@ -191,7 +143,7 @@ def test_imports_point_inward(file: Path) -> None:
             assert any(f"{ours}.".startswith(f"{each}.") for each in ROOMS[room]), f"{inside} imports {name}"
         if top in LIBRARIES:
             assert re.fullmatch(LIBRARIES[top], str(inside)), f"{inside} imports {name}"
-        if room in INNER | {"core"}:
+        if room in INNER | {"core"} or dotted(file) in INNER:
             assert top not in IMPURE, f"{inside} is pure and imports {name}"
 
 
@@ -230,3 +182,16 @@ def test_the_ledger_is_known_by_its_interface() -> None:
     outside = [file for file in FILES if part(dotted(file)) != "core.ledger" and dotted(file) not in makers]
     used = {name.rpartition(".")[0] for file in outside for name in imports(file) if "core.ledger." in name}
     assert used <= {"meshcron.core.ledger.interface", "meshcron.core.ledger.voters"}
+
+
+def test_no_circle_in_any_folder() -> None:
+    """The files and packages of a folder import each other in one direction. Imports for types and late ones count."""
+    uses: dict[tuple[str, ...], set[tuple[str, ...]]] = {}
+    for file in FILES:
+        ours = tuple(dotted(file).split("."))
+        for name in (one for one in imports(file) if one.startswith("meshcron.")):
+            theirs = tuple(name.split(".")[1:])
+            apart = [at for at, (one, other) in enumerate(zip(ours, theirs, strict=False), 1) if one != other]
+            if apart:
+                uses.setdefault(ours[: apart[0]], set()).add(theirs[: apart[0]])
+    TopologicalSorter(uses).prepare()

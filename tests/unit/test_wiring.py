@@ -10,9 +10,9 @@ from meshcron import wiring
 from meshcron.config import Config, Machine, load
 from meshcron.core.settings import Settings
 from meshcron.core.timing import LAN, SLOW
-from meshcron.messages import Endpoint
-from meshcron.model import Token
-from meshcron.store.directory import Identity
+from meshcron.domain.model import Token
+from meshcron.formats.messages import Endpoint
+from meshcron.store.files.directory import Identity
 
 IDENTITY = Identity(node_id="ab" * 16, public_key="public", secret_key="never told", created_wall_us=7)
 HERE = Endpoint("192.0.2.1", 1, 2, 3)

@@ -4,7 +4,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from meshcron.api import notify, secrets, views
+from meshcron.api.cluster import notify, secrets
 from meshcron.api.openapi.job_types import (
     Duration,
     JobTick,
@@ -17,7 +17,8 @@ from meshcron.api.openapi.job_types import (
     about,
     one_of,
 )
-from meshcron.model import ROLES, Role
+from meshcron.api.schema import views
+from meshcron.domain.model import ROLES, Role
 
 Kind = Annotated[str, one_of(*notify.KINDS)]
 Outcome = Literal["ok", "failed"]

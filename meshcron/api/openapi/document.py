@@ -9,12 +9,12 @@ from typing import Any, get_args
 
 import msgspec
 
-from meshcron.api.auth import Need
+from meshcron.api.access.auth import Need
+from meshcron.api.base.router import Router
 from meshcron.api.openapi.cluster_types import Error
 from meshcron.api.openapi.operations import JSON, SECTIONS, Operation
 from meshcron.api.openapi.parameters import ANSWER_HEADERS, QUERY, REQUEST_HEADERS, REQUIRED
-from meshcron.api.router import Router
-from meshcron.api.times import NEVER
+from meshcron.text.times import NEVER
 
 Json = dict[str, Any]
 

@@ -4,9 +4,11 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from meshcron.api import fields, forms, job_sets, manual_runs, notify_rule
-from meshcron.api.executions import WAITING
-from meshcron.model import CatchUp, Concurrency, OnLost, SecretForm, Status, Trigger, When
+from meshcron.api.jobs import job_sets
+from meshcron.api.runs import manual_runs
+from meshcron.api.runs.executions import WAITING
+from meshcron.api.schema import fields, forms, notify_rule
+from meshcron.domain.model import CatchUp, Concurrency, OnLost, SecretForm, Status, Trigger, When
 
 
 def about(text: str, least: float | None = None, most: float | None = None) -> Meta:

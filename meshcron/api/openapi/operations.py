@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, Any, NamedTuple
 
-from meshcron.api.audit import AuditEntry
+from meshcron.api.cluster.audit import AuditEntry
 from meshcron.api.openapi import cluster_types as cluster
 from meshcron.api.openapi import job_types as job
 

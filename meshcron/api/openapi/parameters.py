@@ -6,8 +6,11 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from meshcron.api import audit, cluster, handler, job_list, jobs, runs, upcoming
+from meshcron.api.base import handler, job_list
+from meshcron.api.cluster import audit, cluster
+from meshcron.api.jobs import jobs, upcoming
 from meshcron.api.openapi.job_types import Duration, ExecutionStatus, Name, Texts, Time, about, one_of
+from meshcron.api.runs import runs
 
 JobStatus = Annotated[str, one_of(*job_list.STATUSES)]
 

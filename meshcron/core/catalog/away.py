@@ -11,12 +11,12 @@ import json
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Fold, waiting_execution
-from meshcron.core.catalog.state import JobState
-from meshcron.durations import spaced
-from meshcron.entries import Intent
-from meshcron.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE, ResultItem
-from meshcron.model import Execution, Job, Status, Trigger, execution_id, lowest_count
-from meshcron.rows import ExecutionRow, OwedRow
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import Execution, Job, Status, Trigger, execution_id, lowest_count
+from meshcron.formats.entries import Intent
+from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE, ResultItem
+from meshcron.formats.rows import ExecutionRow, OwedRow
+from meshcron.text.durations import spaced
 
 SINCE = 3
 """The protocol that brought this. Before it, each run of a machine that is down is skipped at once."""
@@ -152,7 +152,7 @@ class Away:
         self._state.add_open(execution)
         self._fold.rows.append(ExecutionRow(execution))
         self._fold.applied.opened.append(execution)
-        self._fold.rows += self._state.locks.take(state, execution.run_id)
+        self._fold.rows += self._state.locks.take(state.uid, state.job, execution.run_id)
 
     def record(self, state: JobState, final: Execution, item: ResultItem, cluster_us: int) -> Execution | None:
         """Record an execution that is over. If it never started because its machine was away when it was due, its next

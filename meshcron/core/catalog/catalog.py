@@ -9,25 +9,25 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from typing import assert_never
 
-from meshcron import entries
-from meshcron.commands import RunCounts
 from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.cluster import Cluster
 from meshcron.core.catalog.fold import Applied, DecideAgain, Fold
-from meshcron.core.catalog.idempotency import first_answer, keep_answer, outcome_of
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.members import Members
 from meshcron.core.catalog.notifications import Notifications
 from meshcron.core.catalog.outcomes import Late, Outcomes
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.run_counts import count_runs
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.idempotency import first_answer, keep_answer, outcome_of
+from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.stops import Stops
 from meshcron.core.catalog.ticks import Ticks
 from meshcron.core.ledger.interface import Committed
+from meshcron.domain.commands import RunCounts
 from meshcron.errors import MeshcronError
-from meshcron.rows import MetaRow, Row
+from meshcron.formats import entries
+from meshcron.formats.rows import MetaRow, Row
 
 
 class Catalog:

@@ -8,9 +8,9 @@ import json
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Fold
-from meshcron.core.catalog.state import JobState
-from meshcron.model import Execution, Job, Status
-from meshcron.rows import ExecutionRow, OwedRow
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import Execution, Job, Status
+from meshcron.formats.rows import ExecutionRow, OwedRow
 
 CHILDREN_ARE_TOLD = 3
 """The first protocol in which a child learns of its parent."""

@@ -5,16 +5,16 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.secrets import check_unused
-from meshcron.core.catalog.state import json_text, resource_key
+from meshcron.core.catalog.state.state import json_text, resource_key
+from meshcron.domain.model import Member, Resource, Status
 from meshcron.errors import Conflict, NotFound
-from meshcron.messages import ResultItem
-from meshcron.model import Member, Resource, Status
-from meshcron.rows import Drop, MemberRow, MetaRow, OwedRow, TokenRow
+from meshcron.formats import entries
+from meshcron.formats.messages import ResultItem
+from meshcron.formats.rows import Drop, MemberRow, MetaRow, OwedRow, TokenRow
 
 USERS_NAMED_MAX = 20
 """How many of the jobs that use a calendar an error names."""

@@ -8,12 +8,12 @@ import json
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.catalog.idempotency import forget_answers
-from meshcron.core.catalog.state import JobState, State, description_key, json_text
-from meshcron.entries import Described
+from meshcron.core.catalog.state.idempotency import forget_answers
+from meshcron.core.catalog.state.state import JobState, State, description_key, json_text
+from meshcron.domain.model import AWAITS_AGENT, Execution, Status, execution_id
 from meshcron.errors import MeshcronError
-from meshcron.model import AWAITS_AGENT, Execution, Status, execution_id
-from meshcron.rows import Drop, ExecutionRow, MetaRow, OwedRow, Row
+from meshcron.formats.entries import Described
+from meshcron.formats.rows import Drop, ExecutionRow, MetaRow, OwedRow, Row
 
 
 class DecideAgain(MeshcronError):
@@ -183,7 +183,8 @@ class Fold:
         """Free the locks of the runs that this entry has ended."""
         if self.state.locks.runs:
             ended = self.given_up | {execution.run_id for execution in self.applied.closed}
-            self.rows += self.state.locks.release(self.state, ended)
+            running, retrying = self.state.run_open, self.state.retrying_runs
+            self.rows += self.state.locks.release(ended, lambda run_id: running.get(run_id) or retrying.get(run_id))
 
     def next_id(self, run_id: str, node_id: str, attempt: int, before: str) -> str:
         """The id of an attempt that follows another one, `before`. Attempts of two agents may meet on a third agent, or

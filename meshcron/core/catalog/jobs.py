@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron import entries
-from meshcron.commands import JobAnswer
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.secrets import check_stored
-from meshcron.core.catalog.state import JobState, job_row
+from meshcron.core.catalog.state.state import JobState, job_row
 from meshcron.core.catalog.stops import Stops
+from meshcron.domain.commands import JobAnswer
 from meshcron.errors import Conflict, InvalidRequest, UnknownJob
-from meshcron.rows import Drop, DropHistory
+from meshcron.formats import entries
+from meshcron.formats.rows import Drop, DropHistory
 
 OPEN_NAMED_MAX = 1000
 """How many open executions an answer names, of 150 bytes each at most. The answer is kept for repeated calls, as a row

@@ -6,14 +6,14 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.outcomes import Outcomes
-from meshcron.core.catalog.state import JobState
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import SECOND_US, Member
 from meshcron.errors import Conflict, NotFound
-from meshcron.messages import ResultItem
-from meshcron.model import SECOND_US, Member
-from meshcron.rows import Drop, MemberRow, MetaRow, OwedRow, TokenRow
+from meshcron.formats import entries
+from meshcron.formats.messages import ResultItem
+from meshcron.formats.rows import Drop, MemberRow, MetaRow, OwedRow, TokenRow
 
 Standing = Literal["member", "voter", "leaving", "leaving voter"]
 

@@ -11,14 +11,14 @@ from typing import Literal
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.fold import Ended, Fold
-from meshcron.core.catalog.notice_queues import TROUBLE, QueuedNotice, is_alone, receivers_of
-from meshcron.core.catalog.notice_tracks import DURATIONS_MAX, TRACK, Track
-from meshcron.core.catalog.state import JobState, State, json_text
-from meshcron.model import Execution, Job, Status
-from meshcron.notices import Notice, Occasion, Receiver
-from meshcron.rows import Drop, MetaRow, Row
+from meshcron.core.catalog.state.notice_queues import TROUBLE, QueuedNotice, is_alone, receivers_of
+from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Track
+from meshcron.core.catalog.state.state import JobState, State, json_text
+from meshcron.domain.model import Execution, Job, Status
+from meshcron.domain.notices import Notice, Occasion, Receiver
+from meshcron.formats import entries
+from meshcron.formats.rows import Drop, MetaRow, Row
 
 SINCE = 3
 """The protocol since which there are notifications."""

@@ -5,16 +5,16 @@ from __future__ import annotations
 import msgspec
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.retries import Retries
-from meshcron.core.catalog.state import JobState
-from meshcron.messages import ResultItem
-from meshcron.model import STATUS_CHANGES, Execution, Status
-from meshcron.rows import Drop, ExecutionRow, OwedRow
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import STATUS_CHANGES, Execution, Status
+from meshcron.formats import entries
+from meshcron.formats.messages import ResultItem
+from meshcron.formats.rows import Drop, ExecutionRow, OwedRow
 
 
 class Outcomes:

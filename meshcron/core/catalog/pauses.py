@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.fold import DecideAgain, Fold
-from meshcron.core.catalog.state import PAUSED, json_text
+from meshcron.core.catalog.state.state import PAUSED, json_text
+from meshcron.domain.model import HOUR_US, Status
+from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict
-from meshcron.model import HOUR_US, Status
-from meshcron.pauses import Paused
-from meshcron.rows import Drop, MetaRow
+from meshcron.formats import entries
+from meshcron.formats.rows import Drop, MetaRow
 
 PAUSES_MAX = 100
 """How many pauses may follow each other before the ticks of the first are decided, which takes a second or two."""

@@ -1,13 +1,13 @@
-"""Decides whether another attempt follows an execution, and when. leader/owed_runs.py starts it."""
+"""Decides whether another attempt follows an execution, and when. leader/scheduling/owed_runs.py starts it."""
 
 from __future__ import annotations
 
 import json
 
 from meshcron.core.catalog.fold import Fold
-from meshcron.core.catalog.state import JobState
-from meshcron.model import SECOND_US, Execution, Job, Status
-from meshcron.rows import OwedRow
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import SECOND_US, Execution, Job, Status
+from meshcron.formats.rows import OwedRow
 
 RERUNS_MAX = 10
 """How often `on_lost: rerun` may run one tick again. A job that kills its agent must not do so for ever."""

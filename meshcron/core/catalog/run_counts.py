@@ -5,11 +5,11 @@ The numbers are in memory only. They begin with each start of the agent, as Prom
 
 from __future__ import annotations
 
-from meshcron import entries
-from meshcron.commands import RunCounts
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.notifications import trouble_of
-from meshcron.model import Status
+from meshcron.domain.commands import RunCounts
+from meshcron.domain.model import Status
+from meshcron.formats import entries
 
 REASONS = {
     "agent_down": ("agent down", "its agent"),

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from meshcron.domain.model import Job, Resource, ResourceKind, SealedSecret, StoredSecret
 from meshcron.errors import Conflict, InvalidRequest
-from meshcron.model import Job, Resource, ResourceKind, SealedSecret, StoredSecret
 
 Resources = Mapping[tuple[ResourceKind, str], Resource]
 

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from meshcron import entries
-from meshcron.commands import StopAnswer
 from meshcron.core.catalog.fold import Fold
-from meshcron.core.catalog.state import JobState
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.commands import StopAnswer
+from meshcron.domain.model import Status
 from meshcron.errors import UnknownExecution
-from meshcron.model import Status
-from meshcron.rows import Drop, OwedRow
+from meshcron.formats import entries
+from meshcron.formats.rows import Drop, OwedRow
 
 
 class Stops:

@@ -6,15 +6,15 @@ import json
 
 from msgspec.structs import replace
 
-from meshcron import entries
-from meshcron.commands import JobAnswer
 from meshcron.core.catalog.away import MADE_UP, Away
 from meshcron.core.catalog.fold import DecideAgain, Fold
-from meshcron.core.catalog.locks import may_queue
-from meshcron.core.catalog.state import JobState
-from meshcron.entries import UNCHANGED, Intent
-from meshcron.model import SECOND_US, Execution, Status, execution_id, manual_run_id
-from meshcron.rows import ExecutionRow, OwedRow
+from meshcron.core.catalog.state.lock_queue import may_queue
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.commands import JobAnswer
+from meshcron.domain.model import SECOND_US, Execution, Status, execution_id, manual_run_id
+from meshcron.formats import entries
+from meshcron.formats.entries import UNCHANGED, Intent
+from meshcron.formats.rows import ExecutionRow, OwedRow
 
 
 class Ticks:
@@ -102,7 +102,7 @@ class Ticks:
             if item.trigger in MADE_UP:
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
         if item.targets:
-            self._fold.rows += self._state.locks.take(state, run_id)
+            self._fold.rows += self._state.locks.take(state.uid, state.job, run_id)
             if not item.down and not item.held:
                 return
         waiting = [number for number in item.down if number in self._state.members and number not in item.targets]

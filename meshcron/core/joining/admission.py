@@ -13,8 +13,8 @@ from msgspec import Struct
 from meshcron.core.effects import Knock
 from meshcron.core.members.places import hosts_of
 from meshcron.core.turn import Turn
-from meshcron.messages import Endpoint, Hello, Profile, Refused, Wait
-from meshcron.model import SECOND_US, Instant
+from meshcron.domain.model import SECOND_US, Instant
+from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, Wait
 
 LOOK_AROUND_US = 2 * SECOND_US
 """How long a newcomer with a key looks for others before it forms a cluster."""
@@ -74,7 +74,7 @@ GATES_MAX = 16
 the first five."""
 
 KNOCK_TAKES_US = 2 * SECOND_US
-"""How long a knock waits for its answer (net/curve.py, handshake_ms)."""
+"""How long a knock waits for its answer (net/sockets/curve.py, handshake_ms)."""
 
 
 class GateAddress(Struct):

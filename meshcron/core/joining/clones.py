@@ -12,8 +12,8 @@ from meshcron.core.effects import Alarm
 from meshcron.core.members.ring import SUSPECT_BEATS, Ring
 from meshcron.core.timing import Timing
 from meshcron.core.turn import Turn
-from meshcron.messages import Profile, Refused
-from meshcron.model import SECOND_US
+from meshcron.domain.model import SECOND_US
+from meshcron.formats.messages import Profile, Refused
 
 PROOF_US = 3 * SECOND_US
 PROOF_BEATS = 2 * SUSPECT_BEATS

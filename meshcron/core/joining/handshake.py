@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron import messages
 from meshcron.core.effects import Alarm, Halt, Knock, Send
 from meshcron.core.events import Found, KnockAnswered
 from meshcron.core.joining.admission import GATES_MAX, Admission, refusal_text
@@ -18,9 +17,10 @@ from meshcron.core.leader.leadership import Leadership
 from meshcron.core.members.places import hosts_of
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Endpoint, GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
-from meshcron.model import SECOND_US, Instant
+from meshcron.domain.model import SECOND_US, Instant
+from meshcron.formats import messages
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Endpoint, GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
 
 REFUSED_EVERY_US = 600 * SECOND_US
 """How often an operator is told that a member refuses this agent."""

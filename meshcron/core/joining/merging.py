@@ -3,16 +3,16 @@ begins anew."""
 
 from __future__ import annotations
 
-from meshcron import entries, ledger_messages
 from meshcron.core.effects import Alarm
 from meshcron.core.joining.admission import meets
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Wait
-from meshcron.model import SECOND_US, Instant
+from meshcron.domain.model import SECOND_US, Instant
+from meshcron.formats import entries, ledger_messages
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Wait
 
 FAREWELL_US = 3 * SECOND_US
 """How long the leader of a dissolved cluster stays, so that the other members hear of it."""

@@ -5,18 +5,19 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import commands, entries
-from meshcron.core.catalog.audit_log import note_of
 from meshcron.core.catalog.fold import DecideAgain
-from meshcron.core.catalog.idempotency import first_answer, outcome_of
+from meshcron.core.catalog.state.audit_log import note_of
+from meshcron.core.catalog.state.idempotency import first_answer, outcome_of
 from meshcron.core.effects import Answer
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US
 from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown
-from meshcron.model import SECOND_US
+from meshcron.formats import entries
 
 PATIENCE_US = 4 * SECOND_US
 """How long a call waits for the ticks that come before it, or is decided anew because the state has changed

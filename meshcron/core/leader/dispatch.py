@@ -13,18 +13,19 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog import away
 from meshcron.core.catalog.secrets import sealed_for
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
 from meshcron.core.effects import Publish, Send
-from meshcron.core.leader.selector import tag_value
+from meshcron.core.leader.scheduling.selector import tag_value
 from meshcron.core.runner.runner import GRACE_US
 from meshcron.core.runner.specs import spec_digest, spec_of
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Fence
-from meshcron.messages import (
+from meshcron.domain.model import FACT_PREFIX, Execution, Job, Spec, Status
+from meshcron.formats import entries
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import (
     AGENT_WAS_AWAY,
     ORDER_TOO_LATE,
     Order,
@@ -36,7 +37,6 @@ from meshcron.messages import (
     StopAck,
     StopItem,
 )
-from meshcron.model import FACT_PREFIX, Execution, Job, Spec, Status
 
 RESEND_MIN_US = 50_000
 """How long an order waits before it is repeated for the first time, and the least between two repetitions."""

@@ -8,32 +8,32 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from meshcron import entries
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.clocks import WrongClocks, agreed_wall_us
 from meshcron.core.effects import Alarm, Answer
 from meshcron.core.leader.calls import Asked, Calls
 from meshcron.core.leader.dispatch import Dispatch
-from meshcron.core.leader.intents import IntentBuilder
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.member_tags import TagRecorder
 from meshcron.core.leader.notifier import Notifier
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.pruning import Pruning
-from meshcron.core.leader.reboots import Reboots
 from meshcron.core.leader.reports import Reports, bounded
-from meshcron.core.leader.scheduler import Scheduler
-from meshcron.core.leader.selector import Candidate
+from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.scheduling.reboots import Reboots
+from meshcron.core.leader.scheduling.scheduler import Scheduler
+from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.entries import Entry
+from meshcron.domain.model import SECOND_US, Instant, Member
 from meshcron.errors import NoLeader
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Admit, Result, RunAck, StartedReport, StopAck
-from meshcron.model import SECOND_US, Instant, Member
-from meshcron.rows import Row
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Admit, Result, RunAck, StartedReport, StopAck
+from meshcron.formats.rows import Row
 
 WATCH_US = SECOND_US
 """How often the leader looks at the clocks, the voters and the silent agents."""

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from meshcron import entries
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.effects import Answer
 from meshcron.core.leader.calls import Asked
@@ -10,10 +9,11 @@ from meshcron.core.leader.leader import Leading
 from meshcron.core.ledger.interface import Clocks, Committed
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
+from meshcron.domain.model import Member
 from meshcron.errors import NoLeader, NotLeader
-from meshcron.model import Member
-from meshcron.protocol import FIRST
-from meshcron.rows import Row
+from meshcron.formats import entries
+from meshcron.formats.protocol import FIRST
+from meshcron.formats.rows import Row
 
 
 class Leadership:

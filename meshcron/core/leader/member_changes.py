@@ -8,7 +8,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.fold import Applied, DecideAgain
 from meshcron.core.catalog.members import NAME_TAKEN
 from meshcron.core.ledger.interface import VoterHealth
@@ -16,9 +15,10 @@ from meshcron.core.ledger.voters import next_voters
 from meshcron.core.settings import Settings
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.entries import Entry
-from meshcron.messages import Admit, Profile
-from meshcron.model import SECOND_US, Member, Role, Token
+from meshcron.domain.model import SECOND_US, Member, Role, Token
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry
+from meshcron.formats.messages import Admit, Profile
 
 NAME_SILENCE_US = 30 * SECOND_US
 """How long the holder of a name must be silent before a newcomer may take the name."""

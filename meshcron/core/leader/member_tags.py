@@ -7,13 +7,13 @@ member should run, and records a tick for it as `skipped: agent down`. Before pr
 
 from __future__ import annotations
 
-from meshcron import entries
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.chunks import json_bytes
-from meshcron.core.leader.selector import Candidate
+from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.core.ledger.interface import Log
 from meshcron.core.turn import Turn
-from meshcron.entries import Described
+from meshcron.formats import entries
+from meshcron.formats.entries import Described
 
 DESCRIBED_BYTES_MAX = 128 * 1024
 """The most bytes of tags and facts of one member. An agent of ours has 64 KiB of tags at most; more is not kept."""

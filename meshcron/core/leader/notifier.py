@@ -10,18 +10,18 @@ from collections import Counter
 from statistics import median
 from typing import Literal
 
-from meshcron import entries
-from meshcron.core.catalog.notice_queues import SAID_CHARS_MAX, Address, is_alone
 from meshcron.core.catalog.notifications import wants
+from meshcron.core.catalog.state.notice_queues import SAID_CHARS_MAX, Address, is_alone
 from meshcron.core.effects import Deliver
 from meshcron.core.ledger.interface import Log
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.entries import OverdueItem
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidSchedule
-from meshcron.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
-from meshcron.notices import Receiver
+from meshcron.formats import entries
+from meshcron.formats.entries import OverdueItem
 
 TRIES_MAX = 4
 """How many messages to one receiver are under way at once. There may be one for each owner of a job."""

@@ -9,18 +9,19 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from meshcron import commands, entries
-from meshcron.core.catalog.locks import WAITING_MAX
-from meshcron.core.catalog.state import JobState, State
+from meshcron.core.catalog.state.lock_queue import WAITING_MAX
+from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.intents import IntentBuilder
-from meshcron.core.leader.overlap import OVERLAP, OVERLAP_WAITING, judge, make_way
-from meshcron.core.leader.scheduler import Scheduler, next_tick
+from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.scheduling.overlap import OVERLAP, OVERLAP_WAITING, judge, make_way
+from meshcron.core.leader.scheduling.scheduler import Scheduler, next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
-from meshcron.entries import UNCHANGED, Entry
+from meshcron.domain import commands
+from meshcron.domain.model import Instant, Job
 from meshcron.errors import Conflict, InvalidRequest, NotFound, PreconditionFailed, UnknownExecution, UnknownJob
-from meshcron.model import Instant, Job
+from meshcron.formats import entries
+from meshcron.formats.entries import UNCHANGED, Entry
 
 NAMES_MAX = 50
 """How many agents or jobs an error names."""

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-from meshcron import entries
 from meshcron.core.catalog.fold import Applied
-from meshcron.core.catalog.state import JobState
+from meshcron.core.catalog.state.state import JobState
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.model import SECOND_US
+from meshcron.domain.model import SECOND_US
+from meshcron.formats import entries
 
 PRUNE_EVERY_US = 6 * 3600 * SECOND_US
 """How often the leader looks for records that are older than the `history.days` of their job."""

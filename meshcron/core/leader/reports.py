@@ -10,14 +10,14 @@ from collections.abc import Callable, Iterable
 
 from msgspec.structs import replace
 
-from meshcron import entries
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.chunks import json_bytes, pieces
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.messages import Result, ResultItem, StartedItem, StartedReport
-from meshcron.model import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import OUTPUT_TAIL_BYTES
+from meshcron.formats import entries
+from meshcron.formats.messages import Result, ResultItem, StartedItem, StartedReport
 
 REASON_CHARS_MAX = 1000
 """The longest reason. Ours are a sentence; one as long as a message would not fit into an entry."""

@@ -9,15 +9,15 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.children import CHILDREN_ARE_TOLD
 from meshcron.core.ledger.interface import Ledger
 from meshcron.core.ledger.voters import log_holders
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.entries import Entry
+from meshcron.domain.model import Instant
 from meshcron.errors import Conflict
-from meshcron.model import Instant
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry
 
 
 class Upgrades:

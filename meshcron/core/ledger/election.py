@@ -14,7 +14,7 @@ from meshcron.core.ledger.election_timeout import bounded
 from meshcron.core.ledger.interface import Clocks
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Append, PreVote, PreVoteReply, TakeOver, Vote, VoteReply
+from meshcron.formats.ledger_messages import Append, PreVote, PreVoteReply, TakeOver, Vote, VoteReply
 
 Rank = tuple[int, str]
 """(priority, node id): the higher one tries first."""

@@ -11,7 +11,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from meshcron.core.timing import Timing
-from meshcron.model import SECOND_US
+from meshcron.domain.model import SECOND_US
 
 ANSWERS = 4
 """A leader may be silent for as long as this many of the slowest answers of late."""

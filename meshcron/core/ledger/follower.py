@@ -6,8 +6,8 @@ from meshcron.core.effects import Alarm, Send
 from meshcron.core.ledger.election_timeout import bounded
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Append, Appended, Forgotten
-from meshcron.rows import LogRow
+from meshcron.formats.ledger_messages import Append, Appended, Forgotten
+from meshcron.formats.rows import LogRow
 
 
 class Follower:

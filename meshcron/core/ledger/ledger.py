@@ -6,7 +6,6 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec import Struct
 
-from meshcron import entries
 from meshcron.core.effects import Alarm
 from meshcron.core.ledger.election import Election
 from meshcron.core.ledger.follower import Follower
@@ -15,11 +14,21 @@ from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import LEASE_LOST, Replication
 from meshcron.core.timing import Timing, earliest
 from meshcron.core.turn import Turn
-from meshcron.entries import ENTRY_BYTES_MAX, Entry, ProtocolVersion
 from meshcron.errors import Conflict, NotLeader, TooLarge
-from meshcron.ledger_messages import Append, Appended, Forgotten, PreVote, PreVoteReply, TakeOver, Vote, VoteReply
-from meshcron.protocol import FIRST, VOCABULARY, Vocabulary
-from meshcron.rows import Loaded
+from meshcron.formats import entries
+from meshcron.formats.entries import ENTRY_BYTES_MAX, Entry, ProtocolVersion
+from meshcron.formats.ledger_messages import (
+    Append,
+    Appended,
+    Forgotten,
+    PreVote,
+    PreVoteReply,
+    TakeOver,
+    Vote,
+    VoteReply,
+)
+from meshcron.formats.protocol import FIRST, VOCABULARY, Vocabulary
+from meshcron.formats.rows import Loaded
 
 LedgerMessage = PreVote | PreVoteReply | Vote | VoteReply | Append | Appended | TakeOver | Forgotten
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from meshcron.entries import CHAIN_START, chain
-from meshcron.rows import LogRow
+from meshcron.formats.entries import CHAIN_START, chain
+from meshcron.formats.rows import LogRow
 
 KEPT_ENTRIES = 10_000
 """How many applied entries the log keeps for slow followers. A follower that needs more gets a snapshot."""

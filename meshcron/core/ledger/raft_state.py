@@ -6,14 +6,14 @@ from __future__ import annotations
 from collections import deque
 from typing import Literal
 
-from meshcron import entries
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.log import MemoryLog
 from meshcron.core.timing import Timing
 from meshcron.core.turn import Turn
-from meshcron.entries import Entry
-from meshcron.protocol import Vocabulary
-from meshcron.rows import BallotRow, LogCut, LogRow
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry
+from meshcron.formats.protocol import Vocabulary
+from meshcron.formats.rows import BallotRow, LogCut, LogRow
 
 Role = Literal["follower", "asking", "candidate", "leader"]
 """`asking` = pre-vote: would you vote for me?"""

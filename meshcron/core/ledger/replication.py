@@ -23,8 +23,8 @@ from meshcron.core.ledger.election_timeout import (
 )
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Append, Appended, Forgotten, LogHead, TakeOver
-from meshcron.rows import LogRow
+from meshcron.formats.ledger_messages import Append, Appended, Forgotten, LogHead, TakeOver
+from meshcron.formats.rows import LogRow
 
 APPEND_BYTES = 300 * 1024
 """The most bytes of entries in one Append. With an entry of at most 256 KiB, the message stays under 512 KiB."""

@@ -11,8 +11,8 @@ from collections.abc import Collection, Mapping
 
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.timing import Timing
-from meshcron.messages import MemberInfo
-from meshcron.model import SECOND_US, Member
+from meshcron.domain.model import SECOND_US, Member
+from meshcron.formats.messages import MemberInfo
 
 FRESH_BEATS = 2
 """A change of voters may rely only on members heard within this many heartbeats (500 ms)."""

@@ -12,8 +12,8 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.core.turn import Turn
-from meshcron.messages import Profile
-from meshcron.rows import Drop, MetaRow
+from meshcron.formats.messages import Profile
+from meshcron.formats.rows import Drop, MetaRow
 
 KEY = "heard "
 """The rows of `meta` that hold a description begin with this; the node id of the member follows."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.effects import Connect
 from meshcron.core.ledger.interface import Voting
 from meshcron.core.ledger.voters import log_holders
@@ -12,9 +12,9 @@ from meshcron.core.members.places import Places
 from meshcron.core.members.ring import Ring, to_hear
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Fence
-from meshcron.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterNews
-from meshcron.model import Instant
+from meshcron.domain.model import Instant
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterNews
 
 OUTLIVED_ROSTER = 1
 """A roster index for what an earlier generation said of the members. It is older than anything that the higher one

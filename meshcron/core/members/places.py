@@ -1,7 +1,7 @@
 """Knows where the members are reached: from themselves, and from what other members tell.
 
 A machine may have several addresses, and each reaches only some of the others. So every address is kept that anybody
-has told. Where the agent connects shows which of them works (net/dial.py).
+has told. Where the agent connects shows which of them works (net/sockets/dial.py).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from ipaddress import ip_address
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.messages import ADDRESSES_MAX, Endpoint, Heartbeat, Hello, MemberInfo, Profile
+from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, Heartbeat, Hello, MemberInfo, Profile
 
 HOST_CHARS_MAX = 255
 """The longest host that is accepted: no DNS name is longer. The hosts of all members go into one message, so a longer

@@ -13,7 +13,7 @@ from hashlib import sha256
 from msgspec import Struct
 
 from meshcron.core.timing import Timing
-from meshcron.messages import Heartbeat, MemberInfo
+from meshcron.formats.messages import Heartbeat, MemberInfo
 
 SUSPECT_BEATS = 4
 """How many missed heartbeats make a member suspect. One that sends few may be late by as much as the others."""

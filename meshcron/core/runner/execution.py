@@ -7,8 +7,8 @@ from typing import Literal
 import msgspec
 from msgspec import Struct
 
-from meshcron.messages import Order, ResultItem
-from meshcron.rows import SeenRow
+from meshcron.formats.messages import Order, ResultItem
+from meshcron.formats.rows import SeenRow
 
 SeenState = Literal["accepted", "starting", "running", "ended", "late", "stopped"]
 

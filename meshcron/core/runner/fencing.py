@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Fence
-from meshcron.rows import MarkRow
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.rows import MarkRow
 
 
 class Obeyed:

@@ -6,8 +6,8 @@ from collections import OrderedDict
 from itertools import islice
 
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
-from meshcron.messages import ResultItem
-from meshcron.model import SECOND_US
+from meshcron.domain.model import SECOND_US
+from meshcron.formats.messages import ResultItem
 
 RESEND_US = SECOND_US
 """How long an outcome waits for its acknowledgement before it is sent again."""

@@ -27,7 +27,8 @@ from meshcron.core.runner.outbox import Outbox
 from meshcron.core.runner.slot_queue import SlotQueue
 from meshcron.core.runner.specs import Specs, launch_of, spec_digest
 from meshcron.core.turn import Turn
-from meshcron.messages import (
+from meshcron.domain.model import SECOND_US, Spec
+from meshcron.formats.messages import (
     Ack,
     Order,
     Result,
@@ -41,8 +42,7 @@ from meshcron.messages import (
     StopAck,
     StopAckItem,
 )
-from meshcron.model import SECOND_US, Spec
-from meshcron.rows import Drop, Loaded
+from meshcron.formats.rows import Drop, Loaded
 
 GRACE_US = 10 * SECOND_US
 """How long a process may take to end after a TERM, before it gets a KILL."""

@@ -7,7 +7,7 @@ from collections import OrderedDict
 from collections.abc import Iterator, Mapping
 
 from meshcron.core.runner.execution import LocalExecution
-from meshcron.messages import AGENT_WAS_AWAY, Order
+from meshcron.formats.messages import AGENT_WAS_AWAY, Order
 
 GIVEN_UP_PER_TURN = 200
 """How many executions that have waited for too long end in one turn, so that no turn of the loop takes over 20 ms."""

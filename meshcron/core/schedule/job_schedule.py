@@ -8,7 +8,7 @@ from hashlib import sha256
 from meshcron.core.schedule.schedule import Schedule, parse
 from meshcron.core.schedule.schedule_forms import period_words
 from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
-from meshcron.model import SECOND_US, Job
+from meshcron.domain.model import SECOND_US, Job
 
 WEEK_DAYS = 7
 _THURSDAY = 3

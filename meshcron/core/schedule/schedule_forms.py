@@ -7,7 +7,7 @@ from calendar import monthrange, timegm
 from typing import Final
 
 from meshcron.core.schedule.cron import CronToken
-from meshcron.durations import UNITS_NS, parts
+from meshcron.text.durations import UNITS_NS, parts
 
 SECOND_US: Final = 1_000_000
 

@@ -23,9 +23,9 @@ from tornado.netutil import Resolver
 from tornado.simple_httpclient import HTTPTimeoutError, SimpleAsyncHTTPClient
 
 from meshcron.errors import InvalidRequest
-from meshcron.receivers import check_web_url
 from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.text import one_line
+from meshcron.text.receivers import check_web_url
 from meshcron.version import RELEASE
 
 SECONDS_MAX = 10.0

@@ -17,12 +17,12 @@ from email.utils import format_datetime
 
 import structlog
 
-from meshcron.model import SECOND_US
-from meshcron.notices import Message, Receiver
-from meshcron.receivers import MailServer, mail_server
+from meshcron.domain.model import SECOND_US
+from meshcron.domain.notices import Message, Receiver
 from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.text import Letter, one_line
-from meshcron.values import is_loopback
+from meshcron.text.receivers import MailServer, mail_server
+from meshcron.text.values import is_loopback
 
 SILENCE_SECONDS = 15.0
 """How long a mail server may say nothing: some wait several seconds before their greeting, which keeps spam away."""

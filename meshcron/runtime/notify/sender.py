@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection
 
 import structlog
 
+from meshcron.domain.notices import Message, Receiver
 from meshcron.errors import InvalidRequest
-from meshcron.notices import Message, Receiver
 from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.http_client import HttpClient
 from meshcron.runtime.notify.mail import send_mail

@@ -12,8 +12,8 @@ from zoneinfo import ZoneInfo
 
 from msgspec import Struct
 
-from meshcron.model import SECOND_US
-from meshcron.notices import Message, Notice, Occasion
+from meshcron.domain.model import SECOND_US
+from meshcron.domain.notices import Message, Notice, Occasion
 
 SAID_OF_ONE: Mapping[Occasion, str] = MappingProxyType(
     {

@@ -12,7 +12,7 @@ import json
 import sys
 from contextlib import suppress
 
-from meshcron.notices import Receiver
+from meshcron.domain.notices import Receiver
 from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.text import Letter, one_line
 

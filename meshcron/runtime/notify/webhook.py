@@ -12,11 +12,11 @@ from contextlib import suppress
 from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
-from meshcron.model import SECOND_US
-from meshcron.notices import Message, Notice, Receiver
-from meshcron.receivers import fill
+from meshcron.domain.model import SECOND_US
+from meshcron.domain.notices import Message, Notice, Receiver
 from meshcron.runtime.notify.http_client import HttpClient
 from meshcron.runtime.notify.text import Letter
+from meshcron.text.receivers import fill
 
 GOOD = frozenset({"success", "recovery", "test"})
 """Occasions that a ping reports as good; all others are a failure."""

@@ -14,14 +14,14 @@ import structlog
 import ujson
 
 from meshcron.core.agent import Agent
+from meshcron.domain.model import Execution
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
-from meshcron.forwarder_interface import USER_HEADER, VIA_HEADER, ForwardedAnswer
-from meshcron.messages import Call
-from meshcron.model import Execution
-from meshcron.protocol import JOB_FIELDS, PROTOCOL
+from meshcron.formats.messages import Call
+from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL
 from meshcron.runtime.peers.rpc import OUTPUT, READS, Answered, RemoteCalls, unavailable
 from meshcron.runtime.processes.processes import Processes
-from meshcron.service_sources import OutputChunk
+from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedAnswer
+from meshcron.service.sources import OutputChunk
 
 SHOWN_SECONDS = 5.0
 """How long to wait until a forwarded write is visible here: as long as for a local commit."""

@@ -28,15 +28,26 @@ from meshcron.core.events import (
 from meshcron.core.heartbeats import HEARTBEATS
 from meshcron.core.leader.dispatch import ALL, tag_topic
 from meshcron.core.members.places import hosts_of, in_present_words, seen_at
-from meshcron.ledger_messages import SnapshotChunk, SnapshotWanted
-from meshcron.messages import Call, Endpoint, GateMessage, Heartbeat, Hello, MemberInfo, Message, Reply, Wait, Welcome
-from meshcron.model import Condition
+from meshcron.domain.model import Condition
+from meshcron.formats.ledger_messages import SnapshotChunk, SnapshotWanted
+from meshcron.formats.messages import (
+    Call,
+    Endpoint,
+    GateMessage,
+    Heartbeat,
+    Hello,
+    MemberInfo,
+    Message,
+    Reply,
+    Wait,
+    Welcome,
+)
 from meshcron.net.address import is_address
 from meshcron.net.codec import Malformed
-from meshcron.net.curve import LAN, SLOW
 from meshcron.net.gate import Gate
 from meshcron.net.keys import ClusterKey, CurvePair
 from meshcron.net.link import Peer
+from meshcron.net.sockets.curve import LAN, SLOW
 from meshcron.net.transport import Transport
 from meshcron.runtime.peers.host_names import Names
 from meshcron.runtime.peers.own_addresses import OwnAddresses
@@ -45,7 +56,7 @@ from meshcron.runtime.peers.snapshots import Snapshots
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.log import LogBase
 from meshcron.store.snapshot import Chunk
-from meshcron.values import Address
+from meshcron.text.values import Address
 
 KNOCKS_MAX = 8
 """The most knocks at once. Each needs three descriptors, and a dead address takes two seconds."""

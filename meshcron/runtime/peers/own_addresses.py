@@ -7,7 +7,7 @@ from typing import Protocol
 
 import structlog
 
-from meshcron.messages import ADDRESSES_MAX
+from meshcron.formats.messages import ADDRESSES_MAX
 from meshcron.net.interfaces import AddressNotices, OwnAddress, own_addresses
 from meshcron.runtime.tasks import next_look
 

@@ -10,9 +10,9 @@ import msgspec
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
+from meshcron.domain.notices import Message, Receiver, Trial
 from meshcron.errors import NoLeader, OutcomeUnknown
-from meshcron.messages import Call, MemberInfo
-from meshcron.notices import Message, Receiver, Trial
+from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls, unavailable
 
 SECONDS_MAX = 20.0

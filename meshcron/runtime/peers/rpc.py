@@ -16,7 +16,7 @@ import structlog
 from msgspec import Struct
 
 from meshcron.errors import NoLeader, OutcomeUnknown, TooLarge
-from meshcron.messages import Call, Message, Reply
+from meshcron.formats.messages import Call, Message, Reply
 from meshcron.runtime.tasks import Tasks
 
 PIECE_BYTES = 256 * 1024
@@ -93,7 +93,7 @@ CALL_DIGITS = 16
 """Hex digits in each half of a call id. The fixed width makes an agent's ids sort in the order of its calls."""
 
 KEY_HEADER = "Idempotency-Key"
-"""A write with this header takes effect once, even if the leader changes (core/catalog/idempotency.py)."""
+"""A write with this header takes effect once, even if the leader changes (core/catalog/state/idempotency.py)."""
 
 READS = frozenset({"GET", "HEAD", OUTPUT})
 """The methods that are safe to repeat."""

@@ -9,9 +9,9 @@ import structlog
 from msgspec import Struct
 
 from meshcron.core.events import Event, SnapshotArrived, SnapshotSent
-from meshcron.ledger_messages import SnapshotChunk, SnapshotWanted
-from meshcron.messages import Message
-from meshcron.rows import (
+from meshcron.formats.ledger_messages import SnapshotChunk, SnapshotWanted
+from meshcron.formats.messages import Message
+from meshcron.formats.rows import (
     BallotRow,
     CallRow,
     ExecutionRow,

@@ -14,7 +14,7 @@ from typing import Protocol
 
 import structlog
 
-from meshcron.model import Execution
+from meshcron.domain.model import Execution
 from meshcron.runtime.processes.folder import Remains
 
 SWEEP_SECONDS = 3600.0

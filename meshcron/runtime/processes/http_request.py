@@ -2,7 +2,7 @@
 
 This is a program of its own, so timeout, kill, output and at-most-once hold as for any command. It reads the job's
 `executor_config` as JSON from standard input: headers hold tokens, and every user can read a list of arguments. It
-imports nothing of ours, so that it starts fast. api/http_jobs.py has checked the values.
+imports nothing of ours, so that it starts fast. api/schema/http_jobs.py has checked the values.
 """
 
 import base64

@@ -20,12 +20,12 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
-from meshcron.model import Launch
-from meshcron.runtime.processes.agent_limits import lowering
-from meshcron.runtime.processes.network_mounts import NetworkMounts
+from meshcron.runtime.processes.host.agent_limits import lowering
+from meshcron.runtime.processes.host.network_mounts import NetworkMounts
+from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
 from meshcron.runtime.processes.secrets import NONE, Opened, open_secrets
-from meshcron.runtime.processes.table import ENV_MARK, threads_of
 from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script
 from meshcron.vault import Vault
 

@@ -23,7 +23,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from meshcron.model import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import OUTPUT_TAIL_BYTES
 
 BLOCK_BYTES = 4096
 """Holes begin and end on multiples of it: file systems give back whole blocks only."""

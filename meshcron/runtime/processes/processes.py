@@ -15,20 +15,20 @@ from contextlib import suppress
 from pathlib import Path
 
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
-from meshcron.model import Launch
-from meshcron.runtime.processes.agent_limits import go_before_jobs
-from meshcron.runtime.processes.disk import DataDisk
+from meshcron.domain.model import Launch
 from meshcron.runtime.processes.folder import Folders, Remains
+from meshcron.runtime.processes.host.agent_limits import go_before_jobs
+from meshcron.runtime.processes.host.disk import DataDisk
+from meshcron.runtime.processes.host.memory import Excess, Limited, MemoryWatch
+from meshcron.runtime.processes.host.reaper import Reaper
+from meshcron.runtime.processes.host.table import Table, is_trampoline, process_stat
 from meshcron.runtime.processes.kept_outputs import KeptOutputs
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User
-from meshcron.runtime.processes.memory import Excess, Limited, MemoryWatch
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
-from meshcron.runtime.processes.reaper import Reaper
 from meshcron.runtime.processes.record import Process, ending_of
 from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
 from meshcron.runtime.processes.starts import Starts
-from meshcron.runtime.processes.table import Table, is_trampoline, process_stat
 from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
 from meshcron.runtime.tasks import seconds_to_look
 

@@ -12,9 +12,9 @@ from pathlib import Path
 import structlog
 from msgspec import Struct
 
-from meshcron.model import Ending
+from meshcron.domain.model import Ending
+from meshcron.runtime.processes.host.table import ProcessStat, Quarry, Table, hears_by_default, signal_process
 from meshcron.runtime.processes.output import OutputFile
-from meshcron.runtime.processes.table import ProcessStat, Quarry, Table, hears_by_default, signal_process
 from meshcron.runtime.processes.trampoline import Exit, StatusFile, exit_of, read_status
 
 HUNT_SECONDS = 0.05

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 from contextlib import suppress
 from dataclasses import dataclass, field
 
+from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
-from meshcron.model import Launch
 from meshcron.vault import Locked, Vault
 
 MEMORY = "/dev/shm"  # noqa: S108 - a folder of a name that nobody can guess is made there, mode 0700

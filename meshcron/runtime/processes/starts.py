@@ -14,16 +14,16 @@ from threading import Thread
 from msgspec import Struct
 
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
+from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
-from meshcron.model import Launch
-from meshcron.runtime.processes.agent_limits import be_as_jobs
 from meshcron.runtime.processes.folder import Folders
+from meshcron.runtime.processes.host.agent_limits import be_as_jobs
+from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import Plan, Planner, why_not
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
 from meshcron.runtime.processes.secrets import remove_files, write_files
 from meshcron.runtime.processes.spawn import spawn
-from meshcron.runtime.processes.table import process_stat
 
 THREADS = 4
 """How many starts run at once.

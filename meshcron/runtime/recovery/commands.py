@@ -13,19 +13,19 @@ from pathlib import Path
 
 from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
-from meshcron.ledger_messages import generation_number
-from meshcron.messages import GateMessage, Welcome
+from meshcron.formats.ledger_messages import generation_number
+from meshcron.formats.messages import GateMessage, Welcome
 from meshcron.net.keys import ClusterKey, find_key
 from meshcron.runtime.credentials import new_identity
 from meshcron.runtime.recovery import quarantine
 from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery, begin_recovery, recovery
 from meshcron.runtime.recovery.survivors import Held, Inquiry, held, why_not
-from meshcron.store.directory import NODE_FILE, DataDirectory, machine_id
 from meshcron.store.errors import words
+from meshcron.store.files.directory import NODE_FILE, DataDirectory, machine_id
 from meshcron.store.log import LogBase
 from meshcron.store.salvage import salvage as salvage_files
 from meshcron.store.store import Store
-from meshcron.values import Address
+from meshcron.text.values import Address
 
 
 def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interfaces: tuple[str, ...] | None) -> str:

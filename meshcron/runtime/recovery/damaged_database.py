@@ -14,7 +14,7 @@ from meshcron.net.keys import ClusterKey
 from meshcron.runtime.recovery import voter_note
 from meshcron.store.errors import what_of
 from meshcron.store.store import Store
-from meshcron.values import Address
+from meshcron.text.values import Address
 
 
 async def why_it_may_go(

@@ -16,10 +16,10 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.errors import StartRefused
 from meshcron.files import LOCAL_FILE
-from meshcron.rows import Loaded, MarkRow
+from meshcron.formats.rows import Loaded, MarkRow
 from meshcron.runtime.credentials import new_identity, write_private
 from meshcron.runtime.recovery.survivors import held
-from meshcron.store.directory import COPY_FILE, NODE_FILE, Identity
+from meshcron.store.files.directory import COPY_FILE, NODE_FILE, Identity
 
 RECOVERED_FILE = "recovered"
 """This file exists from a recovery, a salvage or an adoption until the agent has recorded what was lost."""

@@ -21,8 +21,8 @@ from meshcron.runtime.credentials import ADMIN_FILE, new_identity, write_private
 from meshcron.runtime.recovery import marker
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE
 from meshcron.store.database import DATABASE
-from meshcron.store.directory import DataDirectory, machine_id
 from meshcron.store.errors import words
+from meshcron.store.files.directory import DataDirectory, machine_id
 from meshcron.store.store import HARD_STATE
 
 PLAN_FILE = "set-aside"

@@ -10,18 +10,18 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.ledger import RaftLedger
 from meshcron.core.members.places import hosts_of
 from meshcron.core.settings import NOWHERE
 from meshcron.core.timing import LAN
-from meshcron.ledger_messages import generation_number, next_generation
-from meshcron.messages import GateMessage, Hello, Profile, Refused, Welcome
+from meshcron.formats.ledger_messages import generation_number, next_generation
+from meshcron.formats.messages import GateMessage, Hello, Profile, Refused, Welcome
+from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.rows import Loaded
 from meshcron.net.gate import Gate
 from meshcron.net.interfaces import interface_addresses
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey
-from meshcron.protocol import VOCABULARY
-from meshcron.rows import Loaded
 
 LOOK_SECONDS = 3.0
 """How long to listen to mDNS: agents answer within a second. A gate that is known has two seconds more."""

@@ -17,12 +17,12 @@ from msgspec import Struct
 
 from meshcron.core.agent import Agent
 from meshcron.core.members.places import hosts_of
-from meshcron.messages import GateMessage, MemberInfo, Welcome
+from meshcron.formats.messages import GateMessage, MemberInfo, Welcome
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.credentials import write_private
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS, Held, Inquiry
 from meshcron.runtime.tasks import next_look
-from meshcron.store.directory import Identity
+from meshcron.store.files.directory import Identity
 
 OTHERS_FILE = "others"
 """The file with the note. It may be out of date, so it is used only to find agents to ask."""

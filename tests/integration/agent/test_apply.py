@@ -10,11 +10,11 @@ from typing import Any
 
 import pytest
 
-from meshcron.api.job_sets import DERIVED
-from meshcron.api.views import definition
-from meshcron.model import Job
+from meshcron.api.jobs.job_sets import DERIVED
+from meshcron.api.schema.views import definition
+from meshcron.domain.model import Job
 from tests.integration.agent.real_agent import RealAgent, environment, meshcron, wait_for
-from tests.unit.api.test_job_sets import EVERY_FIELD
+from tests.unit.api.jobs.test_job_sets import EVERY_FIELD
 
 pytestmark = pytest.mark.slow
 

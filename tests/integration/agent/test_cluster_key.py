@@ -9,7 +9,7 @@ import pytest
 
 from meshcron.net.keys import read_key
 from meshcron.runtime.credentials import new_identity, new_key
-from meshcron.store.directory import machine_id
+from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
 from tests.integration.agent.real_agent import RealAgent, contents, refusal, wait_for
 

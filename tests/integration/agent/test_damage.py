@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.store.wal import scan
+from meshcron.store.files.wal import scan
 from tests.integration.agent.real_agent import RealAgent, contents, meshcron, refusal, until_there, wait_for
 from tests.integration.agent.ticks import Ticks
 

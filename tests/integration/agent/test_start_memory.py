@@ -11,8 +11,8 @@ from typing import Any
 import pytest
 
 from meshcron.config import Config, Machine, load
+from meshcron.formats.rows import Loaded
 from meshcron.main import AgentProcess
-from meshcron.rows import Loaded
 from meshcron.store.store import Store
 
 

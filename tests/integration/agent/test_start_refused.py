@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.net.keys import ClusterKey, _checksum
-from meshcron.store.hard_state import _slot  # what a newer version writes is made as this one would
+from meshcron.store.files.hard_state import _slot  # what a newer version writes is made as this one would
 from tests.integration.agent.real_agent import RealAgent, contents, meshcron, refusal
 
 pytestmark = pytest.mark.slow

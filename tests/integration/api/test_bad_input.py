@@ -15,7 +15,7 @@ from urllib.parse import quote
 import psutil
 import pytest
 
-from meshcron.api import forms
+from meshcron.api.schema import forms
 from tests.integration.agent.real_agent import RealAgent
 from tests.unit.api.api_client import Answer
 from tests.unit.api.api_fake import SECRETS
@@ -39,7 +39,8 @@ GROWTH_BYTES_MAX = 32 * MIB
 """How much more memory the agent may hold after all that a test sent: caches fill, nothing is kept."""
 
 ANSWER_SECONDS_MAX = 2.0
-"""The parser refuses in under 50 ms (tests/unit/api/test_bodies.py); here the machine is shared with the tests."""
+"""The parser refuses in under 50 ms (tests/unit/api/schema/test_bodies.py); here the machine is shared with the
+tests."""
 
 
 @pytest.fixture(scope="module")

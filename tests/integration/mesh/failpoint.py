@@ -9,14 +9,14 @@ from collections.abc import Callable, Mapping
 
 import structlog
 
-from meshcron import entries
 from meshcron.cli import main
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect, Publish, Send
 from meshcron.core.events import Event, MessageReceived
-from meshcron.ledger_messages import Append
-from meshcron.messages import ResultAck, Run, RunAck, StartedReport
-from meshcron.model import Instant
+from meshcron.domain.model import Instant
+from meshcron.formats import entries
+from meshcron.formats.ledger_messages import Append
+from meshcron.formats.messages import ResultAck, Run, RunAck, StartedReport
 from meshcron.runtime.driver import Driver
 
 log = structlog.get_logger("meshcron")

@@ -12,9 +12,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from meshcron.store.hard_state import HardStateFile
+from meshcron.store.files.hard_state import HardStateFile
+from meshcron.store.files.wal import scan
 from meshcron.store.store import HARD_STATE
-from meshcron.store.wal import scan
 from tests.integration.agent.real_agent import contents, meshcron, refusal, wait_for
 from tests.integration.agent.test_damage import FRAME_BYTES, WAL_HEADER_BYTES, flip
 from tests.integration.agent.test_full_disk import MIB, Disk

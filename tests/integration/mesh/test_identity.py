@@ -9,7 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from meshcron.store import directory
+from meshcron.store.files import directory
 from tests.integration.agent.real_agent import contents, meshcron, refusal, wait_for
 from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
 

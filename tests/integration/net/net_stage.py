@@ -12,10 +12,10 @@ import zmq
 from msgspec import Struct
 from msgspec.structs import fields
 
-from meshcron.ledger_messages import Append, Fence
-from meshcron.messages import Heartbeat, Message, Run
-from meshcron.net.curve import DOMAIN, LAN, SocketTimeouts
+from meshcron.formats.ledger_messages import Append, Fence
+from meshcron.formats.messages import Heartbeat, Message, Run
 from meshcron.net.keys import CurvePair, new_curve_pair
+from meshcron.net.sockets.curve import DOMAIN, LAN, SocketTimeouts
 from meshcron.net.transport import Peer, Transport
 
 HOST = "127.0.0.1"

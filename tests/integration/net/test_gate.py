@@ -16,14 +16,14 @@ import zmq
 from structlog.testing import capture_logs
 
 from meshcron.errors import StartRefused
-from meshcron.messages import GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
+from meshcron.formats.messages import GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
 from meshcron.net import gate as module
 from meshcron.net.address import endpoint
 from meshcron.net.codec import Header, encode
-from meshcron.net.curve import LAN, SocketTimeouts, harden
 from meshcron.net.gate import Gate
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair, new_curve_pair
-from meshcron.runtime.processes.agent_limits import raise_limit
+from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
+from meshcron.runtime.processes.host.agent_limits import raise_limit
 from tests.integration.net.net_stage import CLUSTER, HOST, inspected, linked, sample, stations, until
 from tests.integration.net.test_strangers import CUT_SECONDS, busy, calling, closed, noises
 

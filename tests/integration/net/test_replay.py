@@ -12,8 +12,8 @@ from contextlib import asynccontextmanager, suppress
 
 from msgspec.structs import replace
 
-from meshcron.ledger_messages import Vote
-from meshcron.messages import Message
+from meshcron.formats.ledger_messages import Vote
+from meshcron.formats.messages import Message
 from tests.integration.net.net_stage import HOST, Station, linked, run, sample, stations, until
 
 GONE = (ConnectionError, asyncio.IncompleteReadError)

@@ -6,8 +6,8 @@ import asyncio
 
 from msgspec.structs import replace
 
-from meshcron.ledger_messages import TakeOver
-from meshcron.net import dial
+from meshcron.formats.ledger_messages import TakeOver
+from meshcron.net.sockets import dial
 from tests.integration.net.net_stage import Station, linked, stations, subscribed, until
 
 NOWHERE = "127.0.0.9"

@@ -16,13 +16,13 @@ from typing import get_args
 import pytest
 import zmq
 
-from meshcron.ledger_messages import TakeOver
-from meshcron.messages import MeshMessage
+from meshcron.formats.ledger_messages import TakeOver
+from meshcron.formats.messages import MeshMessage
 from meshcron.net.address import endpoint
 from meshcron.net.codec import Header, encode
-from meshcron.net.curve import harden
 from meshcron.net.keys import CurvePair, new_curve_pair
-from meshcron.runtime.processes.agent_limits import raise_limit
+from meshcron.net.sockets.curve import harden
+from meshcron.runtime.processes.host.agent_limits import raise_limit
 from tests.integration.net.net_stage import (
     CLUSTER,
     HOST,

@@ -7,8 +7,8 @@ import time
 
 import pytest
 
-from meshcron.ledger_messages import Append, LogHead
-from meshcron.messages import Heartbeat, Run
+from meshcron.formats.ledger_messages import Append, LogHead
+from meshcron.formats.messages import Heartbeat, Run
 from tests.integration.net.net_stage import Station, heartbeat, run, sample, stations, subscribed, until
 
 MESSAGES = 5000

@@ -14,12 +14,12 @@ import zmq
 from structlog.testing import capture_logs
 
 from meshcron.errors import StartRefused
-from meshcron.ledger_messages import Append, TakeOver
-from meshcron.messages import Order, Run
+from meshcron.formats.ledger_messages import Append, TakeOver
+from meshcron.formats.messages import Order, Run
 from meshcron.net import transport as module
 from meshcron.net.address import endpoint
 from meshcron.net.codec import MESSAGE_BYTES_MAX, Header, Malformed, decode, encode
-from meshcron.net.curve import SocketTimeouts, harden
+from meshcron.net.sockets.curve import SocketTimeouts, harden
 from meshcron.net.transport import Peer
 from tests.integration.net.net_stage import (
     CLUSTER,

@@ -8,8 +8,8 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from meshcron.model import SECOND_US
-from meshcron.notices import Message, Notice, Receiver
+from meshcron.domain.model import SECOND_US
+from meshcron.domain.notices import Message, Notice, Receiver
 from meshcron.runtime.notify.sender import Sender
 from meshcron.runtime.tasks import Tasks
 

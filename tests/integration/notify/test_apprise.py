@@ -7,7 +7,7 @@ import sys
 
 import pytest
 
-from meshcron.notices import Receiver
+from meshcron.domain.notices import Receiver
 from meshcron.runtime.notify import through_apprise
 from tests.integration.notify.loopback import Hook, free_port
 from tests.integration.notify.messages import send

@@ -12,7 +12,7 @@ import pytest
 from aiosmtpd.smtp import SMTP
 from msgspec.structs import replace
 
-from meshcron.notices import Receiver
+from meshcron.domain.notices import Receiver
 from tests.integration.cli.test_tls import certificate
 from tests.integration.notify.loopback import Mailbox, free_port
 from tests.integration.notify.messages import FAILED, send

@@ -10,7 +10,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from meshcron.notices import Receiver
+from meshcron.domain.notices import Receiver
 from tests.integration.notify.loopback import Hook, free_port
 from tests.integration.notify.messages import FAILED, send
 

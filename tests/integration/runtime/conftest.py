@@ -11,7 +11,7 @@ from typing import Any, TypeVar
 import pytest
 
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessNotStarted, ProcessStarted
-from meshcron.model import Ending, Launch, Limits
+from meshcron.domain.model import Ending, Launch, Limits
 from meshcron.runtime.processes import processes
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes

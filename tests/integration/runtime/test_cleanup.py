@@ -6,7 +6,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from meshcron.model import Execution, Status
+from meshcron.domain.model import Execution, Status
 from meshcron.runtime.processes.cleanup import Cleanup
 
 Play = Callable[..., None]

@@ -18,11 +18,12 @@ from typing import Any
 import pytest
 
 from meshcron.core.events import ProcessEnded, ProcessLost, ProcessNotStarted, ProcessStarted
-from meshcron.model import Limits
-from meshcron.runtime.processes import processes, reaper
+from meshcron.domain.model import Limits
+from meshcron.runtime.processes import processes
+from meshcron.runtime.processes.host import reaper
+from meshcron.runtime.processes.host.table import ProcessStat, Table, children, process_stat
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.starts import UNDER_WAY_MAX
-from meshcron.runtime.processes.table import ProcessStat, Table, children, process_stat
 from tests.integration.agent.real_agent import until_there
 
 Play = Callable[..., None]

@@ -17,10 +17,10 @@ import pytest
 
 from meshcron.core.events import ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.runtime.processes import processes
+from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.processes import START_LATE_TICKS
-from meshcron.runtime.processes.table import process_stat
 
 Play = Callable[..., None]
 Stage = Any
@@ -31,7 +31,7 @@ FIRST_SESSION = """
 import asyncio, json, sys, time
 from pathlib import Path
 from meshcron.core.events import ProcessStarted
-from meshcron.model import Launch, Limits
+from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 

@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.runtime.processes.agent_limits import STEPS
+from meshcron.runtime.processes.host.agent_limits import STEPS
 
 SESSION = """
 import asyncio, os, sys, time
 from pathlib import Path
 from meshcron.core.events import ProcessEnded
-from meshcron.model import Launch, Limits
+from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 

@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 
 from meshcron.core.events import ProcessEnded
-from meshcron.runtime.processes.table import Table, process_stat
+from meshcron.runtime.processes.host.table import Table, process_stat
 
 Play = Callable[..., None]
 Stage = Any

@@ -13,9 +13,9 @@ from typing import Any
 
 import pytest
 
-from meshcron.model import Limits
+from meshcron.domain.model import Limits
+from meshcron.runtime.processes.host.table import threads_of
 from meshcron.runtime.processes.launch import RunAsPolicy, User
-from meshcron.runtime.processes.table import threads_of
 
 Play = Callable[..., None]
 Stage = Any

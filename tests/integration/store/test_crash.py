@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.rows import Loaded
-from meshcron.store.directory import Identity
+from meshcron.formats.rows import Loaded
+from meshcron.store.files.directory import Identity
 from meshcron.store.store import Store
 
 pytestmark = pytest.mark.slow

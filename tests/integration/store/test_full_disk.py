@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.store.directory import Identity
-from meshcron.store.reserve import RESERVE_BYTES, ROOM_FACTOR
+from meshcron.store.files.directory import Identity
+from meshcron.store.files.reserve import RESERVE_BYTES, ROOM_FACTOR
 from meshcron.store.store import Store
 
 WRITING = Path(__file__).with_name("writing_process.py")

@@ -12,10 +12,10 @@ import time
 from pathlib import Path
 from threading import Event
 
-from meshcron.entries import chain
-from meshcron.model import Execution
-from meshcron.rows import BallotRow, ExecutionRow, LogRow, MetaRow, Row
-from meshcron.store.directory import Identity
+from meshcron.domain.model import Execution
+from meshcron.formats.entries import chain
+from meshcron.formats.rows import BallotRow, ExecutionRow, LogRow, MetaRow, Row
+from meshcron.store.files.directory import Identity
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
 

@@ -15,12 +15,12 @@ from typing import Any
 
 import msgspec
 
-from meshcron.api.app import make_app
-from meshcron.api.auth import token_hash
+from meshcron.api.access.auth import token_hash
+from meshcron.api.access.settings import ApiSettings, allowed_hosts
+from meshcron.api.routes import make_app
 from meshcron.api.server import serve
-from meshcron.api.settings import ApiSettings, allowed_hosts
-from meshcron.cluster_views import AgentView, MemberView
-from meshcron.commands import (
+from meshcron.core.schedule.calendars import calendar_body
+from meshcron.domain.commands import (
     ClearHistory,
     Command,
     DeleteJob,
@@ -38,9 +38,7 @@ from meshcron.commands import (
     StopAnswer,
     StopRun,
 )
-from meshcron.core.schedule.calendars import calendar_body
-from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
-from meshcron.model import (
+from meshcron.domain.model import (
     RANKS,
     SECOND_US,
     Condition,
@@ -54,10 +52,12 @@ from meshcron.model import (
     Token,
     Trigger,
 )
-from meshcron.pauses import Paused
-from meshcron.rows import OwedRow
-from meshcron.service import Service
-from meshcron.service_sources import Explained, OutputChunk
+from meshcron.domain.pauses import Paused
+from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
+from meshcron.formats.rows import OwedRow
+from meshcron.service.cluster_views import AgentView, MemberView
+from meshcron.service.service import Service
+from meshcron.service.sources import Explained, OutputChunk
 from tests.unit.api.fake_notifications import FakeNotifications
 
 NOW_US = 1_893_456_000 * SECOND_US

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from meshcron.api.bodies import DIGITS_MAX
+from meshcron.api.schema.bodies import DIGITS_MAX
 from tests.unit.api.api_client import Answer
 from tests.unit.api.api_fake import SECRETS
 

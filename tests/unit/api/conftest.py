@@ -10,10 +10,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from meshcron.api.app import make_app
+from meshcron.api.access.settings import ApiSettings, allowed_hosts
+from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, serve
-from meshcron.api.settings import ApiSettings, allowed_hosts
-from meshcron.forwarder_interface import Forwarder
+from meshcron.service.forwarder import Forwarder
 from tests.unit.api import described
 from tests.unit.api.api_client import Answer, Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster

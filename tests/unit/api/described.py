@@ -8,13 +8,13 @@ from typing import Any
 
 import jsonschema_rs
 
-from meshcron import web
-from meshcron.api import app
+from meshcron.api import routes as app
+from meshcron.api.base.router import Route, Router
 from meshcron.api.openapi.document import document
-from meshcron.api.router import Route, Router
+from meshcron.web.routes import ROUTES as PAGE_ROUTES
 from tests.unit.api.api_client import Answer
 
-ROUTES = (*app.ROUTES, *(route for route in web.ROUTES if route.path.startswith("/v1")))
+ROUTES = (*app.ROUTES, *(route for route in PAGE_ROUTES if route.path.startswith("/v1")))
 PATHS = Router(Route(path, path) for path, _ in ROUTES)
 """A router that returns the path as the document writes it, instead of a handler."""
 

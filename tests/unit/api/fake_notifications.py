@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshcron.notices import Delivery, Message, Receiver, Trial
+from meshcron.domain.notices import Delivery, Message, Receiver, Trial
 
 
 class FakeNotifications:

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given, seed
 from hypothesis import strategies as st
 
-from meshcron.api import crontab
-from meshcron.api.crontab import FIELDS, clock_change_differs, ignored_because, read
-from meshcron.cli.import_jobs import TAKEN_OVER
+from meshcron.cli.files.import_jobs import TAKEN_OVER
 from meshcron.core.schedule.schedule import parse
+from meshcron.text import crontab
+from meshcron.text.crontab import FIELDS, clock_change_differs, ignored_because, read
 from tests.debian_cron import SCHEDULES, STARTS, cron_ticks, our_ticks
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster

@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock
 import msgspec
 import pytest
 
-from meshcron.api.last_run import LastRun, summary
-from meshcron.commands import JobAnswer
-from meshcron.model import SECOND_US, Execution, Status
-from meshcron.service import Service
+from meshcron.domain.commands import JobAnswer
+from meshcron.domain.model import SECOND_US, Execution, Status
+from meshcron.service.last_run import LastRun, summary
+from meshcron.service.service import Service
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 

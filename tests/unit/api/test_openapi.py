@@ -10,9 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.api import app, forms
+from meshcron.api import routes as app
 from meshcron.api.openapi.job_types import JobInput
 from meshcron.api.openapi.operations import SECTIONS
+from meshcron.api.schema import forms
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.described import ROUTES, check, strict_document
@@ -26,7 +27,7 @@ def test_every_route_is_described_once() -> None:
 
 def test_every_parameter_and_field_is_described() -> None:
     """The handlers read no query parameter and no field of a job that the document lacks."""
-    source = "".join(file.read_text() for file in Path(app.__file__).parent.glob("*.py"))
+    source = "".join(file.read_text() for file in Path(app.__file__).parent.rglob("*.py"))
     read = set(re.findall(r'query\.\w+\("(\w+)"', source))
     operations = [operation for path in strict_document()["paths"].values() for operation in path.values()]
     assert {"wait", "tags"} <= read <= {one["name"] for operation in operations for one in operation["parameters"]}
@@ -54,5 +55,5 @@ def test_an_answer_that_drifts_is_noticed(viewer: Client, cluster: FakeCluster) 
 
 def test_a_start_does_not_load_it() -> None:
     """Most agents are never asked for the document."""
-    program = "import sys, meshcron.main; print('meshcron.api.openapi' in sys.modules)"
+    program = "import sys, meshcron.main; print('meshcron.api.openapi.document' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"

@@ -12,13 +12,13 @@ import pytest
 from tornado import http1connection
 
 from meshcron.api import server as server_module
-from meshcron.api import views
-from meshcron.api.app import make_app
-from meshcron.api.request_guard import DRAIN_BYTES_MAX
+from meshcron.api.access.settings import ApiSettings
+from meshcron.api.application import DRAIN_BYTES_MAX
+from meshcron.api.base.streams import MALFORMED
+from meshcron.api.routes import make_app
+from meshcron.api.schema import views
 from meshcron.api.server import serve
-from meshcron.api.settings import ApiSettings
-from meshcron.api.streams import MALFORMED
-from meshcron.commands import JobView
+from meshcron.domain.commands import JobView
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 

@@ -9,11 +9,11 @@ from collections.abc import Iterator
 import msgspec
 import pytest
 
-from meshcron.api.app import make_app
+from meshcron.api.routes import make_app
 from meshcron.api.server import serve
-from meshcron.forwarder_interface import VIA_HEADER, ForwardedAnswer
-from meshcron.model import Execution
-from meshcron.service_sources import OutputChunk
+from meshcron.domain.model import Execution
+from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+from meshcron.service.sources import OutputChunk
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
 from tests.unit.api.bad_input import answer_of, head

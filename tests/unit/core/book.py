@@ -8,15 +8,15 @@ from typing import Any, Literal
 
 import msgspec
 
-from meshcron import entries
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.fold import Applied
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.ledger.interface import Committed
-from meshcron.entries import UNCHANGED, Entry, Intent
-from meshcron.messages import ResultItem, ResultKind
-from meshcron.model import SECOND_US, Execution, Job, Trigger
-from meshcron.rows import OwedRow, Row
+from meshcron.domain.model import SECOND_US, Execution, Job, Trigger
+from meshcron.formats import entries
+from meshcron.formats.entries import UNCHANGED, Entry, Intent
+from meshcron.formats.messages import ResultItem, ResultKind
+from meshcron.formats.rows import OwedRow, Row
 from tests.unit.core.disk import CLUSTER, START_WALL_US, TOKEN, Disk, contents, ending, member, second, shown
 
 

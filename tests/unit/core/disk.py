@@ -6,10 +6,10 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Any
 
-from meshcron import rows
-from meshcron.core.catalog.state import State
-from meshcron.model import SECOND_US, Ending, Execution, Member, Token
-from meshcron.rows import BallotRow, Loaded, MarkRow
+from meshcron.core.catalog.state.state import State
+from meshcron.domain.model import SECOND_US, Ending, Execution, Member, Token
+from meshcron.formats import rows
+from meshcron.formats.rows import BallotRow, Loaded, MarkRow
 from meshcron.store.shapes import BY_TABLE, SHAPES
 
 NODE = "a" * 32

@@ -9,15 +9,16 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any
 
-from meshcron import commands, notices, rows
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.settings import Settings
-from meshcron.ledger_messages import next_generation
-from meshcron.messages import Message
-from meshcron.model import SECOND_US, Ending, Execution, Instant, Job, Launch
+from meshcron.domain import commands, notices
+from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Job, Launch
+from meshcron.formats import rows
+from meshcron.formats.ledger_messages import next_generation
+from meshcron.formats.messages import Message
 from tests.fits import assert_fits
 from tests.unit.core.disk import BOOT_US, CLUSTER, NODE, START_WALL_US, TOKEN, Disk, ending, second, shown
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from meshcron import commands
-from meshcron.model import SECOND_US, Job
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Job
 from tests.unit.core.lab import Lab
 
 NAMES = "abc"

@@ -9,12 +9,12 @@ import msgspec
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from meshcron import entries
-from meshcron.core.catalog.state import JobState
-from meshcron.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
-from meshcron.model import SECOND_US, Execution, Resource, Token
-from meshcron.notices import TOLD_BY_DEFAULT, NotifyRule, Receiver
-from meshcron.rows import OwedRow
+from meshcron.core.catalog.state.state import JobState
+from meshcron.domain.model import SECOND_US, Execution, Resource, Token
+from meshcron.domain.notices import TOLD_BY_DEFAULT, NotifyRule, Receiver
+from meshcron.formats import entries
+from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
+from meshcron.formats.rows import OwedRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import START_WALL_US, member, second
 

@@ -9,13 +9,14 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from meshcron import commands, entries
 from meshcron.core import effects, events
-from meshcron.core.catalog.state import State
-from meshcron.entries import ENTRY_BYTES_MAX
+from meshcron.core.catalog.state.state import State
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, History, Job, Resource, Token
 from meshcron.errors import NoLeader
-from meshcron.messages import Endpoint, Result, ResultItem, StartedItem, StartedReport
-from meshcron.model import SECOND_US, History, Job, Resource, Token
+from meshcron.formats import entries
+from meshcron.formats.entries import ENTRY_BYTES_MAX
+from meshcron.formats.messages import Endpoint, Result, ResultItem, StartedItem, StartedReport
 from tests.unit.core.disk import NODE, contents, ending, second
 from tests.unit.core.lab import Lab
 from tests.unit.core.random_life import RandomLife

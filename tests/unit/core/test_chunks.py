@@ -9,7 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshcron.core.chunks import MESSAGE_ITEMS_BYTES, json_bytes, pieces
-from meshcron.messages import Result, ResultItem
+from meshcron.formats.messages import Result, ResultItem
 from meshcron.net.codec import MESSAGE_BYTES_MAX, Header, encode
 
 

@@ -6,10 +6,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron import commands
 from meshcron.core.clocks import AGREE_US, WRONG_LOOKS, ClusterClock, WrongClocks, agreed_wall_us
 from meshcron.core.events import Woke
-from meshcron.model import SECOND_US, Instant, Job
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Instant, Job
 from tests.unit.core.disk import BOOT_US, START_WALL_US, second
 from tests.unit.core.lab import Lab
 

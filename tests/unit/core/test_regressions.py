@@ -9,11 +9,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron import commands, entries
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, History, Job
 from meshcron.errors import NoLeader
-from meshcron.messages import Run, StartedItem, StartedReport
-from meshcron.model import SECOND_US, History, Job
-from meshcron.rows import ExecutionRow
+from meshcron.formats import entries
+from meshcron.formats.messages import Run, StartedItem, StartedReport
+from meshcron.formats.rows import ExecutionRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 from tests.unit.core.hand import Hand, order
@@ -81,7 +82,7 @@ def test_many_starts_of_one_moment_are_cut_into_entries() -> None:
 
 def test_a_backoff_that_overflows() -> None:
     book = Book()
-    book.put(retries=1000, retry_backoff=100.0)  # both allowed by api/forms.py; delay 0
+    book.put(retries=1000, retry_backoff=100.0)  # both allowed by api/schema/forms.py; delay 0
     execution = book.launch(1).opened[0]
     for _ in range(160):
         book.end(execution, success=False)

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from meshcron.core.effects import Alarm, Answer, Persist, SignalProcess
 from meshcron.core.turn import Turn
-from meshcron.model import Instant
-from meshcron.rows import BallotRow, LogCut
+from meshcron.domain.model import Instant
+from meshcron.formats.rows import BallotRow, LogCut
 
 NOW = Instant(1, 2)
 ROW = BallotRow(1, "a")

@@ -13,8 +13,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec import Struct
 
-from meshcron.ledger_messages import Append, LogHead, TakeOver
-from meshcron.messages import Hello, Message, RosterNews, Run
+from meshcron.formats.ledger_messages import Append, LogHead, TakeOver
+from meshcron.formats.messages import Hello, Message, RosterNews, Run
 from meshcron.net import codec
 from meshcron.net.codec import (
     FRAMES_MAX,

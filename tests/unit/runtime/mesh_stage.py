@@ -6,7 +6,7 @@ import hashlib
 from pathlib import Path
 from typing import Any, cast
 
-from meshcron.model import Condition
+from meshcron.domain.model import Condition
 from meshcron.net.keys import ClusterKey, CurvePair
 from meshcron.runtime.peers.mesh import Mesh, MeshSettings
 

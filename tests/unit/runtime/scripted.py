@@ -11,9 +11,9 @@ from meshcron.core import effects
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
-from meshcron.messages import GateMessage, Hello, Message, Refused
-from meshcron.model import SECOND_US, Instant, Launch, Limits
-from meshcron.rows import Row
+from meshcron.domain.model import SECOND_US, Instant, Launch, Limits
+from meshcron.formats.messages import GateMessage, Hello, Message, Refused
+from meshcron.formats.rows import Row
 from meshcron.runtime.driver import Driver
 
 NODE = "a" * 32

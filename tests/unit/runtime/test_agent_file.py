@@ -9,7 +9,7 @@ import ssl
 from pathlib import Path
 
 from meshcron.files import AGENT_FILE
-from meshcron.messages import Endpoint
+from meshcron.formats.messages import Endpoint
 from meshcron.net.keys import ClusterKey, FoundKey
 from meshcron.runtime.agent_file import prepare, withdraw
 

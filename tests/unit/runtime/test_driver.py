@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 from structlog.testing import capture_logs
 
-from meshcron import commands
 from meshcron.core import effects, events
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US
+from meshcron.domain.notices import Message, Notice, Receiver
 from meshcron.errors import OutcomeUnknown
-from meshcron.messages import Endpoint, Hello, Profile, Refused, ResultAck
-from meshcron.model import SECOND_US
-from meshcron.notices import Message, Notice, Receiver
-from meshcron.rows import BallotRow
+from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, ResultAck
+from meshcron.formats.rows import BallotRow
 from meshcron.runtime.driver import CHANGES_PER_TURN, NO_DELIVERER
 from tests.unit.runtime.scripted import FAR_US, NODE, World, start, story
 

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import asyncio
 
-from meshcron import commands
 from meshcron.core import effects, events
+from meshcron.domain import commands
 from meshcron.errors import NoLeader, UnknownJob
 from tests.unit.runtime.scripted import World, story
 

@@ -12,10 +12,10 @@ import pytest
 from msgspec.structs import replace
 from structlog.testing import capture_logs
 
-from meshcron import commands
 from meshcron.core import events
+from meshcron.domain import commands
+from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
-from meshcron.model import Token
 from meshcron.runtime import readiness
 from meshcron.runtime.credentials import ADMIN_FILE, admin_token, local_token
 from meshcron.runtime.readiness import READY_LOOK_SECONDS, WAITING_LOOK_SECONDS, Readiness

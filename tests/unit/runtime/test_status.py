@@ -8,15 +8,15 @@ import platform
 import pytest
 from msgspec.structs import replace
 
-from meshcron import commands
 from meshcron.core import events
 from meshcron.core.agent import Agent
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Condition, Job, Resource
+from meshcron.domain.notices import Delivery
 from meshcron.errors import InvalidSchedule
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Admit, Endpoint, Heartbeat, Profile, Stop
-from meshcron.model import SECOND_US, Condition, Job, Resource
-from meshcron.notices import Delivery
-from meshcron.rows import MarkRow
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Admit, Endpoint, Heartbeat, Profile, Stop
+from meshcron.formats.rows import MarkRow
 from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentStatus, Facts, machine_facts, unreached
 from meshcron.version import version
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, second

@@ -10,10 +10,10 @@ from typing import Any
 
 import pytest
 
-from meshcron.entries import chain
-from meshcron.model import Execution, Status
-from meshcron.rows import ExecutionRow, Loaded, LogRow, Row
-from meshcron.store.directory import Identity
+from meshcron.domain.model import Execution, Status
+from meshcron.formats.entries import chain
+from meshcron.formats.rows import ExecutionRow, Loaded, LogRow, Row
+from meshcron.store.files.directory import Identity
 from meshcron.store.log import LogBase
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer

@@ -9,9 +9,9 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from meshcron.entries import chain
-from meshcron.model import Execution, Member, Status, Token
-from meshcron.rows import (
+from meshcron.domain.model import Execution, Member, Status, Token
+from meshcron.formats.entries import chain
+from meshcron.formats.rows import (
     BallotRow,
     CallRow,
     Drop,

@@ -11,8 +11,8 @@ import pytest
 
 from meshcron.errors import DamagedStore, StartRefused
 from meshcron.store.database import Database, translated
-from meshcron.store.page_sums import PageSums
-from meshcron.store.wal import images, scan
+from meshcron.store.files.page_sums import PageSums
+from meshcron.store.files.wal import images, scan
 
 
 @pytest.fixture

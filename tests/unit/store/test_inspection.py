@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.errors import DamagedStore, StartRefused
-from meshcron.rows import Loaded, MetaRow, SeenRow
+from meshcron.formats.rows import Loaded, MetaRow, SeenRow
 from meshcron.store import inspection
-from meshcron.store.hard_state import HardState
+from meshcron.store.files.hard_state import HardState
+from meshcron.store.files.wal import WalScan, scan
 from meshcron.store.inspection import behind, inspect
-from meshcron.store.wal import WalScan, scan
 
 COMMITS = 100
 STEP = 97

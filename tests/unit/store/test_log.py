@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.rows import LogCut, LogRow, Row
+from meshcron.formats.rows import LogCut, LogRow, Row
 from meshcron.store.batch import fold
 from meshcron.store.log import LogBase, intact_rows, log_end, read_base, read_log, write_base, write_log
 from meshcron.store.statements import schema

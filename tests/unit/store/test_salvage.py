@@ -10,11 +10,11 @@ from typing import Any
 import pytest
 
 from meshcron.errors import DamagedStore, StartRefused
-from meshcron.rows import BallotRow, JobRow, Loaded, LogCut, MetaRow, Row
-from meshcron.store.hard_state import HardState, HardStateFile
+from meshcron.formats.rows import BallotRow, JobRow, Loaded, LogCut, MetaRow, Row
+from meshcron.store.files.hard_state import HardState, HardStateFile
+from meshcron.store.files.wal import scan
 from meshcron.store.log import LogBase
 from meshcron.store.salvage import SalvageReport, salvage
-from meshcron.store.wal import scan
 
 FRAME = 4120
 

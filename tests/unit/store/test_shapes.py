@@ -6,8 +6,8 @@ import sqlite3
 
 import pytest
 
-from meshcron.model import Execution, Status
-from meshcron.rows import ExecutionRow
+from meshcron.domain.model import Execution, Status
+from meshcron.formats.rows import ExecutionRow
 from meshcron.store.shapes import BY_TABLE, CATALOG, Shape, executions_from
 from meshcron.store.statements import schema
 

@@ -13,8 +13,8 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from meshcron.model import Member, Token
-from meshcron.rows import (
+from meshcron.domain.model import Member, Token
+from meshcron.formats.rows import (
     BallotRow,
     CallRow,
     JobRow,

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
-from meshcron.model import OPEN_STATUSES
-from meshcron.rows import DropHistory, MetaRow, Row
+from meshcron.domain.model import OPEN_STATUSES
+from meshcron.formats.rows import DropHistory, MetaRow, Row
 from meshcron.store import statements
 from meshcron.store.batch import fold
 from meshcron.store.shapes import SHAPES
 from meshcron.store.statements import queries, schema
 
-SOURCES = "\n".join(path.read_text() for path in sorted(Path(statements.__file__).parent.glob("*.py")))
+SOURCES = "\n".join(path.read_text() for path in sorted(Path(statements.__file__).parent.rglob("*.py")))
 
 
 @pytest.fixture

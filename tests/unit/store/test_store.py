@@ -11,9 +11,9 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.errors import DamagedStore, StartRefused
-from meshcron.rows import BallotRow, LogCut, MarkRow, MetaRow
-from meshcron.store.directory import DataDirectory
-from meshcron.store.hard_state import HardState, HardStateFile
+from meshcron.formats.rows import BallotRow, LogCut, MarkRow, MetaRow
+from meshcron.store.files.directory import DataDirectory
+from meshcron.store.files.hard_state import HardState, HardStateFile
 from meshcron.store.log import LogBase
 from meshcron.store.store import Store
 

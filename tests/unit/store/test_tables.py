@@ -8,8 +8,8 @@ from typing import Any
 import msgspec
 import pytest
 
-from meshcron.model import Execution, Member, Status, Token
-from meshcron.rows import (
+from meshcron.domain.model import Execution, Member, Status, Token
+from meshcron.formats.rows import (
     CallRow,
     Drop,
     JobRow,

@@ -11,12 +11,12 @@ from typing import Any
 
 import pytest
 
-from meshcron.rows import BallotRow, Drop, JobRow, LogRow, MetaRow
+from meshcron.formats.rows import BallotRow, Drop, JobRow, LogRow, MetaRow
 from meshcron.store import database, writer
-from meshcron.store.hard_state import HardStateFile
+from meshcron.store.files.hard_state import HardStateFile
+from meshcron.store.files.wal import images
 from meshcron.store.log import LogBase
 from meshcron.store.snapshot import Snapshot
-from meshcron.store.wal import images
 
 
 class Gate:

@@ -11,10 +11,10 @@ from urllib.parse import urlencode
 import msgspec
 import pytest
 
-from meshcron.api.app import make_app
+from meshcron.api.access.settings import ApiSettings, allowed_hosts
+from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, serve
-from meshcron.api.settings import ApiSettings, allowed_hosts
-from meshcron.web import ROUTES
+from meshcron.web.routes import ROUTES
 from tests.unit.api.api_client import Answer, Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
 from tests.unit.api.conftest import loop

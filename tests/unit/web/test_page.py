@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
-from meshcron.forwarder_interface import VIA_HEADER
-from meshcron.model import Status
-from meshcron.web import ROUTES
+from meshcron.domain.model import Status
+from meshcron.service.forwarder import VIA_HEADER
+from meshcron.web.routes import ROUTES
 from meshcron.web.static_files import static_files
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster

@@ -7,10 +7,10 @@ from urllib.parse import quote
 
 import pytest
 
-from meshcron.commands import DeleteJob, PutJob, RunJob, StopRun
+from meshcron.domain.commands import DeleteJob, PutJob, RunJob, StopRun
+from meshcron.domain.model import SECOND_US, Status
 from meshcron.errors import NoLeader
-from meshcron.model import SECOND_US, Status
-from meshcron.rows import OwedRow
+from meshcron.formats.rows import OwedRow
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser, Visit
 
@@ -229,7 +229,7 @@ def test_run_that_goes_on_is_killed(admin: Browser, cluster: FakeCluster) -> Non
 
 def test_run_whose_end_is_not_on_the_disk_yet(admin: Browser, cluster: FakeCluster, monkeypatch) -> None:
     """The end is known in memory, and the disk still says "starts". Without JavaScript the page must renew itself."""
-    monkeypatch.setattr("meshcron.web.run.DISK_SECONDS", 0)
+    monkeypatch.setattr("meshcron.web.pages.run.DISK_SECONDS", 0)
     cluster.add_job("a")
     run = cluster.add_execution("a", Status.FAILED)
     assert 'http-equiv="refresh"' not in page(admin, f"/ui/runs/{run.run_id}")

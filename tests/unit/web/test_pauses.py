@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.model import HOUR_US, SECOND_US
-from meshcron.pauses import FOR_GOOD_US, Paused
-from meshcron.web.text import Times
+from meshcron.domain.model import HOUR_US, SECOND_US
+from meshcron.domain.pauses import FOR_GOOD_US, Paused
+from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser
 from tests.unit.web.test_pages import page, words

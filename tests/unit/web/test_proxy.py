@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from meshcron.api.settings import ProxySettings
+from meshcron.api.access.settings import ProxySettings
 from tests.unit.api.api_client import Answer
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Visit

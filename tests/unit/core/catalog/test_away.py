@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron import entries
 from meshcron.core.catalog import away
-from meshcron.messages import AGENT_WAS_AWAY
-from meshcron.model import AWAITS_AGENT, SECOND_US, Trigger, execution_id
-from meshcron.rows import OwedRow
+from meshcron.domain.model import AWAITS_AGENT, SECOND_US, Trigger, execution_id
+from meshcron.formats import entries
+from meshcron.formats.messages import AGENT_WAS_AWAY
+from meshcron.formats.rows import OwedRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, member, second
 

@@ -11,10 +11,10 @@ from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from meshcron import entries
+from meshcron.domain.model import SECOND_US, Resource, Status, Token
 from meshcron.errors import Conflict, NotFound, UnknownJob
-from meshcron.messages import StartedItem
-from meshcron.model import SECOND_US, Resource, Status, Token
+from meshcron.formats import entries
+from meshcron.formats.messages import StartedItem
 from tests.unit.core.book import Book
 from tests.unit.core.disk import TOKEN, second
 from tests.unit.core.random_log import RandomLog

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from meshcron import entries
+from meshcron.formats import entries
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 

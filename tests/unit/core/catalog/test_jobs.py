@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron import entries
-from meshcron.commands import JobAnswer
 from meshcron.core.catalog import jobs
 from meshcron.core.catalog.fold import Applied, DecideAgain
+from meshcron.domain.commands import JobAnswer
+from meshcron.domain.model import Job
 from meshcron.errors import Conflict
-from meshcron.messages import StartedItem
-from meshcron.model import Job
+from meshcron.formats import entries
+from meshcron.formats.messages import StartedItem
 from tests.unit.core.book import Book
 from tests.unit.core.disk import contents, second
 

@@ -7,11 +7,11 @@ import time
 
 import pytest
 
-from meshcron import entries
 from meshcron.core.catalog.outcomes import LATE_MAX
 from meshcron.core.ledger.interface import Committed
-from meshcron.messages import ResultItem
-from meshcron.model import Execution
+from meshcron.domain.model import Execution
+from meshcron.formats import entries
+from meshcron.formats.messages import ResultItem
 from tests.unit.core.book import Book
 from tests.unit.core.disk import member, second
 

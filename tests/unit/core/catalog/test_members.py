@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.fold import DecideAgain
 from meshcron.core.catalog.members import standing
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
+from meshcron.domain.model import SECOND_US
 from meshcron.errors import Conflict, NotFound
-from meshcron.model import SECOND_US
+from meshcron.formats import entries
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, NODE, TOKEN, member, second
 

@@ -8,13 +8,13 @@ import msgspec
 import pytest
 from msgspec.structs import replace
 
-from meshcron import entries
 from meshcron.core.catalog.notifications import NOBODY_WANTED
-from meshcron.core.leader.intents import NO_MATCH, NO_MEMBER
-from meshcron.messages import AGENT_WAS_AWAY as AWAY
-from meshcron.messages import ResultItem
-from meshcron.model import Execution, Resource
-from meshcron.notices import Notice, NotifyRule, Receiver
+from meshcron.core.leader.scheduling.intents import NO_MATCH, NO_MEMBER
+from meshcron.domain.model import Execution, Resource
+from meshcron.domain.notices import Notice, NotifyRule, Receiver
+from meshcron.formats import entries
+from meshcron.formats.messages import AGENT_WAS_AWAY as AWAY
+from meshcron.formats.messages import ResultItem
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 

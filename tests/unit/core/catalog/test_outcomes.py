@@ -7,12 +7,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron import entries
-from meshcron.commands import StopAnswer
 from meshcron.core.catalog.retries import RERUNS_MAX
+from meshcron.domain.commands import StopAnswer
+from meshcron.domain.model import SECOND_US, Job, Status
 from meshcron.errors import UnknownExecution
-from meshcron.messages import ResultItem, StartedItem
-from meshcron.model import SECOND_US, Job, Status
+from meshcron.formats import entries
+from meshcron.formats.messages import ResultItem, StartedItem
 from tests.unit.core.book import Book
 from tests.unit.core.disk import member, second
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron import entries
 from meshcron.core.catalog.fold import DecideAgain
-from meshcron.model import Status
-from meshcron.pauses import Paused
+from meshcron.domain.model import Status
+from meshcron.domain.pauses import Paused
+from meshcron.formats import entries
 from tests.unit.core.book import Book
 from tests.unit.core.disk import second
 

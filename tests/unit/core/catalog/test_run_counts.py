@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.commands import DeleteJob
 from meshcron.core.catalog.away import REPLACED
 from meshcron.core.catalog.run_counts import reason_label
-from meshcron.core.leader.intents import NO_MATCH
-from meshcron.core.leader.overlap import OVERLAP
-from meshcron.model import SECOND_US, Status
+from meshcron.core.leader.scheduling.intents import NO_MATCH
+from meshcron.core.leader.scheduling.overlap import OVERLAP
+from meshcron.domain.commands import DeleteJob
+from meshcron.domain.model import SECOND_US, Status
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 

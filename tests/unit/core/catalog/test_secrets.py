@@ -5,9 +5,9 @@ from __future__ import annotations
 import msgspec
 import pytest
 
-from meshcron import commands
+from meshcron.domain import commands
+from meshcron.domain.model import Resource, SealedSecret, StoredSecret
 from meshcron.errors import Conflict, InvalidRequest
-from meshcron.model import Resource, SealedSecret, StoredSecret
 from tests.unit.core.lab import Lab
 
 KEY = ".key-1"

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron import entries
-from meshcron.commands import JobAnswer
 from meshcron.core.catalog.fold import DecideAgain
-from meshcron.model import execution_id
+from meshcron.domain.commands import JobAnswer
+from meshcron.domain.model import execution_id
+from meshcron.formats import entries
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, member, second
 

@@ -21,8 +21,8 @@ from meshcron.core.joining.admission import (
     Admission,
 )
 from meshcron.core.turn import Turn
-from meshcron.messages import Endpoint, Hello, Profile
-from meshcron.model import SECOND_US, Instant
+from meshcron.domain.model import SECOND_US, Instant
+from meshcron.formats.messages import Endpoint, Hello, Profile
 
 GATES = 30
 

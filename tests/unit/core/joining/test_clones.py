@@ -8,9 +8,9 @@ from meshcron.core.joining.clones import PROOF_US, Clones, Judged
 from meshcron.core.members.ring import Ring
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Endpoint, Heartbeat, Profile
-from meshcron.model import SECOND_US, Instant
+from meshcron.domain.model import SECOND_US, Instant
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Endpoint, Heartbeat, Profile
 
 NOW_US = 100 * SECOND_US
 

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from meshcron.core import events
 from meshcron.core.joining.handshake import LETTERS_MAX
-from meshcron.messages import Endpoint, Hello, Profile, Refused, Wait
+from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, Wait
 from tests.unit.core.disk import TOKEN
 from tests.unit.core.lab import Lab
 

@@ -6,12 +6,13 @@ from itertools import pairwise
 
 import pytest
 
-from meshcron import commands
-from meshcron.api.forms import RUN_ENV_BYTES_MAX
+from meshcron.api.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.core.chunks import json_bytes
 from meshcron.core.leader.dispatch import order_bytes
-from meshcron.ledger_messages import Fence
-from meshcron.messages import (
+from meshcron.domain import commands
+from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import (
     Ack,
     AckState,
     Order,
@@ -25,7 +26,6 @@ from meshcron.messages import (
     StopAck,
     StopAckItem,
 )
-from meshcron.model import JOB_BYTES_MAX, SECOND_US
 from meshcron.net.codec import INTEGER_MAX
 from tests.unit.core.disk import second
 from tests.unit.core.lab import TURN_US, Lab

@@ -7,10 +7,10 @@ from typing import Any
 import msgspec
 import pytest
 
-from meshcron.commands import DeleteResource, PutJob, PutResource
+from meshcron.domain.commands import DeleteResource, PutJob, PutResource
+from meshcron.domain.model import MINUTE_US, SECOND_US, Job, Resource
+from meshcron.domain.notices import Message, NotifyRule, Receiver
 from meshcron.errors import Conflict, InvalidRequest
-from meshcron.model import MINUTE_US, SECOND_US, Job, Resource
-from meshcron.notices import Message, NotifyRule, Receiver
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron import commands
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Job, Token
 from meshcron.errors import (
     Conflict,
     InvalidRequest,
@@ -16,8 +17,7 @@ from meshcron.errors import (
     UnknownExecution,
     UnknownJob,
 )
-from meshcron.messages import Admit, Endpoint, Profile
-from meshcron.model import SECOND_US, Job, Token
+from meshcron.formats.messages import Admit, Endpoint, Profile
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron import commands
 from meshcron.core.leader import pruning
-from meshcron.model import MINUTE_US, History
+from meshcron.domain import commands
+from meshcron.domain.model import MINUTE_US, History
 from tests.unit.core.lab import Lab
 
 

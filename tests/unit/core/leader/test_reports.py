@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from meshcron.core.leader.reports import ID_CHARS_MAX, REASON_CHARS_MAX, Reports, bounded, may_report, owner
 from meshcron.core.turn import Turn
-from meshcron.entries import Results
-from meshcron.messages import Result, ResultItem
-from meshcron.model import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import OUTPUT_TAIL_BYTES
+from meshcron.formats.entries import Results
+from meshcron.formats.messages import Result, ResultItem
 from tests.unit.core.disk import NODE, ending
 from tests.unit.core.lab import Lab
 

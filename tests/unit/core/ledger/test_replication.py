@@ -8,7 +8,6 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from meshcron import commands, entries
 from meshcron.core.effects import Alarm, Send
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
@@ -16,12 +15,14 @@ from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.ledger.replication import AWAY_BEATS, IN_FLIGHT_MAX, PATIENCE_US, Replication
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
-from meshcron.entries import CHAIN_START, chain
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, Instant, Job
 from meshcron.errors import NoLeader
-from meshcron.ledger_messages import Append, Appended, Forgotten, TakeOver
-from meshcron.model import SECOND_US, Instant, Job
-from meshcron.protocol import VOCABULARY
-from meshcron.rows import BallotRow, LogRow, MemberRow, MetaRow
+from meshcron.formats import entries
+from meshcron.formats.entries import CHAIN_START, chain
+from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver
+from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.rows import BallotRow, LogRow, MemberRow, MetaRow
 from tests.fits import assert_fits
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, Disk
 from tests.unit.core.lab import Lab

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from meshcron.core.ledger.interface import VoterHealth
 from meshcron.core.ledger.voters import FRESH_BEATS, SMALL, log_holders, next_voters
 from meshcron.core.timing import LAN
-from meshcron.model import Member
+from meshcron.domain.model import Member
 
 NOBODY: frozenset[str] = frozenset()
 

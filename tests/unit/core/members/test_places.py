@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.members.places import PLACES_MAX, Places, seen_at
-from meshcron.messages import ADDRESSES_MAX, Endpoint, Hello, MemberInfo, Profile
+from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, Hello, MemberInfo, Profile
 
 AT_PORTS = (8946, 8947, 8948)
 AT = Endpoint("192.0.2.1", *AT_PORTS)

@@ -6,8 +6,8 @@ import pytest
 
 from meshcron.core.members.ring import Ring
 from meshcron.core.timing import LAN, MS
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Endpoint, Heartbeat, Profile
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Endpoint, Heartbeat, Profile
 
 
 def beat(pause_us: int) -> Heartbeat:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.core.runner.outbox import ANSWER_US, OUTCOMES_PER_MESSAGE, RESEND_US, Outbox
-from meshcron.messages import ResultItem
+from meshcron.formats.messages import ResultItem
 
 
 def ended(*names: str) -> Outbox:

@@ -10,10 +10,10 @@ from meshcron.core.effects import Persist, Send, StartProcess
 from meshcron.core.runner.outbox import RESEND_US
 from meshcron.core.runner.runner import GRACE_US
 from meshcron.core.runner.specs import spec_digest
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Result, RunAck, StartedReport
-from meshcron.model import OUTPUT_TAIL_BYTES, SECOND_US, Limits
-from meshcron.rows import SeenRow
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, Limits
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Result, RunAck, StartedReport
+from meshcron.formats.rows import SeenRow
 from tests.unit.core.disk import second
 from tests.unit.core.hand import SPEC, Hand, order
 

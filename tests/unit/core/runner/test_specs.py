@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.runner.specs import spec_of
-from meshcron.model import Job, Limits, size_bytes
+from meshcron.domain.model import Job, Limits, size_bytes
 
 
 @pytest.mark.parametrize(

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import next_n
-from meshcron.model import MINUTE_US, SECOND_US, Job
+from meshcron.domain.model import MINUTE_US, SECOND_US, Job
 
 ZONE = "Europe/Berlin"
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.model import DAY_US, SECOND_US
-from meshcron.notices import Message, Notice, Occasion
+from meshcron.domain.model import DAY_US, SECOND_US
+from meshcron.domain.notices import Message, Notice, Occasion
 from meshcron.runtime.notify.text import Words, headline, ordinal, plain, span
 
 NOW_US = 1_893_456_000 * SECOND_US

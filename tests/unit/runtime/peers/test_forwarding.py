@@ -10,14 +10,14 @@ from typing import Any, cast
 import pytest
 
 from meshcron.core.agent import Agent
+from meshcron.domain.model import Execution, Status
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown
-from meshcron.forwarder_interface import VIA_HEADER, ForwardedAnswer
-from meshcron.messages import Call
-from meshcron.model import Execution, Status
+from meshcron.formats.messages import Call
 from meshcron.runtime.peers import forwarding
 from meshcron.runtime.peers.forwarding import Answering, MeshForwarder
 from meshcron.runtime.peers.rpc import Answered, RemoteCalls
-from meshcron.service_sources import OutputChunk
+from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+from meshcron.service.sources import OutputChunk
 
 
 class FakeAgent:

@@ -6,8 +6,8 @@ from pathlib import Path
 from typing import Any, cast
 
 from meshcron.core.heartbeats import HEARTBEATS
-from meshcron.ledger_messages import Fence
-from meshcron.messages import Endpoint, Heartbeat, Message, Profile, ResultAck
+from meshcron.formats.ledger_messages import Fence
+from meshcron.formats.messages import Endpoint, Heartbeat, Message, Profile, ResultAck
 from tests.unit.runtime.mesh_stage import CONDITION, unopened_mesh
 
 BEAT = Heartbeat(

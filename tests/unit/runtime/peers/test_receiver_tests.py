@@ -10,9 +10,9 @@ import msgspec
 import pytest
 
 from meshcron.core.agent import Agent
+from meshcron.domain.notices import Message, Notice, Receiver, Trial
 from meshcron.errors import OutcomeUnknown
-from meshcron.messages import Call, MemberInfo
-from meshcron.notices import Message, Notice, Receiver, Trial
+from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers import receiver_tests
 from meshcron.runtime.peers.receiver_tests import Trials
 from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls

@@ -7,7 +7,7 @@ import asyncio
 import pytest
 
 from meshcron.errors import NoLeader, OutcomeUnknown, TooLarge
-from meshcron.messages import Call, Message, Reply
+from meshcron.formats.messages import Call, Message, Reply
 from meshcron.runtime.peers.rpc import BODY_BYTES_MAX, ENDED, OUTPUT, PIECE_BYTES, Answered, RemoteCalls
 from meshcron.runtime.tasks import Tasks
 

@@ -14,13 +14,13 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog.state import State
+from meshcron.core.catalog.state.state import State
 from meshcron.core.events import Event, SnapshotArrived, SnapshotSent
 from meshcron.core.members.members import KnownMembers
-from meshcron.ledger_messages import SnapshotChunk, SnapshotWanted
-from meshcron.messages import Message
-from meshcron.model import Member
-from meshcron.rows import JobRow, MetaRow
+from meshcron.domain.model import Member
+from meshcron.formats.ledger_messages import SnapshotChunk, SnapshotWanted
+from meshcron.formats.messages import Message
+from meshcron.formats.rows import JobRow, MetaRow
 from meshcron.runtime.peers.mesh import Mesh
 from meshcron.runtime.peers.snapshots import ABANDONED_SECONDS, REPEAT_SECONDS, STALLED_SECONDS, Snapshots
 from meshcron.store.snapshot import Chunk

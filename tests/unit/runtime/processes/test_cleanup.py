@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from meshcron.model import SECOND_US, Execution, Status
+from meshcron.domain.model import SECOND_US, Execution, Status
 from meshcron.runtime.processes.cleanup import (
     CAP_SWEEP_SECONDS,
     FIRST_SWEEP_SECONDS,

@@ -11,10 +11,10 @@ from typing import Any
 
 import pytest
 
+from meshcron.domain.model import Launch, Limits
 from meshcron.errors import InvalidRequest
-from meshcron.model import Launch, Limits
+from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.launch import Planner, RunAsPolicy, Tools, User, why_not
-from meshcron.runtime.processes.network_mounts import NetworkMounts
 from meshcron.runtime.processes.trampoline import PLAIN, SWITCHED
 
 ROOT = User("root", 0, 0, "/root")

@@ -11,7 +11,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.model import OUTPUT_TAIL_BYTES
+from meshcron.domain.model import OUTPUT_TAIL_BYTES
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile, Punch, punch_hole, read_output, tail_text
 
 CAP = OUTPUT_BYTES_MIN

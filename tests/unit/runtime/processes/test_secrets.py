@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
+from meshcron.domain.model import Launch, Limits, SealedSecret, SecretForm
 from meshcron.errors import InvalidRequest
-from meshcron.model import Launch, Limits, SealedSecret, SecretForm
 from meshcron.runtime.processes import secrets
 from meshcron.vault import Vault
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
-from meshcron.model import Launch, Limits
+from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes import starts
 from meshcron.runtime.processes.folder import Folders
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User

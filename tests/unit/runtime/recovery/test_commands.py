@@ -9,7 +9,7 @@ import pytest
 from meshcron.errors import StartRefused
 from meshcron.runtime.recovery import commands, marker
 from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery
-from meshcron.store.directory import NODE_FILE
+from meshcron.store.files.directory import NODE_FILE
 
 
 @pytest.fixture

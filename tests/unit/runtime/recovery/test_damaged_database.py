@@ -15,10 +15,10 @@ from meshcron.runtime.credentials import new_identity, new_key
 from meshcron.runtime.recovery import voter_note
 from meshcron.runtime.recovery.damaged_database import why_it_may_go
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE, Others
-from meshcron.store.directory import machine_id
 from meshcron.store.errors import SALVAGE_HINT
+from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
-from meshcron.values import Address
+from meshcron.text.values import Address
 
 KNOWN = Others("cluster", (("192.0.2.2", 8946),))
 DAMAGE = DamagedStore(f"page 3 is bad. {SALVAGE_HINT}")

@@ -14,7 +14,7 @@ from meshcron.runtime.credentials import ADMIN_FILE, new_identity
 from meshcron.runtime.recovery import commands, marker, quarantine
 from meshcron.runtime.recovery.marker import Recovery
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE
-from meshcron.store.directory import COPY_FILE, machine_id
+from meshcron.store.files.directory import COPY_FILE, machine_id
 from meshcron.store.store import Store
 
 CHANGES = ("rename", "replace", "hardlink_to", "mkdir", "unlink")

@@ -6,8 +6,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.settings import NOWHERE
-from meshcron.ledger_messages import generation_number, next_generation
-from meshcron.messages import GateMessage, MemberInfo, Profile, Refused, Wait, Welcome
+from meshcron.formats.ledger_messages import generation_number, next_generation
+from meshcron.formats.messages import GateMessage, MemberInfo, Profile, Refused, Wait, Welcome
 from meshcron.runtime.recovery.survivors import Held, held, why_not
 from tests.unit.core.disk import CLUSTER, NODE
 from tests.unit.core.lab import Lab

@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
-from meshcron.messages import Endpoint, GateMessage, MemberInfo, Profile, Refused, Wait, Welcome
+from meshcron.formats.messages import Endpoint, GateMessage, MemberInfo, Profile, Refused, Wait, Welcome
 from meshcron.runtime.credentials import new_identity, new_key
 from meshcron.runtime.recovery import voter_note
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE, Others, leader_without, leads_without, noted, others_of

@@ -1,0 +1,235 @@
+"""Authenticates requests by token, cookie or proxy. Also limits wrong guesses, and generates token secrets."""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hashlib
+import hmac
+import secrets
+from collections import deque
+from collections.abc import Callable
+from ipaddress import IPv6Address, ip_address, ip_network
+from typing import Literal
+
+from msgspec import Struct
+from tornado.httputil import HTTPHeaders
+
+from meshcron.api.access.proxy import Proxies
+from meshcron.api.access.session import Tickets
+from meshcron.api.access.settings import ApiSettings
+from meshcron.domain.model import RANKS, Role, Token
+from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
+from meshcron.service.forwarder import USER_HEADER
+from meshcron.text.values import is_loopback
+
+Need = Role | Literal["open"]
+"""The role that a method of a route requires; `open` = no token is needed."""
+
+WRONG_TOKENS_MAX = 10
+WINDOW_SECONDS = 60.0
+"""An address may send this many wrong tokens within this time."""
+
+ADDRESSES_MAX = 4096
+"""How many addresses the throttle remembers. It first forgets the address that has been quiet the longest."""
+
+KNOWN_MAX = 1024
+"""How many valid pairs of address and token are remembered. Wrong guesses from the same address do not block them."""
+
+SECRET_CHARS_MAX = 512
+"""Longer secrets are refused unread; ours have 46 characters."""
+
+SECRET_BYTES = 32
+"""Randomness of a secret: guessing is hopeless, so a plain SHA-256 stores it safely."""
+
+IPV6_SITE_BITS = 64
+"""An IPv6 host owns its whole /64, so that is what counts as one address."""
+
+
+class Caller(Struct, frozen=True):
+    """An authenticated caller. `actor` is the name and address for the audit log."""
+
+    role: Role
+    token_id: str
+    actor: str
+    user: str = ""
+    """The name of a person whom a reverse proxy has signed in."""
+
+    def may(self, need: Need) -> bool:
+        """Whether the caller has at least the needed role."""
+        return need == "open" or RANKS.index(self.role) >= RANKS.index(need)
+
+
+class Throttle:
+    """Counts wrong tokens by address; `monotonic` in seconds."""
+
+    def __init__(self, monotonic: Callable[[], float]) -> None:
+        self._monotonic = monotonic
+        self._wrong: dict[str, deque[float]] = {}
+        self._known: dict[tuple[str, str], None] = {}
+
+    def check(self, address: str, digest: str) -> None:
+        """Raises TooManyAttempts if the address has no guesses left, unless the token worked from there before."""
+        wrong = self._wrong.get(address)
+        if not wrong or len(wrong) < WRONG_TOKENS_MAX or (address, digest) in self._known:
+            return
+        left_seconds = wrong[0] + WINDOW_SECONDS - self._monotonic()
+        if left_seconds > 0:
+            raise TooManyAttempts(int(left_seconds) + 1)
+
+    def wrong(self, address: str) -> None:
+        """Counts a wrong token from this address."""
+        times = self._wrong.pop(address, None) or deque(maxlen=WRONG_TOKENS_MAX)
+        times.append(self._monotonic())
+        self._wrong[address] = times
+        if len(self._wrong) > ADDRESSES_MAX:
+            del self._wrong[next(iter(self._wrong))]
+
+    def right(self, address: str, digest: str) -> None:
+        """Remembers that this address sent this valid token."""
+        pair = (address, digest)
+        if pair in self._known:
+            return
+        self._known[pair] = None
+        if len(self._known) > KNOWN_MAX:
+            del self._known[next(iter(self._known))]
+
+
+class Authenticator:
+    """Decides who a request comes from. The only place that reads a secret."""
+
+    def __init__(
+        self,
+        settings: ApiSettings,
+        token_by_hash: Callable[[str], Token | None],
+        wall_clock_us: Callable[[], int],
+        monotonic: Callable[[], float],
+    ) -> None:
+        self._settings = settings
+        self._token_by_hash = token_by_hash
+        self._wall_clock_us = wall_clock_us
+        self._throttle = Throttle(monotonic)
+        self.tickets = Tickets(settings.session_key)
+        self.proxies = Proxies(settings.proxy)
+        self.wrong_tokens = 0
+        """The number of wrong tokens since the agent started."""
+
+    def admit(self, authorization: str | None, remote_ip: str, via: str = "", session: str = "") -> Caller:
+        """Identifies the caller by `Authorization`, or else by `session`, the cookie of the web page.
+
+        `via` is the node id of the agent that forwarded the request. A forwarded request always needs a token, and that
+        agent's own token is valid for it. Raises Unauthenticated, TooManyAttempts, Forbidden.
+        """
+        if not self._settings.auth_on and not via:
+            return self._anybody(remote_ip)
+        if authorization is None and session:
+            return self._signed_in(session, via or remote_ip)
+        if authorization is None:
+            raise Unauthenticated("no token: send Authorization: Bearer, or the token as Basic password")
+        digest = token_hash(secret_of(authorization))
+        address = via or _site(remote_ip)
+        self._throttle.check(address, digest)
+        token = self._token(digest, via or self._settings.node_id)
+        if token is None:
+            self._throttle.wrong(address)
+            self.wrong_tokens += 1
+            raise Unauthenticated("this token is not valid here, or no longer")
+        self._throttle.right(address, digest)
+        return Caller(role=token.role, token_id=token.id, actor=f"{token.name}@{via[:8] or remote_ip}")
+
+    def from_proxy(self, headers: HTTPHeaders, remote_ip: str, via: str = "") -> Caller | None:
+        """The user that a reverse proxy has signed in, at this agent or at the forwarding agent `via`. Raises
+        Forbidden, Unauthenticated."""
+        if via:
+            return self._vouched_for(headers[USER_HEADER], via) if USER_HEADER in headers else None
+        user = self.proxies.user(headers, remote_ip) if self._settings.auth_on else None
+        return _proxied(user.name, user.role, remote_ip) if user else None
+
+    def _vouched_for(self, said: str, via: str) -> Caller:
+        secret, _, rest = said.partition(" ")
+        role, _, name = rest.partition(" ")
+        token = self._token(token_hash(secret), via)
+        if token is None or token.node_id != via or role not in RANKS:
+            raise Unauthenticated("the agent that passed this on cannot vouch for its sender")
+        return _proxied(name, min(token.role, role, key=RANKS.index), via[:8])
+
+    def _signed_in(self, session: str, remote: str) -> Caller:
+        """Identifies the caller by a cookie. Raises Unauthenticated if the cookie or its token is no longer valid.
+
+        The own token of any agent is accepted, because a user who can read it can also read the cluster key.
+        """
+        ticket = self.tickets.read_session(session, self._wall_clock_us())
+        token = self._token_by_hash(ticket.token_sha256) if ticket else None
+        if token is None or self._has_expired(token):
+            raise Unauthenticated("you are no longer signed in")
+        return Caller(role=token.role, token_id=token.id, actor=f"{token.name}@{remote}")
+
+    def _anybody(self, remote_ip: str) -> Caller:
+        if not self._settings.trust_lan and not is_loopback(remote_ip):
+            raise Forbidden("authentication is off, so only this machine may call; --trust-lan opens it to all")
+        return Caller(role="admin", token_id="", actor=f"anybody@{remote_ip}")
+
+    def via(self, header: str | None) -> str:
+        """The node id of the agent that forwarded a request, or "" for a direct request. A VIA_HEADER without our
+        secret is ignored."""
+        secret, _, node_id = (header or "").partition(" ")
+        ours = self._settings.passing_secret
+        return node_id if ours and hmac.compare_digest(secret.encode(), ours.encode()) else ""
+
+    def _token(self, digest: str, node_id: str) -> Token | None:
+        found = self._token_by_hash(digest)
+        if found is None or not hmac.compare_digest(found.sha256, digest):
+            return None
+        if found.node_id and found.node_id != node_id:
+            return None
+        return None if self._has_expired(found) else found
+
+    def _has_expired(self, token: Token) -> bool:
+        return bool(token.expires_wall_us) and token.expires_wall_us <= self._wall_clock_us()
+
+
+def _proxied(name: str, role: Role, remote: str) -> Caller:
+    return Caller(role=role, token_id=f"proxy {name}", actor=f"{name}@{remote}", user=name)
+
+
+def secret_of(authorization: str) -> str:
+    """The secret in an `Authorization` header: Bearer, or the password of Basic. "" where there is none."""
+    scheme, _, rest = authorization.partition(" ")
+    rest = rest.strip()
+    if len(rest) > SECRET_CHARS_MAX:
+        return ""
+    match scheme.lower():
+        case "bearer":
+            return rest
+        case "basic":
+            try:
+                return base64.b64decode(rest, validate=True).decode().partition(":")[2]
+            except (binascii.Error, UnicodeDecodeError):
+                return ""
+        case _:
+            return ""
+
+
+def token_hash(secret: str) -> str:
+    """How a token is stored and looked up: SHA-256 of its secret, in hex."""
+    return hashlib.sha256(secret.encode("utf-8", "replace")).hexdigest()
+
+
+def new_secret() -> str:
+    """A secret nobody can guess, in characters that need no quoting anywhere."""
+    return f"mc_{secrets.token_urlsafe(SECRET_BYTES)}"
+
+
+def new_id() -> str:
+    """The id of a token: short, unique enough to name it."""
+    return secrets.token_hex(8)
+
+
+def _site(remote_ip: str) -> str:
+    """What counts as one address: an IPv4 address, or the /64 an IPv6 address lies in."""
+    if ":" not in remote_ip:
+        return remote_ip
+    address = ip_address(remote_ip)
+    if isinstance(address, IPv6Address) and address.ipv4_mapped:
+        return str(address.ipv4_mapped)
+    return str(ip_network((address.packed, IPV6_SITE_BITS), strict=False))

@@ -1,0 +1,79 @@
+"""Identifies users that a reverse proxy has signed in. The proxy checks the password and names the user in headers.
+
+Only headers from the addresses in `proxy` are trusted. When this agent forwards a request, it vouches for the user with
+its own token. So the user never gets a higher role than that token has.
+"""
+
+from __future__ import annotations
+
+import re
+from ipaddress import ip_address, ip_network
+
+from msgspec import Struct
+from tornado.httputil import HTTPHeaders
+
+from meshcron.api.access.settings import ProxySettings
+from meshcron.api.schema.bodies import printable
+from meshcron.domain.model import RANKS, Role
+from meshcron.errors import Forbidden
+
+NAME_CHARS_MAX = 128
+"""The most characters of a user's name. The name goes into the audit log."""
+
+_BETWEEN = re.compile(r"[,;|]")
+"""The separators that proxies put between groups."""
+
+
+class ProxyUser(Struct, frozen=True):
+    """Somebody whom a proxy has signed in."""
+
+    name: str
+    role: Role
+
+
+class Proxies:
+    """The trusted reverse proxies."""
+
+    def __init__(self, settings: ProxySettings) -> None:
+        self._settings = settings
+        self._networks = tuple(map(ip_network, settings.networks))
+
+    def sent(self, remote_ip: str) -> bool:
+        """Whether a request comes from a trusted proxy."""
+        if not self._networks:
+            return False
+        try:
+            address = ip_address(remote_ip.partition("%")[0])
+        except ValueError:
+            return False
+        mapped = getattr(address, "ipv4_mapped", None) or address
+        return any(mapped in network for network in self._networks)
+
+    def user(self, headers: HTTPHeaders, remote_ip: str) -> ProxyUser | None:
+        """The user that a trusted proxy names, or None. Raises Forbidden if the user has no role, or if a header comes
+        twice: the caller may have forged one of the two."""
+        if not self.sent(remote_ip):
+            return None
+        name = _only(headers, self._settings.user_header)
+        if not name:
+            return None
+        groups = map(str.strip, _BETWEEN.split(_only(headers, self._settings.groups_header)))
+        roles = [self._settings.roles[group] for group in groups if group in self._settings.roles]
+        if not roles:
+            raise Forbidden(
+                f"{printable(name)} is in no group that has a role here. Try: meshcron up --proxy-role GROUP=viewer"
+            )
+        return ProxyUser(printable(name, NAME_CHARS_MAX), max(roles, key=RANKS.index))
+
+
+def scheme(headers: HTTPHeaders) -> str:
+    """The scheme that the client used to reach the proxy: `http`, `https`, or "" if unknown."""
+    said = headers.get("X-Forwarded-Proto", "").lower()
+    return said if said in {"http", "https"} else ""
+
+
+def _only(headers: HTTPHeaders, name: str) -> str:
+    found = headers.get_list(name)
+    if len(found) > 1:
+        raise Forbidden(f"{name} came twice: the proxy must replace what its callers send")
+    return found[0].encode("latin-1", "replace").decode("utf-8", "replace").strip() if found else ""

@@ -1,0 +1,107 @@
+"""Signs and checks the tickets of the web page: session cookies and one-time login links.
+
+No agent stores a session. A ticket names its token, and is signed with a key that every member derives from the cluster
+key. So a session is valid on every agent, and ends with its token.
+"""
+
+from __future__ import annotations
+
+import base64
+import binascii
+import hmac
+
+import msgspec
+from msgspec import Struct
+
+from meshcron.domain.model import SECOND_US
+
+SESSION_US = 12 * 3600 * SECOND_US
+"""How long a browser stays signed in: a working day."""
+
+LINK_US = 60 * SECOND_US
+"""How long the link of `meshcron ui` is valid: long enough to copy it into a browser."""
+
+TICKET_CHARS_MAX = 1024
+"""A longer ticket is not ours, and is not read."""
+
+USED_LINKS_MAX = 4096
+"""Links remembered as used. Each can be forgotten after LINK_US, so nobody reaches this number by clicking."""
+
+MAC_BYTES = 16
+"""128 bits of a signature are enough, and make the link short."""
+
+
+class Ticket(Struct, frozen=True, array_like=True):
+    """What a ticket says."""
+
+    token_digest: bytes
+    """SHA-256 of the token that it stands for. Nobody can sign in with this alone."""
+    expires_wall_us: int
+    nonce: bytes = b""
+    """A random part that makes a link different from all others."""
+
+    @property
+    def token_sha256(self) -> str:
+        """The digest as the catalog stores it."""
+        return self.token_digest.hex()
+
+
+class Tickets:
+    """Signs and checks tickets. Without a key it signs nothing and refuses every ticket."""
+
+    def __init__(self, key: bytes) -> None:
+        self._key = key
+        self._used: dict[bytes, int] = {}
+        """Nonces of used links, and when each link expires."""
+        self.cookie = f"meshcron-{self._mac('name').hex()[:8]}"
+        """Name of the cookie. Browsers share cookies among the ports of a machine, and two clusters may live there."""
+
+    def session(self, token_sha256: str, now_wall_us: int) -> str:
+        """The cookie of somebody who has signed in with a token."""
+        return self._sign("session", Ticket(bytes.fromhex(token_sha256), now_wall_us + SESSION_US))
+
+    def read_session(self, text: str, now_wall_us: int) -> Ticket | None:
+        """The ticket in a cookie; None if it is forged or expired."""
+        return self._read("session", text, now_wall_us)
+
+    def link(self, token_sha256: str, node_id: str, nonce: bytes, now_wall_us: int) -> str:
+        """A ticket that signs in once, at the agent `node_id`: only that agent knows whether it was used."""
+        return self._sign(f"link {node_id}", Ticket(bytes.fromhex(token_sha256), now_wall_us + LINK_US, nonce))
+
+    def use_link(self, text: str, node_id: str, now_wall_us: int) -> Ticket | None:
+        """Uses up a link and returns its ticket; None if the link was already used or is not valid here."""
+        ticket = self._read(f"link {node_id}", text, now_wall_us)
+        self._used = {nonce: expires for nonce, expires in self._used.items() if expires > now_wall_us}
+        if ticket is None or ticket.nonce in self._used or len(self._used) >= USED_LINKS_MAX:
+            return None
+        self._used[ticket.nonce] = ticket.expires_wall_us
+        return ticket
+
+    def form_key(self, session: str) -> str:
+        """The hidden field of every form: a page of another site cannot know it. `session`: the caller's cookie."""
+        return self._mac(f"form {session}").hex()
+
+    def _sign(self, purpose: str, ticket: Ticket) -> str:
+        assert self._key, "tickets need a key"
+        content = msgspec.msgpack.encode(ticket)
+        return _text(self._mac(purpose, content) + content)
+
+    def _read(self, purpose: str, text: str, now_wall_us: int) -> Ticket | None:
+        if not self._key or len(text) > TICKET_CHARS_MAX:
+            return None
+        try:
+            signed = base64.b64decode(text + "=" * (-len(text) % 4), altchars=b"-_", validate=True)
+            if not hmac.compare_digest(signed[:MAC_BYTES], self._mac(purpose, signed[MAC_BYTES:])):
+                return None
+            ticket = msgspec.msgpack.decode(signed[MAC_BYTES:], type=Ticket)
+        except (ValueError, binascii.Error, msgspec.MsgspecError):  # MsgspecError: signed by another version
+            return None
+        return ticket if ticket.expires_wall_us > now_wall_us else None
+
+    def _mac(self, purpose: str, content: bytes = b"") -> bytes:
+        return hmac.digest(self._key, purpose.encode("utf-8", "replace") + b"\0" + content, "sha256")[:MAC_BYTES]
+
+
+def _text(content: bytes) -> str:
+    """Bytes in letters that need no quoting in a URL or cookie."""
+    return base64.urlsafe_b64encode(content).decode().rstrip("=")

@@ -1,0 +1,305 @@
+"""The Tornado application. It checks each request before its body is buffered, then passes the request to its handler.
+
+Tornado would buffer every body, parse forms itself, and answer an oversized body with an empty 400. The guard keeps a
+body only for an admitted caller. It reads and drops a refused body, within limits of size and time. Closing with unread
+data would reset the connection, and a client that is still sending would never see the answer.
+"""
+
+from __future__ import annotations
+
+import logging
+import re
+from collections.abc import Mapping
+from http import HTTPStatus
+from types import MappingProxyType
+
+from tornado.http1connection import HTTP1Connection
+from tornado.httputil import (
+    HTTPConnection,
+    HTTPHeaders,
+    HTTPInputError,
+    HTTPMessageDelegate,
+    HTTPServerRequest,
+    RequestStartLine,
+    ResponseStartLine,
+    format_timestamp,
+    parse_request_start_line,
+)
+from tornado.web import Application, HTTPError, RequestHandler
+
+from meshcron.api.access.auth import Authenticator
+from meshcron.api.access.origin import check_media_type, check_origin, check_signed_in
+from meshcron.api.access.proxy import scheme
+from meshcron.api.access.settings import HEADER_BYTES_MAX
+from meshcron.api.base.context import Context
+from meshcron.api.base.handler import Clearance, Handler, NoSuchPathHandler
+from meshcron.api.base.local import HOST, LocalConnection
+from meshcron.api.base.router import RouteMatch, Router
+from meshcron.api.schema.bodies import printable
+from meshcron.api.schema.views import encode
+from meshcron.domain.model import SECOND_US
+from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
+from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+
+DRAIN_BYTES_MAX = 1024**3
+"""The most bytes of a refused body that are read and dropped. This costs no memory. A longer body is cut off."""
+
+DRAIN_SECONDS = 5.0
+"""How long a refused body may take to arrive."""
+
+_ABSOLUTE = re.compile(r"https?://([^/?#]*)", re.IGNORECASE)
+
+
+class RequestGuard(HTTPMessageDelegate):
+    """Checks one request and passes it to its handler."""
+
+    def __init__(self, api: Api, server_connection: object, connection: HTTP1Connection | LocalConnection) -> None:
+        self._api = api
+        self._server_connection = server_connection
+        self._connection = connection
+        self._handler: HTTPMessageDelegate | None = None
+        self._keep_body = False
+        self._answered = False
+        self._received_bytes = 0
+        self._head = False
+        """True for HEAD, whose answer has no body."""
+        self._headers = HTTPHeaders()
+        """The headers of the request."""
+
+    def headers_received(self, start_line: object, headers: HTTPHeaders) -> None:
+        """Checks the caller, origin and size of the request. Some refusals are sent before the body arrives."""
+        assert isinstance(start_line, RequestStartLine)  # ours: this is the server's end
+        self._head = start_line.method == "HEAD"
+        self._headers = headers
+        start_line = _without_host(start_line, headers)
+        try:
+            request = HTTPServerRequest(
+                connection=self._connection,
+                server_connection=self._server_connection,
+                start_line=start_line,
+                headers=headers,
+            )
+        except HTTPInputError as error:
+            self._answer(InvalidRequest("request", str(error)), at_once=True)
+            return
+        found = self._api.router.find(request.path)
+        handler = found.handler if found else NoSuchPathHandler
+        clearance = self._admit(request, handler)
+        # Only the content of a body counts. With a form type, Tornado would refuse other content.
+        if "Content-Type" in headers:
+            del headers["Content-Type"]
+        early = self._early_refusal(request, headers, clearance) or _garbled(found, clearance)
+        if early is not None:
+            # Close at once if the client waits for "100 Continue" (no body follows), or if the body is far too large.
+            self._answer(early, at_once="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
+            return
+        self._keep_body = clearance.error is None
+        self._handler = self._api.get_handler_delegate(
+            request,
+            handler,
+            {"context": self._api.context, "clearance": clearance},
+            path_args=found.arguments if found else [],
+        )
+
+    def data_received(self, chunk: bytes) -> None:
+        """Keeps a piece of the body, or drops it where nobody will read it."""
+        if self._answered:
+            return
+        self._received_bytes += len(chunk)
+        if self._received_bytes > self._api.context.settings.body_bytes_max:
+            self._answer(self._too_large())
+        elif self._keep_body and self._handler is not None:
+            self._handler.data_received(chunk)
+
+    def finish(self) -> None:
+        """Runs the handler once the body is complete."""
+        if self._answered:
+            self._connection.finish()
+        elif self._handler is not None:
+            self._handler.finish()
+
+    def on_connection_close(self) -> None:
+        """The client went away before its request was whole."""
+        if self._handler is not None:
+            self._handler.on_connection_close()
+
+    def _admit(self, request: HTTPServerRequest, handler: type[Handler]) -> Clearance:
+        context = self._api.context
+        need = handler.need(request.method)
+        via = context.authenticator.via(request.headers.get(VIA_HEADER))
+        judges = context.forwarder is None or context.forwarder.knows_tokens()
+        try:
+            if context.authenticator.proxies.sent(request.remote_ip or ""):
+                request.protocol = scheme(request.headers) or request.protocol
+            check_origin(request, context.settings)
+            caller = None
+            if need is not None and need != "open" and judges:
+                authorization, session = request.headers.get("Authorization"), _session(request, context.authenticator)
+                if authorization is None:
+                    caller = context.authenticator.from_proxy(request.headers, request.remote_ip or "", via)
+                    if (session or caller) and not via:
+                        check_signed_in(request)
+                caller = caller or context.authenticator.admit(authorization, request.remote_ip or "", via, session)
+            if _has_body(request.headers) and not handler.TAKES_FORMS:
+                check_media_type(request.headers, auth_on=context.settings.auth_on)
+        except MeshcronError as error:
+            return Clearance(error=error, via=via)
+        return Clearance(caller=caller, via=via, judged=judges)
+
+    def _early_refusal(
+        self, request: HTTPServerRequest, headers: HTTPHeaders, clearance: Clearance
+    ) -> Exception | None:
+        """Why this request is answered before its body came, None where it is not."""
+        if len(request.uri or "") > HEADER_BYTES_MAX:
+            return HTTPError(HTTPStatus.REQUEST_URI_TOO_LONG)
+        if sum(len(name) + len(value) for name, value in headers.get_all()) > HEADER_BYTES_MAX:
+            return HTTPError(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
+        if _declared_bytes(headers) > self._api.context.settings.body_bytes_max:
+            return clearance.error or self._too_large()
+        return clearance.error if "Expect" in headers else None
+
+    def _too_large(self) -> TooLarge:
+        most = self._api.context.settings.body_bytes_max
+        return TooLarge("body", f"is larger than {most} bytes", f"at most {most}")
+
+    def _answer(self, error: Exception, *, at_once: bool = False) -> None:
+        """Sends an error without a handler, and drops the rest of the body. `at_once` also closes the connection."""
+        self._answered = True
+        self._handler = None
+        status, headers, body = self._api.plain_refusal(error, self._headers)
+        if at_once:
+            headers["Connection"] = "close"
+        line = ResponseStartLine("HTTP/1.1", status, HTTPStatus(status).phrase)
+        self._connection.write_headers(line, headers, None if self._head else body)
+        if at_once:
+            self._connection.finish()
+        else:
+            self._connection.set_max_body_size(DRAIN_BYTES_MAX)
+            self._connection.set_body_timeout(DRAIN_SECONDS)
+
+
+def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> RequestStartLine:
+    """Rewrites `GET http://host/health` as `GET /health`, and puts the host into `Host` (RFC 9112, 3.2.2). Clients send
+    this form when they treat an agent as a proxy."""
+    absolute = _ABSOLUTE.match(start_line.path)
+    if absolute is None:
+        return start_line
+    headers["Host"] = absolute[1]
+    path = start_line.path[absolute.end() :]
+    return start_line._replace(path=path if path.startswith("/") else f"/{path}")
+
+
+def _garbled(found: RouteMatch | None, clearance: Clearance) -> MeshcronError | None:
+    """The error for a path that is not UTF-8, or None. A refused caller gets that refusal instead."""
+    for name, argument in zip(found.names, found.arguments, strict=True) if found else ():
+        try:
+            argument.decode()
+        except UnicodeDecodeError:
+            return clearance.error or InvalidRequest(name, "is not UTF-8 in the URL", "percent-encode UTF-8")
+    return None
+
+
+def _session(request: HTTPServerRequest, authenticator: Authenticator) -> str:
+    """The cookie of somebody who is signed in at the web page, "" where there is none."""
+    found = request.cookies.get(authenticator.tickets.cookie) if "Cookie" in request.headers else None
+    return found.value if found else ""
+
+
+def _has_body(headers: HTTPHeaders) -> bool:
+    return headers.get("Content-Length", "0") != "0" or "Transfer-Encoding" in headers
+
+
+def _declared_bytes(headers: HTTPHeaders) -> int:
+    declared = headers.get("Content-Length", "")
+    # Tornado refuses a length that is not a number. No real length has more than nineteen digits.
+    return int(declared) if declared.isdecimal() and declared.isascii() and len(declared) < 20 else 0
+
+
+log = logging.getLogger("meshcron.api")
+
+LOGGED_CHARS_MAX = 200
+"""Characters of a path in the access log."""
+
+NO_HEADERS: Mapping[str, str] = MappingProxyType({})
+
+
+class Api(Application):
+    """The Tornado application. It checks each request with `RequestGuard` and finds its handler with `Router`."""
+
+    def __init__(self, context: Context, router: Router) -> None:
+        super().__init__(default_headers=context.headers, router=router)
+        self.context = context
+        self.router = router
+
+    def start_request(self, server_conn: object, request_conn: HTTPConnection) -> HTTPMessageDelegate:
+        """Every request comes in here."""
+        assert isinstance(request_conn, HTTP1Connection | LocalConnection)  # ours: serve() speaks HTTP/1 only
+        return RequestGuard(self, server_conn, request_conn)
+
+    def log_request(self, handler: RequestHandler) -> None:
+        """Logs one line for a request if the access log is on. Tornado would always format the line."""
+        if self.context.settings.access_log:
+            request = handler.request
+            milliseconds = 1000.0 * request.request_time()
+            log.info(
+                "%s %s %s %d %.1f ms",
+                request.remote_ip,
+                request.method,
+                printable(request.path, LOGGED_CHARS_MAX),
+                handler.get_status(),
+                milliseconds,
+            )
+
+    def plain_refusal(
+        self, error: BaseException, asked: Mapping[str, str] = NO_HEADERS
+    ) -> tuple[int, HTTPHeaders, bytes]:
+        """Turns an error into status, headers and body without a handler. `asked`: the request headers."""
+        refused = self.context.refusal(error, asked)
+        body = encode(refused.body)
+        now = format_timestamp(self.context.wall_clock_us() // SECOND_US)
+        own = {"Date": now, "Content-Length": str(len(body))}
+        return refused.status, HTTPHeaders(dict(self.context.headers) | refused.headers | own), body
+
+
+FRAMING = frozenset({"host", "connection", "content-length", "transfer-encoding", "expect"})
+"""Headers that describe the original connection. They are dropped."""
+
+WITH_BODY = frozenset({"POST", "PUT", "PATCH"})
+"""Methods that send `Content-Length` even for an empty body (RFC 9110, 8.6)."""
+
+
+async def ask_inside(
+    api: Api, method: str, uri: str, headers: Mapping[str, str], body: bytes, *, most: int
+) -> ForwardedAnswer | None:
+    """Sends a request to the API and returns the answer. The request is checked like one from a socket.
+
+    Returns None if the answer has more than `most` bytes or was aborted. If this call is cancelled, the handler sees a
+    closed connection.
+    """
+    connection = LocalConnection(most)
+    try:
+        start_line = parse_request_start_line(f"{method} {uri} HTTP/1.1")
+        checked = _checked(method, headers, body)
+    except HTTPInputError:
+        status, own, text = api.plain_refusal(InvalidRequest("request", "is not well-formed HTTP/1.1"))
+        return ForwardedAnswer(status, dict(own.get_all()), text)
+    guard = api.start_request(None, connection)
+    try:
+        guard.headers_received(start_line, checked)
+        if body:
+            guard.data_received(body)
+        guard.finish()
+        return await connection.told
+    finally:
+        connection.close()
+
+
+def _checked(method: str, headers: Mapping[str, str], body: bytes) -> HTTPHeaders:
+    """Builds the headers. Raises HTTPInputError for names and values that Tornado would refuse on a socket."""
+    checked = HTTPHeaders({"Host": HOST})
+    for name, value in headers.items():
+        if name.lower() not in FRAMING:
+            checked.add(name, value.strip(" \t"))
+    if body or method in WITH_BODY:
+        checked["Content-Length"] = str(len(body))
+    return checked

@@ -1,0 +1,203 @@
+"""Collects changes in the cluster, and sends them once a second to the clients of `GET /v1/events`.
+
+An event says what changed, but not how: the client fetches the details. Therefore several changes of one object need
+only one event, and a client that missed events only has to fetch again.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable, Iterable, Sequence
+from typing import Protocol
+
+from msgspec.structs import replace
+
+from meshcron.api.schema import views
+from meshcron.errors import NoEvents
+from meshcron.formats.rows import LOCK, Drop, DropHistory, ExecutionRow, JobRow, JobStateRow, MetaRow, Row
+from meshcron.service.cluster_views import MemberView
+from meshcron.service.service import Service
+
+TURN_SECONDS = 1.0
+"""The time between two messages. All clients share one timer, which runs only while there are clients."""
+
+COMMENT_TURNS = 15
+"""Every client gets a message at least once in this many turns. Otherwise proxies consider the stream dead."""
+
+COMMENT = b": nothing new\n\n"
+
+CLIENTS_MAX = 1000
+
+NAMED_MAX = 50
+"""The most events of one kind in a second. If more objects changed, one event without a name replaces them all."""
+
+SLICE = 50
+"""Clients written to in one turn of the loop, which also schedules: about 2 ms."""
+
+
+class Subscriber(Protocol):
+    """A client of the event stream."""
+
+    @property
+    def token_id(self) -> str:
+        """The id of the client's token, "" where none is needed."""
+
+    def tell(self, data: bytes) -> None:
+        """Sends data, or disconnects the client if it does not read."""
+
+    def end(self) -> None:
+        """Ends the stream."""
+
+
+class Changes:
+    """Collects changes and sends them to the subscribers."""
+
+    def __init__(self, service: Service, wall_clock_us: Callable[[], int]) -> None:
+        self._service = service
+        self._wall_clock_us = wall_clock_us
+        self._clients: dict[Subscriber, None] = {}
+        self._changed: dict[str, dict[str, str]] = {}
+        """Kind -> id -> name. Holds at most NAMED_MAX + 1 entries of a kind."""
+        self._names: Sequence[str] = ()
+        self._members: dict[str, MemberView] = {}
+        self._leader = ("", "")
+        self.turns = 0
+        """How often the clients were told what changed."""
+        self._timer: asyncio.TimerHandle | None = None
+        self.clients_max = CLIENTS_MAX
+
+    def add(self, client: Subscriber) -> None:
+        """Adds a subscriber. Raises NoEvents if there are too many."""
+        if len(self._clients) >= self.clients_max:
+            why = f"{len(self._clients)} clients follow the events of this agent already"
+            raise NoEvents(why, "ask another agent, or ask for what you need every few seconds")
+        if not self._clients:
+            self._look()
+            self._changed.clear()  # what changed while nobody listened
+            self._timer = asyncio.get_running_loop().call_later(TURN_SECONDS, self.turn)
+        self._clients[client] = None
+
+    def remove(self, client: Subscriber) -> None:
+        """Removes a subscriber."""
+        self._clients.pop(client, None)
+        if not self._clients and self._timer is not None:
+            self._timer.cancel()
+            self._timer = None
+
+    @property
+    def count(self) -> int:
+        """How many clients there are."""
+        return len(self._clients)
+
+    async def close(self) -> None:
+        """Ends all streams when the agent stops."""
+        self.clients_max = 0
+        clients = list(self._clients)
+        for at in range(0, len(clients), SLICE):
+            for client in clients[at : at + SLICE]:
+                client.end()
+            await asyncio.sleep(0)
+
+    def written(self, rows: Sequence[Row]) -> None:
+        """Notes the catalog rows that were written to disk. No rows means that a snapshot replaced everything."""
+        if not self._clients:
+            return
+        if not rows:
+            self._note_all("job", "run")
+        for row in rows:
+            match row:
+                case ExecutionRow():
+                    self._note("run", row.execution.run_id, self._service.job_name(row.execution.uid))
+                    self._note_job(row.execution.uid)
+                case JobRow() | JobStateRow() | DropHistory():
+                    self._note_job(row.uid)
+                case MetaRow("pause"):
+                    self._note_all("job")
+                case MetaRow(key):
+                    self._note_lock(key)
+                case Drop("meta", keys):
+                    for dropped in keys:
+                        self._note_lock(str(dropped))
+
+    def _note_lock(self, key: str) -> None:
+        """Notes all jobs that use a lock whose holder changed, because they show the holder."""
+        if key.startswith(LOCK):
+            for uid in self._service.jobs_with_lock(key.removeprefix(LOCK)):
+                self._note_job(uid)
+
+    def turn(self) -> None:
+        """Tells what has changed since the last turn."""
+        self._timer = asyncio.get_running_loop().call_later(TURN_SECONDS, self.turn)
+        self.turns += 1
+        self._look()
+        message = b"".join(_events(kind, things) for kind, things in self._changed.items())
+        self._changed.clear()
+        if self.turns % COMMENT_TURNS == 0:
+            self._end_revoked()
+            message = message or COMMENT
+        if message:
+            self.tell(message)
+
+    def tell(self, message: bytes) -> None:
+        """Sends this to every client."""
+        self._tell(list(self._clients), message)
+
+    def _tell(self, clients: Sequence[Subscriber], message: bytes) -> None:
+        for client in clients[:SLICE]:
+            client.tell(message)
+        if len(clients) > SLICE:
+            asyncio.get_running_loop().call_soon(self._tell, clients[SLICE:], message)
+
+    def _end_revoked(self) -> None:
+        """Ends the streams whose token has expired or was revoked."""
+        now_us = self._wall_clock_us()
+        valid = {one.id for one in self._service.tokens() if not 0 < one.expires_wall_us <= now_us}
+        for client in [one for one in self._clients if one.token_id and one.token_id not in valid]:
+            client.end()
+
+    # What changed
+
+    def _look(self) -> None:
+        """Notes the changes that the log does not report: member states, the leader, and deleted jobs."""
+        names = self._service.job_names()
+        if names is not self._names:  # the same list for as long as no job comes or goes
+            for name in set(self._names).difference(names):
+                self._note("job", name, name)
+            self._names = names
+        members = {one.node_id: one for one in self._service.members()}
+        leader = next(((one.node_id, one.name) for one in members.values() if one.leader), ("", ""))
+        if leader != self._leader:
+            self._leader = leader
+            self._note("leader", *leader)
+        known = {node_id: _lasting(one) for node_id, one in members.items()}
+        if known != self._members:
+            for node_id in known.keys() | self._members.keys():
+                old, new = self._members.get(node_id), known.get(node_id)
+                if old != new and (one := new or old):
+                    self._note("member", node_id, one.name)
+            self._members = known
+
+    def _note_job(self, uid: int) -> None:
+        if name := self._service.job_name(uid):  # _look notes deleted jobs
+            self._note("job", name, name)
+
+    def _note(self, kind: str, id_: str, name: str) -> None:
+        things = self._changed.setdefault(kind, {})
+        if len(things) <= NAMED_MAX:
+            things[id_] = name
+
+    def _note_all(self, *kinds: str) -> None:
+        for kind in kinds:
+            self._changed[kind] = {str(number): "" for number in range(NAMED_MAX + 1)}
+
+
+def _lasting(member: MemberView) -> MemberView:
+    """A member without the fields that change all the time, and without `leader`, which has its own event."""
+    return replace(member, running=0, clock_skew_ms=0, condition=None, silent_us=None, leader=False)
+
+
+def _events(kind: str, things: dict[str, str]) -> bytes:
+    named: Iterable[tuple[str, str]] = things.items() if len(things) <= NAMED_MAX else [("", "")]
+    return b"".join(
+        f"event: {kind}\ndata: ".encode() + views.encode({"name": name, "id": id_}) + b"\n\n" for id_, name in named
+    )

@@ -1,0 +1,58 @@
+"""The objects that all handlers of an agent share. routes.py creates them once."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+
+from msgspec import Struct, field
+
+from meshcron.api.access.auth import Authenticator
+from meshcron.api.access.settings import ApiSettings
+from meshcron.api.base.changes import Changes
+from meshcron.api.base.job_list import JobLists
+from meshcron.api.base.shared_answers import SharedAnswers
+from meshcron.domain.notices import Message, Receiver, Trial
+from meshcron.service.forwarder import Forwarder
+from meshcron.service.job_cache import JobCache
+from meshcron.service.service import Service
+
+
+class Refusal(Struct, frozen=True):
+    """An error as an answer: status, headers of its own, and the object under `error`."""
+
+    status: int
+    error: dict[str, object]
+    headers: dict[str, str]
+
+    @property
+    def body(self) -> dict[str, object]:
+        """The answer's JSON. `message` stands at the top, too, where the clients of Dkron look for it."""
+        return {"error": self.error, "message": self.error["message"]}
+
+
+TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[Trial]]]
+"""Sends a test message from every agent that can become leader."""
+
+
+class Context(Struct, frozen=True, kw_only=True):
+    """The service, settings, clocks and caches that handlers use."""
+
+    service: Service
+    settings: ApiSettings
+    authenticator: Authenticator
+    refusal: Callable[[BaseException, Mapping[str, str]], Refusal]
+    """Turns an error and the request headers into an answer (routes.py)."""
+    wall_clock_us: Callable[[], int]
+    monotonic: Callable[[], float]
+    """Seconds."""
+    job_lists: JobLists
+    changes: Changes
+    job_cache: JobCache
+    shared: SharedAnswers
+    headers: tuple[tuple[str, str], ...]
+    """Sent with every answer."""
+    try_receiver: TryReceiver
+    trials: dict[tuple[str, str], Sequence[Trial]] = field(default_factory=dict)
+    """(receiver, id of the test) -> the results that the receiver's page shows, oldest first."""
+    forwarder: Forwarder | None = None
+    """Forwards requests to other agents; None in tests without a cluster."""

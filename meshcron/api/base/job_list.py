@@ -1,0 +1,240 @@
+"""Filters, sorts and pages the list of jobs. Works in slices, so that many jobs or readers do not delay a tick."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable, Mapping, Sequence
+from itertools import chain
+from operator import itemgetter
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from meshcron.api.schema import fields, views
+from meshcron.api.schema.query import Paging, Query
+from meshcron.api.schema.views import Shown
+from meshcron.domain.commands import JobView
+from meshcron.domain.model import Status
+from meshcron.errors import InvalidRequest
+from meshcron.service.last_run import LastRuns
+from meshcron.service.service import Service
+from meshcron.service.sources import JobFacts
+
+SLICE = 2000
+"""Jobs looked at in one turn of the loop: 1-2 ms."""
+
+READ_SLICE = 25
+"""Jobs looked at in one turn of the loop where the last run of each may be on the disk."""
+
+UNTRIGGERED = "untriggered"
+"""The query value for a job that has no status yet ("")."""
+
+STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))
+"""The values of the status filter: the outcome of the last run, `running`, or UNTRIGGERED."""
+
+Key = Callable[[JobFacts], Any]
+Test = Callable[[JobFacts], bool]
+
+COLUMNS: Mapping[str, Key] = {
+    "id": lambda facts: facts.job.name,
+    "name": lambda facts: facts.job.name,
+    "displayname": lambda facts: facts.job.displayname,
+    "schedule": lambda facts: facts.job.schedule,
+    "timezone": lambda facts: facts.job.timezone,
+    "command": lambda facts: facts.job.command,
+    "owner": lambda facts: facts.job.owner,
+    "owner_email": lambda facts: facts.job.owner_email,
+    "run_as_user": lambda facts: facts.job.run_as_user,
+    "disabled": lambda facts: facts.job.disabled,
+    "retries": lambda facts: facts.job.retries,
+    "parent_job": lambda facts: facts.job.parent_jobs,
+    "concurrency": lambda facts: facts.job.concurrency,
+    "executor": lambda facts: facts.job.executor,
+    "timeout": lambda facts: facts.job.timeout_us,
+    "ephemeral": lambda facts: facts.job.ephemeral,
+    "starts_at": lambda facts: facts.job.starts_at_wall_us,
+    "expires_at": lambda facts: facts.job.expires_at_wall_us,
+    "success_count": lambda facts: facts.success_count,
+    "error_count": lambda facts: facts.error_count,
+    "last_success": lambda facts: facts.last_success_wall_us,
+    "last_error": lambda facts: facts.last_error_wall_us,
+    "next": lambda facts: facts.next_wall_us or 0,
+}
+"""Columns to sort by, besides `status`. Maps and lists have no order."""
+
+STATUS = "status"
+
+PAGING = frozenset({"_start", "_end", "pretty", "recent"})
+"""Parameters that only choose a part of an answer or its form."""
+
+SHARE = 10
+"""A result is cached this many times as long as its search took: 200 ms for a search of 20 ms. This limits the share of
+time that all readers together spend on searching."""
+
+KEPT_MAX = 8
+"""The most cached results. With 100,000 jobs each result takes 1 MB."""
+
+
+class CachedNames(NamedTuple):
+    """The job names that a query found, and when this result expires (by the monotonic clock)."""
+
+    names: list[str]
+    until: float
+
+
+NOT_FOUND = CachedNames([], -math.inf)
+"""The search for the answer was interrupted."""
+
+
+class JobLists:
+    """Finds the jobs that a query asks for.
+
+    A page sorted by name reads only its own jobs. Any other order, and any filter, must scan all jobs. If there is more
+    than one slice of jobs, equal queries at about the same time share one result.
+    """
+
+    def __init__(self, service: Service, monotonic: Callable[[], float], wall_clock_us: Callable[[], int]) -> None:
+        self._service = service
+        self._monotonic = monotonic
+        self._wall_clock_us = wall_clock_us
+        self._kept: dict[object, asyncio.Future[CachedNames]] = {}
+        self._last_runs = LastRuns(service)
+        self._turn = asyncio.Lock()
+
+    async def turn(self) -> None:
+        """Waits until a reader of a long list may continue. The loop does its other work between any two slices, so a
+        tick waits for only one slice, however many readers there are."""
+        async with self._turn:
+            await asyncio.sleep(0)
+
+    def show(self, view: JobView) -> Shown:
+        """Renders a job for an answer, including the fields that come from its executions."""
+        facts = self._service.job_facts(view.job.name)
+        last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
+        if facts and (facts.success_count, facts.error_count) == (view.success_count, view.error_count):
+            last_run = self._last_runs.of(facts)
+        if (real := self._service.coming(view.job, 1)) is not None:
+            view = replace(view, next_wall_us=next(iter(real), None))
+        return views.job(
+            view,
+            self._service.skip_reason(view),
+            last_run,
+            self._armed_us(view),
+            self._service.wait_reason(view.uid),
+            self._service.waits_for(view),
+        )
+
+    def _armed_us(self, view: JobView) -> int | None:
+        """The next tick that is already decided. It comes before `next_wall_us`. Past ticks are ignored, because they
+        stay armed on a dead agent."""
+        if not view.open_runs or view.job.disabled:
+            return None
+        armed = self._service.history(filters={"uid": view.uid, "status": Status.ARMED})
+        ticks = [each.scheduled_wall_us for each in armed if each.trigger == "schedule" and not each.reason]
+        now_us = self._wall_clock_us()
+        return min((tick for tick in ticks if tick > now_us), default=None)
+
+    def last_status(self, name: str) -> str:
+        """The worst outcome of the last finished run of a job; "" before the first."""
+        facts = self._service.job_facts(name)
+        return self._last_runs.of(facts).status if facts else ""
+
+    def state(self, facts: JobFacts) -> str:
+        """`running`, or the worst outcome of the last run; "" before the first run."""
+        status = self._service.job_status(facts)
+        return status if status == Status.RUNNING else self._last_runs.of(facts).status
+
+    async def choose(self, query: Query) -> tuple[Sequence[str], int]:
+        """Names of the jobs on the page that a query asks for, and how many jobs pass its filters."""
+        page = query.page()
+        if page.sort not in {"", STATUS} and page.sort not in COLUMNS:
+            raise InvalidRequest("_sort", "is not a column to sort by", "one of " + ", ".join((*COLUMNS, STATUS)))
+        wanted, names = self._filter(query), self._service.job_names()
+        if wanted is None and _by_name(page):
+            return _part(names, page), len(names)
+        size = READ_SLICE if "state" in query else SLICE
+        if len(names) <= size:
+            found = await self._find(wanted, page, size)
+        else:
+            # The cache key includes the number of jobs, so adding or deleting a job starts a new search.
+            found = await self._shared((query.without(PAGING), len(names)), wanted, page, size)
+        return found.names[page.start : page.end], len(found.names)
+
+    async def _shared(self, question: object, wanted: Test | None, page: Paging, size: int) -> CachedNames:
+        """The result of a query. Equal queries share one search until its result expires."""
+        while (known := self._kept.get(question)) is not None:
+            if known.done() and self._monotonic() >= known.result().until:
+                break
+            if (found := await asyncio.shield(known)) is not NOT_FOUND:
+                return found
+        self._kept.pop(question, None)
+        answer = self._kept[question] = asyncio.get_running_loop().create_future()
+        if len(self._kept) > KEPT_MAX:
+            del self._kept[next(iter(self._kept))]
+        found = NOT_FOUND
+        try:
+            found = await self._find(wanted, page, size)
+        finally:
+            answer.set_result(found)  # if this search failed, the next reader searches again
+        return found
+
+    async def _find(self, wanted: Test | None, page: Paging, size: int) -> CachedNames:
+        """Filters and sorts all jobs, slice by slice."""
+        began = self._monotonic()
+        names, slices = self._service.job_names(), list[list[tuple[Any, str]]]()
+        for at in range(0, len(names), size):
+            slices.append(self._sorted(names[at : at + size], wanted, page))
+            await asyncio.sleep(0)
+        # Each slice is in order already, which makes this sort a merge: 2 ms for 20,000 jobs.
+        ordered = sorted(chain(*slices), key=itemgetter(0), reverse=page.descending)
+        now = self._monotonic()
+        return CachedNames([name for _, name in ordered], now + SHARE * (now - began))
+
+    def _sorted(self, names: Sequence[str], wanted: Test | None, page: Paging) -> list[tuple[Any, str]]:
+        """Filters one slice of jobs, and returns sorted pairs of sort key and name."""
+        key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
+        some = [(name, facts) for name in names if (facts := self._service.job_facts(name)) is not None]
+        keys = [(key(facts), name) for name, facts in some if wanted is None or wanted(facts)]
+        return sorted(keys, key=itemgetter(0), reverse=page.descending)
+
+    def _filter(self, query: Query) -> Test | None:
+        """The test for the filters of a query; None if there are no filters."""
+        tests: list[Test] = []
+        if words := (query.text("q") or "").casefold():
+            tests.append(lambda facts: words in facts.job.name.casefold() or words in facts.job.displayname.casefold())
+        if names := frozenset(query.all("id")):
+            tests.append(lambda facts: facts.job.name in names)
+        if status := query.text("status"):
+            fields.choice(*STATUSES)(status, "status")
+            status = "" if status == UNTRIGGERED else status
+            tests.append(lambda facts: self._service.job_status(facts) == status)
+        if state := query.text("state"):
+            fields.choice(*STATUSES)(state, "state")
+            state = "" if state == UNTRIGGERED else state
+            tests.append(lambda facts: self.state(facts) == state)
+        if given := query.text("disabled"):
+            disabled = fields.flag_word(given, "disabled")
+            tests.append(lambda facts: facts.job.disabled is disabled)
+        no_agent = query.flag("no_agent")
+        if no_agent is not None:
+            can_run = self._service.runnable()
+            tests.append(lambda facts: can_run(facts.job) is not no_agent)
+        if tags := set(query.members("tags")):
+            tests.append(lambda facts: tags <= (facts.job.tags or {}).items())
+        if metadata := set(query.members("metadata")):
+            tests.append(lambda facts: metadata <= (facts.job.metadata or {}).items())
+        return (lambda facts: all(test(facts) for test in tests)) if tests else None
+
+
+def _by_name(page: Paging) -> bool:
+    return page.sort in {"", "id", "name"}
+
+
+def _part(names: Sequence[str], page: Paging) -> Sequence[str]:
+    """One page of the names, without copying the whole list."""
+    if not page.descending:
+        return names[page.start : page.end]
+    last = len(names) - page.start
+    first = 0 if page.end is None else max(0, len(names) - page.end)
+    return names[first : max(0, last)][::-1]

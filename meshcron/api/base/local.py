@@ -1,0 +1,87 @@
+"""The connection of a request that another agent forwarded (runtime/peers/forwarding). It has no socket.
+
+The same code routes, checks and answers it as any other request. Only the connection is in memory, because a loopback
+connection would double the CPU time of the request.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from msgspec import Struct
+from tornado.httputil import HTTPConnection, HTTPHeaders, RequestStartLine, ResponseStartLine
+from tornado.iostream import StreamClosedError
+
+from meshcron.service.forwarder import ForwardedAnswer
+
+HOST = "127.0.0.1"
+"""The host name and client address of such a request."""
+
+
+class LocalPeer(Struct, frozen=True):
+    """The facts about the client that Tornado reads from a connection."""
+
+    remote_ip: str = HOST
+    protocol: str = "http"
+
+
+class LocalConnection(HTTPConnection):
+    """A connection in memory. The future `told` gets the complete answer, or None if the answer has more than `most`
+    bytes or was aborted."""
+
+    def __init__(self, most: int) -> None:
+        self.context = LocalPeer()
+        self.told: asyncio.Future[ForwardedAnswer | None] = asyncio.get_running_loop().create_future()
+        self._most = most
+        self._status = 0
+        self._headers = HTTPHeaders()
+        self._body = bytearray()
+        self._closed = False
+        self._on_close: Callable[[], None] | None = None
+
+    def set_close_callback(self, callback: Callable[[], None] | None) -> None:
+        """Sets the function to call if the client leaves before the handler has answered."""
+        self._on_close = callback
+
+    def set_max_body_size(self, _bytes: int) -> None:
+        """Does nothing. The limit is for draining a refused body, and here the body arrives in one piece."""
+
+    def set_body_timeout(self, _seconds: float) -> None:
+        """Does nothing, like `set_max_body_size`."""
+
+    def write_headers(
+        self, start_line: RequestStartLine | ResponseStartLine, headers: HTTPHeaders, chunk: bytes | None = None
+    ) -> asyncio.Future[None]:
+        """Begins the answer."""
+        assert isinstance(start_line, ResponseStartLine)  # ours: this is the server's end
+        self._status, self._headers = start_line.code, headers
+        return self.write(chunk or b"")
+
+    def write(self, chunk: bytes) -> asyncio.Future[None]:
+        """Appends to the answer. The future fails after `close`, as on a broken connection."""
+        self._body += chunk
+        if len(self._body) > self._most:
+            self.close()
+        written: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        if self._closed:
+            written.set_exception(StreamClosedError())
+            written.exception()  # no warning if nobody awaits the future
+        else:
+            written.set_result(None)
+        return written
+
+    def finish(self) -> None:
+        """Completes the answer."""
+        if not self.told.done():
+            self.told.set_result(ForwardedAnswer(self._status, dict(self._headers.get_all()), bytes(self._body)))
+
+    def close(self) -> None:
+        """Closes the connection. A handler that still works is notified, and its further output is dropped."""
+        self._closed = True
+        self._body.clear()
+        if not self.told.done():
+            self.told.set_result(None)
+        callback, self._on_close = self._on_close, None
+        if callback is not None:
+            callback()

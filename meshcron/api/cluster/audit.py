@@ -1,0 +1,81 @@
+"""Serves the audit log: who changed what, from where, with the old and new values."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any, ClassVar
+
+from msgspec import Struct
+from msgspec.structs import asdict
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.job_writes import LOCAL
+from meshcron.api.jobs.job_sets import compact
+from meshcron.api.schema.query import INDEX_MAX, Query
+from meshcron.domain.audit import VIA, Record
+from meshcron.service.job_metadata import SEEN
+from meshcron.service.service import Service
+from meshcron.text.times import instant_text
+from meshcron.vault import DATA_KEY
+
+COUNT_DEFAULT = 100
+COUNT_MAX = 1000
+
+SLICE = 50
+"""Records that are read in one turn of the loop, which also schedules."""
+
+
+class AuditEntry(Struct, frozen=True):
+    """One change."""
+
+    id: int
+    at: str
+    who: str
+    address: str
+    agent: str
+    action: str
+    name: str
+    detail: str
+    fields: dict[str, list[Any]]
+    """Key of a job -> its value before and after; None = the default."""
+
+
+class AuditHandler(Handler):
+    """`GET /v1/audit`."""
+
+    NEEDS: ClassVar = {"GET": "admin"}
+
+    async def get(self) -> None:
+        """Who changed what, newest first."""
+        count = self.query.whole("count", 1, COUNT_MAX) or COUNT_DEFAULT
+        found = await search(self.context.service, self.query, count)
+        await self.show_list([asdict(one) for one in found[at : at + SLICE]] for at in range(0, len(found), SLICE))
+
+
+async def search(service: Service, query: Query, count: int) -> list[AuditEntry]:
+    """The newest changes that pass the filters `before`, `name`, `who` and `action`."""
+    before = query.whole("before", 1) or INDEX_MAX
+    name, who, action = (query.text(key) or "" for key in ("name", "who", "action"))
+    found: list[AuditEntry] = []
+    while len(found) < count and (records := service.audit(before, SLICE)):
+        some = [entry_of(one) for one in records if name in {"", one.note.name}]
+        found += [one for one in some if who in {"", one.who} and one.action.startswith(action)]
+        before = records[-1].index
+        await asyncio.sleep(0)
+    return found[:count]
+
+
+def entry_of(record: Record) -> AuditEntry:
+    """Converts a stored record to its API form."""
+    note = record.note
+    who, _, where = note.actor.rpartition("@")
+    address, _, agent = where.partition(VIA)
+    old, new = (compact(job) if job else {} for job in (record.old, record.new))
+    fields = {key: [old.get(key), new.get(key)] for key in old | new if key != "name" and old.get(key) != new.get(key)}
+    action, name = note.action, note.name
+    if not fields and record.new and SEEN in (record.new.metadata or {}):
+        action = "job.seen"
+    if name.startswith(DATA_KEY):
+        action, name = action.replace("secret", "secrets_key"), ""
+    who = "local token" if who.startswith(LOCAL) else who
+    return AuditEntry(record.index, instant_text(note.wall_us), who, address, agent, action, name, note.detail, fields)

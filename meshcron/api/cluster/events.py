@@ -1,0 +1,73 @@
+"""`GET /v1/events`: a stream that says what has changed, so that nobody has to ask every few seconds."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import TYPE_CHECKING, ClassVar
+
+from tornado.http1connection import HTTP1Connection
+
+from meshcron.api.base.handler import Clearance, Handler
+from meshcron.api.base.streams import ApiStream
+from meshcron.api.runs.output import EVENTS_HEADER
+from meshcron.errors import NoEvents
+
+if TYPE_CHECKING:
+    from meshcron.api.base.context import Context
+
+BEGIN = b": each event names what changed\n\n"
+"""Sent at once, so that the client knows that the stream is open."""
+
+UNSENT_BYTES_MAX = 64 * 1024
+"""A client with more unsent bytes than this has stopped reading: the much larger kernel buffer is already full."""
+
+
+class EventsHandler(Handler):
+    """One client that follows the events."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    def initialize(self, context: Context, clearance: Clearance) -> None:
+        """Takes what all handlers share."""
+        super().initialize(context, clearance)
+        self._over = asyncio.Event()
+
+    async def get(self) -> None:
+        """Goes on until the client leaves or the agent stops. Raises NoEvents."""
+        if self.clearance.via:  # forwarding waits for the whole answer, so it cannot stream
+            here = self.context.settings.agent
+            raise NoEvents("the agent that you asked does not hold the log, and has no events", f"ask {here}")
+        self.set_header("Content-Type", EVENTS_HEADER)
+        if self.request.method == "HEAD":
+            return
+        self.context.changes.add(self)
+        try:
+            self.tell(BEGIN)
+            await self._over.wait()
+        finally:
+            self.context.changes.remove(self)
+
+    @property
+    def token_id(self) -> str:
+        """The id of the client's token, "" where none is needed."""
+        return self.clearance.caller.token_id if self.clearance.caller else ""
+
+    def tell(self, data: bytes) -> None:
+        """Sends this, or closes the connection of a client that does not read."""
+        connection = self.request.connection
+        assert isinstance(connection, HTTP1Connection)  # forwarded requests were refused in get()
+        stream = connection.stream
+        if isinstance(stream, ApiStream) and stream.unsent_bytes > UNSENT_BYTES_MAX:
+            stream.close()
+            return
+        self.write(data)
+        self.flush()
+
+    def end(self) -> None:
+        """Ends the stream."""
+        self._over.set()
+
+    def on_connection_close(self) -> None:
+        """The client has left."""
+        super().on_connection_close()
+        self.end()

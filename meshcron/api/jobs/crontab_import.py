@@ -1,0 +1,269 @@
+"""Converts crontab lines into jobs that run as they do under cron, and reports the remaining differences."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+from collections.abc import Iterable
+from contextlib import suppress
+from datetime import UTC, datetime
+from typing import ClassVar, NamedTuple
+
+from meshcron.api.base.context import Context
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.job_writes import NO_JOB
+from meshcron.api.schema import fields, forms
+from meshcron.api.schema.bodies import JsonObject
+from meshcron.domain.commands import PutJob
+from meshcron.domain.model import SECOND_US, Job
+from meshcron.errors import InvalidRequest
+from meshcron.service.job_metadata import with_source
+from meshcron.text import crontab
+from meshcron.text.crontab import Line
+
+SOURCE = "crontab"
+"""The source that imported jobs remember."""
+
+HOST = "meshcron.host"
+"""The tag that binds a job to one machine."""
+
+LINES_MAX = 5000
+
+NAME_BYTES = 40
+"""How much of the program's name, and of the agent's, goes into the name of a job."""
+
+SYSTEM_SCRIPTS = re.compile(r"\brun-parts\s+(?:-\S+\s+)*/etc/cron\.|/usr/sbin/anacron\b|\be2scrub")
+"""Jobs of the system itself, in the crontabs that Debian brings."""
+
+OBEYED = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
+"""Crontab settings that do not become environment variables of the job."""
+
+_UNUSABLE = re.compile(r"[^\w-]+")
+_BEFORE_PROGRAM = re.compile(
+    r"(?:\w+=\S*|cd\s+\S+\s*(?:&&|;)|(?:test|\[)\s.*?(?:&&|\|\|)|-\S+|\(|\{)\s*"
+    r"|(?:(?:/usr)?/bin/)?(?:sudo(?:\s+-u\s*\S+)?|nice(?:\s+-n?\s*\d+)?|ionice(?:\s+-\S+)*|flock(?:\s+-\S+)*\s+\S+"
+    r"|timeout\s+\S+|exec|time|env|bash|sh|python3?|perl|php)\s+"
+)
+"""A prefix of a command, such as `sudo` or `cd DIR &&`. The job is named after the word that follows."""
+
+
+class CrontabOrigin(NamedTuple):
+    """The machine and user that a crontab comes from."""
+
+    agent: str
+    user: str
+    """The user whose crontab it is; "" = a system crontab, whose lines name the user."""
+    timezone: str
+    debian: bool
+    """Whether Debian's cron reads the crontab. Other crons obey CRON_TZ, and skip a wrong line, not the whole file."""
+    own_user: str
+    """The user that the agent runs as; "" = the cluster has no such agent."""
+    run_as: tuple[str, ...]
+    """Other users that jobs may run as there."""
+
+
+class Planned(NamedTuple):
+    """The import plan for one line."""
+
+    number: int
+    kind: str
+    """job, same (already imported), setting, off (commented out), left (stays with cron) or error."""
+    body: JsonObject
+    remarks: tuple[str, ...]
+    job: Job | None = None
+    """The job to store."""
+    words: str = ""
+
+
+class ImportPlan:
+    """Plans the import of one crontab, for both the API and the web page."""
+
+    def __init__(self, context: Context, body: JsonObject) -> None:
+        """`body`: as `POST /v1/import` takes it. Raises InvalidRequest."""
+        text = body.get("crontab")
+        if not isinstance(text, str):
+            raise InvalidRequest("crontab", "is missing", "the text of the crontab")
+        if text.count("\n") > LINES_MAX:
+            raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "send it in pieces")
+        self._context = context
+        self._text = text.encode(errors="replace").decode()
+        self._origin = _origin(context, body)
+        self._ignored = fields.line()(body.get("ignored") or "", "ignored")
+        self._take_over = fields.flag(body.get("take_over") or False, "take_over")
+        taken = body.get("taken") or []
+        if not isinstance(taken, list):
+            raise InvalidRequest("taken", "must be an array", '["backup-db1"]')
+        self._taken = {fields.name(name, "taken") for name in taken}
+        self._stored: dict[tuple[str, str], list[Job]] = {}
+        for job in (facts.job for facts in context.service.all_job_facts()):
+            if (job.tags or {}).get(HOST) == self._origin.agent:
+                self._stored.setdefault((job.schedule, job.command), []).append(job)
+
+    async def lines(self) -> list[Planned]:
+        """The plan for each line."""
+        lines = crontab.read(self._text, system=not self._origin.user, debian=self._origin.debian)
+        ignored = self._ignored or (self._origin.debian and crontab.ignored_because(self._text, lines))
+        of_file = []
+        if ignored:
+            of_file.append(f"does not run today, but will in meshcron: cron ignores this file, because {ignored}")
+        elif "\r\n" in self._text:
+            of_file.append("cron takes a Windows line end for a part of the command; meshcron drops it")
+        found: list[Planned] = []
+        for line in lines:
+            try:
+                found.append(self._line(line, of_file))
+            except InvalidRequest as error:  # such as a job for 31 February, which cron takes and never runs
+                found.append(Planned(line.number, "error", {}, (f"meshcron does not take this job: {error}",)))
+            await asyncio.sleep(0)
+        return found
+
+    async def store(self, lines: Iterable[Planned], actor: str) -> None:
+        """Store the new jobs, disabled."""
+        for each in lines:
+            if each.job:
+                await self._context.service.put_job(PutJob(job=each.job, if_revision=NO_JOB, actor=actor))
+
+    def _line(self, line: Line, of_file: list[str]) -> Planned:
+        origin, service = self._origin, self._context.service
+        if line.kind not in {"job", "taken"}:
+            why = "commented out: remove the # to import it" if line.kind == "off" else line.why
+            return Planned(line.number, "left" if line.kind == "idle" else line.kind, {}, (why,) if why else ())
+        if not origin.user and SYSTEM_SCRIPTS.search(line.command):
+            return Planned(line.number, "left", {}, ("a job of the system itself: leave it to cron",))
+        body, remarks = _job(line, origin)
+        if origin.user and re.match(r"(root|www-data|nobody)\s", line.command):
+            remarks.append("the command begins with a user: for a system crontab say --system, or name no user")
+        same = self._same(body)
+        if line.kind == "taken":
+            self._taken |= {same.name} if same else set()
+            off = f", but the job is disabled. Try: meshcron enable {same.name}" if same and same.disabled else ""
+            return Planned(line.number, "off", {}, (f"meshcron has taken it over{off}",))
+        hindrance = _hindrance(origin.user or line.user, origin)
+        if hindrance and self._take_over:
+            return Planned(line.number, "left", {}, (f"stays with cron: {hindrance}",))
+        body["name"] = same.name if same else self._free_name(line.command)
+        job = with_source(forms.job_form(body), SOURCE)
+        service.check_job(PutJob(job=job))
+        self._taken.add(job.name)
+        if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
+            remarks.append(f"the stored job has the time zone {same.timezone or 'UTC'}, not {job.timezone or 'UTC'}")
+        year = datetime.fromtimestamp(self._context.wall_clock_us() // SECOND_US, UTC).year
+        said = filter(
+            None, (*of_file, hindrance, *remarks, crontab.clock_change_differs(job.schedule, job.timezone, year))
+        )
+        words = self._context.job_cache.ahead(job, 0).words
+        return Planned(line.number, "same" if same else "job", body, tuple(said), None if same else job, words)
+
+    def _same(self, body: JsonObject) -> Job | None:
+        """The stored job that was made of this line, under any name. Somebody may have edited its other settings."""
+        wanted = forms.job_form(body | {"name": SOURCE})
+        for job in self._stored.get((wanted.schedule, wanted.command), ()):
+            alike = (job.run_as_user, job.payload) == (wanted.run_as_user, wanted.payload)
+            if alike and job.name not in self._taken and (wanted.env or {}).items() <= (job.env or {}).items():
+                return job
+        return None
+
+    def _free_name(self, command: str) -> str:
+        """A name made of the program and the machine."""
+        text = command
+        while skipped := _BEFORE_PROGRAM.match(text):
+            text = text[skipped.end() :]
+        program = re.split(r"[\s;|&<>]", text or command)[0].rpartition("/")[2].partition(".")[0]
+        parts = (_UNUSABLE.sub("-", part).strip("-") or "job" for part in (program, self._origin.agent))
+        name = plain = "-".join(part.encode()[:NAME_BYTES].decode(errors="ignore") for part in parts)
+        number = 1
+        while name in self._taken or self._context.service.job_facts(name):
+            number += 1
+            name = f"{plain}-{number}"
+        return name
+
+
+def _origin(context: Context, body: JsonObject) -> CrontabOrigin:
+    agent = fields.line()(body.get("agent") or context.settings.agent, "agent")
+    zone = fields.timezone(body.get("timezone") or "", "timezone")
+    context.service.explain("@daily", zone, count=0)  # refuses an unknown zone once, and not for each line
+    facts = next((one.facts for one in context.service.members() if one.name == agent), None)
+    return CrontabOrigin(
+        agent=agent,
+        user=fields.account(body.get("user") or "", "user"),
+        timezone=zone,
+        debian=fields.choice("debian", "cronie")(body.get("cron") or "debian", "cron") == "debian",
+        own_user="" if facts is None else facts.get("meshcron.user", "root"),
+        run_as=tuple((facts or {}).get("meshcron.run_as", "").split(",")),
+    )
+
+
+def _hindrance(user: str, origin: CrontabOrigin) -> str:
+    """Why meshcron cannot run a job of this user there; "" = it can."""
+    if not origin.own_user:
+        return f"the cluster has no agent named {origin.agent}"
+    if user == origin.own_user:
+        return ""
+    if origin.own_user != "root":
+        return f"the job runs as {user}, so the agent {origin.agent} must run as root"
+    if user in origin.run_as:
+        return ""
+    return f'the job runs as {user}, so the configuration of {origin.agent} needs run_as = ["{user}"]'
+
+
+def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
+    """The body of a job, without its name, and what remains different."""
+    remarks: list[str] = []
+    env = {key: value for key, value in line.env.items() if key not in OBEYED}
+    body: JsonObject = {
+        "schedule": line.schedule,
+        "command": line.command,
+        "timezone": origin.timezone,
+        "tags": {HOST: origin.agent},
+        "disabled": True,
+        "crontab_days": not line.schedule.startswith("@"),
+    }
+    if zone := line.env.get("CRON_TZ"):
+        if origin.debian:
+            remarks.append(f"Debian's cron does not obey CRON_TZ={zone}: the job keeps the time zone of the machine")
+        else:
+            body["timezone"] = zone
+    if "TZ" in env:
+        remarks.append("TZ counts for the command and not for the schedule, as in cron")
+    if "RANDOM_DELAY" in line.env and not origin.debian:
+        remarks.append("the job starts without RANDOM_DELAY. Try: meshcron set NAME --jitter 10m")
+    if env.get("HOME"):
+        body["cwd"] = env["HOME"]
+    shell = env.pop("SHELL", "/bin/sh")
+    if shell != "/bin/sh":
+        env["SHELL"] = shell
+        body |= {"command": f"{shlex.quote(shell)} -c {shlex.quote(line.command)}", "shell": False}
+    if line.stdin:
+        body["payload"] = line.stdin
+        remarks.append(r"the command ends at %, as in cron, and the rest is its input; \% is a percent sign")
+    if env:
+        body["env"] = env
+    if any("$" in value for value in env.values()):
+        remarks.append("cron does not replace $NAME in a setting, and neither does meshcron")
+    user = origin.user or line.user
+    if user != (origin.own_user or "root"):
+        body["run_as_user"] = user
+    if mail := line.env.get("MAILTO"):
+        with suppress(InvalidRequest):  # a user of the machine, such as root
+            body["owner_email"] = fields.email(mail, "MAILTO")
+        remarks.append(f"cron mails its output to {mail}: see meshcron notify")
+    return body, remarks
+
+
+class ImportHandler(Handler):
+    """`POST /v1/import`: imports the jobs of a crontab."""
+
+    NEEDS: ClassVar = {"POST": "editor"}
+
+    async def post(self) -> None:
+        """Answers with the plan for each line. Stores the new jobs as disabled, unless `dry_run` is set."""
+        plan = ImportPlan(self.context, self.body())
+        lines = await plan.lines()
+        if not self.query.flag("dry_run"):
+            await plan.store(lines, self.actor)
+        shown = [
+            {"line": each.number, "kind": each.kind, "job": each.body, "words": each.words, "remarks": each.remarks}
+            for each in lines
+        ]
+        self.show({"lines": shown})

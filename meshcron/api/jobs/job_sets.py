@@ -1,0 +1,300 @@
+"""Exports jobs in their shortest form, and applies a set of jobs from files.
+
+The whole set is checked before anything is stored. If one job is wrong, no job is changed.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import ClassVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.job_writes import NO_JOB, signed
+from meshcron.api.schema import fields, forms, views
+from meshcron.api.schema.bodies import JsonObject, kind
+from meshcron.api.schema.views import Shown
+from meshcron.domain.commands import DeleteJob, JobView, PutJob
+from meshcron.domain.model import Job, ResourceKind
+from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
+from meshcron.service.job_metadata import source_of, with_source
+from meshcron.service.service import Service
+
+SET_MAX = 200
+"""The most jobs in one request. `meshcron apply` splits larger sets into several requests."""
+
+EXPORT_SLICE = 50
+CHECK_SLICE = 25
+"""How many jobs are exported, or checked, in one turn of the loop."""
+
+DERIVED = frozenset({"id", "parent_job", "executor_config", "executor", "paused_by"})
+"""Keys of a definition that repeat another key, that the agent sets, or that `compact` handles separately."""
+
+DURATIONS = frozenset({"timeout", "retry_delay", "start_deadline", "jitter"})
+"""Keys whose values are written as `2h`, where the API says `2h0m0s`."""
+
+_DEFAULTS = views.definition(Job(name="", schedule=""))
+
+
+class Change(Struct, frozen=True):
+    """How applying a set changes one job."""
+
+    name: str
+    action: str
+    """create, change or same."""
+    fields: Mapping[str, Sequence[object]] = {}
+    """Key -> the value before and after."""
+
+
+def compact(job: Job) -> Shown:
+    """A job as a person would write it: only what differs from the default."""
+    shown = views.definition(job)
+    written: Shown = {key: value for key, value in shown.items() if key not in DERIVED and value != _DEFAULTS[key]}
+    for key in DURATIONS & written.keys():
+        written[key] = re.sub(r"(?<=h)0m$", "", re.sub(r"(?<=[hm])0s$", "", str(written[key])))
+    if job.parent_jobs and job.schedule == forms.WITHOUT_SCHEDULE:
+        del written["schedule"]
+    if job.executor_config:
+        written["executor_config"] = job.executor_config
+    if job.executor != _DEFAULTS["executor"]:
+        written["executor"] = job.executor
+    return {key: _sorted(value) for key, value in written.items()}
+
+
+def _sorted(value: object) -> object:
+    """Sorts maps by key, so that equal maps give equal files."""
+    return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, dict) else value
+
+
+def as_stored(job: Job, service: Service) -> Job:
+    """A job as the leader stores it: without `crontab_days` where that changes nothing. Raises InvalidSchedule."""
+    if not job.crontab_days:
+        return job
+    words = {
+        service.explain(job.schedule, job.timezone, job.name, 0, crontab_days=days).words for days in (False, True)
+    }
+    return replace(job, crontab_days=len(words) > 1)
+
+
+def refuse_unknown_keys(body: JsonObject) -> None:
+    """Raises InvalidRequest: in a file, an unknown key is a typo."""
+    if unknown := forms.unknown_keys(body):
+        key, verb, why = unknown[0].partition(" is not ")
+        raise InvalidRequest(key, (verb + why).strip(), "correct or remove it")
+
+
+def difference(old: Job | None, new: Job) -> Change:
+    """What storing `new` changes, in the words of the API."""
+    before, after = (compact(old) if old else {}), compact(new)
+    keys = [*before, *(key for key in after if key not in before)]
+    changed = {key: (before.get(key), after.get(key)) for key in keys if before.get(key) != after.get(key)}
+    action = "create" if old is None else "change" if changed else "same"
+    return Change(new.name, action, changed if old else {})
+
+
+class Wanted(Struct, frozen=True):
+    """A job to store. `at` is its index in the set, and `revision` is the revision that it replaces."""
+
+    at: int
+    job: Job
+    revision: int
+
+
+class ExportHandler(Handler):
+    """`GET /v1/export`: all jobs, each with only what differs from the default."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """Lists the jobs by name. `?name=` selects single jobs; `?source=` selects what `apply` made from a source."""
+        source, service = self.query.text("source"), self.context.service
+        names = sorted({fields.name(name, "name") for name in self.query.all("name")}) or service.job_names()
+        slices = (
+            [compact(view.job) for view in service.jobs(names[at : at + EXPORT_SLICE]) if _is_of(view, source)]
+            for at in range(0, len(names), EXPORT_SLICE)
+        )
+        await self.show_list(slices)
+
+
+def _is_of(view: JobView, source: str | None) -> bool:
+    return source is None or source_of(view.job) == source
+
+
+class ApplyHandler(Handler):
+    """`POST /v1/apply`: store a set of jobs, or none of them."""
+
+    NEEDS: ClassVar = {"POST": "editor"}
+
+    async def post(self) -> None:
+        """Answers with the changes. With `dry_run` it stores nothing, and also lists all errors."""
+        body = self.body()
+        bodies = _bodies(body.get("jobs"))
+        source = fields.line()(body.get("source") or "", "source")
+        known = fields.items(body.get("known") or [], "known", fields.name)
+        dry_run = fields.flag(body.get("dry_run") or False, "dry_run")
+        prune = fields.items(body.get("prune") or [], "prune", fields.name)
+        service, names = self.context.service, {name for one in bodies if isinstance(name := one.get("name"), str)}
+        jobs = JobSet(service, source, {*known, *names})
+        for at, one in enumerate(bodies):
+            jobs.add(at, one)
+            if at % CHECK_SLICE == CHECK_SLICE - 1:
+                await asyncio.sleep(0)
+        jobs.refuse_circles()
+        gone = {view.job.name for view in service.jobs(prune) if source and _is_of(view, source)} - names
+        jobs.refuse_orphans(gone)
+        if not dry_run:
+            jobs.refuse_errors()
+            for several in jobs.changed():
+                await asyncio.gather(*map(self._store, several))
+            await self._prune(gone)
+        changes = [{"name": one.name, "action": one.action, "fields": one.fields} for one in jobs.changes]
+        self.show({"changes": changes, "errors": jobs.errors})
+
+    async def _store(self, wanted: Wanted) -> None:
+        job = wanted.job if wanted.job.paused_by else signed(self, wanted.job, None)
+        await self.context.service.put_job(PutJob(job, wanted.revision, actor=self.actor, from_file=True))
+
+    async def _prune(self, left: set[str]) -> None:
+        """Deletes jobs, children before their parents."""
+        service = self.context.service
+        while left:
+            dependents = {name: left & set(service.job(name).dependents) for name in left}
+            ready = [name for name in left if not dependents[name]] or list(left)
+            await asyncio.gather(*(service.delete_job(DeleteJob(name, actor=self.actor)) for name in ready))
+            left -= set(ready)
+
+
+class JobSet:
+    """A set of jobs, each read, checked and compared with the stored one."""
+
+    def __init__(self, service: Service, source: str, names: Collection[object]) -> None:
+        """`names`: the jobs that will exist afterwards. Other jobs may name them as parents."""
+        self._service = service
+        self._source = source
+        self._names = names
+        self._jobs: dict[str, Wanted] = {}
+        self.changes: list[Change] = []
+        self.errors: list[Shown] = []
+
+    def add(self, at: int, body: JsonObject) -> None:
+        """Read the job at this place of the set, and note what it changes, or what is wrong with it."""
+        view = self._stored(body.get("name"))
+        try:
+            job = self._checked(body, view)
+        except InvalidRequest as error:
+            self.errors.append(_wrong(at, body, error))
+            return
+        change = difference(view.job if view else None, job)
+        self.changes.append(change)
+        self._jobs[job.name] = Wanted(at, job, view.revision if view else NO_JOB)
+
+    def _checked(self, body: JsonObject, view: JobView | None) -> Job:
+        refuse_unknown_keys(body)
+        job = forms.job_form(body, view.job if view else None)
+        if view and not job.paused_until:  # a deployment must not end somebody's maintenance
+            job = replace(job, paused_until=view.job.paused_until, paused_by=view.job.paused_by)
+        if job.name in self._jobs:
+            raise InvalidRequest("name", f"there are two jobs named {job.name!r}", "rename or remove one")
+        self._service.check_job(PutJob(job=job, from_file=True))
+        self._check_resources(job)
+        if view is None and self._service.pauses()[0]:
+            raise InvalidRequest("name", "the whole cluster is paused, and takes no new jobs", "meshcron resume")
+        if view and not view.job.crontab_days:
+            job = as_stored(job, self._service)
+        for parent in job.parent_jobs:
+            if parent not in self._names and self._stored(parent) is None:
+                raise InvalidRequest("parent_jobs", f"there is no job named {parent!r}", "add it, or correct the name")
+        return with_source(job, self._source) if self._source and view is None else job
+
+    def _check_resources(self, job: Job) -> None:
+        """Checks that the job's secrets, calendars and receivers exist. The leader checks this too, but only after it
+        has stored the earlier jobs of the set."""
+        named: tuple[tuple[str, ResourceKind, Iterable[str], str], ...] = (
+            ("secrets", "secret", job.secrets or (), "meshcron secret set {}"),
+            ("skip", "calendar", job.skip, "meshcron calendar set {} FILE"),
+            ("notify.to", "receiver", (job.notify and job.notify.to) or (), "meshcron notify add {} ADDRESS"),
+        )
+        for field, what, names, hint in named:
+            if names and (missing := sorted(set(names) - {one.name for one in self._service.resources(what)})):
+                raise InvalidRequest(field, f"there is no {what} named {missing[0]!r}", hint.format(missing[0]))
+
+    def _stored(self, name: object) -> JobView | None:
+        try:
+            return self._service.job(name) if isinstance(name, str) else None
+        except UnknownJob:
+            return None
+
+    def refuse_circles(self) -> None:
+        """Notes an error for each job in a dependency cycle."""
+        for name, wanted in self._jobs.items():
+            if name in self._ancestors(name):
+                why = "the job would run after itself, by way of others"
+                error = InvalidRequest("parent_jobs", why, "remove one link of the circle")
+                self.errors.append(_wrong(wanted.at, {"name": name}, error))
+
+    def _ancestors(self, name: str) -> set[str]:
+        above, found = list(self._parents(name)), set[str]()
+        while above:
+            if (parent := above.pop()) not in found:
+                found.add(parent)
+                above.extend(self._parents(parent))
+        return found
+
+    def refuse_orphans(self, gone: set[str]) -> None:
+        """Raise InvalidRequest where a job that stays would run after one that is to be deleted."""
+        children = {child for name in gone for child in self._service.job(name).dependents}
+        for child in sorted((children | self._jobs.keys()) - gone):
+            if lost := gone.intersection(self._parents(child)):
+                raise InvalidRequest("prune", f"{child!r} runs after {min(lost)!r}", "change or delete that job first")
+
+    def refuse_errors(self) -> None:
+        """Raise InvalidRequest for the first error."""
+        for error in self.errors:
+            field = f"jobs.{error['index']}.{error['field']}"
+            raise InvalidRequest(field, str(error["message"]), f"{error['hint']}; no job was changed".lstrip("; "))
+
+    def _parents(self, name: str) -> tuple[str, ...]:
+        if name in self._jobs:
+            return self._jobs[name].job.parent_jobs
+        view = None if name in self._names else self._stored(name)  # another request brings its new parents
+        return view.job.parent_jobs if view else ()
+
+    def changed(self) -> list[list[Wanted]]:
+        """The jobs to store, in groups. The parents of a job are in earlier groups."""
+        left = {one.name: self._jobs[one.name] for one in self.changes if one.action != "same"}
+        above = {name: self._ancestors(name) for name in left}
+        groups: list[list[Wanted]] = []
+        while left:
+            ready = [one for name, one in left.items() if above[name].isdisjoint(left)]
+            assert ready, "a circle was refused"
+            groups.append(ready)
+            for one in ready:
+                del left[one.job.name]
+        return groups
+
+
+def _bodies(value: object) -> list[JsonObject]:
+    if not isinstance(value, list):
+        raise InvalidRequest("jobs", f"must be an array, not {kind(value)}", "[{...}, ...]")
+    if len(value) > SET_MAX:
+        raise TooLarge("jobs", f"holds more than {SET_MAX} jobs", f"send at most {SET_MAX} at once")
+    for at, item in enumerate(value):
+        if not isinstance(item, dict):
+            raise InvalidRequest(f"jobs.{at}", f"must be an object, not {kind(item)}", "{...}")
+    return value
+
+
+def _wrong(at: int, body: JsonObject, error: InvalidRequest) -> Shown:
+    name = body.get("name")
+    shown: Shown = {
+        "index": at,
+        "name": name if isinstance(name, str) else "",
+        "field": error.field,
+        "message": error.why,
+        "hint": error.hint,
+    }
+    return shown | ({"column": error.column} if isinstance(error, InvalidSchedule) and error.column else {})

@@ -1,0 +1,144 @@
+"""Handlers that list, show, create, replace, change and delete jobs."""
+
+from __future__ import annotations
+
+from http import HTTPStatus
+from typing import ClassVar
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.job_writes import (
+    NO_JOB,
+    check,
+    current,
+    edit,
+    etag,
+    if_revision,
+    let_wait,
+    not_modified,
+    put,
+    show,
+    show_answer,
+    toggled,
+    warnings,
+)
+from meshcron.api.runs import runs
+from meshcron.api.schema import fields, forms
+from meshcron.api.schema.views import Shown
+from meshcron.domain.commands import DeleteJob
+from meshcron.service.timeline import usual_us
+
+SLICE = 25
+"""Jobs of a list that are shown in one turn of the loop: about 1 ms, since each job asks the disk for its last skipped
+tick. A tick takes several turns."""
+
+
+RECENT_MAX = 100
+RECENT_SLICE = 4
+"""Jobs looked at in one turn of the loop where the runs of each are read, too."""
+
+
+class JobsHandler(Handler):
+    """`/v1/jobs`: GET lists the jobs. POST creates or replaces a job, and so does PATCH, as in Dkron."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "editor", "PATCH": "editor"}
+
+    async def get(self) -> None:
+        """The jobs, filtered, sorted and paged."""
+        service, lists = self.context.service, self.context.job_lists
+        recent = self.query.whole("recent", 1, RECENT_MAX) or 0
+        size = RECENT_SLICE if recent else SLICE
+        chosen, total = await lists.choose(self.query)
+        slices = (
+            [lists.show(view) | self._recent(view.job.name, recent) for view in service.jobs(chosen[at : at + size])]
+            for at in range(0, len(chosen), size)
+        )
+        await self.show_list(slices, total)
+
+    def _recent(self, name: str, most: int) -> Shown:
+        """The extra fields that the job list of the web page shows: the schedule in words, and the last runs."""
+        job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
+        facts = self.context.service.job_facts(name)
+        if not most or facts is None:
+            return {}
+        runs = job_cache.begun(facts, now_us)
+        return {
+            "words": job_cache.ahead(facts.job, 0).words,
+            "usual_ms": usual_us(runs) // 1000,
+            "recent": [
+                {"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000}
+                for run in runs[:most]
+            ],
+        }
+
+    async def sent(self) -> bool:
+        """Flushes the output, then waits for this reader's turn among all readers of job lists."""
+        if not await super().sent():
+            return False
+        await self.context.job_lists.turn()
+        return True
+
+    async def post(self) -> None:
+        """Creates or replaces the job that the body describes."""
+        await put(self, self.body(), None)
+
+    async def patch(self) -> None:
+        """Works like POST, for Dkron's clients."""
+        await put(self, self.body(), None)
+
+
+class JobHandler(Handler):
+    """`/v1/jobs/{name}`. POST runs the job."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "PUT": "editor", "PATCH": "editor", "DELETE": "editor", "POST": "operator"}
+
+    def get(self, name: str) -> None:
+        """The job and what the cluster knows of it; 304 where the caller has this revision (`If-None-Match`)."""
+        view = self.context.service.job(fields.name(name, "name"))
+        check(self.request.headers, view.revision)
+        if not_modified(self.request.headers, view.revision):
+            self.set_header("ETag", etag(view))
+            self.set_status(HTTPStatus.NOT_MODIFIED)
+        else:
+            show(self, view)
+
+    async def put(self, name: str) -> None:
+        """Creates or replaces the job."""
+        await put(self, self.body(), fields.name(name, "name"))
+
+    async def patch(self, name: str) -> None:
+        """Changes what the body mentions (RFC 7396)."""
+        body = self.body()
+        answer = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
+        show_answer(self, answer, warnings=warnings(self, body, answer.view.job))
+
+    async def delete(self, name: str) -> None:
+        """Deletes the job and its history. Answers with the deleted job."""
+        stored = current(self, fields.name(name, "name"))
+        wanted = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
+        command = DeleteJob(name=name, if_revision=wanted, actor=self.actor)
+        show_answer(self, await self.context.service.delete_job(command, self.key))
+
+    async def post(self, name: str) -> None:
+        """Runs the job now."""
+        await runs.start(self, name)
+
+
+class ToggleHandler(Handler):
+    """`POST /v1/jobs/{name}/toggle`: disables an enabled job, enables a disabled one."""
+
+    NEEDS: ClassVar = {"POST": "operator"}
+
+    async def post(self, name: str) -> None:
+        """Answers with the job as it now is."""
+        show_answer(self, await edit(self, fields.name(name, "name"), toggled))
+
+
+class SeenHandler(Handler):
+    """`POST /v1/jobs/{name}/seen`: marks the last failure as seen."""
+
+    NEEDS: ClassVar = {"POST": "operator"}
+
+    async def post(self, name: str) -> None:
+        """Answers with the job. It needs no attention until it fails again."""
+        run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
+        show_answer(self, await let_wait(self, fields.name(name, "name"), run_id))

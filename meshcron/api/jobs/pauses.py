@@ -1,0 +1,100 @@
+"""Handlers that pause and resume the whole cluster, the machines with a tag, or single jobs."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from typing import ClassVar
+
+from msgspec.structs import replace
+
+from meshcron.api.access.auth import Need
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.job_writes import edit, who
+from meshcron.api.schema import fields
+from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.views import Shown
+from meshcron.domain.commands import SetPaused
+from meshcron.domain.model import Job
+from meshcron.domain.pauses import FOR_GOOD_US, Paused, of_job
+from meshcron.errors import InvalidRequest
+from meshcron.text.times import instant_text
+
+
+class UnpauseHandler(Handler):
+    """`POST /v1/unpause`: jobs run on their schedules again."""
+
+    NEEDS: ClassVar[Mapping[str, Need]] = {"POST": "operator"}
+    PAUSED: ClassVar[bool] = False
+
+    async def post(self) -> None:
+        """Answers with all active pauses, including earlier ones. Without a body it applies to the whole cluster."""
+        body = self.optional_body()
+        until_us = self._until_us(body) if self.PAUSED else 0
+        jobs = fields.items(body.get("jobs") or [], "jobs", fields.name)
+        tag = _tag(body.get("tag") or "", "tag")
+        if jobs and tag:
+            raise InvalidRequest("tag", "cannot be used together with jobs", "send one of the two")
+        for name in jobs:
+            self.context.service.job(name)
+        for name in jobs:
+            end_us = (until_us or FOR_GOOD_US) if self.PAUSED else 0
+            await edit(self, name, paused_until(end_us), one_of_several=True)
+        if not jobs:
+            command = SetPaused(self.PAUSED, self.actor, until_us, tag, who(self) if self.PAUSED else "")
+            await self.context.service.set_paused(command, self.key)
+        self.show(self._all())
+
+    def _until_us(self, body: JsonObject) -> int:
+        """When the pause ends; 0 = no end was given. Raises InvalidRequest."""
+        if body.get("until") and body.get("for"):
+            raise InvalidRequest("for", "cannot be used together with until", "send one of the two")
+        now_us = self.context.wall_clock_us()
+        if body.get("for") is not None:
+            length_us = fields.duration(body["for"], "for")
+            if not length_us:
+                raise InvalidRequest("for", "has a length of zero", 'such as "2h"')
+            return now_us + length_us
+        until_us = fields.instant(body.get("until") or "", "until")
+        if 0 < until_us <= now_us:
+            raise InvalidRequest("until", "has passed", "a time in the future")
+        return until_us if until_us < FOR_GOOD_US else 0
+
+    def _all(self) -> Shown:
+        service, now_us = self.context.service, self.context.wall_clock_us()
+        whole, tags = service.pauses()
+        jobs = [(facts.job.name, of_job(facts.job)) for facts in self.context.job_cache.jobs()]
+        return {
+            "paused": whole is not None,
+            **_shown(whole or Paused()),
+            "tags": [{"tag": one.tag, **_shown(one)} for one in tags if one.covers(now_us)],
+            "jobs": [{"job": name, **_shown(one)} for name, one in jobs if one and one.covers(now_us)],
+        }
+
+
+class PauseHandler(UnpauseHandler):
+    """`GET /v1/pause` lists the pauses. POST pauses scheduled runs; manual runs still work."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
+    PAUSED: ClassVar = True
+
+    def get(self) -> None:
+        """Everything that is paused now."""
+        self.show(self._all())
+
+
+def paused_until(until_us: int) -> Callable[[Job], Job]:
+    """A function that pauses a job until `until_us`; 0 resumes the job."""
+    return lambda job: replace(job, paused_until=until_us)
+
+
+def _shown(one: Paused) -> Shown:
+    return {"until": instant_text(one.until_wall_us) if one.until_wall_us else None, "by": one.by}
+
+
+def _tag(value: object, path: str) -> str:
+    """A tag of machines as `role=web`; "" = none."""
+    found = fields.line()(value, path)
+    key, equals, tag = found.partition("=")
+    if found and not (key.strip() and equals and tag.strip()):
+        raise InvalidRequest(path, "is not a tag with its value", '"role=web"')
+    return found

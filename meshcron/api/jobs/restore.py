@@ -1,0 +1,108 @@
+"""Restores jobs as Dkron does, from a file with the answer of `GET /v1/jobs`."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from typing import ClassVar
+
+import msgspec
+from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.job_writes import current, signed
+from meshcron.api.jobs.job_sets import CHECK_SLICE, JobSet, Wanted
+from meshcron.api.schema.bodies import JsonObject, parse_object, printable
+from meshcron.api.schema.views import encode
+from meshcron.domain.commands import PutJob
+from meshcron.errors import InvalidRequest, TooLarge
+from meshcron.files import SAVE_AS_UTF_8, saved_text
+
+JOBS_MAX = 1000
+"""Jobs of one file. The largest body holds about 800 as `GET /v1/jobs` shows them."""
+
+HOW = "save the answer of GET /v1/jobs, and send it with curl -F file=@backup.json"
+EXPORTS = "meshcron apply takes the files of meshcron export"
+
+
+class RestoreHandler(Handler):
+    """`POST /v1/restore`: creates or replaces the jobs of a file. If one job is wrong, no job is stored."""
+
+    NEEDS: ClassVar = {"POST": "editor"}
+
+    async def post(self) -> None:
+        """Answers as Dkron does: with a JSON string that holds a JSON array."""
+        jobs = await self._checked(_items(_file(self.request.body)))
+        for group in jobs.changed():
+            for at in range(0, len(group), CHECK_SLICE):
+                await asyncio.gather(*map(self._store, group[at : at + CHECK_SLICE]))
+        self.finish(encode(encode([f"success create {one.name}" for one in jobs.changes]).decode()))
+
+    async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:
+        bodies = []
+        for at, item in enumerate(items):
+            bodies.append(_body(at, item))
+            await asyncio.sleep(0)  # the loop also schedules
+        jobs = JobSet(self.context.service, "", {str(body.get("name")) for body in bodies})
+        for at, body in enumerate(bodies):
+            jobs.add(at, body)
+            await asyncio.sleep(0)
+        jobs.refuse_circles()
+        for error in jobs.errors:
+            raise _wrong(*(str(error[key]) for key in ("index", "name", "field", "message", "hint")))
+        return jobs
+
+    async def _store(self, wanted: Wanted) -> None:
+        stored = current(self, wanted.job.name)
+        job = signed(self, wanted.job, stored.job if stored else None)
+        await self.context.service.put_job(PutJob(job, actor=self.actor, from_file=True))
+
+
+def _file(body: bytes) -> bytes:
+    """The part `file` of a form, or the whole body if it is not a form.
+
+    The boundary comes from the first line, because agents pass a request on without its `Content-Type`.
+    """
+    body = body.removeprefix(b"\r\n")
+    if not body.startswith(b"--"):
+        return body
+    texts: dict[str, list[bytes]] = {}
+    files: dict[str, list[HTTPFile]] = {}
+    try:
+        parse_multipart_form_data(body[2:].partition(b"\r\n")[0], body, texts, files)
+    except (HTTPInputError, ValueError):
+        raise InvalidRequest("body", "is not a complete multipart form", HOW) from None
+    found = [file.body for file in files.get("file", ())] + texts.get("file", [])
+    if len(found) != 1:
+        raise InvalidRequest("file", "is given more than once" if found else "is missing", HOW)
+    return found[0]
+
+
+def _items(file: bytes) -> list[msgspec.Raw]:
+    """The jobs of a file, each still as text: the limits of `parse_object` suit one job, not all together."""
+    try:
+        items = msgspec.json.decode(saved_text(file), type=list[msgspec.Raw])
+    except (msgspec.DecodeError, RecursionError) as error:
+        raise InvalidRequest("file", f"is not a JSON array of jobs: {error}", f"{HOW}; {EXPORTS}") from None
+    except ValueError as error:
+        raise InvalidRequest("file", str(error), SAVE_AS_UTF_8) from None
+    if len(items) > JOBS_MAX:
+        raise TooLarge("file", f"holds more than {JOBS_MAX} jobs", "split the file, or use meshcron apply")
+    return items
+
+
+def _body(at: int, item: msgspec.Raw) -> JsonObject:
+    """One job of the file. A command that comes from Dkron runs without a shell unless it asks for one."""
+    try:
+        body = parse_object(bytes(item))
+    except InvalidRequest as error:
+        raise _wrong(str(at), "", error.field, error.why, error.hint) from None
+    config = body.get("executor_config")
+    if "command" not in body and isinstance(config, dict) and "command" in config and "shell" not in config:
+        body.setdefault("shell", False)
+    return body
+
+
+def _wrong(at: str, name: str, field: str, why: str, hint: str) -> InvalidRequest:
+    job = f" (job {printable(name)})" if name else ""
+    return InvalidRequest(f"file.{at}.{field}", why + job, f"{hint}; no job was changed".lstrip("; "))

@@ -1,0 +1,114 @@
+"""Handlers that list the upcoming ticks of jobs, and the agents that a job would run on."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from itertools import islice
+from typing import ClassVar, NamedTuple
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.schema import fields
+from meshcron.api.schema.views import Shown
+from meshcron.domain.model import HOUR_US, Job, lowest_count
+from meshcron.service.cluster_views import fitting
+from meshcron.service.job_cache import JobCache
+from meshcron.service.timeline import usual_us
+from meshcron.text.times import instant_text
+
+HOURS_DEFAULT = 3
+HOURS_MAX = 7 * 24
+
+TICKS_DEFAULT = 100
+TICKS_MAX = 1000
+"""Ticks in one answer. A job may have one each second."""
+
+START_MAX = 10_000
+"""The limit of `_start`. All ticks before the page must be computed, and the loop also has to schedule."""
+
+NEXT_DEFAULT = 5
+
+SLICE = 10
+"""Jobs whose schedules are looked at in one turn of the loop: up to 3 ms."""
+
+
+class Tick(NamedTuple):
+    """A time at which a job is due."""
+
+    at_us: int
+    name: str
+
+
+async def next_ticks(
+    job_cache: JobCache,
+    now_us: int,
+    until_us: int,
+    most: int,
+    *,
+    same_job_max: int | None = None,
+    wanted: Callable[[Job], bool] = lambda _: True,
+) -> list[Tick]:
+    """The next ticks of all wanted jobs until `until_us`, in order. Computes only the jobs that are due first."""
+    comes = [facts for facts in job_cache.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
+    comes.sort(key=lambda facts: facts.next_wall_us or 0)
+    found: list[Tick] = []
+    for at, facts in enumerate(comes):
+        if len(found) >= most and (facts.next_wall_us or 0) >= found[-1].at_us:
+            break
+        if not facts.job.disabled and wanted(facts.job):
+            ticks = islice(job_cache.coming(facts, now_us, until_us), same_job_max or most)
+            found = sorted([*found, *(Tick(at_us, facts.job.name) for at_us in ticks)])[:most]
+        if at % SLICE == 0:
+            await asyncio.sleep(0)
+    return found
+
+
+class UpcomingHandler(Handler):
+    """`GET /v1/upcoming?hours=`: which jobs are due next."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """Lists the ticks in time order, each with the usual duration of its job."""
+        query, job_cache, now_us = self.query, self.context.job_cache, self.context.wall_clock_us()
+        hours = query.whole("hours", 1, HOURS_MAX) or HOURS_DEFAULT
+        page = query.page({"at"})
+        fields.whole(0, START_MAX)(page.start, "_start")
+        most = min(TICKS_DEFAULT if page.length is None else page.length, TICKS_MAX)
+        ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
+        usual_ms: dict[str, int] = {}
+        for name in {tick.name for tick in ticks[page.start :]}:
+            facts = self.context.service.job_facts(name)
+            usual_ms[name] = usual_us(job_cache.runs(facts, now_us)) // 1000 if facts else 0
+            await asyncio.sleep(0)  # the loop also schedules
+        shown: list[Shown] = [
+            {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
+            for tick in ticks[page.start :]
+        ]
+        await self.show_list([shown])
+
+
+class MatchHandler(Handler):
+    """`GET /v1/match?tags[KEY]=VALUE`: where a job with these tags would run now."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    def get(self) -> None:
+        """The agents that are alive and have the tags, and how many of them would run it."""
+        tags = fields.tags(dict(self.query.members("tags")), "tags")
+        agents = [member.name for member in fitting(tags, self.context.service.members())]
+        self.show({"agents": agents, "take": min(lowest_count(tags) or len(agents), len(agents))})
+
+
+class NextTicksHandler(Handler):
+    """`GET /v1/jobs/{name}/next?count=`: when a job really runs next."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self, name: str) -> None:
+        """Lists the next ticks that no blackout, calendar or pause excludes."""
+        job = self.context.service.job(fields.name(name, "name")).job
+        facts = self.context.service.job_facts(job.name)
+        count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT
+        ticks = self.context.job_cache.next_ticks(facts, self.context.wall_clock_us(), count) if facts else []
+        await self.show_list([[{"at": instant_text(tick)} for tick in ticks]])

@@ -1,0 +1,243 @@
+"""Builds the API application: maps each path to its handler, and each error to its HTTP answer."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping, Sequence
+from http import HTTPStatus
+from types import MappingProxyType
+from urllib.parse import quote
+
+from tornado.web import HTTPError
+
+from meshcron import errors
+from meshcron.api.access.auth import Authenticator
+from meshcron.api.access.settings import ApiSettings
+from meshcron.api.application import NO_HEADERS, Api
+from meshcron.api.base.changes import Changes
+from meshcron.api.base.context import Context, Refusal, TryReceiver
+from meshcron.api.base.handler import JSON_HEADER
+from meshcron.api.base.job_list import JobLists
+from meshcron.api.base.router import Route, Router
+from meshcron.api.base.shared_answers import SharedAnswers
+from meshcron.api.cluster import audit, cluster, events, notify, secrets, tokens
+from meshcron.api.jobs import calendars, crontab_import, job_sets, jobs, pauses, restore, upcoming
+from meshcron.api.openapi.handler import OpenApiHandler
+from meshcron.api.runs import counts, day, executions, manual_runs, output, runs, stats
+from meshcron.domain.notices import Message, Receiver, Trial
+from meshcron.service.forwarder import Forwarder
+from meshcron.service.job_cache import JobCache
+from meshcron.service.service import Service
+
+ROUTES = (
+    Route("/v1", cluster.StatusHandler),
+    Route("/v1/jobs", jobs.JobsHandler),
+    Route("/v1/jobs/{name}", jobs.JobHandler),
+    Route("/v1/jobs/{name}/run", runs.StartRunHandler),
+    Route("/v1/jobs/{name}/run-on", manual_runs.RunOnHandler),
+    Route("/v1/jobs/{name}/runs", runs.OpenRunsHandler),
+    Route("/v1/jobs/{name}/toggle", jobs.ToggleHandler),
+    Route("/v1/jobs/{name}/seen", jobs.SeenHandler),
+    Route("/v1/jobs/{name}/executions", executions.NewestFirstHandler),
+    Route("/v1/jobs/{name}/executions/{id}", executions.ExecutionHandler),
+    Route("/v1/jobs/{name}/executions/{id}/output", output.OutputHandler),
+    Route("/v1/jobs/{name}/executions/{id}/kill", executions.KillExecutionHandler),
+    Route("/v1/executions/{name}", executions.OldestFirstHandler),
+    Route("/v1/executions/{name}/{id}", executions.ExecutionHandler),
+    Route("/v1/executions/{name}/{id}/output", output.OutputHandler),
+    Route("/v1/executions/{name}/{id}/kill", executions.KillExecutionHandler),
+    Route("/v1/runs/{id}", runs.RunHandler),
+    Route("/v1/runs/{id}/kill", runs.KillRunHandler),
+    Route("/v1/exec", manual_runs.ExecHandler),
+    Route("/v1/restore", restore.RestoreHandler),
+    Route("/v1/export", job_sets.ExportHandler),
+    Route("/v1/apply", job_sets.ApplyHandler),
+    Route("/v1/import", crontab_import.ImportHandler),
+    Route("/v1/history", executions.HistoryHandler),
+    Route("/v1/history/counts", counts.CountsHandler),
+    Route("/v1/busy", executions.BusyHandler),
+    Route("/v1/events", events.EventsHandler),
+    Route("/v1/members", cluster.MembersHandler),
+    Route("/v1/members/{name}", cluster.MemberHandler),
+    Route("/v1/leave", cluster.LeaveHandler),
+    Route("/v1/jobs/{name}/next", upcoming.NextTicksHandler),
+    Route("/v1/calendars", calendars.CalendarsHandler),
+    Route("/v1/calendars/{name}", calendars.CalendarHandler),
+    Route("/v1/pause", pauses.PauseHandler),
+    Route("/v1/unpause", pauses.UnpauseHandler),
+    Route("/v1/leader", cluster.LeaderHandler),
+    Route("/v1/isleader", cluster.IsLeaderHandler),
+    Route("/v1/explain", cluster.ExplainHandler),
+    Route("/v1/upcoming", upcoming.UpcomingHandler),
+    Route("/v1/match", upcoming.MatchHandler),
+    Route("/v1/day", day.DayHandler),
+    Route("/v1/stats", stats.StatsHandler),
+    Route("/v1/notify", notify.ReceiversHandler),
+    Route("/v1/notify/{name}", notify.ReceiverHandler),
+    Route("/v1/notify/{name}/test", notify.ReceiverTestHandler),
+    Route("/v1/secrets", secrets.SecretsHandler),
+    Route("/v1/secrets/{name}", secrets.SecretHandler),
+    Route("/v1/secrets-key", secrets.ProtectHandler),
+    Route("/v1/tokens", tokens.TokensHandler),
+    Route("/v1/tokens/{id}", tokens.TokenHandler),
+    Route("/v1/openapi.json", OpenApiHandler),
+    Route("/v1/audit", audit.AuditHandler),
+    Route("/metrics", cluster.MetricsHandler),
+    Route("/debug/vars", cluster.VariablesHandler),
+    Route("/health", cluster.HealthHandler),
+    Route("/ready", cluster.ReadyHandler),
+)
+"""Every path, with or without a slash at its end."""
+
+STATUS: Mapping[type[BaseException], int] = MappingProxyType(
+    {
+        errors.InvalidRequest: HTTPStatus.BAD_REQUEST,
+        errors.TooLarge: HTTPStatus.REQUEST_ENTITY_TOO_LARGE,
+        errors.Unsupported: HTTPStatus.UNSUPPORTED_MEDIA_TYPE,
+        errors.Unauthenticated: HTTPStatus.UNAUTHORIZED,
+        errors.Forbidden: HTTPStatus.FORBIDDEN,
+        errors.NotFound: HTTPStatus.NOT_FOUND,
+        errors.Conflict: HTTPStatus.CONFLICT,
+        errors.PreconditionFailed: HTTPStatus.PRECONDITION_FAILED,
+        errors.TooManyAttempts: HTTPStatus.TOO_MANY_REQUESTS,
+        errors.NotLeader: HTTPStatus.SERVICE_UNAVAILABLE,
+        errors.NoLeader: HTTPStatus.SERVICE_UNAVAILABLE,
+        errors.OutcomeUnknown: HTTPStatus.SERVICE_UNAVAILABLE,
+        errors.NoEvents: HTTPStatus.SERVICE_UNAVAILABLE,
+        errors.SchedulesPaused: HTTPStatus.SERVICE_UNAVAILABLE,
+    }
+)
+"""Error class -> status. An unlisted class gets the status of its nearest listed base class, or else 500."""
+
+HTTP_ERRORS: Mapping[int, tuple[str, str, str]] = MappingProxyType(
+    {
+        HTTPStatus.BAD_REQUEST: ("invalid_request", "the request is malformed", "percent-encode UTF-8 in the URL"),
+        HTTPStatus.NOT_FOUND: ("no_such_path", "there is nothing at this path", "the paths are like /v1/jobs"),
+        HTTPStatus.METHOD_NOT_ALLOWED: ("method_not_allowed", "this path has no such method", "see Allow"),
+        HTTPStatus.LENGTH_REQUIRED: ("length_required", "this needs a body", "send JSON with Content-Length"),
+        HTTPStatus.REQUEST_URI_TOO_LONG: ("uri_too_long", "the URL is too long", "shorten it"),
+        HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE: ("headers_too_large", "the headers are too large", "send less"),
+    }
+)
+"""Errors at the HTTP level: status -> code, message, hint."""
+
+
+BEARER = 'Bearer realm="meshcron"'
+BASIC = 'Basic realm="meshcron"'
+"""The two ways to send a token, as a 401 offers them."""
+
+BROWSER = "Mozilla/"
+"""How the User-Agent of every browser begins."""
+
+RETRY_SECONDS = 1
+"""`Retry-After` while there is no leader. A failover takes at most 1.3 s."""
+
+
+SECURITY_HEADERS = (
+    ("X-Content-Type-Options", "nosniff"),
+    ("X-Frame-Options", "DENY"),
+    ("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'"),
+    # A job's ETag is its revision: counters change without it, so no answer may be taken from a cache.
+    ("Cache-Control", "no-store"),
+)
+"""Sent with every answer. There are no CORS headers, because pages of other sites must not call the API."""
+
+
+async def nobody_sends(message: Message, receiver: Receiver) -> Sequence[Trial]:  # noqa: ARG001
+    """Sends nothing: the default `try_receiver` for an API without a cluster."""
+    return ()
+
+
+def make_app(
+    service: Service,
+    settings: ApiSettings,
+    *,
+    wall_clock_us: Callable[[], int],
+    monotonic: Callable[[], float],
+    more_routes: Sequence[Route] = (),
+    forwarder: Forwarder | None = None,
+    try_receiver: TryReceiver = nobody_sends,
+) -> Api:
+    """Builds the API of one agent.
+
+    `more_routes` are the routes of the web page; their callers are checked in the same way. `forwarder` passes on the
+    requests that this agent cannot answer. `try_receiver` sends test messages. `wall_clock_us` gives microseconds since
+    1970, and `monotonic` gives seconds that never jump.
+    """
+    changes = Changes(service, wall_clock_us)
+    router = Router((*ROUTES, *more_routes))
+    context = Context(
+        service=service,
+        settings=settings,
+        authenticator=Authenticator(settings, service.token_by_hash, wall_clock_us, monotonic),
+        refusal=refusal,
+        wall_clock_us=wall_clock_us,
+        monotonic=monotonic,
+        job_lists=JobLists(service, monotonic, wall_clock_us),
+        changes=changes,
+        job_cache=JobCache(service),
+        shared=SharedAnswers(changes, monotonic),
+        try_receiver=try_receiver,
+        forwarder=forwarder,
+        headers=(
+            ("Content-Type", JSON_HEADER),
+            ("Server", "meshcron"),
+            ("X-Whom", quote(settings.agent, safe=" ~!@#$&'()*+,;=:/?[]")),
+            *SECURITY_HEADERS,
+        ),
+    )
+    return Api(context, router)
+
+
+def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> Refusal:
+    """Turns an error into its answer. `asked`: the request headers."""
+    if isinstance(error, HTTPError):
+        return _http_refusal(error.status_code)
+    for kind in type(error).__mro__:
+        if kind in STATUS and isinstance(error, errors.MeshcronError):
+            return Refusal(STATUS[kind], _shape(error), _headers(error, asked))
+    return _http_refusal(HTTPStatus.INTERNAL_SERVER_ERROR)
+
+
+def _http_refusal(status_code: int) -> Refusal:
+    code, message, hint = HTTP_ERRORS.get(
+        status_code, ("internal", "the agent failed at this request", "its log says why")
+    )
+    known = status_code if status_code in HTTP_ERRORS else int(HTTPStatus.INTERNAL_SERVER_ERROR)
+    return Refusal(known, {"code": code, "message": message, "field": "", "hint": hint}, {})
+
+
+def _shape(error: errors.MeshcronError) -> dict[str, object]:
+    """`{code, message, field, hint}`, and the column of a wrong schedule."""
+    why = getattr(error, "why", str(error))
+    # A schedule error is a full sentence. Other errors need the name of the field in front.
+    named = isinstance(error, errors.InvalidRequest) and not isinstance(error, errors.InvalidSchedule)
+    shape: dict[str, object] = {
+        "code": getattr(error, "code", "internal"),
+        "message": f"{getattr(error, 'field', '')}: {why}" if named else why,
+        "field": getattr(error, "field", ""),
+        "hint": _hint(error),
+    }
+    if isinstance(error, errors.InvalidSchedule) and error.column:
+        shape["column"] = error.column
+    return shape
+
+
+def _hint(error: errors.MeshcronError) -> str:
+    if isinstance(error, errors.TooManyAttempts):
+        return f"send a valid token in {error.retry_after_seconds} s"
+    return str(getattr(error, "hint", ""))
+
+
+def _headers(error: errors.MeshcronError, asked: Mapping[str, str]) -> dict[str, str]:
+    match error:
+        case errors.Unauthenticated():
+            # wget and Python's urllib send a password only once Basic is offered. A browser would ask its user for a
+            # password, and then send it with every request that any page makes.
+            browser = asked.get("User-Agent", "").startswith(BROWSER) or "Sec-Fetch-Mode" in asked
+            return {"WWW-Authenticate": BEARER if browser else f"{BEARER}, {BASIC}"}
+        case errors.TooManyAttempts():
+            return {"Retry-After": str(error.retry_after_seconds)}
+        case errors.NotLeader() | errors.NoLeader() | errors.OutcomeUnknown():
+            return {"Retry-After": str(RETRY_SECONDS)}
+        case _:
+            return {}

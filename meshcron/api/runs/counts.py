@@ -1,0 +1,130 @@
+"""Counts successful, failed and skipped executions in equal time intervals."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from typing import ClassVar
+
+from msgspec import Struct
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.schema import fields
+from meshcron.api.schema.query import Query
+from meshcron.domain.model import DAY_US, HOUR_US, SECOND_US, Status
+from meshcron.errors import InvalidRequest
+from meshcron.service.service import Service
+from meshcron.service.timeline import BAD, Window
+from meshcron.text.times import duration_text, instant_text
+
+STEP_DEFAULT = "30m"
+
+ROWS_MAX = 1000
+DAYS_MAX = 90
+
+SLICE_US = HOUR_US
+"""The time span that is counted in one turn of the loop."""
+
+READ_SLICE = 1000
+"""Executions that did not go well, read in one turn of the loop. All jobs may have failed at once."""
+
+AMISS = tuple(status for status in Status if status.final and status is not Status.SUCCESS)
+
+
+class Count(Struct, frozen=True, kw_only=True):
+    """The outcomes of the executions that were due in one interval. Killed and unfinished ones are not counted."""
+
+    from_us: int
+    success: int
+    failed: int
+    """Failed runs after which no run of the job went well."""
+    mended: int
+    """Failed runs after which a run of the job succeeded."""
+    skipped: int
+
+
+class Counting:
+    """Counts the executions that were due in a time window, in intervals of `step_us`."""
+
+    def __init__(self, service: Service, window: Window, step_us: int) -> None:
+        self._service = service
+        self._window = window
+        self._step_us = step_us
+        self._good_since: dict[int, int] = {}
+        """Cache: job uid -> time of its last success."""
+
+    async def count(self) -> list[Count]:
+        """Counts each interval. Intervals begin at multiples of `step_us`, so the first may begin before the window."""
+        step_us, until_us = self._step_us, self._window.to_us
+        open_ones = Counter(tick_us // step_us * step_us for tick_us in self._service.open_ticks())
+        found = []
+        for from_us in range(self._window.from_us // step_us * step_us, until_us, step_us):
+            sums = Counter[str]()
+            end_us = min(from_us + step_us, until_us)
+            for begin_us in range(from_us, end_us, SLICE_US):
+                await self._add(sums, begin_us, min(begin_us + SLICE_US, end_us))
+            failed, mended, skipped = sums["failed"], sums["mended"], sums["skipped"]
+            good = sums["due"] - failed - mended - skipped - sums["killed"] - open_ones[from_us]
+            found.append(Count(from_us=from_us, success=max(0, good), failed=failed, mended=mended, skipped=skipped))
+        return found
+
+    async def _add(self, sums: Counter[str], since_us: int, until_us: int) -> None:
+        """Adds a time span to `sums`. An index gives the total; only unsuccessful executions are read one by one."""
+        sums["due"] += self._service.count_due(since_us, until_us)
+        for status in AMISS:
+            offset, ended = 0, [(0, 0)] * READ_SLICE
+            while len(ended) == READ_SLICE:
+                ended = self._service.ended_amiss(status, since_us, until_us, offset, READ_SLICE)
+                sums.update(self._word(status, uid, finished_us) for uid, finished_us in ended)
+                offset += len(ended)
+                if ended:
+                    await asyncio.sleep(0)  # the loop also schedules
+        await asyncio.sleep(0)
+
+    def _word(self, status: Status, uid: int, finished_us: int) -> str:
+        if status not in BAD:
+            return str(status)
+        if uid not in self._good_since:
+            facts = self._service.job_facts(self._service.job_name(uid))
+            self._good_since[uid] = facts.last_success_wall_us if facts else 0
+        return "mended" if self._good_since[uid] > finished_us > 0 else "failed"
+
+
+class CountsHandler(Handler):
+    """`GET /v1/history/counts?step=&since=&until=`."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """Answers with the counts, by default for the last day in half hours."""
+        window, step_us = _asked(self.query, self.context.wall_clock_us())
+        found = await Counting(self.context.service, window, step_us).count()
+        await self.show_list(
+            [
+                {
+                    "from": instant_text(one.from_us),
+                    "success": one.success,
+                    "failed": one.failed,
+                    "mended": one.mended,
+                    "skipped": one.skipped,
+                }
+            ]
+            for one in found
+        )
+
+
+def _asked(query: Query, now_us: int) -> tuple[Window, int]:
+    """The requested window and step. Raises InvalidRequest."""
+    until_us = query.instant("until") or now_us
+    since_us = query.instant("since") or max(0, until_us - DAY_US)
+    step_us = fields.duration(query.text("step") or STEP_DEFAULT, "step")
+    if since_us >= until_us:
+        raise InvalidRequest("since", "is not before until", f"a time before {instant_text(until_us)}")
+    if until_us - since_us > DAYS_MAX * DAY_US:
+        first = instant_text(until_us - DAYS_MAX * DAY_US)
+        raise InvalidRequest("since", f"is more than {DAYS_MAX} days before until", f"{first} or later")
+    least_us = -(-(until_us - since_us) // (ROWS_MAX - 1) // SECOND_US) * SECOND_US
+    if step_us < least_us:
+        why = f"is too short: the answer would have more than {ROWS_MAX} rows"
+        raise InvalidRequest("step", why, f"{duration_text(least_us)} or longer, or a later since")
+    return Window(since_us, until_us), step_us

@@ -1,0 +1,135 @@
+"""Serves `GET /v1/day`: the past runs and upcoming ticks of each job in a time window."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Sequence
+from itertools import islice
+from typing import ClassVar
+
+from msgspec import Struct
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.schema.query import Query
+from meshcron.api.schema.views import Shown
+from meshcron.domain.model import DAY_US
+from meshcron.errors import InvalidRequest
+from meshcron.service.job_cache import QUARTER_US, JobCache
+from meshcron.service.recent_runs import runs_since
+from meshcron.service.sources import JobFacts
+from meshcron.service.timeline import Mark, RunSummary, Window, hours_around, marks, usual_us, within
+from meshcron.text.times import instant_text
+
+DAYS_MAX = 7
+
+JOBS_DEFAULT = 60
+JOBS_MAX = 500
+"""Jobs in one answer. The runs of each are read from the disk: about 1 ms."""
+
+TICKS_MAX = 100
+"""The most upcoming ticks that are shown for one job."""
+
+
+class JobDay(Struct, frozen=True):
+    """The runs and upcoming ticks of a job in a time window."""
+
+    runs: Sequence[RunSummary]
+    """Newest first. Older runs have no `parts`."""
+    ticks: Sequence[int]
+    usual_us: int
+    kept_from_us: int = 0
+    """The due time of the oldest run that the history still has; 0 if no run of the window was pruned."""
+
+
+def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobFacts], list[JobFacts]]:
+    """The jobs to show for a window, in two lists: jobs that need attention or run now, and the others.
+
+    The others are sorted by their last end, newest first. Jobs that ended in the same quarter hour are sorted by name,
+    so that the rows of an open page stay in place.
+    """
+    needing = job_cache.needing()
+    names = {facts.job.name for facts in needing}
+    first, others = [*needing], list[JobFacts]()
+    for facts in job_cache.jobs():
+        if (facts.open_ids or _is_of_day(facts, window)) and facts.job.name not in names:
+            (first if facts.open_ids else others).append(facts)
+    return first, sorted(others, key=lambda facts: last_end_us(facts) // QUARTER_US, reverse=True)
+
+
+async def day_of(job_cache: JobCache, facts: JobFacts, window: Window, now_us: int) -> JobDay:
+    """The day of one job."""
+    await asyncio.sleep(0)  # the loop also schedules
+    runs = await runs_since(job_cache, facts, window.from_us, now_us)
+    oldest_us = runs[-1].due_us if runs else 0
+    return JobDay(
+        runs=within(runs, window, now_us),
+        ticks=job_cache.coming(facts, now_us, window.to_us),
+        usual_us=usual_us(runs),
+        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and job_cache.lacks_some(facts) else 0,
+    )
+
+
+def last_end_us(facts: JobFacts) -> int:
+    """When a job ended last, 0 = never."""
+    return max(facts.last_success_wall_us, facts.last_error_wall_us)
+
+
+def _is_of_day(facts: JobFacts, window: Window) -> bool:
+    """Whether a job has anything to show in these hours."""
+    if facts.last_success_wall_us > window.from_us or facts.last_error_wall_us > window.from_us:
+        return True
+    return 0 < (facts.next_wall_us or 0) < window.to_us and not facts.job.disabled
+
+
+class DayHandler(Handler):
+    """`GET /v1/day?from=&to=`: what the picture on the Overview shows."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """A row for each job, the most important ones first."""
+        job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
+        window, page = _asked(self.query, now_us), self.query.page(())
+        first, others = jobs_of_day(job_cache, window)
+        length = min(JOBS_DEFAULT if page.length is None else page.length, JOBS_MAX)
+        chosen = [*first, *others][page.start : page.start + length]
+        rows = [_row(facts.job.name, await day_of(job_cache, facts, window, now_us), now_us) for facts in chosen]
+        await self.show_list(([row] for row in rows), len(first) + len(others))
+
+
+def _asked(query: Query, now_us: int) -> Window:
+    """The requested window; by default the window that the web page shows. Raises InvalidRequest."""
+    from_us, to_us = query.instant("from") or 0, query.instant("to") or 0
+    if not from_us and not to_us:
+        return hours_around(now_us)
+    from_us = from_us or max(0, to_us - DAY_US)
+    to_us = to_us or from_us + DAY_US
+    if from_us >= to_us:
+        raise InvalidRequest("to", "is not after from", f"a time after {instant_text(from_us)}")
+    if to_us - from_us > DAYS_MAX * DAY_US:
+        last = instant_text(from_us + DAYS_MAX * DAY_US)
+        raise InvalidRequest("to", f"is more than {DAYS_MAX} days after from", f"{last} or earlier")
+    return Window(from_us, to_us)
+
+
+def _row(name: str, day: JobDay, now_us: int) -> Shown:
+    kept: Shown = {"kept_from": instant_text(day.kept_from_us)} if day.kept_from_us else {}
+    return kept | {
+        "job": name,
+        "marks": [_mark(mark) for mark in marks(day.runs, now_us)],
+        "next": [instant_text(tick) for tick in islice(day.ticks, TICKS_MAX)],
+    }
+
+
+def _mark(mark: Mark) -> Shown:
+    """A mark as JSON. Successful runs that are close together share a mark; every other run has its own."""
+    lasted: Shown = {"from": instant_text(mark.from_us), "to": instant_text(mark.to_us)}
+    if mark.run is None:
+        return lasted | {"runs": mark.runs, "status": "success"}
+    run = mark.run
+    return lasted | {
+        "run_id": run.run_id,
+        "due": instant_text(run.due_us),
+        "status": run.status,
+        "mended": run.mended,
+    }

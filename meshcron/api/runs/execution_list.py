@@ -1,0 +1,68 @@
+"""Pages and sorts lists of executions, and reads and renders them slice by slice."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from operator import itemgetter
+from typing import Any
+
+from meshcron.api.base.handler import LIST_SLICE
+from meshcron.api.schema import views
+from meshcron.api.schema.query import Paging
+from meshcron.api.schema.views import Shown
+from meshcron.domain.model import Execution
+from meshcron.errors import InvalidRequest
+from meshcron.service.service import Service
+
+NATURAL = frozenset({"id", "started_at", "scheduled_at", "group", "run_id"})
+"""Columns that need no sorting: executions are stored in the order in which they were decided."""
+
+SORTED_MAX = 1000
+"""The most executions that can be sorted by another column. A job usually keeps 100 runs."""
+
+COLUMNS = ("finished_at", "node_name", "status", "success", "attempt", "trigger", "duration_ms", "lateness_ms")
+"""The other columns to sort by."""
+
+
+def slices(service: Service, executions: Sequence[Execution], limit: int | None) -> Iterator[list[Shown]]:
+    """Renders executions of any jobs, `LIST_SLICE` at a time."""
+    for at in range(0, len(executions), LIST_SLICE):
+        yield [
+            views.execution(each, service.job_name(each.uid), output_limit=limit)
+            for each in executions[at : at + LIST_SLICE]
+        ]
+
+
+def of_job(service: Service, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
+    """A page of one job's executions, and how many there are. Raises UnknownJob, InvalidRequest."""
+    if page.sort and page.sort not in NATURAL:
+        return _sorted(service, name, page, limit)
+    first, total = _read(service, name, page, page.start)
+    return _pages(service, name, page, first, limit), total
+
+
+def _read(service: Service, name: str, page: Paging, offset: int) -> tuple[list[Execution], int]:
+    most = LIST_SLICE if page.end is None else max(0, min(LIST_SLICE, page.end - offset))
+    return service.executions(name, newest_first=page.descending, offset=offset, limit=most)
+
+
+def _pages(
+    service: Service, name: str, page: Paging, first: list[Execution], limit: int | None
+) -> Iterator[list[Shown]]:
+    some, offset = first, page.start
+    while some:
+        yield [views.execution(each, name, output_limit=limit) for each in some]
+        offset += len(some)
+        some = _read(service, name, page, offset)[0] if len(some) == LIST_SLICE else []
+
+
+def _sorted(service: Service, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
+    if page.sort not in COLUMNS:
+        raise InvalidRequest("_sort", "is not a column to sort by", "one of id, " + ", ".join(COLUMNS))
+    found, total = service.executions(name, newest_first=page.descending, offset=0, limit=SORTED_MAX)
+    if total > SORTED_MAX:
+        raise InvalidRequest("_sort", f"sorts at most {SORTED_MAX} executions, of {total}", "_sort=started_at")
+    shown = [views.execution(each, name, output_limit=limit) for each in found]
+    column: Callable[[Shown], Any] = itemgetter(page.sort)  # all of one type
+    shown.sort(key=column, reverse=page.descending)
+    return iter([shown[page.start : page.end]]), total

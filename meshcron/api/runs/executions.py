@@ -1,0 +1,192 @@
+"""Handlers that list, show and kill executions, and clear the history of a job."""
+
+from __future__ import annotations
+
+import asyncio
+from itertools import count
+from typing import TYPE_CHECKING, ClassVar
+
+from meshcron.api.base import job_writes
+from meshcron.api.base.handler import LIST_SLICE, Handler
+from meshcron.api.runs import execution_list
+from meshcron.api.runs.output import piece
+from meshcron.api.schema import fields, views
+from meshcron.api.schema.query import Query
+from meshcron.domain.commands import ClearHistory, StopRun
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status
+from meshcron.errors import Conflict, InvalidRequest, NoLeader, UnknownExecution, UnknownJob
+from meshcron.service.service import Service
+
+if TYPE_CHECKING:
+    from meshcron.api.base.context import Context
+
+HISTORY_DEFAULT = 100
+HISTORY_MAX = 1000
+"""Executions of all jobs in one answer; there may be a million."""
+
+WAITING = "waiting"
+"""The status shown for an armed execution that cannot start yet (`views.execution_status`)."""
+
+OUTPUT_SHOWN_MAX = 1024 * 1024
+"""Output shown within an execution; the rest is read at `.../output`."""
+
+OUTPUT_SECONDS = 3.0
+"""How long to wait for output from another agent. A forwarded request has 6 s in total (runtime/peers/rpc)."""
+
+
+class NewestFirstHandler(Handler):
+    """`/v1/jobs/{name}/executions`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "DELETE": "editor"}
+    DESCENDING: ClassVar[bool] = True
+
+    async def get(self, name: str) -> None:
+        """The job's executions, paged and sorted."""
+        query = self.query
+        page = query.page(descending=self.DESCENDING)
+        limit = query.whole("output_size_limit")
+        found, total = execution_list.of_job(self.context.service, fields.name(name, "name"), page, limit)
+        await self.show_list(found, total)
+
+    async def delete(self, name: str) -> None:
+        """Clears the finished executions and the counters of this job only. Answers with the job."""
+        command = ClearHistory(name=fields.name(name, "name"), actor=self.actor)
+        job_writes.show_answer(self, await self.context.service.clear_history(command, self.key))
+
+
+class OldestFirstHandler(NewestFirstHandler):
+    """`/v1/executions/{name}`: the path and order of docs/reference/rest-api.md."""
+
+    DESCENDING: ClassVar[bool] = False
+
+
+class ExecutionHandler(Handler):
+    """`.../executions/{id}`."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self, name: str, execution_id: str) -> None:
+        """The execution with its whole output, up to OUTPUT_SHOWN_MAX."""
+        found = self.context.service.execution(fields.name(name, "name"), execution_id)
+        output = await _whole_output(self.context, found)
+        self.show(views.execution(found, name, output, self.query.whole("output_size_limit")))
+
+
+class KillExecutionHandler(Handler):
+    """`POST .../executions/{id}/kill`: sends TERM to the process group, and KILL after a grace period."""
+
+    NEEDS: ClassVar = {"POST": "operator"}
+
+    async def post(self, name: str, execution_id: str) -> None:
+        """Answers with the executions that were open, once the kill is committed. The list is empty if only a pending
+        retry was cancelled. Raises Conflict if the execution has ended and no retry is pending."""
+        service = self.context.service
+        found = _to_kill(service, fields.name(name, "name"), execution_id)
+        command = StopRun(run_id=found.run_id, execution_id=found.id, actor=self.actor)
+        try:
+            answer = await service.stop_run(command, self.key)
+        except UnknownExecution:  # it exists, so it has ended; the core's error would show an internal id
+            raise Conflict("", f"the execution {execution_id!r} has ended") from None
+        self.show({"run_id": answer.run_id, "executions": answer.public_ids})
+
+
+class HistoryHandler(Handler):
+    """`GET /v1/history?job=&agent=&status=&since=&until=`: executions of all jobs, newest first."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """One page; there is no total, since counting a million rows takes too long."""
+        service, query = self.context.service, self.query
+        page = query.page(execution_list.NATURAL, descending=True)
+        if not page.descending:
+            raise InvalidRequest("_order", "is DESC for a history", "narrow it with since and until")
+        most = min(HISTORY_DEFAULT if page.length is None else page.length, HISTORY_MAX)
+        filters = history_filters(service, query)
+        if filters.get("status") is Status.ARMED:
+            word = WAITING if query.text("status") == WAITING else str(Status.ARMED)
+            found = (await _armed(service, filters, word, page.start + most))[page.start :]
+        else:
+            found = service.history(filters=filters, offset=page.start, limit=most)
+        await self.show_list(execution_list.slices(service, found, query.whole("output_size_limit")))
+
+
+class BusyHandler(Handler):
+    """`GET /v1/busy`: what runs at this moment, on every agent."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """Oldest first, as Dkron's clients expect."""
+        service = self.context.service
+        found = service.history(filters={"status": Status.RUNNING}, offset=0, limit=HISTORY_MAX)
+        found.reverse()
+        page, limit = self.query.page(execution_list.NATURAL), self.query.whole("output_size_limit")
+        await self.show_list(execution_list.slices(service, page.of(found), limit), len(found))
+
+
+def _to_kill(service: Service, name: str, execution_id: str) -> Execution:
+    """An execution of a job, also of a job that was removed while the execution runs. Raises UnknownJob,
+    UnknownExecution."""
+    try:
+        return service.execution(name, execution_id)
+    except (UnknownJob, UnknownExecution):
+        running = service.history(filters={"status": Status.RUNNING}, limit=HISTORY_MAX)
+        for each in running:
+            if each.public_id == execution_id and service.job_name(each.uid) == name:
+                return each
+        raise
+
+
+def history_filters(service: Service, query: Query) -> dict[str, object]:
+    """The filters of a history as `service.history` takes them. Raises UnknownJob, InvalidRequest."""
+    filters: dict[str, object] = {}
+    if job := query.text("job"):
+        filters["uid"] = service.job(fields.name(job, "job")).uid
+    if agent := query.text("agent"):
+        filters["agent"] = fields.line()(agent, "agent")
+    if status := query.text("status"):
+        word = fields.choice(*(str(each) for each in Status), WAITING)(status, "status")
+        filters["status"] = Status.ARMED if word == WAITING else Status(word)
+    if (since_us := query.instant("since")) is not None:
+        filters["since_wall_us"] = since_us
+    if (until_us := query.instant("until")) is not None:
+        filters["until_wall_us"] = until_us
+    return filters
+
+
+async def _armed(service: Service, filters: dict[str, object], word: str, most: int) -> list[Execution]:
+    """The newest armed executions whose shown status is `word`. The history has no filter for `waiting`."""
+    found: list[Execution] = []
+    for offset in count(0, LIST_SLICE):
+        some = service.history(filters=filters, offset=offset, limit=LIST_SLICE)
+        found += [each for each in some if views.execution_status(each) == word]
+        if len(some) < LIST_SLICE or len(found) >= most:
+            break
+        await asyncio.sleep(0)
+    return found[:most]
+
+
+async def _whole_output(context: Context, found: Execution) -> str | None:
+    """The whole output of an execution. None if its record holds all of it, or if only the tail is available."""
+    if not found.status.final or found.output_bytes <= OUTPUT_TAIL_BYTES:
+        return None
+    try:
+        async with asyncio.timeout(OUTPUT_SECONDS):
+            content = await _read_whole(context, found)
+    except (UnknownExecution, NoLeader, TimeoutError):
+        return None
+    return content.decode("utf-8", "replace") if len(content) > OUTPUT_TAIL_BYTES else None
+
+
+async def _read_whole(context: Context, found: Execution) -> bytes:
+    """Reads a whole output. Returns no bytes if it is longer than OUTPUT_SHOWN_MAX."""
+    content, offset = b"", 0
+    while (left := OUTPUT_SHOWN_MAX - len(content)) > 0:
+        chunk = await piece(context, found, offset, left)
+        content, offset = content + chunk.data, chunk.next_offset
+        if chunk.ended:
+            return content
+        if not chunk.data:
+            break
+    return b""

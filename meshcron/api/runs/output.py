@@ -1,0 +1,149 @@
+"""Serves the raw output of an execution: whole, from an offset, or live."""
+
+from __future__ import annotations
+
+import codecs
+from http import HTTPStatus
+from typing import TYPE_CHECKING, ClassVar
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.runs.runs import OVER
+from meshcron.api.schema import fields, views
+from meshcron.domain.model import Execution
+from meshcron.errors import NoLeader
+from meshcron.service.service import COMMIT_WAIT_SECONDS
+from meshcron.service.sources import OutputChunk
+
+if TYPE_CHECKING:
+    from meshcron.api.base.context import Context
+
+CHUNK_BYTES = 64 * 1024
+"""Output read and sent in one turn of the loop."""
+
+LOOK_SECONDS_MIN = 0.05
+LOOK_SECONDS_MAX = 0.5
+"""The polling interval while a client follows an output. It is shortest right after new output."""
+
+COMMENT_SECONDS = 15.0
+"""An event stream gets a comment after this much silence. Otherwise proxies consider it dead."""
+
+OFFSET = "X-Meshcron-Offset"
+"""The header with the offset of the next piece of output. It is sent with `X-Meshcron-Over`."""
+
+ENDED = "0"
+"""The prefix for the id of the `end` event. The id is still the offset as a number, but differs from every `output` id.
+An EventSource reconnects after each close and sends its last id. The prefix shows that it has already seen the end."""
+
+TEXT_HEADER = "text/plain; charset=UTF-8"
+EVENTS_HEADER = "text/event-stream"
+
+
+async def piece(context: Context, found: Execution, offset: int, most: int) -> OutputChunk:
+    """Reads a piece of output from the machine that has it. Raises NoLeader if that machine is unreachable."""
+    forwarder = context.forwarder
+    if forwarder is None or forwarder.ran_here(found):
+        return context.service.output(found, offset, most)
+    return await forwarder.output(found, offset, most)
+
+
+class OutputHandler(Handler):
+    """`GET .../executions/{id}/output?offset=&follow=true`, or one piece of it: `?offset=&piece=true`."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self, name: str, execution_id: str) -> None:
+        """Sends the raw bytes, or events for `Accept: text/event-stream`. An event's id is the offset to resume at."""
+        found = self.context.service.execution(fields.name(name, "name"), execution_id)
+        as_events = EVENTS_HEADER in self.request.headers.get("Accept", "")
+        if as_events and self._has_the_end():
+            self.set_status(HTTPStatus.NO_CONTENT)  # this stops an EventSource from reconnecting
+            return
+        offset = self._offset(as_events)
+        follow = bool(self.query.flag("follow"))
+        # Read the first piece before any header is sent, so that an error can still get a proper answer.
+        first = await self._piece(found, offset)
+        self.set_header("Content-Type", EVENTS_HEADER if as_events else TEXT_HEADER)
+        if self.request.method == "HEAD":
+            return
+        passed_on = bool(self.clearance.via)  # forwarding waits for the whole answer, so it cannot stream
+        if as_events:
+            await self._send_events(name, found, first, follow=follow and not passed_on)
+        elif self.query.flag("piece") or (follow and passed_on):
+            self.set_header(OVER, "true" if first.ended else "false")
+            self.set_header(OFFSET, str(first.next_offset))
+            self.finish(first.data)
+        else:
+            await self._send_bytes(found, first, follow=follow)
+
+    async def _piece(self, found: Execution, offset: int) -> OutputChunk:
+        return await piece(self.context, found, offset, CHUNK_BYTES)
+
+    def _has_the_end(self) -> bool:
+        given = self.request.headers.get("Last-Event-ID", "")
+        return given.isascii() and given.isdecimal() and len(given) > 1 and given.startswith(ENDED)
+
+    def _offset(self, as_events: bool) -> int:
+        resumed = self.request.headers.get("Last-Event-ID", "")
+        if as_events and resumed.isascii() and resumed.isdecimal():
+            return fields.whole(0, 2**53)(int(resumed[:20]), "Last-Event-ID")
+        return self.query.whole("offset") or 0
+
+    async def _send_bytes(self, found: Execution, chunk: OutputChunk, *, follow: bool) -> None:
+        pause = LOOK_SECONDS_MIN
+        while True:
+            if chunk.data:
+                self.write(chunk.data)
+                pause = LOOK_SECONDS_MIN
+            if chunk.ended or (not chunk.data and not follow):
+                return
+            if not await self.sent():
+                return
+            if not chunk.data:
+                if await self.pause(pause):
+                    return
+                pause = min(pause * 2, LOOK_SECONDS_MAX)
+            chunk = await self._piece(found, chunk.next_offset)
+
+    async def _send_events(self, name: str, found: Execution, chunk: OutputChunk, *, follow: bool) -> None:
+        decoder = codecs.getincrementaldecoder("utf-8")("replace")
+        pause, silent_seconds = LOOK_SECONDS_MIN, 0.0
+        while True:
+            text = decoder.decode(chunk.data, final=chunk.ended)
+            if text:
+                # The id excludes an incomplete character, so a client that resumes there gets the whole character.
+                self._event("output", chunk.next_offset - len(decoder.getstate()[0]), {"output": text})
+                pause, silent_seconds = LOOK_SECONDS_MIN, 0.0
+            elif silent_seconds >= COMMENT_SECONDS:
+                self.write(b": still running\n\n")
+                silent_seconds = 0.0
+            if chunk.ended:
+                await self._send_end(name, found, chunk.next_offset, follow=follow)
+                return
+            if not await self.sent() or (not chunk.data and not follow):
+                return
+            if not chunk.data:
+                if await self.pause(pause):
+                    return
+                silent_seconds += pause
+                pause = min(pause * 2, LOOK_SECONDS_MAX)
+            chunk = await self._piece(found, chunk.next_offset)
+
+    async def _send_end(self, name: str, found: Execution, offset: int, *, follow: bool) -> None:
+        """Sends the `end` event once the result is committed and on this agent's disk. The process ends before that.
+
+        With `follow`, waits as long as a write would. Then raises NoLeader, so that the stream breaks off and the
+        client reconnects.
+        """
+        deadline, pause = self.context.monotonic() + COMMIT_WAIT_SECONDS, LOOK_SECONDS_MIN
+        while not (ending := self.context.service.execution(name, found.public_id)).status.final:
+            if not follow or not await self.sent():
+                return
+            if self.context.monotonic() >= deadline:
+                raise NoLeader("the cluster has not stored the result of this execution yet; try again")
+            if await self.pause(pause):
+                return
+            pause = min(pause * 2, LOOK_SECONDS_MAX)
+        self._event("end", f"{ENDED}{offset}", views.execution(ending, name, output=""))
+
+    def _event(self, kind: str, event_id: int | str, value: views.Shown) -> None:
+        self.write(f"event: {kind}\nid: {event_id}\ndata: ".encode() + views.encode(value) + b"\n\n")

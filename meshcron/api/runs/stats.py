@@ -1,0 +1,75 @@
+"""`GET /v1/stats`: a summary of the cluster in a few numbers."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime
+from typing import ClassVar
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.runs.counts import Counting
+from meshcron.api.schema.views import Shown
+from meshcron.domain.model import MINUTE_US, SECOND_US, Status
+from meshcron.service.cluster_views import ALIVE
+from meshcron.service.timeline import Window
+from meshcron.text.times import instant_text
+
+QUARTER_US = 15 * MINUTE_US
+"""Midnight falls on a full quarter hour in every time zone."""
+
+
+class StatsHandler(Handler):
+    """Jobs, what ran today, what runs next, and members."""
+
+    NEEDS: ClassVar = {"GET": "viewer"}
+
+    async def get(self) -> None:
+        """Answers with the current numbers."""
+        context, now_us = self.context, self.context.wall_clock_us()
+        service, jobs, members = context.service, context.job_cache.jobs(), context.service.members()
+        self.show(
+            {
+                "jobs": {
+                    "total": len(jobs),
+                    "disabled": sum(facts.job.disabled for facts in jobs),
+                    "failed": len(context.job_cache.needing()),
+                },
+                "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
+                "today": await self._today(now_us),
+                "next": self._next(now_us),
+                "members": {
+                    "total": len(members),
+                    "alive": sum(one.status == ALIVE for one in members),
+                    "voters": sum(one.voter for one in members),
+                },
+                "paused": service.agent().paused,
+            }
+        )
+
+    async def _today(self, now_us: int) -> Shown:
+        since_us = midnight_us(now_us)
+        found = await Counting(self.context.service, Window(since_us, now_us + 1), QUARTER_US).count()
+        return {
+            "since": instant_text(since_us),
+            "success": sum(one.success for one in found),
+            "failed": sum(one.failed for one in found),
+            "mended": sum(one.mended for one in found),
+            "skipped": sum(one.skipped for one in found),
+        }
+
+    def _next(self, now_us: int) -> Shown | None:
+        """The job that is due next, None where none is."""
+        comes = [
+            (facts.next_wall_us, facts.job.name)
+            for facts in self.context.job_cache.jobs()
+            if facts.next_wall_us and facts.next_wall_us > now_us and not facts.job.disabled
+        ]
+        if not comes:
+            return None
+        at_us, name = min(comes)
+        return {"job": name, "at": instant_text(at_us)}
+
+
+def midnight_us(now_us: int) -> int:
+    """When the day began, in the time zone of this machine."""
+    today = datetime.fromtimestamp(now_us // SECOND_US, UTC).astimezone().date()
+    return int(datetime(today.year, today.month, today.day).astimezone().timestamp()) * SECOND_US

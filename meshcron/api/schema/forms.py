@@ -1,0 +1,472 @@
+"""Converts JSON bodies into a Job, the parameters of a run, or a token. Checks only syntax, without clock or cluster.
+
+Both API dialects are accepted, so some fields have two names. A client may edit one of them in an
+answer and send the whole answer back. Then the value that differs from the stored job wins. Unknown keys, counters and
+other computed fields are ignored.
+"""
+
+from __future__ import annotations
+
+import base64
+from difflib import get_close_matches
+from typing import Any
+
+import msgspec
+from msgspec import Struct
+
+from meshcron.api.schema import fields, http_jobs, notify_rule, views
+from meshcron.api.schema.bodies import JsonObject, merge_patch, printable
+from meshcron.api.schema.fields import Check
+from meshcron.domain.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role, size_bytes
+from meshcron.errors import InvalidRequest, TooLarge
+from meshcron.service.job_metadata import keep_marks
+from meshcron.text import values
+
+RETRIES_MAX = 1000
+"""More attempts than this are a schedule, not a retry."""
+
+BACKOFF_MAX = 100.0
+"""Factor from one retry delay to the next."""
+
+MEMORY_BYTES_MAX = 2**50
+"""1 PiB: only there so that the number fits every place it goes to."""
+
+PROCESSES_MAX = 2**22
+"""Linux's own limit on process ids."""
+
+NICE_MAX = 19
+"""Linux's limit. The minimum is 0, so no job gets a higher priority than its agent (runtime/processes/launch.py)."""
+
+HISTORY_RUNS_MAX = 100_000
+HISTORY_DAYS_MAX = 3660
+"""The longest history that a job may keep: ten years."""
+
+SECRETS_MAX = 16
+"""Secrets of one job: with the largest values they still fit into one message."""
+
+WEEKS_MAX = 52
+"""A job that runs less than once a year should use dates."""
+
+RUN_ENV_BYTES_MAX = 16 * 1024
+"""Names and values that a manual run adds: they travel with every order of the run."""
+
+WITHOUT_SCHEDULE = "@manually"
+"""The default schedule of a job that runs after its parents."""
+
+EXECUTORS = ("shell", "http")
+"""Executors this version can run."""
+
+Changes = dict[str, Any]
+"""Field of Job -> its new value."""
+
+_BLANK = Job(name="", schedule="")
+
+
+def _word(field: str, *words: str) -> Check[str]:
+    """A check for one of a few words. "" is the default of the field: clients written in Go, such as the providers for
+    Terraform, send it for every field that nobody set."""
+    check = fields.choice(*words)
+    return lambda value, path: str(getattr(_BLANK, field)) if value == "" else check(value, path)
+
+
+def _start_deadline(value: object, path: str) -> int:
+    return _BLANK.start_deadline_us if value == "" else fields.deadline(value, path)
+
+
+def _memory(value: object, path: str) -> int:
+    """A number of bytes, or a size such as `512MiB`."""
+    return fields.whole(0, MEMORY_BYTES_MAX)(values.size(path, value) if isinstance(value, str) else value, path)
+
+
+def _limits(value: object, path: str) -> Limits:
+    found = fields.members(value, path)
+    return Limits(
+        memory_bytes=_memory(found.get("memory", 0), f"{path}.memory"),
+        processes=fields.whole(0, PROCESSES_MAX)(found.get("processes", 0), f"{path}.processes"),
+    )
+
+
+def _history(value: object, path: str) -> History:
+    found = fields.members(value, path)
+    kept = History()
+    return History(
+        runs=fields.whole(1, HISTORY_RUNS_MAX)(found.get("runs", kept.runs), f"{path}.runs"),
+        days=fields.whole(1, HISTORY_DAYS_MAX)(found.get("days", kept.days), f"{path}.days"),
+    )
+
+
+def _exit_codes(value: object, path: str) -> tuple[int, ...]:
+    codes = fields.items(value, path, fields.whole(0, 255))
+    if not codes:
+        raise InvalidRequest(path, "is empty: no run could ever succeed", "[0]")
+    return codes
+
+
+def _several(check: Check[str]) -> Check[tuple[str, ...]]:
+    """A check for one text or a list of texts. Empty texts are dropped, so `set --skip ''` clears the list."""
+
+    def found(value: object, path: str) -> tuple[str, ...]:
+        if isinstance(value, str):
+            return (check(value, path),) if value else ()
+        given = [one for one in value if one != ""] if isinstance(value, list) else value
+        return tuple(dict.fromkeys(fields.items(given, path, check)))
+
+    return found
+
+
+def _parents(value: object, path: str) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(fields.items(value, path, fields.name)))
+
+
+def _parameters(value: object, path: str) -> tuple[str, ...]:
+    return tuple(dict.fromkeys(fields.items(value, path, fields.variable)))
+
+
+def _lock(value: object, path: str) -> str:
+    return "" if value == "" else fields.name(value, path)
+
+
+def _secrets(value: object, path: str) -> dict[str, str]:
+    """A list of secret names, or an object that maps each name to `variable` or `file`."""
+    if isinstance(value, list):
+        value = dict.fromkeys(fields.items(value, path, fields.variable), "variable")
+    given = fields.members(value, path)
+    if len(given) > SECRETS_MAX:
+        raise InvalidRequest(path, f"names more than {SECRETS_MAX} secrets", "put several values into one secret")
+    form = fields.choice("variable", "file")
+    paths = {name: f"{path}.{printable(name)}" for name in given}
+    return {fields.variable(name, paths[name]): form(item, paths[name]) for name, item in given.items()}
+
+
+def _parent(value: object, path: str) -> tuple[str, ...]:
+    return () if value == "" else (fields.name(value, path),)
+
+
+def _payload_base64(value: object, path: str) -> str:
+    encoded = fields.text(value, path)
+    try:
+        return fields.text(base64.b64decode(encoded, validate=True).decode(), path)
+    except ValueError:
+        raise InvalidRequest(path, "is not text in base64", 'send plain text as "payload" of the job') from None
+
+
+def _env_line(value: object, path: str) -> dict[str, str]:
+    if isinstance(value, dict):
+        return fields.env(value, path)
+    pairs = [pair.partition("=") for pair in fields.text(value, path).split(",") if pair]
+    if any(not equals for _, equals, _ in pairs):
+        raise InvalidRequest(path, "holds a part without =", '"A=1,B=2", or "env" of the job as an object')
+    return fields.env({key: item for key, _, item in pairs}, path)
+
+
+_JOB: dict[str, tuple[str, Check[Any]]] = {
+    "name": ("name", fields.name),
+    "schedule": ("schedule", fields.line()),
+    "command": ("command", fields.text),
+    "displayname": ("displayname", fields.line()),
+    "timezone": ("timezone", fields.timezone),
+    "owner": ("owner", fields.line()),
+    "owner_email": ("owner_email", fields.email),
+    "notify": ("notify", notify_rule.read),
+    "run_as_user": ("run_as_user", fields.account),
+    "disabled": ("disabled", fields.flag),
+    "tags": ("tags", fields.tags),
+    "metadata": ("metadata", fields.texts),
+    "processors": ("processors", fields.configs),
+    "executor": ("executor", _word("executor", *EXECUTORS)),
+    "concurrency": ("concurrency", _word("concurrency", "allow", "forbid", "queue", "replace")),
+    "on_lost": ("on_lost", _word("on_lost", "lost", "rerun")),
+    "retries": ("retries", fields.whole(0, RETRIES_MAX)),
+    "retry_delay": ("retry_delay_us", fields.duration),
+    "retry_backoff": ("retry_backoff", fields.number(1, BACKOFF_MAX)),
+    "retry_on": ("retry_on", _word("retry_on", "same", "other")),
+    "timeout": ("timeout_us", fields.duration),
+    "env": ("env", fields.env),
+    "cwd": ("cwd", fields.line(4096)),
+    "shell": ("shell", fields.flag),
+    "payload": ("payload", fields.text),
+    "success_exit_codes": ("success_exit_codes", _exit_codes),
+    "nice": ("nice", fields.whole(0, NICE_MAX)),
+    "limits": ("limits", _limits),
+    "history": ("history", _history),
+    "catch_up": ("catch_up", _word("catch_up", "skip", "latest", "all")),
+    "start_deadline": ("start_deadline_us", _start_deadline),
+    "parent_jobs": ("parent_jobs", _parents),
+    "when": ("when", _word("when", "success", "failure", "always")),
+    "starts_at": ("starts_at_wall_us", fields.instant),
+    "expires_at": ("expires_at_wall_us", fields.instant),
+    "ephemeral": ("ephemeral", fields.flag),
+    "crontab_days": ("crontab_days", fields.flag),
+    "parameters": ("parameters", _parameters),
+    "lock": ("lock", _lock),
+    "secrets": ("secrets", _secrets),
+    "paused_until": ("paused_until", fields.instant),
+    "blackout": ("blackout", _several(fields.line())),
+    "skip": ("skip", _several(fields.name)),
+    "weeks": ("weeks", fields.whole(0, WEEKS_MAX)),
+    "jitter": ("jitter", fields.duration),
+}
+"""Key of a job in JSON -> field of Job, and the check that reads it."""
+
+_CONFIG: dict[str, tuple[str, Check[Any]]] = {
+    "command": ("command", fields.text),
+    "shell": ("shell", fields.flag_word),
+    "env": ("env", _env_line),
+    "cwd": ("cwd", fields.line(4096)),
+    "su": ("run_as_user", fields.account),
+    "timeout": ("timeout_us", fields.duration),
+    "payload": ("payload", _payload_base64),
+}
+"""The members of `executor_config` that have a field of their own."""
+
+MEM_LIMIT = "mem_limit"
+"""A member of `executor_config` that takes effect without a field of its own (core/runner/specs.py)."""
+
+_MAPS = ("tags", "metadata", "processors", "env", "limits", "history", "notify", "executor_config", "secrets")
+"""Keys whose members RFC 7396 merges one by one."""
+
+_EMPTY: JsonObject = {"run_as_user": "", "cwd": "", "env": {}, "timeout": "", "payload": ""}
+"""Key -> its empty value, for the optional keys of a job that have a second name in `executor_config`."""
+
+
+def job_form(body: JsonObject, stored: Job | None = None, name: str | None = None) -> Job:
+    """Builds the job that a body describes. Missing fields get their defaults.
+
+    `stored` is the job it replaces, `name` the name in the path. Raises InvalidRequest, TooLarge.
+    """
+    given = {key: value for key, value in body.items() if value is not None}
+    changes = _changes(given | (_emptied(body, stored) if stored else {}), stored)
+    changes.setdefault("name", name)
+    if stored and changes.get("paused_until", 0) == stored.paused_until:
+        changes["paused_by"] = stored.paused_by
+    return _whole_job(keep_marks(msgspec.structs.replace(_BLANK, **changes), stored), name)
+
+
+def job_patch(body: JsonObject, stored: Job) -> Job:
+    """`stored` with the changes of a body (RFC 7396): null = back to the default, what is not mentioned stays."""
+    shown = views.definition(stored)
+    given: JsonObject = {}
+    for key, value in body.items():
+        if value is not None:
+            given[key] = merge_patch(shown[key], value) if key in _MAPS and isinstance(value, dict) else value
+    changes = _changes(given, stored)
+    for field, default in _resets(body).items():
+        if changes.get(field, getattr(stored, field)) == getattr(stored, field):  # else its other name was edited
+            changes[field] = default
+    return _whole_job(keep_marks(msgspec.structs.replace(stored, **changes), stored), stored.name)
+
+
+def with_fields(job: Job, body: JsonObject) -> Job:
+    """Copies the non-empty fields of a body into a job, which may still be incomplete. Raises InvalidRequest."""
+    return msgspec.structs.replace(job, **_changes({key: value for key, value in body.items() if value}, None))
+
+
+def without_effect(job: Job) -> list[str]:
+    """Warnings for members of `executor_config` that have no effect."""
+    known = sorted((*_CONFIG, MEM_LIMIT, *(http_jobs.KEYS if job.executor == "http" else ())))
+    config = job.executor_config or {}
+    told = [
+        f"executor_config.{printable(key)} has no effect; known keys: {', '.join(known)}"
+        for key in config
+        if key not in known
+    ]
+    written = config.get(MEM_LIMIT, "").strip()
+    if written not in {"", "0"} and not size_bytes(written):
+        told.append(f"executor_config.{MEM_LIMIT} has no effect: {printable(written)} is not a size such as 50MB")
+    return told
+
+
+READ_ONLY = frozenset(
+    "id success_count error_count last_success last_error status".split()
+    + "skip_reason wait_reason waits_for last_run next dependent_jobs seen paused_by".split()
+)
+"""Keys that an answer shows and that a client may send back."""
+
+UNKNOWN_TOLD_MAX = 10
+"""Unknown keys that are named in an answer."""
+
+_INNER = {"limits": ("memory", "processes"), "history": ("runs", "days"), "notify": ("on", "to", "after")}
+"""Keys that hold an object with members of their own."""
+
+
+def unknown_keys(body: JsonObject) -> list[str]:
+    """Warnings for keys of a body that no job has. They stay allowed: clients send some of their own."""
+    known = [*_JOB, "parent_job", "executor_config"]
+    passing = READ_ONLY | {*known, "warnings"}
+    unknown = [(key, key, known) for key, value in body.items() if value is not None and key not in passing]
+    for outer, inner in _INNER.items():
+        held = body.get(outer)
+        if isinstance(held, dict):
+            unknown += [(f"{outer}.{key}", key, list(inner)) for key in held if key not in inner]
+    return [
+        f"{printable(path)} is not a key of a job and has no effect{_meant(key, names)}"
+        for path, key, names in unknown[:UNKNOWN_TOLD_MAX]
+    ]
+
+
+def _meant(key: str, names: list[str]) -> str:
+    """A hint such as `; did you mean tags?` if the key is close to a known name."""
+    close = get_close_matches(printable(key).lower(), names, n=1)
+    return f"; did you mean {close[0]}?" if close else ""
+
+
+def run_form(body: JsonObject) -> dict[str, str] | None:
+    """What a manual run adds to the environment of its job, None for nothing."""
+    given = body.get("env")
+    if given is None:
+        return None
+    env = fields.env(given, "env")
+    if sum(len(key) + len(value.encode()) for key, value in env.items()) > RUN_ENV_BYTES_MAX:
+        raise TooLarge("env", f"is larger than {RUN_ENV_BYTES_MAX} bytes", "pass a file name instead")
+    return env or None
+
+
+class TokenForm(Struct, frozen=True):
+    """A token as somebody asked for it. `expires_in_us` counts from now; 0 = never."""
+
+    name: str
+    role: Role
+    expires_wall_us: int
+    expires_in_us: int
+
+
+def token_form(body: JsonObject) -> TokenForm:
+    """The token that a body asks for: `name`, `role`, and `expires_at` or `expires_in`."""
+    given = {key: value for key, value in body.items() if value is not None}
+    for key in ("name", "role"):
+        if key not in given:
+            raise InvalidRequest(key, "is missing", "a name and one of " + ", ".join(ROLES))
+    if "expires_at" in given and "expires_in" in given:
+        raise InvalidRequest("expires_in", "cannot be used together with expires_at", "send one of the two")
+    expires_in_us = fields.duration(given.get("expires_in", 0), "expires_in")
+    if "expires_in" in given and not expires_in_us:
+        # Internally 0 means "never". A request for a lifetime of zero must not get a token that never expires.
+        raise InvalidRequest(
+            "expires_in", "has a length of zero", "such as 90d; leave it out for a token that never expires"
+        )
+    role: Any = fields.choice(*ROLES)(given["role"], "role")
+    return TokenForm(
+        name=fields.name(given["name"], "name"),
+        role=role,
+        expires_wall_us=fields.instant(given.get("expires_at", ""), "expires_at"),
+        expires_in_us=expires_in_us,
+    )
+
+
+def _changes(given: JsonObject, stored: Job | None) -> Changes:
+    """The fields of a job that a body sets, in either dialect."""
+    changes: Changes = {}
+    for key, (field, check) in _JOB.items():
+        if key in given:
+            changes[field] = _absent_if_empty(check(given[key], key))
+    if "parent_job" in given:
+        parent = _parent(given["parent_job"], "parent_job")
+        # An answer shows the first parent as `parent_job`. Sending it back unchanged must not drop the other parents.
+        if parent != changes.get("parent_jobs", ())[:1] or "parent_jobs" not in changes:
+            _settle(changes, "parent_jobs", parent, stored, "parent_job", "parent_jobs")
+    if "executor_config" in given:
+        _read_config(changes, fields.members(given["executor_config"], "executor_config"), stored)
+    return changes
+
+
+def _read_config(changes: Changes, config: JsonObject, stored: Job | None) -> None:
+    own: dict[str, str] = {}
+    for key, value in config.items():
+        path = f"executor_config.{key}"
+        if key not in _CONFIG:
+            own[key] = fields.scalar(http_jobs.as_text(key, value), path)
+            continue
+        field, check = _CONFIG[key]
+        word = value if isinstance(value, dict) else fields.scalar(value, path)
+        found = _absent_if_empty(check(word, path))
+        _settle(changes, field, found, stored, path, "run_as_user" if key == "su" else key)
+    changes["executor_config"] = own or None
+
+
+def _absent_if_empty(value: object) -> object:
+    """Job has None for an empty map, so that equal jobs are equal however they were written."""
+    return None if value == {} else value
+
+
+def _settle(changes: Changes, field: str, value: object, stored: Job | None, path: str, other: str) -> None:
+    """Sets a field from its second name. If the two names have different values, the edited value wins."""
+    if field not in changes or changes[field] == value:
+        changes[field] = value
+        return
+    if stored is not None:
+        kept = getattr(stored, field)
+        before = (kept, kept[:1]) if isinstance(kept, tuple) else (kept,)
+        if value in before:
+            return
+        if changes[field] in before:
+            changes[field] = value
+            return
+    raise InvalidRequest(path, f"differs from {other}", "send one of the two, or the same in both")
+
+
+def _emptied(body: JsonObject, stored: Job) -> JsonObject:
+    """The fields that a client cleared with null, while the body still has the old value under their other name.
+
+    A null `parent_job` counts if `parent_jobs` is unchanged. For the keys of `executor_config`, null counts only if the
+    client sends a whole answer back. So a job keeps its user when a program always sends `"run_as_user": null` beside
+    `executor_config.su`.
+    """
+    emptied: JsonObject = {}
+    if body.get("parent_job", "") is None and body.get("parent_jobs") == list(stored.parent_jobs):
+        emptied["parent_job"] = ""
+    shown = views.definition(stored)
+    if not shown.keys() <= body.keys():
+        return emptied
+    emptied |= {key: empty for key, empty in _EMPTY.items() if body[key] is None}
+    config = body["executor_config"]
+    if isinstance(config, dict):
+        may_go = views.executor_config(stored).keys() & _CONFIG.keys() - {"command", "shell"}
+        emptied["executor_config"] = config | {key: "" for key in may_go if config.get(key) is None}
+    return emptied
+
+
+def _resets(body: JsonObject) -> Changes:
+    """The fields that a patch sets to null, with their defaults."""
+    config = body.get("executor_config", {})
+    keys = [_JOB[key][0] for key, value in body.items() if value is None and key in _JOB]
+    if isinstance(config, dict):
+        keys += [_CONFIG[key][0] for key, value in config.items() if value is None and key in _CONFIG]
+    if config is None:
+        keys.append("executor_config")
+    if "parent_job" in body and body["parent_job"] is None:
+        keys.append("parent_jobs")
+    return {field: getattr(_BLANK, field) for field in keys}
+
+
+def _whole_job(job: Job, name: str | None) -> Job:
+    """Checks the rules that need the whole job."""
+    if not job.name:
+        raise InvalidRequest("name", "is missing", 'e.g. "name": "backup"')
+    if name is not None and job.name != name:
+        raise InvalidRequest("name", f"is not the name in the path, {name!r}", "a job cannot be renamed")
+    if not job.schedule.strip():
+        if not job.parent_jobs:
+            raise InvalidRequest("schedule", "is missing", 'e.g. "0 30 * * * *", "@every 10s", or a parent_job')
+        job = msgspec.structs.replace(job, schedule=WITHOUT_SCHEDULE)
+    if job.executor == "http":
+        job = http_jobs.checked(job)
+    elif not job.command.strip():
+        raise InvalidRequest("command", "is missing", 'e.g. "command": "/usr/bin/date"')
+    if both := sorted((job.secrets or {}).keys() & (job.env or {}).keys()):
+        raise InvalidRequest(f"env.{both[0]}", "has the name of a secret of the job", "take one of the two out")
+    if job.name in job.parent_jobs:
+        raise InvalidRequest("parent_jobs", "names the job itself", "a job cannot wait for itself")
+    if 0 < job.expires_at_wall_us <= job.starts_at_wall_us:
+        raise InvalidRequest("expires_at", "is not after starts_at", "or the job could never run")
+    _check_size(job)
+    return job
+
+
+def _check_size(job: Job) -> None:
+    size = len(msgspec.json.encode(job))
+    if size <= JOB_BYTES_MAX:
+        return
+    sizes = {key: len(views.encode(value)) for key, value in views.definition(job).items()}
+    sizes["executor_config"] = len(views.encode(job.executor_config))  # without what repeats other keys
+    largest = max(sizes, key=lambda key: sizes[key])
+    raise TooLarge(largest, f"makes the job {size} bytes", f"a whole job takes at most {JOB_BYTES_MAX}")

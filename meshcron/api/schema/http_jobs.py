@@ -1,0 +1,97 @@
+"""Checks the request of a job with the executor `http`. The keys are those of Dkron's executor.
+
+runtime/processes/http_request.py sends the request.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from urllib.parse import urlsplit
+
+from msgspec.structs import replace
+
+from meshcron.api.schema import fields
+from meshcron.domain.model import Job
+from meshcron.errors import InvalidRequest
+
+KEYS = (
+    *("method", "url", "headers", "body", "expectCode", "expectBody"),
+    *("tlsNoVerifyPeer", "tlsRootCAsFile", "tlsCertificateFile", "tlsCertificateKeyFile"),
+)
+"""The members of `executor_config` that describe the request."""
+
+URL_CHARS_MAX = 8192
+PATTERN_CHARS_MAX = 1024
+
+HEADERS = "executor_config.headers"
+HEADERS_HINT = '["Content-Type: application/json"]'
+
+_HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+ *:[^\x00-\x08\x0a-\x1f]*", re.ASCII)
+_CODES = re.compile(r" *[1-5][0-9]{2}( *, *[1-5][0-9]{2})* *")
+_METHOD = re.compile(r"[A-Za-z]{0,32}")
+_VARIABLE = re.compile(r"\$\{\w+\}")
+
+
+def as_text(key: str, value: object) -> object:
+    """Converts a member of `executor_config` to its stored form. Headers may come as a map or list, codes as a list."""
+    if key == "headers" and isinstance(value, dict):
+        value = [f"{name}: {text}" for name, text in fields.texts(value, HEADERS).items()]
+    if key == "expectCode" and isinstance(value, list):
+        return ",".join(map(str, value))
+    return json.dumps(value, ensure_ascii=False) if key == "headers" and isinstance(value, list) else value
+
+
+def checked(job: Job) -> Job:
+    """The job with its headers as a JSON array. Raises InvalidRequest if it does not describe a valid request."""
+    config = job.executor_config or {}
+    if job.command.strip():
+        raise InvalidRequest("command", "does not run in a job with the executor http", "remove it, or the executor")
+    if job.payload:
+        raise InvalidRequest("payload", "is not sent by the executor http", "use executor_config.body")
+    _check_url(config.get("url", ""), "executor_config.url")
+    _check_pattern(config.get("expectBody", ""), "executor_config.expectBody")
+    if not _METHOD.fullmatch(config.get("method", "")):
+        raise InvalidRequest("executor_config.method", "is not a method of HTTP", "GET, POST, PUT or DELETE")
+    if not _CODES.fullmatch(config.get("expectCode") or "200"):
+        raise InvalidRequest("executor_config.expectCode", "is not a list of status codes", '"200" or "200,204"')
+    fields.flag_word(config.get("tlsNoVerifyPeer") or "false", "executor_config.tlsNoVerifyPeer")
+    if not config.get("headers"):
+        return job
+    return replace(job, executor_config=config | {"headers": _headers(config["headers"])})
+
+
+def _check_url(url: str, path: str) -> None:
+    hint = "such as https://example.org/cron"
+    if not fields.line(URL_CHARS_MAX)(url, path):
+        raise InvalidRequest(path, "is missing", hint)
+    if _VARIABLE.match(url):  # the whole address may be a secret
+        return
+    try:
+        parts = urlsplit(_VARIABLE.sub("1", url))
+        is_valid = parts.scheme in {"http", "https"} and parts.hostname and parts.port != 0 and " " not in parts.netloc
+    except ValueError:
+        is_valid = False
+    if not is_valid:
+        raise InvalidRequest(path, "is not an address with http:// or https://", hint)
+
+
+def _check_pattern(pattern: str, path: str) -> None:
+    try:
+        re.compile(fields.line(PATTERN_CHARS_MAX)(pattern, path))
+    except (re.error, OverflowError, RecursionError) as error:
+        raise InvalidRequest(path, f"is not a regular expression: {error}", "put \\ before ( [ * + ?") from None
+
+
+def _headers(text: str) -> str:
+    """The headers as a JSON array. `text` is such an array, or has one header on each line."""
+    if not text.lstrip().startswith("["):
+        text = json.dumps([line.strip() for line in text.splitlines() if line.strip()], ensure_ascii=False)
+    try:
+        lines = json.loads(text)
+    except (ValueError, RecursionError):
+        raise InvalidRequest(HEADERS, "is not a JSON array", HEADERS_HINT) from None
+    for number, line in enumerate(lines, 1):
+        if not isinstance(line, str) or not _HEADER.fullmatch(line):
+            raise InvalidRequest(HEADERS, f'header {number} is not of the form "Name: value"', HEADERS_HINT)
+    return text

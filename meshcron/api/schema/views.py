@@ -1,0 +1,274 @@
+"""Converts model values to the API's JSON objects, with the keys of docs/reference/rest-api.md and of later Dkron."""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Sequence
+
+import ujson
+
+from meshcron.api.schema import notify_rule
+from meshcron.domain.commands import JobView
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, Token, run_group
+from meshcron.service.cluster_views import AgentView, MemberView
+from meshcron.service.job_metadata import own_metadata
+from meshcron.service.last_run import LastRun
+from meshcron.service.seen import seen_of
+from meshcron.service.sources import Explained
+from meshcron.text.times import NEVER, duration_text, instant_text
+
+Shown = dict[str, object]
+
+MEMBER_STATUS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
+"""serf's numbers in words."""
+
+PROTOCOL = {
+    "ProtocolMin": 1,
+    "ProtocolMax": 2,
+    "ProtocolCur": 2,
+    "DelegateMin": 2,
+    "DelegateMax": 4,
+    "DelegateCur": 4,
+}
+"""serf's protocol versions as in the API reference. meshcron does not use serf, but clients expect these integers."""
+
+
+def encode(value: object, pretty: bool = False) -> bytes:
+    """A value as JSON in ASCII: compact, or indented. Raises OverflowError for what JSON cannot say.
+
+    The one place that sets ujson's options: it escapes slashes and lets NaN through unless told otherwise.
+    """
+    return ujson.dumps(value, escape_forward_slashes=False, allow_nan=False, indent=2 if pretty else 0).encode("ascii")
+
+
+def job(
+    view: JobView,
+    skip_reason: str = "",
+    last_run: LastRun | None = None,
+    armed_wall_us: int | None = None,
+    wait_reason: str = "",
+    waits_for: Sequence[str] = (),
+) -> Shown:
+    """A job as GET shows it: its definition and its state. A client can send the result back unchanged.
+
+    `armed_wall_us` is a tick that is decided already and has not started yet. `waits_for`: the machines that are down
+    and will run what they missed.
+    """
+    last_run = last_run or LastRun(view.last_status)
+    next_wall_us = min((tick for tick in (armed_wall_us, view.next_wall_us) if tick is not None), default=None)
+    shown = definition(view.job)
+    shown["success_count"] = view.success_count
+    shown["error_count"] = view.error_count
+    shown["last_success"] = instant_text(view.last_success_wall_us)
+    shown["last_error"] = instant_text(view.last_error_wall_us)
+    shown["status"] = view.last_status
+    shown["skip_reason"] = skip_reason
+    shown["wait_reason"] = wait_reason
+    shown["waits_for"] = waits_for
+    shown["last_run"] = {"status": last_run.status, "agents": last_run.agents, "others": last_run.others}
+    shown["next"] = NEVER if next_wall_us is None else instant_text(next_wall_us)
+    shown["dependent_jobs"] = view.dependents
+    if seen := seen_of(view):
+        shown["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
+    return shown
+
+
+def definition(job: Job) -> Shown:
+    """The part of a job that a person wrote, under both dialects' names."""
+    return {
+        "id": job.name,
+        "name": job.name,
+        "displayname": job.displayname,
+        "schedule": job.schedule,
+        "timezone": job.timezone,
+        "command": job.command,
+        "owner": job.owner,
+        "owner_email": job.owner_email,
+        "notify": notify_rule.shown(job.notify),
+        "run_as_user": job.run_as_user,
+        "disabled": job.disabled,
+        "tags": job.tags or {},
+        "metadata": own_metadata(job),
+        "retries": job.retries,
+        "retry_delay": duration_text(job.retry_delay_us),
+        "retry_backoff": job.retry_backoff,
+        "retry_on": job.retry_on,
+        "parent_job": job.parent_jobs[0] if job.parent_jobs else "",
+        "parent_jobs": job.parent_jobs,
+        "when": job.when,
+        "processors": job.processors or {},
+        "concurrency": job.concurrency,
+        "lock": job.lock,
+        "on_lost": job.on_lost,
+        "catch_up": job.catch_up,
+        "start_deadline": duration_text(job.start_deadline_us),
+        "executor": job.executor,
+        "executor_config": executor_config(job),
+        "timeout": duration_text(job.timeout_us),
+        "env": job.env or {},
+        "cwd": job.cwd,
+        "shell": job.shell,
+        "payload": job.payload,
+        "success_exit_codes": job.success_exit_codes,
+        "nice": job.nice,
+        "limits": {"memory": job.limits.memory_bytes, "processes": job.limits.processes},
+        "history": {"runs": job.history.runs, "days": job.history.days},
+        "ephemeral": job.ephemeral,
+        "crontab_days": job.crontab_days,
+        "parameters": job.parameters,
+        "secrets": job.secrets or {},
+        "paused_until": instant_text(job.paused_until) if job.paused_until else None,
+        "paused_by": job.paused_by,
+        "blackout": job.blackout,
+        "skip": job.skip,
+        "weeks": job.weeks or None,
+        "jitter": duration_text(job.jitter) if job.jitter else None,
+        "starts_at": instant_text(job.starts_at_wall_us),
+        "expires_at": instant_text(job.expires_at_wall_us),
+    }
+
+
+def executor_config(job: Job) -> dict[str, str]:
+    """A job's process settings in Dkron's later dialect. All values are texts. Defaults are omitted, except `shell`."""
+    config = {"command": job.command, "shell": "true" if job.shell else "false"} if job.executor == "shell" else {}
+    if job.env and not any("," in key + value for key, value in job.env.items()):
+        config["env"] = ",".join(f"{key}={value}" for key, value in job.env.items())
+    if job.cwd:
+        config["cwd"] = job.cwd
+    if job.run_as_user:
+        config["su"] = job.run_as_user
+    if job.timeout_us:
+        config["timeout"] = duration_text(job.timeout_us)
+    if job.payload:
+        config["payload"] = base64.b64encode(job.payload.encode()).decode()
+    config.update(job.executor_config or {})
+    return config
+
+
+def execution_status(found: Execution) -> str:
+    """The status of an execution. An armed execution with a reason is `waiting`: it is due but cannot start yet."""
+    return "waiting" if found.status is Status.ARMED and found.reason and not found.stop else str(found.status)
+
+
+def execution(found: Execution, job_name: str, output: str | None = None, output_limit: int | None = None) -> Shown:
+    """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows.
+
+    `output` is the text to show where more than the recorded tail is at hand. `output_limit` keeps its last bytes, on
+    a character boundary.
+    """
+    whole = found.output_bytes <= OUTPUT_TAIL_BYTES if output is None else True
+    text = found.output_tail if output is None else output
+    shown_output = text if output_limit is None else last_bytes(text, output_limit)
+    started, finished = found.started_wall_us, found.finished_wall_us
+    return {
+        "id": found.public_id,
+        "job_name": job_name,
+        "started_at": instant_text(started),
+        "finished_at": instant_text(finished),
+        "success": found.status is Status.SUCCESS,
+        "output": shown_output,
+        "output_truncated": found.output_truncated or not whole or len(shown_output) < len(text),
+        "node_name": found.agent,
+        "group": run_group(found.run_id),
+        "run_id": found.run_id,
+        "attempt": found.attempt,
+        "status": execution_status(found),
+        "reason": found.reason,
+        "trigger": found.trigger,
+        "exit_code": found.exit_code,
+        "signal": found.signal,
+        "scheduled_at": instant_text(found.scheduled_wall_us),
+        "scheduled_until": instant_text(found.until_wall_us),
+        "count": found.count,
+        "lateness_ms": (started - found.scheduled_wall_us) // 1000 if started else 0,
+        "duration_ms": (finished - started) // 1000 if started and finished else 0,
+    }
+
+
+def last_bytes(text: str, most: int) -> str:
+    """The end of a text, at most so many bytes of UTF-8, cut between characters."""
+    encoded = text.encode("utf-8", "replace")
+    if len(encoded) <= most:
+        return text
+    return encoded[len(encoded) - most :].decode("utf-8", "ignore")
+
+
+def member(found: MemberView) -> Shown:
+    """A member under the names that serf gives its fields, and ours."""
+    condition = found.condition
+    return {
+        "Name": found.name,
+        "Addr": found.address,
+        "Port": found.port,
+        "Tags": found.tags,
+        "Status": found.status,
+        **PROTOCOL,
+        "id": found.node_id,
+        "statusText": MEMBER_STATUS.get(found.status, "unknown"),
+        "voter": found.voter,
+        "leader": found.leader,
+        "version": found.version,
+        "clock_skew_ms": found.clock_skew_ms,
+        "running": found.running,
+        "url": found.url,
+        "facts": found.facts,
+        "slots": condition and condition.slots,
+        "cpus": condition and condition.cpus,
+        "load": condition and condition.load,
+        "started_at": instant_text(condition.started_wall_us) if condition else None,
+        "heard_ms": None if found.silent_us is None else found.silent_us // 1000,
+    }
+
+
+def status(agent: AgentView, members: list[MemberView]) -> Shown:
+    """The status page: `serf` in strings as Dkron's clients expect, `mesh` typed."""
+    counts = {word: sum(m.status == number for m in members) for number, word in MEMBER_STATUS.items()}
+    mesh: Shown = {
+        "cluster": agent.cluster,
+        "fingerprint": agent.fingerprint,
+        "leader": agent.leader,
+        "term": agent.term,
+        "generation": agent.generation,
+        "protocol": agent.protocol,
+        "members": len(members),
+        "voters": sum(m.voter for m in members),
+        **counts,
+        "commit_index": agent.commit_index,
+        "applied_index": agent.applied_index,
+        "jobs": agent.jobs,
+        "open_executions": agent.open_executions,
+        "paused": agent.paused,
+        "encrypted": agent.encrypted,
+    }
+    return {
+        "agent": {"name": agent.name, "version": agent.version},
+        "serf": {key: _word(value) for key, value in mesh.items()},
+        "tags": agent.tags,
+        "mesh": mesh | {"started_at": instant_text(agent.started_wall_us), "warnings": agent.warnings},
+    }
+
+
+def token(found: Token) -> Shown:
+    """A token without its hash."""
+    return {
+        "id": found.id,
+        "name": found.name,
+        "role": found.role,
+        "created_at": instant_text(found.created_wall_us),
+        "expires_at": instant_text(found.expires_wall_us),
+        "node_id": found.node_id,
+    }
+
+
+def explained(found: Explained) -> Shown:
+    """A schedule in words and its next ticks."""
+    return {
+        "schedule": found.schedule,
+        "timezone": found.timezone,
+        "words": found.words,
+        "next": [instant_text(wall_us) for wall_us in found.next_wall_us],
+    }
+
+
+def _word(value: object) -> str:
+    return ("true" if value else "false") if isinstance(value, bool) else str(value)

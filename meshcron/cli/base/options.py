@@ -1,0 +1,154 @@
+"""Options that many commands share, each defined once."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
+from functools import wraps
+from pathlib import Path
+from typing import Any, Concatenate, ParamSpec
+
+import click
+from click.shell_completion import CompletionItem
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
+from meshcron.cli.base.local import Given, find, find_again
+from meshcron.cli.base.screen import Screen
+from meshcron.errors import MeshcronError
+
+P = ParamSpec("P")
+
+DATA_DIR = click.option(
+    "--data-dir", metavar="DIR", type=click.Path(path_type=Path), help="The agent's data directory (found by itself)."
+)
+
+
+def talks(command: Callable[Concatenate[Client, P], None]) -> Callable[P, None]:
+    """Give a command its Client as first argument, found by --url, --token-file and --data-dir."""
+
+    @wraps(command)
+    def with_client(connect: Callable[[], Client], /, *args: P.args, **kwargs: P.kwargs) -> None:
+        command(connect(), *args, **kwargs)
+
+    return may_talk(with_client)
+
+
+def may_talk(command: Callable[Concatenate[Callable[[], Client], P], None]) -> Callable[P, None]:
+    """Like `talks`, for a command that may need no agent. Its first argument is a function that finds the agent."""
+
+    @wraps(command)
+    def with_connect(*args: P.args, **kwargs: P.kwargs) -> None:
+        given = Given(
+            url=_taken(kwargs, "url"),
+            token_file=_taken(kwargs, "token_file"),
+            data_dir=_taken(kwargs, "data_dir"),
+            environment=os.environ,
+        )
+        command(lambda: Client(find(given), lambda before: find_again(given, before)), *args, **kwargs)
+
+    options = (
+        click.option("--url", metavar="URL", help="The agent to talk to (MESHCRON_URL; the one on this machine)."),
+        click.option(
+            "--token-file", metavar="FILE", type=click.Path(path_type=Path), help="File with a token (MESHCRON_TOKEN)."
+        ),
+        DATA_DIR,
+    )
+    return _all(options, with_connect)
+
+
+def prints(command: Callable[Concatenate[Screen, P], None]) -> Callable[P, None]:
+    """Give a command its Screen as first argument, by --json and --utc."""
+
+    @wraps(command)
+    def with_screen(*args: P.args, **kwargs: P.kwargs) -> None:
+        screen = Screen(
+            as_json=bool(_taken(kwargs, "as_json")),
+            utc=bool(_taken(kwargs, "utc")),
+            now_us=time.time_ns() // 1000,
+        )
+        command(screen, *args, **kwargs)
+
+    options = (
+        click.option("--json", "as_json", is_flag=True, help="Print JSON, as the API answers it."),
+        click.option("--utc", is_flag=True, help="Show times in UTC, not in this machine's zone."),
+    )
+    return _all(options, with_screen)
+
+
+def pair(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Click callback: repeated `K=V` as a dict; the last of a key wins."""
+    found: dict[str, str] = {}
+    for value in values:
+        key, equals, content = value.partition("=")
+        if not equals or not key:
+            raise click.BadParameter(f'"{value}" is not K=V', ctx, param)
+        found[key] = content
+    return found
+
+
+def secret_forms(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
+    """Click callback: repeated `NAME` or `NAME:file` as a dict of how a job gets each secret."""
+    found: dict[str, str] = {}
+    for value in values:
+        name, colon, form = value.partition(":")
+        if not name or (colon and form not in {"file", "variable"}):
+            raise click.BadParameter(f'"{value}" is not NAME or NAME:file', ctx, param)
+        found[name] = form or "variable"
+    return found
+
+
+def filled(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
+    """Click callback: refuse an empty name or ID, which an unset variable in a script can cause."""
+    if "" in (value if isinstance(value, tuple) else (value,)):
+        hint = (param.metavar or param.human_readable_name).strip("[].")
+        raise click.BadParameter("it is empty", ctx, param, hint)
+    return value
+
+
+def job_names(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:  # noqa: ARG001
+    """Shell completion: the jobs of the cluster; nothing where no agent answers."""
+    given = Given(ctx.params.get("url"), ctx.params.get("token_file"), ctx.params.get("data_dir"), os.environ)
+    try:
+        jobs = Client(find(given)).get(url_path("jobs"))
+    except (Failure, MeshcronError):
+        return []
+    return [
+        CompletionItem(job["name"], help=str(job["schedule"])) for job in jobs if job["name"].startswith(incomplete)
+    ]
+
+
+RAW = click.option("--raw", is_flag=True, help="Let the job control the terminal; else only its colours pass.")
+NAME = click.argument("name", callback=filled, shell_complete=job_names)
+ID = click.argument("execution_id", metavar="[ID]", required=False, callback=filled)
+
+
+def _taken(kwargs: dict[str, Any], name: str) -> Any:
+    return kwargs.pop(name)
+
+
+def _all(
+    options: tuple[Callable[[Callable[P, None]], Callable[P, None]], ...], command: Callable[P, None]
+) -> Callable[P, None]:
+    for option in reversed(options):
+        command = option(command)
+    return command
+
+
+ON = click.option(
+    "--on", "agents", metavar="AGENT", multiple=True, callback=filled, help="Run it on this agent (repeatable)."
+)
+
+
+@contextmanager
+def needs_newer_leader(what: str) -> Iterator[None]:
+    """Give a clear error if the agent that answers is too old for a request."""
+    try:
+        yield
+    except ApiFailure as refusal:
+        if refusal.code != "no_such_path":
+            raise
+        why = f"the agent that answers, or the leader, has an older version of meshcron, which has no {what}"
+        raise Failure(f'{why}; upgrade it: "meshcron members" shows the versions', USAGE) from None

@@ -1,0 +1,155 @@
+"""Times as the API writes them, shown as people read them. The zone is the machine's own, or UTC where asked."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
+from pathlib import Path
+from zoneinfo import ZoneInfo
+
+from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.text import durations
+
+NEVER = "0001-01-01T00:00:00Z"
+"""How the API writes "never"."""
+
+INSTANT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d{1,9})?Z")
+
+_DATE = re.compile(r"\d{4}-")
+
+_WEEKS = re.compile(r"(\d{1,4})(?:w| weeks?)")
+_SPOKEN = re.compile(r"(\d{1,6}) (second|minute|hour|day)s?")
+_CLOCK = re.compile(r"(\d\d?):(\d\d)(?::(\d\d))?")
+
+DAYS = {"yesterday": -1, "today": 0, "tomorrow": 1}
+WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
+
+_ZONE = re.compile(r"[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+)+")
+
+LOCALTIME = Path("/etc/localtime")
+"""A link to the file of the machine's zone (localtime(5))."""
+
+UNITS = ((86400, "d"), (3600, "h"), (60, "m"), (1, "s"))
+"""Seconds in a unit and its letter, largest first."""
+
+SECOND_US = 1_000_000
+DAY_US = 86_400 * SECOND_US
+
+
+def read(text: object) -> int | None:
+    """An instant of the API in microseconds since 1970. None for "never", and for a value that is not an instant."""
+    found = INSTANT.fullmatch(text) if isinstance(text, str) and text != NEVER else None
+    if found is None:
+        return None
+    try:
+        whole = datetime.fromisoformat(found[1]).replace(tzinfo=UTC)
+    except ValueError:
+        return None
+    fraction = (found[2] or ".0")[1:7].ljust(6, "0")
+    return int(whole.timestamp()) * SECOND_US + int(fraction)
+
+
+def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bool = False) -> str:
+    """Turn a typed time into an instant for the API.
+
+    Accepts `2h` or `1w` (ago, or from now with `ahead`), `yesterday`, `friday`, `2026-12-18`, `20:00`, or a day with a
+    time. A time without an offset is in the zone in which the commands print times. Raises Failure for anything else.
+    """
+    span_us = length_us(text.removeprefix("in ") if ahead else text.removesuffix(" ago"))
+    if span_us is not None:
+        return iso(max(0, now_us + (span_us if ahead else -span_us)))
+    here = UTC if utc else None
+    now = datetime.fromtimestamp(now_us // SECOND_US, UTC).astimezone(here)
+    try:
+        moment = datetime.fromisoformat(text) if _DATE.match(text) else _named(text.lower(), now, ahead=ahead)
+    except (ValueError, OverflowError):
+        said = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
+        raise Failure(f'{option}: "{text}" is not a time. Try: {said} or "2030-01-31 20:00"', USAGE) from None
+    if moment.tzinfo is None:
+        moment = moment.replace(tzinfo=here).astimezone(here)
+    return iso(int(moment.timestamp()) * SECOND_US + moment.microsecond)
+
+
+def length_us(text: str) -> int | None:
+    """A length of time as people type it (`2h`, `3 days`, `1w`), or as the commands print it (`2h 5m`)."""
+    if weeks := _WEEKS.fullmatch(text):
+        return int(weeks[1]) * 7 * DAY_US
+    if spoken := _SPOKEN.fullmatch(text):
+        text = spoken[1] + spoken[2][0]
+    lengths = [durations.microseconds(word) for word in text.split()]
+    known = [length for length in lengths if length is not None]
+    return sum(known) if known and len(known) == len(lengths) else None
+
+
+def _named(text: str, now: datetime, *, ahead: bool) -> datetime:
+    """Parse the name of a day, a time of day, or both. Raises ValueError for anything else.
+
+    The default time is midnight. The default day is the nearest one in the past, or with `ahead` in the future.
+    """
+    day, _, clock = text.rpartition(" ") if ":" in text else (text, "", "00:00")
+    parts = _CLOCK.fullmatch(clock)
+    if not text or parts is None or day not in {"", *DAYS, *WEEKDAYS}:
+        raise ValueError(text)
+    hour, minute, second = (int(part or 0) for part in parts.groups())
+    at = now.replace(hour=hour, minute=minute, second=second, microsecond=0, tzinfo=None)
+    now, side = now.replace(tzinfo=None), 1 if ahead else -1
+    if day in DAYS:
+        return at + timedelta(DAYS[day])
+    while (at - now) * side < timedelta() or (day and at.weekday() != WEEKDAYS.index(day)):
+        at += timedelta(side)
+    return at
+
+
+def local(instant_us: int, zone: str = "") -> datetime:
+    """An instant by the clock of a time zone, "" for that of the terminal."""
+    return datetime.fromtimestamp(instant_us // SECOND_US, UTC).astimezone(ZoneInfo(zone) if zone else None)
+
+
+def local_zone(environment: Mapping[str, str], localtime: Path = LOCALTIME) -> str:
+    """The name of the zone of this terminal, such as Europe/Berlin; "" where nothing names it."""
+    if (named := environment.get("TZ")) is not None:
+        return named.removeprefix(":") if _ZONE.fullmatch(named.removeprefix(":")) else ""
+    _, _, name = str(localtime.resolve()).partition("/zoneinfo/")
+    return name
+
+
+def absolute(instant_us: int, *, utc: bool) -> str:
+    """`2026-01-31 14:05:00` in local time. `...Z` in UTC, which is also used if the local year is out of range."""
+    moment = datetime.fromtimestamp(instant_us // SECOND_US, UTC)
+    if not utc:
+        with suppress(OverflowError):
+            return f"{moment.astimezone():%Y-%m-%d %H:%M:%S}"
+    return f"{moment:%Y-%m-%d %H:%M:%S}Z"
+
+
+def relative(instant_us: int, now_us: int) -> str:
+    """`in 3m`, `2h 5m ago`, `now` within half a second."""
+    distance_us = instant_us - now_us
+    if abs(distance_us) < SECOND_US // 2:
+        return "now"
+    span = duration(abs(distance_us))
+    return f"in {span}" if distance_us > 0 else f"{span} ago"
+
+
+def duration(length_us: int) -> str:
+    """A length in its two largest units: `350ms`, `1.5s`, `42s`, `3m 5s`, `2d 4h`."""
+    if length_us < SECOND_US:
+        return f"{length_us // 1000}ms"
+    if length_us < 10 * SECOND_US and length_us % SECOND_US >= SECOND_US // 10:
+        return f"{length_us / SECOND_US:.1f}s"
+    rest = (length_us + SECOND_US // 2) // SECOND_US
+    parts: list[str] = []
+    for seconds, letter in UNITS:
+        count, rest = divmod(rest, seconds)
+        if count or parts:
+            parts.append(f"{count}{letter}" if count else "")
+    return " ".join(part for part in parts[:2] if part)
+
+
+def iso(instant_us: int) -> str:
+    """An instant as the API writes it."""
+    moment = datetime.fromtimestamp(instant_us // SECOND_US, UTC)
+    fraction = f".{instant_us % SECOND_US:06d}" if instant_us % SECOND_US else ""
+    return f"{moment:%Y-%m-%dT%H:%M:%S}{fraction}Z"

@@ -1,0 +1,187 @@
+"""Commands about who is told when something happens to a job: notify add, ls, test, rm."""
+
+from __future__ import annotations
+
+import sys
+from pathlib import Path
+from typing import Any, get_args
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure
+from meshcron.cli.base.options import filled, prints, talks
+from meshcron.cli.base.screen import NOTHING, Screen
+from meshcron.domain.notices import Occasion
+from meshcron.files import SAVE_AS_UTF_8, saved_text
+
+Receiver = dict[str, Any]
+"""A receiver as the API answers it."""
+
+OCCASIONS = [word for word in get_args(Occasion) if word not in {"digest", "test"}]
+"""What a receiver can be told of."""
+
+KINDS = ("mail", "webhook", "ping", "apprise")
+
+
+@click.group()
+def notify() -> None:
+    """Say who is told when something happens to a job.
+
+    Try: meshcron notify add me me@example.org
+    """
+
+
+@notify.command()
+@click.argument("name", callback=filled)
+@click.argument("to", required=False, callback=filled)
+@click.option("--kind", type=click.Choice(KINDS), help="What TO is (an address: mail; http: webhook; else apprise).")
+@click.option(
+    "--on", type=click.Choice(OCCASIONS), multiple=True, help="Event to report, repeatable (failure, recovery, missed)."
+)
+@click.option("--only-named", is_flag=True, help="Report only the jobs that name this receiver.")
+@click.option("--digest", metavar="HH:MM", help="Also send a daily summary at this time.")
+@click.option("--tz", "timezone", metavar="ZONE", help="Time zone of the summary and of all times in messages (UTC).")
+@click.option("--server", metavar="URL", help="Mail server, such as smtp://USER@mail.example.org:587 (localhost).")
+@click.option("--from", "sender", metavar="ADDRESS", help="The address that mail comes from (the user's).")
+@click.option(
+    "--password-file", metavar="FILE", help="Password of the mail server, or key that signs webhooks; - = stdin."
+)
+@click.option("--template", metavar="FILE", help="JSON body of the webhook, with placeholders such as {title}.")
+@click.option("--replace", is_flag=True, help="Overwrite the receiver of this name.")
+@prints
+@talks
+def add(
+    client: Client,
+    screen: Screen,
+    /,
+    name: str,
+    to: str | None,
+    on: tuple[str, ...],
+    only_named: bool,
+    password_file: str | None,
+    template: str | None,
+    replace: bool,
+    **more: str | None,
+) -> None:
+    """Add a receiver: TO is a mail address, or the URL of a webhook or of a service that Apprise knows.
+
+    With --kind mail and without TO, the owner of each job is told (owner_email).
+    """
+    body: Receiver = {"name": name, "to": to, "every_job": not only_named, "on": list(on) or None, **more}
+    body["password"] = _password(password_file, more["server"])
+    body["template"] = _read(template) if template else None
+    sent = {key: value for key, value in body.items() if value is not None}
+    path = url_path("notify", name) if replace else url_path("notify")
+    made: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
+    if screen.as_json:
+        screen.data(made)
+        return
+    screen.line(f"{name} is told of {', '.join(made['on']) or 'nothing but the summary'}")
+    screen.aside(f"Try: meshcron notify test {name}")
+
+
+def _password(file: str | None, server: str | None) -> str | None:
+    """The password from a file. Without a file, asks at the terminal if the server has a user name."""
+    if file:
+        return _read(file).strip("\r\n")
+    if server and "@" in server and sys.stdin.isatty():
+        return str(click.prompt(f"Password at {server}", hide_input=True, err=True, default="", show_default=False))
+    return None
+
+
+def _read(file: str) -> str:
+    try:
+        return saved_text(sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes())
+    except OSError as error:
+        raise Failure(f"{file} cannot be read ({error.strerror})", USAGE) from None
+    except ValueError as error:
+        raise Failure(f"{file} {error}: {SAVE_AS_UTF_8}", USAGE) from None
+
+
+@notify.command()
+@prints
+@talks
+def ls(client: Client, screen: Screen) -> None:
+    """List the receivers, and how the last message to each went."""
+    found: list[Receiver] = client.get(url_path("notify"))
+    if screen.as_json:
+        screen.data(found)
+        return
+    if not found:
+        screen.aside("nobody is told of failures. Try: meshcron notify add me me@example.org")
+        return
+    rows = [(one["name"], one["kind"], _address(one), _told_of(one), *_last(one, screen)) for one in found]
+    screen.table(("NAME", "KIND", "TO", "TOLD OF", "STATE", "LAST"), rows)
+
+
+def _address(one: Receiver) -> str:
+    return one["to"] or "the owner of each job"
+
+
+def _told_of(one: Receiver) -> str:
+    told = [*one["on"], *([f"summary at {one['digest']}"] if one["digest"] else [])]
+    return ", ".join(told) + ("" if one["every_job"] else " (only of jobs that name it)")
+
+
+def _last(one: Receiver, screen: Screen) -> tuple[str, str]:
+    last = one["last"]
+    if not last:
+        return NOTHING, NOTHING
+    return f"failed: {last['error']}" if last["error"] else "ok", screen.when(last["at"])
+
+
+@notify.command()
+@click.argument("name", callback=filled)
+@click.option("--to", metavar="ADDRESS", help="Send the test to this mail address instead.")
+@prints
+@talks
+def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
+    """Send a test message from every agent that may lead.
+
+    Each of them sends notifications while it leads, and may have another firewall. The exit code is 1 where one fails.
+    """
+    try:
+        answer = client.call("POST", url_path("notify", name, "test"), body={"to": to} if to else {}).value
+    except ApiFailure as refusal:
+        raise _missing(name) if refusal.exit_code == NOT_FOUND else refusal from None
+    if screen.as_json:
+        screen.data(answer)
+    else:
+        for one in answer["agents"]:
+            how = f"failed: {one['error']}" if one["error"] else f"ok, in {one['ms']} ms"
+            screen.line(f"{one['agent']}: {how}")
+    if answer["status"] != "ok":
+        raise Failure(f"{name} does not get every message", JOB_FAILED)
+
+
+@notify.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled)
+@prints
+@talks
+def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
+    """Remove receivers, and what waits for them.
+
+    If a name does not exist, the others are still removed, and the exit code is 3.
+    """
+    removed: list[Receiver] = []
+    missing: list[str] = []
+    for name in names:
+        try:
+            removed.append(client.call("DELETE", url_path("notify", name)).value)
+        except ApiFailure as refusal:
+            if refusal.exit_code != NOT_FOUND:
+                raise
+            missing.append(name)
+            continue
+        if not screen.as_json:
+            screen.line(f"{name} gets no more notifications")
+    if screen.as_json:
+        screen.data(removed)
+    if missing:
+        raise _missing(*missing)
+
+
+def _missing(*names: str) -> Failure:
+    named = ", ".join(f'"{name}"' for name in names)
+    return Failure(f'no receiver {named}; "meshcron notify ls" lists them', NOT_FOUND)

@@ -1,0 +1,96 @@
+"""Commands about secrets: secret set, ls, rm. A value is never an argument, because every user can read arguments."""
+
+from __future__ import annotations
+
+import sys
+from typing import Any
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
+from meshcron.cli.base.options import filled, needs_newer_leader, prints, talks
+from meshcron.cli.base.screen import NOTHING, Screen
+from meshcron.files import SAVE_AS_UTF_8, saved_text
+
+Secret = dict[str, Any]
+"""A secret as the API answers it, without its value."""
+
+BYTES_MAX = 1024 * 1024
+"""The most that is read, in case the user gives a large file by mistake. The agent's limit is lower."""
+
+
+@click.group()
+def secret() -> None:
+    """Manage the secrets that jobs get.
+
+    "meshcron add NAME --secret DB_PASSWORD" gives one to a job. Values are stored sealed, and never shown.
+    """
+
+
+@secret.command("set", context_settings={"allow_extra_args": True})
+@click.argument("name", callback=filled)
+@prints
+@talks
+def set_(client: Client, screen: Screen, name: str) -> None:
+    """Store a secret, or give it a new value.
+
+    The value comes from a prompt, or from standard input: "meshcron secret set TLS_KEY < key.pem". Jobs get the new
+    value from their next run on.
+    """
+    if click.get_current_context().args:
+        raise Failure(f"other users can read a command line, so omit the value. Try: meshcron secret set {name}", USAGE)
+    value = _value(name)
+    with needs_newer_leader("secrets"):
+        stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value
+    if screen.as_json:
+        screen.data(stored)
+    else:
+        screen.line(f'stored "{name}"; meshcron set JOB --secret {name} gives it to a job')
+
+
+def _value(name: str) -> str:
+    if sys.stdin is None:
+        raise Failure("standard input is closed, and the value comes from there", USAGE)
+    if sys.stdin.isatty():
+        try:
+            return str(click.prompt(f"Value of {name}", hide_input=True, confirmation_prompt=True, err=True))
+        except click.Abort:
+            raise Failure("nothing was stored", INTERRUPTED) from None
+    try:
+        text = saved_text(sys.stdin.buffer.read(BYTES_MAX))
+    except ValueError as error:
+        raise Failure(f"{error}; {SAVE_AS_UTF_8}, or store it in base64", USAGE) from None
+    # `echo VALUE |` adds a newline. Keep it only if the value has several lines.
+    only_line = text.removesuffix("\n").removesuffix("\r")
+    return text if "\n" in only_line else only_line
+
+
+@secret.command()
+@prints
+@talks
+def ls(client: Client, screen: Screen) -> None:
+    """List the secrets and the jobs that use them."""
+    with needs_newer_leader("secrets"):
+        found: list[Secret] = client.get(url_path("secrets"))
+    if screen.as_json:
+        screen.data(found)
+    elif found:
+        rows = [(each["name"], screen.when(each["changed_at"]), ", ".join(each["jobs"]) or NOTHING) for each in found]
+        screen.table(("NAME", "CHANGED", "JOBS"), rows)
+    else:
+        screen.aside("there are no secrets. Try: meshcron secret set NAME")
+
+
+@secret.command()
+@click.argument("name", callback=filled)
+@prints
+@talks
+def rm(client: Client, screen: Screen, name: str) -> None:
+    """Remove a secret that no job uses."""
+    with needs_newer_leader("secrets"):
+        removed: Secret = client.call("DELETE", url_path("secrets", name)).value
+    if screen.as_json:
+        screen.data(removed)
+    else:
+        screen.line(f'removed the secret "{name}"')

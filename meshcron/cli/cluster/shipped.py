@@ -1,0 +1,53 @@
+"""The files that `meshcron up` prints where there is no checkout: the systemd unit and the configuration."""
+
+from __future__ import annotations
+
+import re
+import sys
+from collections.abc import Mapping, Sequence
+from pathlib import Path
+
+from meshcron.config import KEYS
+
+CONF = Path(__file__).parents[2] / "conf"
+
+
+def configuration() -> str:
+    """The configuration file: every key with its default."""
+    return (CONF / "meshcron.toml").read_text(encoding="utf-8")
+
+
+def unit(flags: Mapping[str, object]) -> str:
+    """The systemd unit that starts this very program, with the flags of this command line."""
+    words = " ".join(map(_unit_word, [*program(sys.argv[0]), "up", *_written(flags)]))
+    text = (CONF / "meshcron.service").read_text(encoding="utf-8")
+    return re.sub("(?m)^ExecStart=.*$", lambda _: f"ExecStart={words}", text)
+
+
+def program(called: str) -> list[str]:
+    """The words that start meshcron from any folder. `called` is the path of the script that runs."""
+    path = Path(called).absolute()
+    return [sys.executable, "-m", "meshcron"] if path.name == "__main__.py" else [str(path)]
+
+
+def _written(flags: Mapping[str, object]) -> Sequence[str]:
+    """Flags as one types them. Their paths are absolute: a unit starts in /."""
+    words: list[str] = []
+    for name, given in flags.items():
+        key = KEYS[name]
+        for value in given if isinstance(given, tuple) else (given,):
+            if value is True:
+                words.append(key.flag)
+            elif value is not None:
+                path = key.read(key.flag, value) if key.metavar in {"FILE", "DIR"} else value
+                words += [key.flag, str(path)]
+    return words
+
+
+def _unit_word(word: str) -> str:
+    """A word of ExecStart (systemd.service(5), Command lines): `%` and `$` are doubled, others are quoted."""
+    doubled = word.replace("%", "%%").replace("$", "$$")
+    if re.fullmatch(r"[\w/.,:=@%$+-]+", doubled):
+        return doubled
+    escaped = doubled.replace("\\", "\\\\").replace('"', '\\"')
+    return f'"{escaped}"'

@@ -1,0 +1,57 @@
+"""The command that opens the web page."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import socket
+import webbrowser
+from http import HTTPStatus
+from urllib.parse import urlsplit
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure
+from meshcron.cli.base.local import LOOPBACK_HOSTS
+from meshcron.cli.base.options import prints, talks
+from meshcron.cli.base.screen import Screen
+
+SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
+"""The variables that are set if there is a screen for a browser."""
+
+
+@click.command()
+@click.option("--open/--no-open", "opens", default=None, help="Open a browser, or print the link only.")
+@prints
+@talks
+def ui(client: Client, screen: Screen, opens: bool | None) -> None:
+    """Open the web page, signed in with your token.
+
+    The link signs in whoever opens it first, within a minute. Without a screen it is only printed.
+    """
+    try:
+        answer = client.call("POST", url_path("login-links"), patient=False).value
+    except ApiFailure as refusal:
+        if refusal.status == HTTPStatus.FORBIDDEN:
+            said = "the token of this machine opens no page, because the machine only runs jobs"
+            remedy = 'run "meshcron ui" on another machine, or give a token with --token-file or MESHCRON_TOKEN'
+            raise Failure(f"{said}; {remedy}", NOT_ALLOWED) from None
+        if refusal.status != HTTPStatus.NOT_FOUND:
+            raise
+        said = f"the agent at {client.endpoint.url} has no web page; upgrade meshcron on its machine"
+        raise Failure(said, NOT_FOUND) from None
+    url = client.endpoint.url + answer["path"]
+    if screen.as_json:
+        screen.data({"url": url, "valid_seconds": answer["valid_seconds"]})
+        return
+    screen.line(url)
+    if opens is None:
+        opens = any(os.environ.get(name) for name in SCREEN_VARIABLES) and not os.environ.get("SSH_CONNECTION")
+    if opens and webbrowser.open(url):
+        return
+    place = urlsplit(url)
+    if place.hostname in LOOPBACK_HOSTS:
+        host = f"[{place.hostname}]" if ":" in str(place.hostname) else place.hostname
+        tunnel = f"ssh -L {place.port}:{host}:{place.port} {shlex.quote(socket.gethostname())}"
+        screen.aside(f"this link works on this machine only. From another one, first: {tunnel}")

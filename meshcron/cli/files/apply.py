@@ -1,0 +1,338 @@
+"""The commands export, apply and edit: jobs as files."""
+
+from __future__ import annotations
+
+import difflib
+import json
+import sys
+from collections.abc import Iterator, Mapping, Sequence
+from graphlib import CycleError, TopologicalSorter
+from pathlib import Path
+from typing import Any
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
+from meshcron.cli.base.options import NAME, job_names, prints, talks
+from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.times import NEVER
+from meshcron.cli.files.job_files import FileJob, parse, read_jobs
+from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
+from meshcron.text import yaml_text
+
+SOURCE = "files"
+"""The source of jobs whose files name none."""
+
+SENT_BYTES_MAX = 200_000
+SENT_JOBS_MAX = 100
+"""The limits of one request. An agent must read the request between two heartbeats."""
+
+VALUE_BYTES = 10
+PARENT_BYTES = SENT_BYTES_MAX // SENT_JOBS_MAX
+"""The extra size that each value and each parent adds, because the API also limits their number."""
+
+ERRORS_MAX = 20
+"""The maximum number of errors shown at once."""
+
+VALUE_CHARS_MAX = 100
+"""The longest value that a difference shows."""
+
+COLOURS = {"create": "green", "change": "yellow", "delete": "red"}
+
+BY_MEANS_OF = """\b
+meshcron export > jobs.yaml
+meshcron apply -f jobs.yaml --dry-run
+meshcron apply -f jobs/ --prune
+"""
+
+
+@click.command()
+@click.argument("names", metavar="[NAME]...", nargs=-1, shell_complete=job_names)
+@click.option("--json", "as_json", is_flag=True, help="Print JSON instead of YAML.")
+@talks
+def export(client: Client, names: tuple[str, ...], as_json: bool) -> None:
+    """Print jobs as a file for "meshcron apply".
+
+    The file holds what you set, and nothing that is at its default. Equal jobs give equal files.
+    """
+    for name in names:
+        get_job(client, name)
+    jobs = client.get(url_path("export"), {"name": names} if names else None)
+    text = json.dumps({"jobs": jobs}, indent=2, ensure_ascii=False) + "\n" if as_json else _yaml(jobs)
+    click.echo(text.encode(), nl=False)
+
+
+def _yaml(jobs: Sequence[Job]) -> str:
+    """A list, with an empty line between two jobs."""
+    if not jobs:
+        return "jobs: []\n"
+    return "jobs:\n" + "\n".join(yaml_text.write([job]) for job in jobs)
+
+
+@click.command(epilog=BY_MEANS_OF)
+@click.argument("more", metavar="[FILE|DIR]...", nargs=-1)
+@click.option("-f", "--file", "files", metavar="FILE|DIR", multiple=True, help="YAML, JSON, TOML; - = standard input.")
+@click.option("--prune", is_flag=True, help="Delete jobs that an earlier apply made and that are in no file.")
+@click.option("--source", default=SOURCE, metavar="NAME", help="Name of these files. --prune keeps other sources.")
+@click.option("--dry-run", is_flag=True, help="Only show what would change.")
+@click.option("--yes", is_flag=True, help="Delete without a question.")
+@prints
+@talks
+def apply(
+    client: Client,
+    screen: Screen,
+    /,
+    more: tuple[str, ...],
+    files: tuple[str, ...],
+    prune: bool,
+    source: str,
+    dry_run: bool,
+    yes: bool,
+) -> None:
+    """Make the jobs of the cluster equal to those in files.
+
+    If one job is wrong, nothing changes. After an interruption, the same command does the rest.
+    """
+    if not (paths := (*files, *more)):
+        raise click.UsageError("name a file or a folder, such as -f jobs.yaml")
+    known = _named_once(read_jobs(paths))
+    if not source:
+        raise click.UsageError("--source needs a name")
+    gone = _gone(client, list(known.values()), source) if prune else []
+    jobs = _in_order(client, known, set(gone))
+    changes = planned(client, jobs, source)
+    if gone and not (jobs or yes or dry_run):
+        said = f"these files hold no job, and --prune would delete all {len(gone)} of this source"
+        raise Failure(f"{said}. If that is right, add --yes", USAGE)
+    plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in gone)]
+    if screen.as_json:
+        screen.data(plan)
+    else:
+        show(screen, plan)
+    if dry_run:
+        screen.aside(f"nothing was changed. Without --dry-run: {summary(plan)}")
+        return
+    if gone and not yes and sys.stdin.isatty() and not click.confirm(f"delete {len(gone)} jobs?", err=True):
+        raise Failure("nothing was changed", INTERRUPTED)
+    store(client, jobs, changes, source)
+    for at in range(0, len(gone), SENT_JOBS_MAX):
+        body = {"jobs": [], "source": source, "prune": gone[at : at + SENT_JOBS_MAX]}
+        client.call("POST", url_path("apply"), body=body)
+    if not screen.as_json:
+        screen.line(summary(plan))
+    _warn_of_past_times(client, screen, [known[one["name"]] for one in changes if one["action"] == "create"])
+
+
+def _warn_of_past_times(client: Client, screen: Screen, created: Sequence[FileJob]) -> None:
+    """Warn of jobs whose time has passed. They are normal in a backup, but a mistake in a new file."""
+    for job in created:
+        if "@at" in str(job.body.get("schedule")) and not job.body.get("disabled"):
+            stored = find_job(client, job.body["name"])
+            if stored and stored["next"] == NEVER:
+                screen.warning(f"{job.place('schedule')}: the time of {stored['name']} has passed")
+
+
+def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:
+    """The jobs by name. Raises Failure where two have one name."""
+    found: dict[str, FileJob] = {}
+    for job in jobs:
+        if before := found.get(job.body["name"]):
+            said = f"{job.place('name')}: the job {job.body['name']!r} is defined in {before.place()}, too"
+            raise Failure(f"{said}. Remove one", USAGE)
+        found[job.body["name"]] = job
+    return found
+
+
+def _in_order(client: Client, known: Mapping[str, FileJob], gone: set[str]) -> list[FileJob]:
+    """The jobs, parents first.
+
+    Raises Failure for a cycle or a missing parent. The agent cannot check this, because no single request has all jobs.
+    """
+    parents = {name: _parents(job.body) for name, job in known.items()}
+    if gone or any(parents.values()):
+        parents = {job["name"]: _parents(job) for job in client.get(url_path("export"))} | parents
+    for name, above in parents.items():
+        if name not in gone and above & gone:
+            place = f"{known[name].place('parent_jobs')}: " if name in known else ""
+            said = f"{place}{name} runs after {min(above & gone)}, which --prune would delete"
+            raise Failure(f"{said}. Change or delete {name} first. Nothing was changed", USAGE)
+    try:
+        ordered = TopologicalSorter({name: sorted(above) for name, above in parents.items()}).static_order()
+        return [known[name] for name in ordered if name in known]
+    except CycleError as error:
+        name = next(name for name in error.args[1] if name in known)
+        said = f"{known[name].place('parent_jobs')}: {name}: parent_jobs: the job would run after itself"
+        circle = _short(" -> ".join(error.args[1]))
+        raise Failure(f"{said}. Remove one link of {circle}. Nothing was changed", USAGE) from None
+
+
+def parents_first(bodies: Mapping[str, Job]) -> list[str]:
+    """The names of jobs in an order in which each finds its parents."""
+    left = {name: _parents(body) for name, body in bodies.items()}
+    ordered: list[str] = []
+    while left:
+        ready = [name for name, parents in left.items() if not parents & left.keys()]
+        ready = ready or list(left)  # the agent says what is wrong with a circle
+        ordered += ready
+        for name in ready:
+            del left[name]
+    return ordered
+
+
+def _parents(body: Job) -> set[str]:
+    several, one = body.get("parent_jobs"), body.get("parent_job")
+    return {name for name in [*(several if isinstance(several, list) else []), one] if isinstance(name, str)}
+
+
+def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
+    """Split the jobs into groups that each fit into one request."""
+    chunk: list[FileJob] = []
+    size = 0
+    for job in jobs:
+        text = json.dumps(job.body, default=str)
+        own = len(text) + VALUE_BYTES * text.count(",") + PARENT_BYTES * len(_parents(job.body))
+        if chunk and (size + own > SENT_BYTES_MAX or len(chunk) == SENT_JOBS_MAX):
+            yield chunk
+            chunk, size = [], 0
+        chunk.append(job)
+        size += own
+    if chunk:
+        yield chunk
+
+
+def _sent(chunk: Sequence[FileJob], jobs: Sequence[FileJob], source: str) -> Job:
+    """The body of one request. `known`: parents that another request brings."""
+    wanted = set[str]().union(*(_parents(job.body) for job in chunk))
+    known = sorted(wanted & {job.body["name"] for job in jobs})
+    return {"jobs": [job.body for job in chunk], "source": source, "known": known}
+
+
+def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
+    """The changes that would be made. If jobs are wrong, prints a line for each and raises Failure."""
+    changes: list[Job] = []
+    errors: list[str] = []
+    for chunk in _chunks(jobs):
+        answer = client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source) | {"dry_run": True}).value
+        changes += answer["changes"]
+        errors += [_said(chunk[error["index"]], error) for error in answer["errors"]]
+    if not errors:
+        return changes
+    for error in errors[: ERRORS_MAX - 1] if len(errors) > ERRORS_MAX else errors[:-1]:
+        click.echo(error, err=True)
+    more = f"{len(errors) - ERRORS_MAX + 1} more jobs are wrong, too" if len(errors) > ERRORS_MAX else errors[-1]
+    raise Failure(f"{more}. Nothing was changed", USAGE)
+
+
+def store(client: Client, jobs: Sequence[FileJob], changes: Sequence[Job], source: str) -> None:
+    """Store the jobs that are not there, or that differ."""
+    changed = {change["name"] for change in changes if change["action"] != "same"}
+    for chunk in _chunks([job for job in jobs if job.body["name"] in changed]):
+        client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source))
+
+
+def _said(job: FileJob, error: Job) -> str:
+    said = f"{job.place(error['field'])}: {error['name'] or 'a job'}: {error['field']}: {error['message']}"
+    return said + (f"{'' if said.endswith('?') else '.'} Try: {error['hint']}" if error["hint"] else "")
+
+
+def _gone(client: Client, jobs: Sequence[FileJob], source: str) -> list[str]:
+    """The jobs of this source that are in no file, children first."""
+    made = {job["name"]: job for job in client.get(url_path("export"), {"source": source})}
+    names = {job.body["name"] for job in jobs}
+    return [name for name in reversed(parents_first(made)) if name not in names]
+
+
+def show(screen: Screen, plan: Sequence[Job]) -> None:
+    """Print the changes, and leave out unchanged jobs."""
+    for change in plan:
+        if change["action"] == "same":
+            continue
+        click.echo(click.style(change["action"], fg=COLOURS[change["action"]]) + f" {change['name']}")
+        for key, (before, after) in change["fields"].items():
+            for line in _difference(key, before, after):
+                screen.line(f"  {line}")
+
+
+def _difference(key: str, before: Any, after: Any) -> Iterator[str]:
+    """The lines that show how a value changes. For a map they show only the changed keys."""
+    if isinstance(before, dict | None) and isinstance(after, dict | None) and (before or after):
+        old, new = before or {}, after or {}
+        for member in sorted(old.keys() | new.keys()):
+            if old.get(member) != new.get(member):
+                yield from _difference(f"{key}.{member}", old.get(member), new.get(member))
+    elif isinstance(before, str) and isinstance(after, str) and "\n" in before + after:
+        yield f"{key}:"
+        lines = list(difflib.unified_diff(before.splitlines(), after.splitlines(), lineterm="", n=1))
+        yield from (f"  {line}" for line in lines[2:] if not line.startswith("@@"))
+    else:
+        yield f"{key}: {_short(before)} -> {_short(after)}"
+
+
+def _short(value: Any) -> str:
+    if value is None:
+        return "(not set)"
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return text if len(text) <= VALUE_CHARS_MAX else text[: VALUE_CHARS_MAX - 3] + "..."
+
+
+def summary(plan: Sequence[Job]) -> str:
+    """`2 created, 1 unchanged`."""
+    words = {"create": "created", "change": "changed", "delete": "deleted", "same": "unchanged"}
+    counts = {word: sum(change["action"] == action for change in plan) for action, word in words.items()}
+    return ", ".join(f"{count} {word}" for word, count in counts.items() if count) or "no jobs"
+
+
+EDIT_HEAD = """\
+# The job {name}. What you delete here goes back to its default.
+# Leave the file as it is to change nothing.
+"""
+
+
+@click.command()
+@NAME
+@prints
+@talks
+def edit(client: Client, screen: Screen, name: str) -> None:
+    """Change a job in your editor, as YAML.
+
+    $EDITOR names the editor.
+    """
+    try:
+        etag = client.call("GET", url_path("jobs", name)).headers.get("ETag", "")
+    except ApiFailure as refusal:
+        raise with_nearest(client, name, refusal) from None
+    [job] = client.get(url_path("export"), {"name": [name]})
+    text = first = EDIT_HEAD.format(name=name) + yaml_text.write(job)
+    while True:
+        text = click.edit(text, extension=".yaml", require_save=False) or first
+        if text == first:
+            raise Failure("nothing was changed", INTERRUPTED)
+        try:
+            answer = _stored(client, name, text, etag)
+        except Failure as failure:
+            _try_again(failure, name, text)
+            continue
+        screen.data(answer) if screen.as_json else screen.line(f'changed "{name}"')
+        return
+
+
+def _stored(client: Client, name: str, text: str, etag: str) -> Any:
+    jobs = parse("your text", text.encode())
+    if len(jobs) != 1 or jobs[0].body["name"] != name:
+        raise Failure(f"the text must hold the job {name} and no other; a job cannot be renamed", USAGE)
+    planned(client, jobs, "")
+    try:
+        return client.call("PUT", url_path("jobs", name), body=jobs[0].body, headers={"If-Match": etag}).value
+    except ApiFailure as refusal:
+        raise with_nearest(client, name, refusal) from None
+
+
+def _try_again(failure: Failure, name: str, text: str) -> None:
+    """Ask whether to go on editing. Otherwise keep what was typed, and raise Failure."""
+    click.echo(str(failure), err=True)
+    if sys.stdin.isatty() and click.confirm("edit again?", default=True, err=True):
+        return
+    kept = Path(f"{name}.rejected.yaml")
+    kept.write_text(text, encoding="utf-8")
+    raise Failure(f"the job was not changed. Your text is in {kept}", USAGE)

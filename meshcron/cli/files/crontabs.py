@@ -1,0 +1,228 @@
+"""Finds the crontabs of this machine, and of all machines of the cluster, and writes one back."""
+
+from __future__ import annotations
+
+import base64
+import getpass
+import os
+import re
+import shlex
+import shutil
+import subprocess
+import sys
+import time
+from contextlib import suppress
+from pathlib import Path
+
+import click
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.cli.base.client import OVER, RETRY_SECONDS, Client, url_path
+from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.screen import clean
+from meshcron.cli.files.job_files import decoded
+from meshcron.files import write_new
+
+CRONTAB_FILE = "/etc/crontab"
+CRON_D = "/etc/cron.d"
+SPOOLS = ("/var/spool/cron/crontabs", "/var/spool/cron", "/var/spool/cron/tabs")
+"""The folders with the crontabs of users on Debian, Fedora and SUSE. Each file has the name of its user."""
+
+LISTED = "crontab -l"
+"""The place of a user's crontab begins with this."""
+
+SYSTEM = f"{CRONTAB_FILE} {CRON_D}/*"
+
+CRON_D_NAME = re.compile(r"[A-Za-z0-9_-]+")
+"""The files in /etc/cron.d that Debian's cron reads."""
+
+CRONIE_SKIPS = re.compile(r"^[.#]|(~|\.rpm(save|orig|new))$")
+"""The files there that cronie does not read."""
+
+PRINT = r"""
+zone=$(readlink /etc/localtime)
+case $zone in */zoneinfo/*) ;; *) zone=$(readlink -f /etc/localtime) ;; esac
+case $zone in */zoneinfo/*) ;; *) zone=$(head -n 1 /etc/timezone) ;; esac
+[ -e /etc/localtime ] || zone=UTC
+if [ -x /usr/sbin/crond ] && [ ! -x /usr/sbin/cron ]; then cron=cronie; else cron=debian; fi
+echo "$cron ${zone##*/zoneinfo/}"
+for file; do
+    if [ -f "$file" ] && [ -r "$file" ]; then
+        stranger=$(awk '$1 ~ /^@/ {print $2} $1 ~ /^[0-9*]/ {print $6}' <"$file" | sort -u |
+            while read -r user; do id -- "$user" >/dev/null || { echo "$user"; break; }; done)
+        echo "$(stat -L -c '%U %a %h' -- "$file") $stranger $(base64 <"$file" | tr -d '\n') $file"
+    elif [ -f "$file" ] || { [ -d "${file%/*}" ] && [ ! -r "${file%/*}" ]; }; then
+        echo "     $file"
+    fi
+done
+"""
+"""A script for this machine and for others. It prints the kind of cron and the time zone. Then it prints a line for
+each file in its arguments: owner, mode, links, a user in it that the machine lacks, content, and path."""
+
+
+class Crontab(Struct, frozen=True, kw_only=True):
+    """A crontab, with the facts about it that are not in its text."""
+
+    place: str
+    """Its file, or `crontab -l` for that of a user."""
+    text: str
+    """As it was saved. Bytes of comments that are not UTF-8 are surrogates."""
+    user: str
+    """The user whose crontab it is; "" = a system crontab, whose lines name the user."""
+    agent: str
+    timezone: str
+    cron: str
+    """debian or cronie."""
+    ignored: str = ""
+    """Why cron ignores the file, if the reason is not in the text."""
+
+
+def on_this_machine(file: str | None, user: str | None, *, system: bool, agent: str, zone: str) -> list[Crontab]:
+    """The crontabs that were asked for. Raises Failure."""
+    real = os.path.abspath(file) if file else ""  # noqa: PTH100 - a link in /etc/cron.d counts by its own name
+    script = _script(SYSTEM if system and not file else '"$@"')
+    words = ["/bin/sh", "-c", script, "sh", *([real] if _user_of(real) is not None else [])]
+    printed = subprocess.run(words, capture_output=True, check=False).stdout
+    machine, found = _printed(printed, agent, zone)
+    if file:
+        if _user_of(real) is None or not Path(real).exists():
+            found = [replace(machine, place=file, text=_text(file), user=getpass.getuser())]
+        return [replace(one, user="" if system else user or one.user) for one in found]
+    if system:
+        return found
+    place = shlex.join(["crontab", "-l", *(["-u", user] if user and user != getpass.getuser() else [])])
+    return [replace(machine, place=place, text=_text(place), user=user or getpass.getuser())]
+
+
+def is_crons(one: Crontab) -> bool:
+    """Whether cron itself reads this place. Any other file is a copy."""
+    return one.place.startswith(LISTED) or _user_of(one.place) is not None
+
+
+def _user_of(place: str) -> str | None:
+    """The user whose crontab lies at a path; "" = the system's, None = cron does not look there."""
+    folder, _, name = place.rpartition("/")
+    return "" if place == CRONTAB_FILE or folder == CRON_D else name if folder in SPOOLS else None
+
+
+def _script(files: str) -> str:
+    return f"exec 2>/dev/null; set -- {files}{PRINT}"
+
+
+def _text(place: str) -> str:
+    """The present text of a crontab on this machine. Raises Failure."""
+    if place.startswith(LISTED):
+        return _decoded(place, _crontab(shlex.split(place), b"", NOT_FOUND))
+    try:
+        return _decoded(place, sys.stdin.buffer.read() if place == "-" else Path(place).read_bytes())
+    except OSError as error:
+        raise Failure(f"{place}: {error.strerror}", NOT_FOUND) from None
+
+
+def _crontab(words: list[str], given: bytes, code: int) -> bytes:
+    """The output of the program crontab. Raises Failure."""
+    try:
+        done = subprocess.run(words, input=given, capture_output=True, check=False)
+    except FileNotFoundError:
+        raise Failure("there is no cron on this machine. Name a file, or say --system", NOT_FOUND) from None
+    if done.returncode:
+        raise Failure(f"{shlex.join(words)}: {done.stderr.decode(errors='replace').strip() or 'it failed'}", code)
+    return done.stdout
+
+
+def _decoded(place: str, data: bytes) -> str:
+    """Decode a crontab. Comments may have any encoding. Raises Failure if another line is not UTF-8."""
+    decoded(place, re.sub(rb"(?m)^[ \t]*#[^\n\0]*$", b"", data))
+    return data.decode(errors="surrogateescape")
+
+
+def write_back(one: Crontab, text: str) -> None:
+    """Put a new text in the place of a crontab, with the same owner and mode. Raises Failure."""
+    if _text(one.place) != one.text:
+        raise Failure(f"{one.place}: somebody has changed the crontab meanwhile. Try the command again", JOB_FAILED)
+    data = text.encode(errors="surrogateescape")
+    if one.place.startswith(LISTED):
+        _crontab(["crontab", *shlex.split(one.place.removeprefix(LISTED)), "-"], data, JOB_FAILED)
+        return
+    path = Path(one.place).resolve()
+    beside = path.with_name(f".{path.name}.meshcron")  # cron reads no file with a dot
+    try:
+        write_new(beside, data)
+        shutil.copymode(path, beside)
+        about = path.stat()
+        os.chown(beside, about.st_uid, about.st_gid)
+        beside.replace(path)
+    except OSError as error:
+        with suppress(OSError):
+            beside.unlink()
+        raise Failure(f"{path}: {error.strerror}; the crontab is as it was", JOB_FAILED) from None
+
+
+def on_all_machines(client: Client) -> list[Crontab]:
+    """The crontabs of every agent, with a warning for each that cannot be asked. The agents print them in a run. An
+    agent that is not root prints only what its user may read."""
+    command = _script(" ".join([SYSTEM, *(f"{folder}/*" for folder in SPOOLS)]))
+    answer = client.call("POST", url_path("exec"), body={"command": command, "all": True})
+    job, run_id = answer.value["name"], answer.headers.get("X-Meshcron-Run", "")
+    while True:
+        run = client.call("GET", url_path("runs", run_id))
+        if run.headers.get(OVER) == "true":
+            break
+        time.sleep(RETRY_SECONDS)
+    found: list[Crontab] = []
+    for execution in sorted(run.value, key=lambda each: each["node_name"]):
+        agent = execution["node_name"]
+        if execution["status"] != "success":
+            warn(f"{agent} is left out: {execution['status']}: {execution['reason']}")
+            continue
+        try:
+            found += _printed(b"".join(client.output(job, execution["id"])), agent, "")[1]
+        except Failure as failure:
+            raise Failure(f"{agent}: {failure}", USAGE) from None
+    asked = {execution["node_name"] for execution in run.value}
+    for member in client.get(url_path("members")):
+        if member["Name"] not in asked:
+            warn(f"{member['Name']} is left out: its status is {member['statusText']}")
+    return found
+
+
+def warn(said: str) -> None:
+    """Print a warning."""
+    click.echo(click.style(f"warning: {clean(said)}", fg="red"), err=True)
+
+
+def _printed(output: bytes, agent: str, zone: str) -> tuple[Crontab, list[Crontab]]:
+    """Parse the output of PRINT. Returns an empty crontab of that machine, and its real crontabs. Raises Failure."""
+    first, *lines = output.decode(errors="replace").removesuffix("\n").split("\n")
+    cron, _, own_zone = first.partition(" ")
+    if not (zone := zone or own_zone.removeprefix("posix/").strip()):
+        raise Failure("/etc/localtime does not name the time zone. Say --tz ZONE on that machine", USAGE)
+    machine = Crontab(place="", text="", user="", agent=agent, timezone=zone, cron=cron)
+    found: list[Crontab] = []
+    for line in lines:
+        try:
+            owner, mode, links, stranger, content, place = line.split(" ", 5)
+            data = base64.b64decode(content, validate=True)
+        except ValueError:
+            raise Failure("the crontabs were not printed whole. Import each file by its name", JOB_FAILED) from None
+        user, name = _user_of(place) or "", Path(place).name
+        if not owner:
+            warn(f"{place} on {agent} is left out: only root may read it")
+        elif not user and (not CRON_D_NAME.fullmatch(name) if cron == "debian" else CRONIE_SKIPS.search(name)):
+            warn(f"{place} on {agent} is left out: cron reads no file with such a name")
+        else:
+            ignored = _distrust(user, owner, int(mode, 8), links, stranger) if cron == "debian" else ""
+            found.append(replace(machine, place=place, text=_decoded(place, data), user=user, ignored=ignored))
+    return machine, found
+
+
+def _distrust(user: str, owner: str, mode: int, links: str, stranger: str) -> str:
+    """Why Debian's cron ignores a file whose lines may all be right; "" = it does not."""
+    if owner not in {"root", user}:
+        return f"its owner is not {user or 'root'}"
+    if mode != 0o600 if user else mode & 0o022:
+        return f"its mode is {mode:o} and not {600 if user else 644}"
+    if links != "1":
+        return "it has a second hard link"
+    return f"the machine has no user {stranger[:40]!r}" if stranger and not user else ""

@@ -1,0 +1,272 @@
+"""The commands import crontab and import dkron: jobs from another scheduler."""
+
+from __future__ import annotations
+
+import http.client
+import json
+import shlex
+import urllib.request
+from collections.abc import Iterable, Sequence
+from contextlib import suppress
+from pathlib import Path
+from typing import Any
+
+import click
+from msgspec.structs import replace
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.options import prints, talks
+from meshcron.cli.base.screen import Screen
+from meshcron.cli.files.apply import parents_first, planned, show, store, summary
+from meshcron.cli.files.crontabs import Crontab, is_crons, on_all_machines, on_this_machine, warn, write_back
+from meshcron.cli.files.job_files import FileJob, decoded
+from meshcron.cli.jobs.jobs import UNDO_MAX
+
+TAKEN_OVER = "# taken over by meshcron: "
+"""What a line of a crontab begins with once meshcron runs it."""
+
+KINDS = {
+    "job": "new",
+    "same": "there",
+    "off": "off",
+    "left": "left",
+    "error": "wrong",
+}
+"""The word for each kind of line in the plan. Settings are not listed."""
+
+UNLIKE_CRON = """\
+Unlike cron, meshcron makes up for a time that a machine missed while it was off.
+Without a PATH in the crontab, it looks in /usr/local before /usr/bin and /bin."""
+
+DKRON = "dkron"
+"""The source that jobs of Dkron remember."""
+
+DKRON_KEYS = frozenset(
+    "name displayname schedule timezone owner owner_email tags metadata retries parent_job processors concurrency "
+    "executor executor_config starts_at expires_at ephemeral".split()
+)
+"""Keys of a job that Dkron stores. Its answers have others, which it computes."""
+
+DOWNLOAD_SECONDS = 30.0
+DOWNLOAD_BYTES_MAX = 64 * 1024 * 1024
+
+
+@click.group("import")
+def import_() -> None:
+    """Take over jobs from a crontab or from Dkron."""
+
+
+@import_.command("crontab")
+@click.argument("file", required=False, metavar="[FILE]")
+@click.option("--user", metavar="NAME", help="The crontab of this user. Without FILE: yours.")
+@click.option("--system", is_flag=True, help="/etc/crontab and /etc/cron.d, or FILE in their form, with users.")
+@click.option("--all-agents", is_flag=True, help="All crontabs of all machines of the cluster.")
+@click.option("--agent", metavar="NAME", help="The agent that is to run the jobs (the one on this machine).")
+@click.option("--tz", metavar="ZONE", help="The time zone of the crontab (that of this machine).")
+@click.option("--dry-run", is_flag=True, help="Only show the plan.")
+@click.option("--take-over", is_flag=True, help="Let meshcron run the jobs, and comment them out in the crontab.")
+@click.option("--yes", is_flag=True, help="Do it without a question.")
+@prints
+@talks
+def crontab(
+    client: Client,
+    screen: Screen,
+    /,
+    file: str | None,
+    user: str | None,
+    system: bool,
+    all_agents: bool,
+    agent: str | None,
+    tz: str | None,
+    dry_run: bool,
+    take_over: bool,
+    yes: bool,
+) -> None:
+    """Make jobs of the lines of a crontab.
+
+    The plan comes first. The jobs are added disabled, each for this machine, with its user and time zone. cron goes on
+    to run them until you say --take-over.
+    """
+    if all_agents and (take_over or file or user or system or agent or tz):
+        raise Failure(
+            "--all-agents cannot be used with FILE, --user, --system, --agent, --tz or --take-over. "
+            "To take over a crontab, use --take-over on its machine",
+            USAGE,
+        )
+    if user and system:
+        raise Failure("a system crontab names its users itself. Say --user or --system", USAGE)
+    if take_over and file == "-":
+        raise Failure("--take-over changes the crontab. Name its file, or say --user or --system", USAGE)
+    name = agent or client.get(url_path(""))["agent"]["name"]
+    found = (
+        on_all_machines(client) if all_agents else on_this_machine(file, user, system=system, agent=name, zone=tz or "")
+    )
+    plans = _import(client, found, dry_run=True, take_over=take_over)
+    if screen.as_json:
+        screen.data(
+            [{"file": each.place, "agent": each.agent, "lines": plan} for each, plan in zip(found, plans, strict=True)]
+        )
+    else:
+        _show(screen, found, plans)
+    new = sum(line["kind"] == "job" for plan in plans for line in plan)
+    known = sum(line["kind"] == "same" for plan in plans for line in plan)
+    if dry_run or not (new or (known and take_over)):
+        return
+    if not yes:
+        _ask(
+            "let meshcron run these jobs, and comment them out in the crontab?"
+            if take_over
+            else "add the new jobs, disabled?"
+        )
+    plans = _import(client, found, dry_run=False, take_over=take_over)
+    if take_over:
+        count = sum(_take_over(client, each, plan) for each, plan in zip(found, plans, strict=True))
+        screen.aside(f"{count} taken over: enabled in meshcron, and commented out in the crontab")
+    else:
+        how = (
+            "--take-over on each machine, with --system or --user"
+            if all_agents
+            else "the same command with --take-over"
+        )
+        screen.aside(f"{new} added, disabled: cron still runs them. To let meshcron run them, use {how}")
+
+
+def _ask(question: str) -> None:
+    """Ask for confirmation. Raises Failure unless the user agrees."""
+    with suppress(click.Abort):
+        if click.confirm(question, default=True, err=True):
+            return
+    raise Failure("nothing was changed. To go on without a question, add --yes", INTERRUPTED)
+
+
+def _import(client: Client, found: Sequence[Crontab], *, dry_run: bool, take_over: bool) -> list[list[dict[str, Any]]]:
+    """The plan of each crontab. No two lines get the same job."""
+    plans: list[list[dict[str, Any]]] = []
+    for one in found:
+        body = {key: getattr(one, key) for key in ("user", "agent", "timezone", "cron", "ignored")}
+        taken = [line["job"]["name"] for plan in plans for line in plan if line["job"]]
+        body |= {"crontab": one.text.encode(errors="replace").decode(), "taken": taken, "take_over": take_over}
+        answer = client.call("POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None)
+        plans.append(answer.value["lines"])
+    return plans
+
+
+def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dict[str, Any]]]) -> None:
+    for one, plan in zip(found, plans, strict=True):
+        listed = [line for line in plan if line["kind"] in KINDS]
+        screen.line(
+            f"{one.place} on {one.agent} ({one.user or 'system'}, {one.timezone}):" + ("" if listed else " no jobs")
+        )
+        if listed:
+            screen.table(("LINE", "", "JOB", "WHEN", "COMMAND"), [_row(one, line) for line in listed])
+        said: dict[str, list[str]] = {}
+        for line in listed:
+            for remark in line["remarks"]:
+                said.setdefault(remark, []).append(str(line["line"]))
+        for remark, numbers in said.items():
+            screen.line(f"  line{'s' * (len(numbers) > 1)} {', '.join(numbers)}: {remark}")
+        screen.line("")
+    if not found:
+        screen.line("found no crontab")
+    if any(line["job"] for plan in plans for line in plan):
+        click.echo(UNLIKE_CRON)
+
+
+def _row(one: Crontab, line: dict[str, Any]) -> tuple[object, ...]:
+    job = line["job"]
+    when = line["words"] or job.get("schedule", "")
+    command = job.get("command") or one.text.split("\n")[line["line"] - 1].strip()
+    return line["line"], KINDS[line["kind"]], job.get("name", ""), when, command[:60].encode(errors="replace").decode()
+
+
+def _take_over(client: Client, one: Crontab, plan: Iterable[dict[str, Any]]) -> int:
+    """Comment the lines out first, so that no job runs twice; then enable the jobs. Returns how many. After an error,
+    cron gets back the lines whose jobs are not enabled."""
+    taken = {line["line"]: line["job"]["name"] for line in plan if line["kind"] in {"job", "same"}}
+    if not taken:
+        return 0
+    changed = replace(one, text=_commented(one.text, taken))
+    write_back(one, changed.text)
+    enabled: list[int] = []
+    for number, name in taken.items():
+        try:
+            client.call("PATCH", url_path("jobs", name), body={"disabled": False})
+        except BaseException:
+            write_back(changed, _commented(one.text, enabled))
+            warn(f"cron keeps line {number} of {one.place} and the rest; {name} may run in both. Repeat the command")
+            raise
+        enabled.append(number)
+    if not is_crons(one):
+        warn(f"cron does not read {one.place}. If it is a copy, remove the lines from the real crontab, too")
+    return len(taken)
+
+
+def _commented(text: str, numbers: Iterable[int]) -> str:
+    lines = text.removeprefix("\ufeff").split("\n")
+    for number in numbers:
+        lines[number - 1] = TAKEN_OVER + lines[number - 1]
+    return "\n".join(lines)
+
+
+@import_.command("dkron")
+@click.argument("source", metavar="URL|FILE")
+@click.option("--dry-run", is_flag=True, help="Only show what would be added.")
+@prints
+@talks
+def dkron(client: Client, screen: Screen, /, source: str, dry_run: bool) -> None:
+    """Take over the jobs of Dkron, from its address or from a file.
+
+    The file is what "curl http://DKRON:8080/v1/jobs" prints. The jobs are added disabled; jobs whose names are taken
+    stay as they are.
+    """
+    there = {job["name"] for job in client.get(url_path("export"))}
+    bodies = {body["name"]: body for body in map(_from_dkron, _dkron_jobs(source)) if body["name"] not in there}
+    jobs = [FileJob(source, bodies[name], "", {}) for name in parents_first(bodies)]
+    plan = planned(client, jobs, DKRON)
+    if screen.as_json:
+        screen.data(plan)
+    else:
+        show(screen, plan)
+    if dry_run:
+        return
+    store(client, jobs, plan, DKRON)
+    if not screen.as_json:
+        screen.line(summary(plan))
+    if bodies:
+        names = " ".join(map(shlex.quote, bodies)) if len(bodies) <= UNDO_MAX else "--all"
+        screen.aside(f"they are disabled. Stop Dkron, then: meshcron enable {names}")
+
+
+def _from_dkron(job: dict[str, Any]) -> dict[str, Any]:
+    """Convert a job of Dkron into a body that means the same in meshcron."""
+    body = {key: value for key, value in job.items() if key in DKRON_KEYS and value is not None}
+    config = body.get("executor_config")
+    if isinstance(config, dict) and "shell" not in config and body.get("executor") in (None, "", "shell"):
+        body["executor_config"] = config | {"shell": "false"}  # as Dkron runs it
+    return body | {"disabled": True}
+
+
+def _dkron_jobs(source: str) -> list[dict[str, Any]]:
+    """The jobs at an address or in a file. Raises Failure."""
+    if source.startswith(("http://", "https://")):
+        url = source.rstrip("/") + ("" if source.rstrip("/").endswith("/jobs") else "/v1/jobs")
+        try:
+            with urllib.request.urlopen(url, timeout=DOWNLOAD_SECONDS) as answer:  # noqa: S310 - http, as checked
+                text = answer.read(DOWNLOAD_BYTES_MAX).decode("utf-8", "replace")
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            raise Failure(f"{url}: {getattr(error, 'reason', error)}", NO_AGENT) from None
+    else:
+        try:
+            text = decoded(source, Path(source).read_bytes())
+        except OSError as error:
+            raise Failure(f"{source}: {error.strerror}", NOT_FOUND) from None
+    try:
+        jobs = json.loads(text)
+    except ValueError as error:
+        raise Failure(f"{source} holds no jobs of Dkron: {error}", USAGE) from None
+    if not isinstance(jobs, list) or any(
+        not isinstance(job, dict) or not isinstance(job.get("name"), str) for job in jobs
+    ):
+        raise Failure(f"{source} holds no jobs of Dkron; a file is what curl http://DKRON:8080/v1/jobs prints", USAGE)
+    return jobs

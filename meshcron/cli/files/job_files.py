@@ -1,0 +1,206 @@
+"""Reads jobs from files as people save them: YAML, JSON or TOML, with the line of each key for error messages."""
+
+from __future__ import annotations
+
+import datetime as dt
+import json
+import re
+import sys
+import tomllib
+from collections.abc import Callable, Iterable, Iterator
+from pathlib import Path
+from typing import Any, NamedTuple
+
+from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.files import SAVE_AS_UTF_8, saved_text
+from meshcron.text import yaml_text
+
+SUFFIXES = (".yaml", ".yml", ".json", ".toml")
+"""The suffixes of the files that are read from a folder."""
+
+FILE_BYTES_MAX = 64 * 1024 * 1024
+"""The largest file that is read: 5,000 jobs have some 2 MB."""
+
+SHAPE = "a file holds one job, a list of jobs, or both under the key jobs"
+
+_TOML_TABLE = re.compile(r"\s*\[\[?\s*(?:\"?jobs\"?\s*(?:\.\s*(.+?))?)\s*\]\]?\s*(?:#.*)?$")
+_TOML_KEY = re.compile(r"\s*([A-Za-z0-9_-]+)\s*[.=]")
+
+Body = dict[str, Any]
+
+
+class FileJob(NamedTuple):
+    """A job as it stands in a file."""
+
+    file: str
+    body: Body
+    at: str
+    """Where it stands in the file, as a dotted path."""
+    lines: dict[str, int]
+    """The line of each key of the file, by its dotted path."""
+
+    def place(self, field: str = "") -> str:
+        """`FILE:LINE` of a field, or of the nearest thing around it whose line is known."""
+        while field and f"{self.at}.{field}".lstrip(".") not in self.lines:
+            field = field.rpartition(".")[0]
+        line = self.lines.get(f"{self.at}.{field}".strip("."))
+        return f"{self.file}:{line}" if line else self.file
+
+
+class Wrong(Failure):
+    """A file that cannot be read, with its place."""
+
+    def __init__(self, place: str, why: str, remedy: str = "") -> None:
+        super().__init__(f"{place}: {why}" + (f". {remedy}" if remedy else ""), USAGE)
+
+
+def read_jobs(paths: Iterable[str]) -> list[FileJob]:
+    """The jobs of files, of all such files in folders, and of standard input (`-`). Raises Wrong."""
+    return [job for path in paths for name, data in _files(path) for job in parse(name, data)]
+
+
+def _files(path: str) -> Iterator[tuple[str, bytes]]:
+    if path == "-":
+        yield "standard input", sys.stdin.buffer.read()
+        return
+    given = Path(path)
+    found = sorted(each for each in given.rglob("*") if _is_job_file(each, given)) if given.is_dir() else [given]
+    if not found:
+        raise Wrong(path, f"no file in this folder ends in {', '.join(SUFFIXES)}")
+    for file in found:
+        try:
+            if file.stat().st_size > FILE_BYTES_MAX:
+                raise Wrong(str(file), f"is larger than {FILE_BYTES_MAX >> 20} MiB", "Split it")
+            yield str(file), file.read_bytes()
+        except OSError as error:
+            raise Wrong(str(file), f"cannot be read: {error.strerror}") from None
+
+
+def _is_job_file(file: Path, folder: Path) -> bool:
+    hidden = any(part.startswith(".") for part in file.relative_to(folder).parts)
+    return file.suffix.lower() in SUFFIXES and not hidden and file.is_file()
+
+
+def decoded(file: str, data: bytes) -> str:
+    """The text of a file. Raises Wrong with the first line that is not UTF-8."""
+    try:
+        return saved_text(data)
+    except ValueError as error:
+        before, wrong, _ = data.decode(errors="replace").partition("\ufffd")
+        line = before.count("\n") + 1 if wrong else 1
+        why = str(error).partition(" at byte")[0]
+        raise Wrong(f"{file}:{line}", why, f"{SAVE_AS_UTF_8[0].upper()}{SAVE_AS_UTF_8[1:]}") from None
+
+
+def parse(file: str, data: bytes) -> list[FileJob]:
+    """The jobs in the bytes of a file. The suffix decides the format; the default is YAML. Raises Wrong."""
+    text = re.sub(r"\r\n?", "\n", decoded(file, data))
+    read: Callable[[str, str], list[FileJob]] = {".json": _json, ".toml": _toml}.get(Path(file).suffix.lower(), _yaml)
+    jobs = read(file, text)
+    for job in jobs:
+        if not isinstance(job.body.get("name"), str):
+            raise Wrong(job.place("name"), "a job has no name", "Add a line such as name: backup")
+    return jobs
+
+
+def _yaml(file: str, text: str) -> list[FileJob]:
+    try:
+        documents = yaml_text.read(text)
+    except yaml_text.YamlError as error:
+        raise Wrong(f"{file}:{error.line}", error.why, error.remedy) from None
+    return [job for value, lines in documents if value is not None for job in _jobs(file, value, lines)]
+
+
+def _json(file: str, text: str) -> list[FileJob]:
+    if not text.strip():
+        return []
+    try:
+        value = json.loads(text, object_pairs_hook=_unique)
+    except json.JSONDecodeError as error:
+        why = f"is not JSON: {error.msg} at column {error.colno}"
+        raise Wrong(
+            f"{file}:{error.lineno}", why, "Use double quotes, no comments, and no comma before } or ]"
+        ) from None
+    except ValueError as error:
+        raise Wrong(file, str(error), "Name each key once") from None
+    except RecursionError:
+        raise Wrong(file, "is nested too deeply", SHAPE) from None
+    return _jobs(file, value, yaml_text.json_lines(text))
+
+
+def _unique(pairs: list[tuple[str, Any]]) -> Body:
+    found = dict(pairs)
+    if len(found) != len(pairs):
+        keys = [key for key, _ in pairs]
+        raise ValueError(f"the key {next(key for key in keys if keys.count(key) > 1)!r} appears twice")
+    return found
+
+
+def _toml(file: str, text: str) -> list[FileJob]:
+    try:
+        value = tomllib.loads(text)
+    except (ValueError, RecursionError) as error:
+        line = re.search(r"line (\d+)", str(error))
+        raise Wrong(
+            f"{file}:{line[1]}" if line else file, f"is not TOML: {error}", 'Write each line as key = "text"'
+        ) from None
+    return _jobs(file, _plain(value) or None, _toml_lines(text))
+
+
+def _plain(value: Any) -> Any:
+    """Turn TOML's dates and times into text, as the API takes them."""
+    if isinstance(value, dict):
+        return {key: _plain(item) for key, item in value.items()}
+    if isinstance(value, list):
+        return [_plain(item) for item in value]
+    return value.isoformat() if isinstance(value, dt.date | dt.time) else value
+
+
+def _toml_lines(text: str) -> dict[str, int]:
+    """The lines of the tables `[[jobs]]` or `[jobs.NAME]`, and of the keys in them."""
+    lines: dict[str, int] = {}
+    table, count = "", 0
+    for number, line in enumerate(text.split("\n"), 1):
+        if found := _TOML_TABLE.fullmatch(line):
+            name = (found[1] or "").strip("\"'")
+            if name and line.lstrip().startswith("[["):
+                continue
+            if name and count:
+                table = f"jobs.{count - 1}.{name}"
+            else:
+                table = f"jobs.{name or count}"
+                count += not name
+            lines[table] = number
+        elif key := _TOML_KEY.match(line):
+            lines.setdefault(f"{table}.{key[1]}".lstrip("."), number)
+    return lines
+
+
+def _jobs(file: str, value: Any, lines: dict[str, int]) -> list[FileJob]:
+    """The jobs of one document, whichever of the shapes it has."""
+    at = ""
+    if isinstance(value, dict) and "jobs" in value:
+        if unknown := [key for key in value if key != "jobs" and not str(key).startswith("x-")]:
+            place = lines.get(str(unknown[0]), 1)
+            raise Wrong(
+                f"{file}:{place}", f"{unknown[0]!r} is not allowed next to jobs", "Move it into a job, or remove it"
+            )
+        value, at = value["jobs"], "jobs"
+        if isinstance(value, dict):
+            return [
+                _job(file, {"name": name, **body} if isinstance(body, dict) else body, f"{at}.{name}", lines)
+                for name, body in value.items()
+            ]
+    if isinstance(value, dict):
+        return [_job(file, value, "", lines)]
+    if value is None:
+        return []
+    if not isinstance(value, list):
+        raise Wrong(f"{file}:{lines.get(at, 1)}", "this is not a job", SHAPE[0].upper() + SHAPE[1:])
+    return [_job(file, body, f"{at}.{index}".lstrip("."), lines) for index, body in enumerate(value)]
+
+
+def _job(file: str, body: Any, at: str, lines: dict[str, int]) -> FileJob:
+    if not isinstance(body, dict):
+        raise Wrong(f"{file}:{lines.get(at, 1)}", "this is not a job", "A job has a name, a schedule and a command")
+    return FileJob(file, body, at, lines)

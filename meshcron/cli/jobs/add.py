@@ -1,0 +1,199 @@
+"""The command add: a job from a command line."""
+
+from __future__ import annotations
+
+import os
+import shlex
+import sys
+from typing import Any
+
+import click
+
+from meshcron.cli.base.client import ApiResponse, Client, url_path
+from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
+from meshcron.cli.base.options import filled, prints, talks
+from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.jobs.advice import say_stored, warn
+from meshcron.cli.jobs.job_options import command_line, default_zone, given_fields, one_of, settings
+from meshcron.cli.jobs.jobs import MANUALLY, Job, find_job
+from meshcron.cli.jobs.typed_schedule import (
+    day_rule,
+    is_schedule,
+    refuse_command_in,
+    refuse_other_words,
+    refuse_without_name,
+    refuse_without_quotes,
+)
+from meshcron.text import durations
+
+EXAMPLES = """\b
+meshcron add hello '@every 10s' -- echo hello
+meshcron add backup '0 3 * * *' --tag role=db:1 --timeout 2h -- \\
+    'pg_dumpall | gzip > /srv/backup.gz'
+"""
+"""The text below the help. \\b stops click from wrapping the lines."""
+
+HOLDS_FROM = "X-Meshcron-From"
+"""The header with the first tick to which an edit applies."""
+
+EXISTS_STATUSES = frozenset({409, 412})
+"""What the API answers to `If-None-Match: *` where there is such a job."""
+
+
+BEHIND = "meshcron.behind"
+"""The key in click's context for the number of words after `--`."""
+
+
+class _CountsWords(click.Command):
+    """A command that knows how many of its words follow `--`."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Count the words after `--`."""
+        ctx.meta[BEHIND] = len(args) - args.index("--") - 1 if "--" in args else 0
+        return super().parse_args(ctx, args)
+
+
+@click.command(cls=_CountsWords, epilog=EXAMPLES)
+@click.argument("name", callback=filled)
+@click.argument("schedule")
+@click.argument("command", metavar="-- COMMAND...", nargs=-1)
+@settings
+@click.option("--run-now", is_flag=True, help="Also run the job once now.")
+@click.option("--replace", is_flag=True, help="Overwrite the job of this name, and reset all other settings.")
+@prints
+@talks
+def add(
+    client: Client,
+    screen: Screen,
+    /,
+    name: str,
+    schedule: str,
+    command: tuple[str, ...],
+    payload_file: str | None,
+    one: bool | None,
+    run_now: bool,
+    replace: bool,
+    **fields: Any,
+) -> None:
+    """Add a job: what runs when, and where.
+
+    One word after -- is a command for the shell as it stands; several words are quoted, so that each stays one.
+    A job with a --parent needs no schedule. "meshcron set" changes a job that is there.
+    """
+    refuse_without_name((name, schedule, *command))
+    if fields["parent_jobs"] and _only_name_before_dashes(command) and not is_schedule(schedule):
+        schedule, command = MANUALLY, (schedule, *command)
+    if command:
+        refuse_without_quotes((schedule, *command), name)
+    refuse_other_words(schedule)
+    refuse_command_in(schedule, name)
+    job: Job = {"name": name, "schedule": schedule, "command": command_line(command)}
+    job |= day_rule(schedule)
+    job |= given_fields(fields, payload_file, screen)
+    if "timezone" not in job and (zone := default_zone(schedule, os.environ)):
+        job["timezone"] = zone
+    if _on_one(client, one, has_tags="tags" in job):
+        job["tags"] = one_of(client, job.get("tags", {}))
+    before = find_job(client, name) if replace else None
+    answer = _put(client, job, replace=replace, run_now=run_now)
+    if screen.as_json:
+        screen.data(answer.value)
+    else:
+        holds_from = answer.headers.get(HOLDS_FROM, "") if replace else ""
+        say_stored(screen, "stored" if replace else "added", answer.value, holds_from)
+        if sys.stdout is not None and not sys.stdout.isatty():  # `> file` may belong to the command
+            screen.aside(f"the command is: {job['command']}")
+    if dropped := _dropped(before or {}, answer.value, job):
+        screen.warning(f'reset the settings you left out: {dropped}. "meshcron set {name}" keeps such settings')
+    warn(client, screen, answer.value, job, command)
+
+
+def _only_name_before_dashes(command: tuple[str, ...]) -> bool:
+    """Whether `--` follows the name at once, so that no schedule was typed."""
+    behind: int = click.get_current_context().meta[BEHIND]
+    return behind == len(command) + 1
+
+
+def _on_one(client: Client, one: bool | None, *, has_tags: bool) -> bool:
+    """Whether only one agent runs the job. Asks the user if no option says so and there are several agents."""
+    if one is not None or has_tags or not _on_a_terminal():
+        return bool(one)
+    count = len(client.get(url_path("members")))
+    if count < 2:
+        return False
+    question = f"run it on one agent, or on all {count}?"
+    return bool(click.prompt(question, type=click.Choice(["one", "all"]), default="all", err=True) == "one")
+
+
+def _on_a_terminal() -> bool:
+    return all(stream is not None and stream.isatty() for stream in (sys.stdin, sys.stderr))  # None: it is closed
+
+
+def _put(client: Client, job: dict[str, Any], *, replace: bool, run_now: bool) -> ApiResponse:
+    try:
+        return client.call(
+            "POST",
+            url_path("jobs"),
+            query={"runoncreate": "true"} if run_now else None,
+            body=job,
+            headers={} if replace else {"If-None-Match": "*"},
+        )
+    except ApiFailure as refusal:
+        stored = find_job(client, job["name"]) if not replace and refusal.status in EXISTS_STATUSES else None
+        if stored is None:  # something else is in the way, such as a machine with an older version
+            raise
+        raise _exists(stored, job) from None
+
+
+def _exists(stored: Job, typed: Job) -> Failure:
+    """The error for a job that exists. It suggests `set` with the typed values that differ."""
+    name = typed["name"]
+    changes = _as_options(typed, stored) or "OPTION..."
+    said = f'there is a job "{name}" already. Try: meshcron set {shlex.quote(name)} {changes}'
+    return Failure(f"{said} (--replace overwrites the whole job)", USAGE)
+
+
+def _as_options(typed: Job, stored: Job) -> str:
+    """The options of `set` for what differs from the stored job."""
+    flags = {param.name: param for param in click.get_current_context().command.params if param.opts}
+    words: list[str] = []
+    for field, value in typed.items():
+        if field in {"name", "command", "payload", "crontab_days"} or _same(value, stored.get(field)):
+            continue
+        param = flags[field]
+        flag = "--schedule" if field == "schedule" else param.opts[0]
+        if isinstance(value, bool):
+            words.append(flag if value else param.secondary_opts[0])
+        elif isinstance(value, dict):
+            words += [word for key, each in value.items() for word in (flag, f"{key}={each}")]
+        else:
+            values = value if isinstance(value, tuple) else [value]
+            words += [word for each in values for word in (flag, str(each))]
+    if typed["command"] != stored.get("command"):
+        words += ["--", typed["command"]]
+    return shlex.join(words)
+
+
+def _same(typed: object, stored: object) -> bool:
+    """Whether a typed value equals the value that the API shows: `2h` equals 2h0m0s."""
+    if isinstance(typed, str) and isinstance(stored, str) and durations.microseconds(typed) is not None:
+        return durations.microseconds(typed) == durations.microseconds(stored)
+    return typed == (tuple(stored) if isinstance(stored, list) else stored)
+
+
+def _dropped(before: Job, after: Job, typed: Job) -> str:
+    """The settings that a replaced job lost because the user left them out: `tags role=db:1, timeout 2h0m0s`."""
+    fields = [str(each.name) for each in click.get_current_context().command.params] + ["payload"]
+    gone = [field for field in fields if field not in typed and before.get(field) != after.get(field)]
+    return ", ".join(f"{field} {_shown(field, before[field])}".strip() for field in gone if before.get(field))
+
+
+def _shown(field: str, value: object) -> str:
+    """A value for people. Environment and payload may hold secrets."""
+    if field in {"env", "payload"}:
+        return ", ".join(value) if isinstance(value, dict) else ""
+    if isinstance(value, list):
+        return ", ".join(map(str, value))
+    if isinstance(value, dict):
+        return pairs(value)
+    return "" if value is True else str(value)

@@ -1,0 +1,106 @@
+"""Commands about calendars: lists of days on which jobs do not run."""
+
+from __future__ import annotations
+
+import sys
+from http import HTTPStatus
+from pathlib import Path
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
+from meshcron.cli.base.options import filled, prints, talks
+from meshcron.cli.base.screen import Screen
+
+STDIN = "-"
+NAME = click.argument("name", callback=filled)
+
+
+@click.group()
+def calendar() -> None:
+    """Manage lists of days on which jobs do not run.
+
+    A job leaves them out with "meshcron set JOB --skip NAME".
+    """
+
+
+@calendar.command("set")
+@NAME
+@click.argument("file", callback=filled)
+@prints
+@talks
+def set_(client: Client, screen: Screen, name: str, file: str) -> None:
+    """Store the days of FILE: iCalendar (.ics), or a date on each line.
+
+    With - the file comes from the standard input.
+    """
+    answer = client.call("PUT", url_path("calendars", name), body={"text": _text(file)}).value
+    if screen.as_json:
+        screen.data(answer)
+        return
+    days = answer["days"]
+    screen.line(f'"{name}" has {len(days)} {"entry" if len(days) == 1 else "entries"}, to {days[-1]["to"]}')
+    if not answer["jobs"]:
+        screen.aside(f"no job skips it yet. Try: meshcron set JOB --skip {name}")
+
+
+@calendar.command()
+@prints
+@talks
+def ls(client: Client, screen: Screen) -> None:
+    """List the calendars."""
+    found = client.get(url_path("calendars"))
+    if screen.as_json:
+        screen.data(found)
+    elif found:
+        rows = [(one["name"], len(one["days"]), one["days"][-1]["to"], ", ".join(one["jobs"])) for one in found]
+        screen.table(("NAME", "ENTRIES", "LAST DAY", "JOBS"), rows)
+    else:
+        screen.aside("no calendars yet. Try: meshcron calendar set holidays FILE")
+
+
+@calendar.command()
+@NAME
+@prints
+@talks
+def show(client: Client, screen: Screen, name: str) -> None:
+    """Print the days of a calendar, as "calendar set" reads them."""
+    found = client.get(url_path("calendars", name))
+    if screen.as_json:
+        screen.data(found)
+        return
+    for day in found["days"]:
+        dates = day["from"] if day["from"] == day["to"] else f"{day['from']}..{day['to']}"
+        screen.line(f"{dates} {day['name']}".strip())
+
+
+@calendar.command()
+@NAME
+@prints
+@talks
+def rm(client: Client, screen: Screen, name: str) -> None:
+    """Remove a calendar that no job skips."""
+    try:
+        answer = client.call("DELETE", url_path("calendars", name)).value
+    except ApiFailure as refusal:
+        if refusal.status != HTTPStatus.NOT_FOUND:
+            raise
+        raise Failure(f'no calendar named "{name}"; "meshcron calendar ls" lists them', NOT_FOUND) from None
+    if screen.as_json:
+        screen.data(answer)
+    else:
+        screen.line(f'removed the calendar "{name}"')
+
+
+def _text(file: str) -> str:
+    """A file as text: UTF-8, or UTF-16 as Windows saves it. Raises Failure."""
+    try:
+        raw = sys.stdin.buffer.read() if file == STDIN else Path(file).read_bytes()
+    except OSError as error:
+        raise Failure(f"cannot read {file} ({error.strerror}); name another file", USAGE) from None
+    utf_16 = raw.startswith((b"\xff\xfe", b"\xfe\xff"))
+    try:
+        return raw.decode("utf-16" if utf_16 else "utf-8-sig")
+    except UnicodeDecodeError:
+        return raw.decode("cp1252", "replace")  # only the names of days have such letters

@@ -1,0 +1,423 @@
+"""Commands about jobs that are there: ls, show, rm, toggle, enable, disable."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable
+from http import HTTPStatus
+from typing import Any
+from urllib.parse import unquote
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
+from meshcron.cli.base.options import NAME, filled, job_names, pair, prints, talks
+from meshcron.cli.base.screen import NOTHING, Screen, pairs
+from meshcron.cli.base.times import NEVER, read
+from meshcron.cli.jobs.pauses import paused_job
+
+Job = dict[str, Any]
+"""A job as the API answers it."""
+
+SWITCH_TRIES = 5
+"""How often to try a toggle while somebody else changes the job."""
+
+LEFT = 3
+"""Status of a member that is gone for good (serf's number)."""
+
+WITHOUT_ZONE = ("@every", "@at", "@manually", "@reboot")
+"""Schedules that no time zone changes."""
+
+UNDO_MAX = 20
+"""The maximum number of names in the line that undoes `disable --all`."""
+
+EVERY_AGENT = "every agent"
+"""Where a job without tags runs."""
+
+SKIPPED = "skipped"
+WAITING = "waiting"
+NO_AGENT = "no agent has its tags"
+"""The state of a job whose next tick will be skipped."""
+
+UNTRIGGERED = "untriggered"
+"""How a filter names jobs that never ran."""
+
+NAMED_MAX = 3
+"""The maximum number of agents that a table cell names. More agents are only counted."""
+
+MANUALLY = "@manually"
+"""The schedule of a job that runs after others, or only when somebody asks."""
+
+FIRST_JOB = "no jobs yet: meshcron add hello '@every 10s' -- echo hello"
+
+SHOWN_ELSEWHERE = frozenset(
+    {"id", "name", "tags", "success_count", "error_count", "executor", "executor_config", "parent_job", "last_run"}
+)
+"""Keys of a job that `show` prints in a special form, or that repeat another key."""
+
+TIMES = frozenset({"next", "last_success", "last_error", "starts_at", "expires_at", "created_at"})
+"""Keys of a job that hold an instant."""
+
+
+@click.command()
+@click.argument("text", required=False)
+@click.option(
+    "--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only jobs with this tag (repeatable)."
+)
+@click.option("--status", metavar="STATUS", help="Only jobs with this last status: success, failed, untriggered.")
+@click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
+@click.option("--no-agent", is_flag=True, help="Only jobs that no agent can run: none that is alive has their tags.")
+@prints
+@talks
+def ls(
+    client: Client,
+    screen: Screen,
+    text: str | None,
+    tags: dict[str, str],
+    status: str | None,
+    disabled: bool | None,
+    no_agent: bool,
+) -> None:
+    """List the jobs, when each runs next and how it went last.
+
+    With TEXT, list only the jobs whose names contain it.
+    """
+    query: dict[str, str] = {f"tags[{key}]": value for key, value in tags.items()}
+    if text:
+        query["q"] = text
+    if status and status not in {SKIPPED, WAITING}:
+        query["state"] = status
+    if disabled is not None:
+        query["disabled"] = "true" if disabled else "false"
+    if no_agent:
+        query["no_agent"] = "true"
+    paused = not screen.as_json and client.get(url_path("")).get("mesh", {}).get("paused")
+    jobs: list[Job] = client.get(url_path("jobs"), query)
+    if status == SKIPPED:  # of the last tick; the API's status is that of the last run that ended
+        jobs = [job for job in jobs if job.get("skip_reason") or job["status"] == SKIPPED]
+    elif status == WAITING:
+        jobs = [job for job in jobs if job.get("wait_reason") or job.get("waits_for")]
+    elif status:  # an older agent does not know the parameter `state`
+        jobs = [job for job in jobs if "last_run" in job or job["status"] == status.replace(UNTRIGGERED, "")]
+    if screen.as_json:
+        screen.data(jobs)
+    elif jobs:
+        without_agent = _without_agent(client, query, jobs)
+        screen.table(
+            ("NAME", "SCHEDULE", "ZONE", "STATE", "NEXT", "LAST RUN", "OK", "FAILED", "WHERE"),
+            [
+                _row(screen, job, has_agent=job["name"] not in without_agent)
+                for job in sorted(jobs, key=lambda job: str(job["name"]))
+            ],
+        )
+        if paused:
+            screen.warning("all schedules are paused. Try: meshcron resume")
+    else:
+        screen.aside("no job matches these filters. Try: meshcron ls" if query or status else FIRST_JOB)
+
+
+def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> set[str]:
+    """The names of the jobs that would run nowhere now: no agent that is alive has their tags."""
+    if not any(job["tags"] for job in jobs) or any("skip_reason" not in job for job in jobs):  # an older agent
+        return set()
+    return {job["name"] for job in client.get(url_path("jobs"), query | {"no_agent": "true"})}
+
+
+def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
+    shown = paused_job(screen, job) or state(job)
+    if not has_agent and not job.get("waits_for") and not shown.startswith(("disabled", "paused", "running", SKIPPED)):
+        shown = NO_AGENT
+    return (
+        job["name"],
+        when_it_runs(job),
+        zone(job),
+        shown,
+        screen.when(job["next"]),
+        last_run(screen, job),
+        job["success_count"],
+        job["error_count"],
+        where(job),
+    )
+
+
+def state(job: Job) -> str:
+    """The state of a job, with the machines that are down and for which a run waits."""
+    waits_for = job.get("waits_for") or []  # an older agent does not say
+    if not waits_for or job["disabled"]:
+        return _state(job)
+    named = ", ".join(waits_for) if len(waits_for) <= NAMED_MAX else f"{len(waits_for)} agents"
+    return ", ".join(part for part in (_state(job), f"waits for {named}") if part)
+
+
+def _state(job: Job) -> str:
+    """The state of a job: `disabled`, `running`, why it waits, how its last run ended, or why it was skipped.
+
+    If a run failed on only some of its agents, the state names them.
+    """
+    if job["disabled"]:
+        return "disabled"
+    if job["status"] == "running":
+        return "running"
+    if waits := job.get("wait_reason"):  # an older agent does not say
+        return f"{WAITING}: {waits}"
+    if skipped := job.get("skip_reason"):  # an older agent does not say
+        return f"{SKIPPED}: {skipped}"
+    last = job.get("last_run") or {"status": job["status"], "agents": [], "others": 0}
+    if not last["others"] or last["status"] == "success":
+        return str(last["status"])
+    count = len(last["agents"])
+    named = ", ".join(last["agents"]) if count <= NAMED_MAX else f"{count} of {count + last['others']} agents"
+    return f"{last['status']} on {named}"
+
+
+def when_it_runs(job: Job) -> str:
+    """The schedule of a job, or the jobs that it follows."""
+    parents = ", ".join(job.get("parent_jobs") or ())
+    if not parents:
+        return str(job["schedule"])
+    return f"after {parents}" if job["schedule"] == MANUALLY else f"{job['schedule']}, after {parents}"
+
+
+def zone(job: Job) -> str:
+    """The time zone that a job's schedule is read in, "" where none matters."""
+    first, *_ = str(job["schedule"]).split() or [""]
+    if first.lower() in WITHOUT_ZONE:
+        return ""
+    _, prefix, named = first.partition("TZ=")
+    return named if prefix else str(job.get("timezone") or "UTC")
+
+
+def where(job: Job) -> str:
+    """The agents a job runs on, in words."""
+    return pairs(job["tags"]) or EVERY_AGENT
+
+
+def last_run(screen: Screen, job: Job) -> str:
+    """When a job last ended, relative to now."""
+    ended = [instant for key in ("last_success", "last_error") if (instant := read(job[key])) is not None]
+    return screen.ago(max(ended)) if ended else NOTHING
+
+
+@click.command()
+@NAME
+@prints
+@talks
+def show(client: Client, screen: Screen, name: str) -> None:
+    """Show the details of one job."""
+    job = get_job(client, name)
+    if screen.as_json:
+        screen.data(job)
+        return
+    runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
+    job["timezone"] = zone(job)
+    paused = paused_job(screen, job)
+    job["paused_until"] = paused.partition(" until ")[2] or (paused and "somebody resumes it")
+    with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": ""}
+    job["status"] = state(job | with_own_lines)
+    request = []
+    if job.get("executor") == "http":
+        request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
+        job["shell"] = False
+    screen.fields([("name", job["name"]), ("where", where(job)), *request, *_details(screen, job), ("runs", runs)])
+
+
+def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
+    """Every key that has a value, in the order of the API: the keys that a user sets come first."""
+    rows: list[tuple[str, object]] = []
+    for key, value in job.items():
+        if key in SHOWN_ELSEWHERE or _says_nothing(value):
+            continue
+        if key in TIMES:
+            rows.append((key, screen.when(value)))
+        elif isinstance(value, dict):
+            rows.append((key, pairs(value)))
+        elif isinstance(value, list):
+            rows.append((key, ", ".join(str(item) for item in value)))
+        else:
+            rows.append((key, "yes" if value is True else value))
+    return rows
+
+
+def _says_nothing(value: object) -> bool:
+    """Whether a value is empty, zero or "never", or is an object with only such values."""
+    if isinstance(value, dict):
+        return all(map(_says_nothing, value.values()))
+    return value in ("", NEVER, "0s", None, False, 0) or value == []
+
+
+def get_job(client: Client, name: str) -> Job:
+    """One job. Raises Failure with the nearest name where there is none."""
+    try:
+        job: Job = client.get(url_path("jobs", name))
+    except ApiFailure as refusal:
+        raise with_nearest(client, name, refusal) from None
+    return job
+
+
+def find_job(client: Client, name: str) -> Job | None:
+    """One job, None where there is none."""
+    try:
+        job: Job = client.get(url_path("jobs", name))
+    except ApiFailure as refusal:
+        if refusal.exit_code != NOT_FOUND:
+            raise
+        return None
+    return job
+
+
+def with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
+    """The same error. If the job is unknown, it also suggests the nearest name."""
+    if refusal.exit_code != NOT_FOUND:
+        return refusal
+    close = nearest(name, [str(job["name"]) for job in client.get(url_path("jobs"))])
+    return Failure(f'no job named "{name}", did you mean "{close}"?', NOT_FOUND) if close else refusal
+
+
+@click.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled, shell_complete=job_names)
+@prints
+@talks
+def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
+    """Remove jobs and their history.
+
+    A running execution continues; "meshcron kill ID" stops it. If a name does not exist, the others are still removed,
+    and the exit code is 3.
+    """
+    removed: list[Job] = []
+    missing: dict[str, ApiFailure] = {}
+    for name in names:
+        try:
+            answer = client.call("DELETE", url_path("jobs", name))
+        except ApiFailure as refusal:
+            if refusal.exit_code != NOT_FOUND:
+                raise
+            missing[name] = refusal
+            continue
+        removed.append(answer.value)
+        if not screen.as_json:
+            still_open = answer.headers.get("X-Meshcron-Open", "")
+            screen.line(f'removed "{name}"' + _still_open(still_open))
+            for execution_id in _ids(still_open):
+                screen.aside(f"to end it: meshcron kill {shlex.quote(execution_id)}")
+    if screen.as_json:
+        screen.data(removed)
+    _raise_missing(client, missing)
+
+
+def _raise_missing(client: Client, missing: dict[str, ApiFailure]) -> None:
+    """Raise Failure where some of several jobs do not exist; the others are done."""
+    if len(missing) == 1:
+        raise with_nearest(client, *missing.popitem())
+    if missing:
+        named = ", ".join(f'"{name}"' for name in missing)
+        raise Failure(f'no job named {named}; "meshcron ls" lists the jobs', NOT_FOUND)
+
+
+def several(command: Callable[..., None]) -> Callable[..., None]:
+    """Give a command the names of jobs, or --all."""
+    names = click.argument("names", metavar="NAME...", nargs=-1, callback=filled, shell_complete=job_names)
+    return names(click.option("--all", "every", is_flag=True, help="All jobs.")(command))
+
+
+@click.command()
+@click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled, shell_complete=job_names)
+@prints
+@talks
+def toggle(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
+    """Disable an enabled job, enable a disabled one."""
+    _switch(client, screen, names, None)
+
+
+@click.command()
+@several
+@prints
+@talks
+def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
+    """Let jobs run on their schedule."""
+    _switch(client, screen, _chosen(client, names, every=every, disabled=True), False)
+
+
+@click.command()
+@several
+@prints
+@talks
+def disable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
+    """Keep jobs from running on their schedule.
+
+    "meshcron run" still runs them.
+    """
+    chosen = _chosen(client, names, every=every, disabled=False)
+    _switch(client, screen, chosen, True)
+    if every and 0 < len(chosen) <= UNDO_MAX and not screen.as_json:
+        screen.aside(f"to enable these again: meshcron enable {shlex.join(chosen)}")
+
+
+def _chosen(client: Client, names: tuple[str, ...], *, every: bool, disabled: bool) -> tuple[str, ...]:
+    """The jobs that are named; with --all those that are in the other state."""
+    if bool(names) is every:
+        raise click.UsageError("name one job or more, or give --all", click.get_current_context())
+    if not every:
+        return names
+    jobs: list[Job] = client.get(url_path("jobs"), {"disabled": "true" if disabled else "false"})
+    return tuple(job["name"] for job in jobs if job["disabled"] is disabled)
+
+
+def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bool | None) -> None:
+    """Enable or disable jobs. This uses toggle, because an operator may toggle but may not write the field.
+
+    If one of several jobs does not exist, the others are still switched.
+    """
+    jobs: list[Job] = []
+    missing: dict[str, ApiFailure] = {}
+    for name in names:
+        try:
+            job, still_open = _switched(client, name, disabled)
+        except ApiFailure as refusal:
+            if refusal.exit_code != NOT_FOUND:
+                raise
+            missing[name] = refusal
+            continue
+        jobs.append(job)
+        if screen.as_json:
+            continue
+        if job["disabled"]:
+            screen.line(f'"{name}" is disabled' + _still_open(still_open))
+        else:
+            screen.line(f'"{name}" is enabled, next {screen.when(job["next"])}')
+    if screen.as_json and jobs:
+        screen.data(jobs[0] if len(names) == 1 else jobs)
+    _raise_missing(client, missing)
+
+
+def _switched(client: Client, name: str, disabled: bool | None) -> tuple[Job, str]:
+    """Switch one job. Returns the job and its open executions.
+
+    The toggle names the revision that was read. Otherwise, if two users disable a job at the same time, the second
+    would enable it again.
+    """
+    tries_left = SWITCH_TRIES
+    while True:
+        read_job = client.call("GET", url_path("jobs", name))
+        if read_job.value["disabled"] is disabled:
+            return read_job.value, ""
+        tries_left -= 1
+        revision = {"If-Match": read_job.headers["ETag"]}
+        try:
+            answer = client.call("POST", url_path("jobs", name, "toggle"), headers=revision)
+        except ApiFailure as refusal:
+            if refusal.status != HTTPStatus.PRECONDITION_FAILED or not tries_left:
+                raise
+        else:
+            return answer.value, answer.headers.get("X-Meshcron-Open", "")
+
+
+def _still_open(header: str) -> str:
+    """The end of a sentence about runs that go on."""
+    ids = _ids(header)
+    return f"; still running: {', '.join(ids)}" if ids else ""
+
+
+def _ids(header: str) -> list[str]:
+    """The executions that the header X-Meshcron-Open names."""
+    return [unquote(item) for item in header.split(",") if item]

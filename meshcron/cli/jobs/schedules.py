@@ -1,0 +1,186 @@
+"""Commands about schedules: next, explain. What a schedule means is computed here, so that no agent need run."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from dataclasses import replace
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import Failure
+from meshcron.cli.base.options import filled, job_names, may_talk, prints
+from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.times import iso, read
+from meshcron.cli.jobs.job_options import default_zone
+from meshcron.cli.jobs.jobs import Job, find_job, get_job, zone
+from meshcron.cli.jobs.typed_schedule import (
+    is_name,
+    parse_job,
+    refuse_command_in,
+    refuse_other_words,
+    refuse_pieces,
+    zone_matters,
+)
+from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
+
+OWN_TIMES = ("weeks", "jitter", "blackout", "skip", "paused_until")
+"""The keys that make a job run at other times than its schedule says."""
+
+TICKS_MAX = 1000
+"""The maximum number of ticks shown at once. A tick of a rare schedule costs up to a millisecond."""
+
+COUNT = click.option(
+    "-n", "--count", type=click.IntRange(1, TICKS_MAX), default=5, show_default=True, help="How many ticks."
+)
+ZONE = click.option("--tz", metavar="ZONE", default="", help="Time zone of the schedule, such as Europe/Berlin (UTC).")
+
+
+def _one_word(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]) -> str:
+    """Click callback: a schedule or name that is one word of the shell."""
+    (text,) = filled(ctx, param, words)[:1]
+    if len(words) > 1:
+        refuse_pieces(ctx.command_path, words)
+    return str(text)
+
+
+@click.command("next")
+@click.argument(
+    "schedule", metavar="SCHEDULE|NAME", nargs=-1, required=True, callback=_one_word, shell_complete=job_names
+)
+@COUNT
+@ZONE
+@prints
+@may_talk
+def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str) -> None:
+    """Show when a job or a schedule fires next.
+
+    Only a job's NAME needs an agent. The phase of "@every" is that of a job created now.
+    """
+    if is_name(schedule):
+        client = connect()
+        job = get_job(client, schedule)
+        _print_ticks(screen, _real_ticks(client, job, screen.now_us, count), _why_never(screen, job), zone(job))
+    else:
+        parsed = _parsed(schedule, tz, screen.now_us)
+        never = "it fires when asked to, or when a machine boots"
+        _print_ticks(screen, next_n(parsed, screen.now_us, count), never, _shown_zone(parsed, screen.now_us))
+
+
+@click.command()
+@click.argument("schedule", nargs=-1, required=True, callback=_one_word)
+@COUNT
+@ZONE
+@click.option("--job", "name", metavar="NAME", default="", help="The job's name. It decides the values of H and ~.")
+@prints
+@may_talk
+def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str, name: str) -> None:
+    """Say in words what a schedule means, or when a job runs.
+
+    Only a job's NAME needs an agent.
+    """
+    if is_name(schedule) and (job := _job(connect, schedule)):
+        _explain_job(connect(), screen, job, count)
+        return
+    parsed = _parsed(schedule, tz, screen.now_us, name)
+    ticks = next_n(parsed, screen.now_us, count)
+    if screen.as_json:
+        screen.data(
+            {
+                "schedule": schedule,
+                "timezone": parsed.timezone,
+                "words": parsed.describe(),
+                "next": [iso(tick) for tick in ticks],
+            }
+        )
+        return
+    screen.line(f"{parsed.describe()} (time zone {parsed.timezone})")
+    for tick in ticks:
+        screen.line(f"  {screen.moment_in(_shown_zone(parsed, screen.now_us), tick)}")
+
+
+def _job(connect: Callable[[], Client], name: str) -> Job | None:
+    """The job with this name. None if there is no such job or no agent: the word then counts as a schedule."""
+    try:
+        return find_job(connect(), name)
+    except Failure:
+        return None
+
+
+def _explain_job(client: Client, screen: Screen, job: Job, count: int) -> None:
+    """The schedule of a job, what it leaves out, and when it really runs."""
+    ticks = _real_ticks(client, job, screen.now_us, count)
+    words = parse_job(job).describe()
+    if job.get("weeks"):
+        words += f", every {job['weeks']} weeks"
+    if job.get("jitter"):
+        words += f", up to {job['jitter']} later"
+    if screen.as_json:
+        shown = {key: job.get(key) for key in ("schedule", "timezone", *OWN_TIMES)}
+        screen.data(shown | {"words": words, "next": [iso(tick) for tick in ticks]})
+        return
+    screen.line(f"{words} (time zone {zone(job) or 'UTC'})")
+    for window in job.get("blackout") or ():
+        screen.line(f"  not in {window}")
+    for calendar in job.get("skip") or ():
+        screen.line(f"  not on the days of the calendar {calendar}")
+    _print_ticks(screen, ticks, _why_never(screen, job), zone(job))
+
+
+def _real_ticks(client: Client, job: Job, now_us: int, count: int) -> list[int]:
+    """When a job runs next. The agent knows what it leaves out, such as holidays."""
+    if not any(job.get(key) for key in OWN_TIMES):
+        return job_ticks(job, now_us, count)
+    found = client.get(url_path("jobs", job["name"], "next"), {"count": count})
+    return [tick for one in found if (tick := read(one["at"])) is not None]
+
+
+def job_ticks(job: Job, now_us: int, count: int) -> list[int]:
+    """A job's next ticks, up to its `expires_at`.
+
+    The first tick comes from the cluster, and sets the phase of `@every`.
+    """
+    first = read(job["next"])
+    if first is None:
+        return []
+    schedule = parse_job(job)
+    if isinstance(schedule, EverySchedule):
+        schedule = replace(schedule, anchor_us=first)
+    ticks = next_n(schedule, max(first, now_us), count - 1)
+    expires = read(job["expires_at"])
+    return [first, *(tick for tick in ticks if expires is None or tick <= expires)]
+
+
+def _shown_zone(schedule: Schedule, now_us: int) -> str:
+    """The zone in which ticks are shown: the schedule's zone, or "" (the terminal's) if the zone does not matter."""
+    return schedule.timezone if zone_matters(schedule, now_us) else ""
+
+
+def _parsed(text: str, timezone: str, now_us: int, name: str = "") -> Schedule:
+    refuse_other_words(text)
+    refuse_command_in(text)
+    timezone = timezone or default_zone(text, os.environ)
+    schedule = parse(text, timezone=timezone, name=name, anchor_us=now_us, crontab_days=True)
+    check_fires(schedule, now_us)
+    return schedule
+
+
+def _why_never(screen: Screen, job: Job) -> str:
+    name = job["name"]
+    if job["disabled"]:
+        return f'"{name}" is disabled: meshcron enable {name}'
+    which = "next tick"
+    if read(job["expires_at"]) is not None:
+        which = f"tick up to its expires_at, {screen.when(job['expires_at'])}"
+    return f'"{name}" has no {which}: meshcron run {name} runs it now'
+
+
+def _print_ticks(screen: Screen, ticks: list[int], why_none: str, timezone: str) -> None:
+    if screen.as_json:
+        screen.data([iso(tick) for tick in ticks])
+    elif ticks:
+        for tick in ticks:
+            screen.line(screen.moment_in(timezone, tick))
+    else:
+        screen.aside(why_none)

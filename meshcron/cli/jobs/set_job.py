@@ -1,0 +1,140 @@
+"""The command set: changes an existing job."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterable
+from typing import Any
+
+import click
+
+from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean, nearest
+from meshcron.cli.base.options import NAME, prints, talks
+from meshcron.cli.base.screen import Screen
+from meshcron.cli.jobs.add import HOLDS_FROM
+from meshcron.cli.jobs.advice import say_stored, warn
+from meshcron.cli.jobs.job_options import NAME_FACT, OS_FACT, command_line, given_fields, one_of, settings
+from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
+from meshcron.cli.jobs.typed_schedule import day_rule, refuse_command_in, refuse_other_words, refuse_pieces
+
+EXAMPLES = """\b
+meshcron set backup --schedule '30 2 * * *'
+meshcron set backup --timeout 3h --clear tz --clear env.DEBUG
+meshcron set backup -- 'pg_dumpall | zstd > /srv/backup.zst'
+"""
+"""The text below the help. \\b stops click from wrapping the lines."""
+
+COMMAND = "meshcron.command"
+"""The key in click's context for the words after `--`."""
+
+
+class AfterDashes(click.Command):
+    """A click command that takes a job's command only after `--`. An extra word before `--` is a mistake."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        """Set the words after `--` aside."""
+        if "--" in args:
+            at = args.index("--")
+            args, ctx.meta[COMMAND] = args[:at], tuple(args[at + 1 :])
+        return super().parse_args(ctx, args)
+
+
+def _typed_schedule(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]) -> None:  # noqa: ARG001
+    if words and (begun := ctx.params.get("schedule")) is not None:
+        refuse_pieces(f"meshcron set {shlex.quote(ctx.params['name'])} --schedule", (begun, *words))
+    if words:
+        raise click.UsageError(f'"{" ".join(words)}": put --schedule before a schedule, and -- before a command', ctx)
+
+
+@click.command("set", cls=AfterDashes, epilog=EXAMPLES)
+@NAME
+@click.argument("command", metavar="[-- COMMAND...]", nargs=-1, callback=_typed_schedule, expose_value=False)
+@click.option("--schedule", metavar="SCHEDULE", help="When it runs, such as '0 3 * * *'.")
+@settings
+@click.option(
+    "--clear", multiple=True, metavar="OPTION", help="Put back to its default: tz, tag, env.NAME (repeatable)."
+)
+@prints
+@talks
+@click.pass_context
+def set_(
+    ctx: click.Context,
+    client: Client,
+    screen: Screen,
+    /,
+    name: str,
+    schedule: str | None,
+    payload_file: str | None,
+    one: bool | None,
+    clear: tuple[str, ...],
+    **fields: Any,
+) -> None:
+    """Change some settings of a job, and keep the others.
+
+    --tag, --env and --meta change the keys that they name; --parent and --success-code replace the whole list.
+    """
+    changes: Job = given_fields(fields, payload_file, screen)
+    if schedule is not None:
+        refuse_other_words(schedule)
+        refuse_command_in(schedule, name, is_there=True)
+        changes |= {"schedule": schedule} | day_rule(schedule)
+    if COMMAND in ctx.meta:
+        changes["command"] = command_line(ctx.meta[COMMAND])
+    for option in clear:
+        _clear(client, name, changes, option, fields)
+    if one is not None:
+        changes["tags"] = _placed(client, get_job(client, name)["tags"], changes.get("tags", {}), one=one)
+    if not changes:
+        raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *'", ctx)
+    try:
+        answer = client.call("PATCH", url_path("jobs", name), body=changes)
+    except ApiFailure as refusal:
+        _explain_zone(client, name, changes, refusal)
+        raise with_nearest(client, name, refusal) from None
+    if screen.as_json:
+        screen.data(answer.value)
+    else:
+        say_stored(screen, "changed", answer.value, answer.headers.get(HOLDS_FROM, ""))
+    warn(client, screen, answer.value, changes, ctx.meta.get(COMMAND, ()))
+
+
+def _explain_zone(client: Client, name: str, changes: Job, refusal: ApiFailure) -> None:
+    """Raise Failure with the right command line where --tz meets a schedule that names a time zone itself."""
+    if refusal.code != "invalid_schedule" or not changes.get("timezone"):
+        return
+    schedule = str(changes.get("schedule") or get_job(client, name)["schedule"])
+    prefix, _, rest = schedule.strip().partition(" ")
+    if "TZ=" not in prefix:
+        return
+    try_this = f"meshcron set {shlex.quote(name)} --schedule {shlex.quote(rest.strip())} --tz {changes['timezone']}"
+    raise Failure(f"the schedule names a time zone itself ({prefix}). Try: {try_this}", USAGE)
+
+
+def _clear(client: Client, job: str, changes: Job, option: str, allowed: Iterable[str]) -> None:
+    """Note that a setting, or one key of it, goes back to its default: null, as RFC 7396 has it."""
+    word, _, key = option.removeprefix("--").partition(".")
+    if word == "agent":
+        word, key = "tag", NAME_FACT
+    params = click.get_current_context().command.params
+    fields = {opt.removeprefix("--"): str(param.name) for param in params for opt in param.opts}
+    fields = {opt: field for opt, field in fields.items() if field in allowed} | {"payload": "payload"}
+    if word not in fields:
+        close = nearest(word, list(fields))
+        raise Failure(f'--clear: no setting "{word}"' + did_you_mean([close] if close else None), USAGE)
+    field = fields[word]
+    if key:
+        changes.setdefault(field, {})[key] = None
+    elif isinstance(changes.get(field), dict):  # all keys go but those that are named
+        changes[field] = dict.fromkeys(get_job(client, job)[field]) | changes[field]
+    else:
+        changes[field] = None
+
+
+def _placed(client: Client, tags: Job, changed: Job, *, one: bool) -> Job:
+    """The tags that --one or --all gives a job, together with the other changed tags."""
+    wanted = {key: value for key, value in (tags | changed).items() if value is not None}
+    if one:
+        return changed | one_of(client, wanted)
+    every: Job = {key: value.rpartition(":")[0] or value for key, value in wanted.items()}
+    return changed | every | ({OS_FACT: None} if OS_FACT in every else {})

@@ -1,0 +1,205 @@
+"""Schedules as users type them: finds mistakes that come from crontab habits, and shows the local time."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from datetime import timedelta
+from pwd import getpwnam
+from typing import Any, NoReturn
+
+from meshcron.cli.base import times
+from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.core.schedule.schedule import CronSchedule, Schedule, crontab_days_matter, parse
+from meshcron.errors import InvalidSchedule
+from meshcron.text import durations
+
+EXAMPLE = "'0 3 * * *'"
+
+FIELD = re.compile(r"[0-9*][0-9*/,-]*")
+"""A field of a crontab's schedule, alone."""
+
+EVERY = re.compile(r"every (?:(\d+) )?(second|minute|hour|day)s?")
+JOB_NAME = re.compile(r"\w[\w.-]*")
+
+WORDS_MAX = 7
+"""A time zone and six fields."""
+
+ANY_NAME = "x"
+"""A job name for `H`. Any name works if only the form of a schedule is checked."""
+
+HALF_A_YEAR_US = 182 * 86_400 * times.SECOND_US
+"""The time from summer to winter. The local clocks may change within it."""
+
+ONE_TIME = re.compile(r"At (\d\d:\d\d(?::\d\d)?)(, .*)?")
+"""Words of a schedule with one time of day."""
+
+
+def is_name(text: str) -> bool:
+    """True for what can only be a job's name: no schedule is a single word without "@"."""
+    return not text.startswith("@") and len(text.split()) == 1
+
+
+def refuse_command_in(text: str, name: str = "NAME", *, is_there: bool = False) -> None:
+    """Raise Failure where a line of a crontab stands in place of a schedule. `is_there`: the job is to be changed."""
+    if found := split_line(text):
+        said = f'"{found[1]}" is not part of a schedule; put the command after --'
+        raise Failure(f"{said}. Try: {_right_line(name, *found, is_there=is_there)}", USAGE)
+
+
+def refuse_without_quotes(words: tuple[str, ...], name: str) -> None:
+    """Raise Failure where the first word that follows a job's name is only the beginning of a schedule."""
+    if len(words[0].split()) != 1 or is_schedule(words[0]):
+        return
+    found = split_line(" ".join(words))  # a shell may have put the names of files in place of each *
+    if found:
+        try_this = _right_line(name, *found)
+    elif FIELD.fullmatch(words[0]) or words[0].lower() in {"@every", "@at"}:
+        try_this = f"meshcron add {name} {EXAMPLE} -- COMMAND"
+    else:
+        return
+    raise Failure(f"put the schedule in quotes. Try: {try_this}", USAGE)
+
+
+def refuse_pieces(command: str, words: tuple[str, ...]) -> NoReturn:
+    """Raise Failure where a command takes a schedule as one word and got several."""
+    typed = " ".join(words)
+    meant = shlex.quote(typed) if is_schedule(typed) else EXAMPLE
+    raise Failure(f"put the schedule in quotes. Try: {command} {meant}", USAGE)
+
+
+def refuse_without_name(words: tuple[str, ...]) -> None:
+    """Raise Failure where a schedule stands in the place of the name, the first of these words."""
+    schedule, *rest = words
+    if not is_schedule(schedule):
+        return
+    name, command = (rest[0], rest[1:]) if len(rest) > 1 and JOB_NAME.fullmatch(rest[0]) else ("NAME", rest)
+    typed = command[0] if len(command) == 1 else shlex.join(command)
+    raise Failure(f"the name of the job comes first. Try: {_right_line(name, schedule, typed or 'COMMAND')}", USAGE)
+
+
+def refuse_other_words(text: str) -> None:
+    """Raise Failure where somebody says in words when a job is to run: `daily`, `5m`, `every 5 minutes`."""
+    said = text.strip().lower()
+    every = EVERY.fullmatch(said)
+    if is_name(text) and is_schedule(f"@{said}"):
+        meant = f"@{said}"
+    elif every:
+        meant = f"'@every {every[1] or 1}{every[2][0]}'"
+    elif durations.microseconds(said) and not said.isdigit():
+        meant = f"'@every {said}'"
+    elif is_name(text):
+        meant = f"{EXAMPLE}, @daily or '@every 1h'"
+    else:
+        return
+    raise Failure(f'schedule: "{text}" is not a schedule. Try: {meant}', USAGE)
+
+
+def _right_line(name: str, schedule: str, command: str, *, is_there: bool = False) -> str:
+    """What to type instead. A line of /etc/crontab has a user before the command."""
+    user, _, rest = command.partition(" ")
+    option = ""
+    if rest and _is_user(user):
+        option, command = f" --user {user}", rest.lstrip()
+    verb = f"set {name} --schedule" if is_there else f"add {name}"
+    return f"meshcron {verb} {shlex.quote(schedule)}{option} -- {shlex.quote(command)}"
+
+
+def _is_user(word: str) -> bool:
+    try:
+        getpwnam(word)
+    except (KeyError, ValueError):  # ValueError: a null character
+        return False
+    return True
+
+
+def split_line(text: str) -> tuple[str, str] | None:
+    """The schedule and the command of a crontab's line; None where it is not both."""
+    if is_schedule(text):
+        return None
+    for count in range(WORDS_MAX, 0, -1):
+        words = text.split(maxsplit=count)
+        schedule = " ".join(words[:count])
+        if len(words) > count and is_schedule(schedule):
+            return schedule, words[count]
+    return None
+
+
+def parse_job(job: dict[str, Any]) -> Schedule:
+    """The schedule of a job that an agent answered. Raises InvalidSchedule."""
+    rule = bool(job.get("crontab_days"))  # an older agent does not know the field
+    return parse(job["schedule"], timezone=job["timezone"], name=job["name"], crontab_days=rule)
+
+
+def day_rule(schedule: str) -> dict[str, bool]:
+    """The field `crontab_days`, if the day rule of crontab(5) changes this schedule.
+
+    A user who types a schedule expects the meaning that it has in cron.
+    """
+    try:
+        matters = crontab_days_matter(parse(schedule, name=ANY_NAME, crontab_days=True))
+    except InvalidSchedule:  # the agent says what is wrong
+        return {}
+    return {"crontab_days": True} if matters else {}
+
+
+def is_schedule(text: str) -> bool:
+    """Whether a text is a schedule as it stands."""
+    try:
+        parse(text, name=ANY_NAME)
+    except InvalidSchedule:
+        return False
+    return True
+
+
+def zone_matters(schedule: Schedule, now_us: int) -> bool:
+    """Whether the time zone matters for the words of a schedule. It does not for `@every 10s` or `*/5 * * * *`.
+
+    It matters if the words name an hour or a day. It also matters if they name minutes that differ on the clock of the
+    terminal, as in India.
+    """
+    if not isinstance(schedule, CronSchedule):
+        return False
+    ahead = _ahead(schedule.timezone, now_us) // timedelta(minutes=1)
+    return not schedule.every_hour or {(minute - ahead) % 60 for minute in schedule.minutes} != schedule.minutes
+
+
+def spoken(schedule: Schedule, now_us: int) -> str:
+    """`daily at 03:00 UTC, 04:00 here`: the words of a schedule, and the time of the terminal where that differs."""
+    words = schedule.describe()
+    if not zone_matters(schedule, now_us):
+        return words[0].lower() + words[1:]
+    one_time, zone = ONE_TIME.fullmatch(words), schedule.timezone
+    tick = schedule.next_after(now_us)
+    if one_time is None or tick is None:
+        return f"{words[0].lower()}{words[1:]}, by the clock of {zone}{_distance(zone, now_us)}"
+    days = one_time[2] or ""
+    here = _here(schedule, tick)
+    return f"{'at' if days else 'daily at'} {one_time[1]} {zone}{f', {here}' if here else ''}{days}"
+
+
+def _here(schedule: Schedule, tick: int) -> str:
+    """The local time of a tick, and of a tick half a year later; "" if both equal the time in the schedule."""
+    shown, later = _clock(tick), schedule.next_after(tick + HALF_A_YEAR_US)
+    if later is not None and _clock(later) != shown:
+        return f"{shown} here ({_clock(later)} in {times.local(later):%B})"
+    return "" if shown == f"{times.local(tick, schedule.timezone):%H:%M}" else f"{shown} here"
+
+
+def _clock(instant_us: int) -> str:
+    return f"{times.local(instant_us):%H:%M}"
+
+
+def _distance(zone: str, now_us: int) -> str:
+    """`, 1h behind the clock here`, or nothing where both show the same."""
+    ahead = _ahead(zone, now_us)
+    if not ahead:
+        return ""
+    side = "ahead of" if ahead > timedelta() else "behind"
+    return f", {times.duration(abs(ahead) // timedelta(microseconds=1))} {side} the clock here"
+
+
+def _ahead(zone: str, now_us: int) -> timedelta:
+    """How much later the clock of a zone is than that of the terminal."""
+    there, here = times.local(now_us, zone).utcoffset(), times.local(now_us).utcoffset()
+    return (there or timedelta()) - (here or timedelta())

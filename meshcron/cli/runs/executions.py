@@ -1,0 +1,321 @@
+"""Commands about what ran and runs: history, output, kill."""
+
+from __future__ import annotations
+
+import re
+import time
+from http import HTTPStatus
+from typing import Any
+
+import click
+
+from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
+from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure
+from meshcron.cli.base.options import ID, NAME, RAW, filled, job_names, prints, talks
+from meshcron.cli.base.screen import NOTHING, Screen, write
+from meshcron.cli.base.times import duration, instant, read
+from meshcron.cli.jobs.jobs import find_job, get_job, with_nearest
+from meshcron.cli.runs.terminal import Cleaner
+
+Execution = dict[str, Any]
+"""An execution as the API answers it."""
+
+Killed = dict[str, Any]
+"""The API's answer to a kill: a run with the executions that were open."""
+
+OPEN = ("running", "waiting", "armed")
+"""States in which something still happens."""
+
+STATUSES = ("armed", "waiting", "running", "success", "failed", "timeout", "killed", "lost", "skipped")
+"""The statuses of the API. They are repeated here, because importing the model would double the start time."""
+
+PROBLEMS = ("failed", "timeout", "killed", "lost", "skipped")
+"""States of executions that did not end well, or ran nowhere."""
+
+SKIPPED = "skipped"
+
+NOT_STARTED = frozenset({SKIPPED, "armed", "waiting"})
+"""States without an output. A skipped execution never has one; an armed or waiting one has none yet."""
+
+SHOWN = 20
+"""Lines of history that fit a terminal."""
+
+SHOWN_MAX = 1000
+
+REPEATED = frozenset({"failed", "timeout", "lost"})
+"""Endings that another attempt may follow."""
+
+EXECUTION_ID = re.compile(r"\d{10,21}-.+")
+"""The form of an execution's id: its second, its number and its agent."""
+
+LOOKED_AT = 100
+"""How many executions are read at once to find the last one that started. It is usually among the first few."""
+
+MS_US = 1000
+
+
+@click.command()
+@click.argument("name", required=False, callback=filled, shell_complete=job_names)
+@click.option(
+    "-n", "--count", type=click.IntRange(1, SHOWN_MAX), default=SHOWN, show_default=True, help="How many at most."
+)
+@click.option(
+    "--status", "statuses", type=click.Choice(STATUSES), multiple=True, help="Only those in this state (repeatable)."
+)
+@click.option("--problems", is_flag=True, help="Only those that did not end well, or did not start.")
+@click.option("--agent", metavar="NAME", help="Only those of this agent.")
+@click.option("--since", metavar="TIME", help='Only those due since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".')
+@prints
+@talks
+def history(
+    client: Client,
+    screen: Screen,
+    name: str | None,
+    count: int,
+    statuses: tuple[str, ...],
+    problems: bool,
+    agent: str | None,
+    since: str | None,
+) -> None:
+    """List what ran, newest first.
+
+    The list covers all jobs, or the job that you name.
+    """
+    if name:
+        get_job(client, name)
+    asked = {
+        "job": name,
+        "agent": agent,
+        "since": instant("--since", since, screen.now_us, utc=screen.utc) if since is not None else None,
+    }
+    filters = {key: value for key, value in asked.items() if value}
+    wanted = tuple(dict.fromkeys(statuses + (PROBLEMS if problems else ())))
+    found = _newest(client, {**filters, "_start": 0, "_end": count, "output_size_limit": 0}, wanted)[:count]
+    if screen.as_json:
+        screen.data(found)
+    elif found:
+        screen.table(
+            ("WHEN", "JOB", "AGENT", "STATE", "EXIT", "TOOK", "BY", "ID", "REASON"),
+            [_row(screen, each) for each in found],
+        )
+    elif wanted or agent or since:
+        screen.aside(f"no run matches these filters. Try: meshcron history{f' {name}' if name else ''}")
+    else:
+        screen.aside(f"nothing has run yet: meshcron run {name or 'NAME'}")
+
+
+def _newest(client: Client, query: dict[str, str | int], statuses: tuple[str, ...]) -> list[Execution]:
+    """Executions in any of these states, or in every one, newest first. The agent takes one state at a time, and has an
+    index for that."""
+    pages: list[list[Execution]] = [
+        client.get(url_path("history"), query | ({"status": status} if status else {})) for status in statuses or ("",)
+    ]
+    if len(pages) == 1:
+        return pages[0]
+    found = [execution for page in pages for execution in page]
+    return sorted(found, key=lambda each: (read(each["scheduled_at"]) or 0, each["id"]), reverse=True)
+
+
+def _row(screen: Screen, execution: Execution) -> tuple[object, ...]:
+    started = execution["started_at"]
+    at_us = read(started) or read(execution["scheduled_at"])
+    if at_us is not None and execution["status"] == SKIPPED:
+        at_us = min(at_us, screen.now_us)  # a tick is skipped some seconds before its time
+    return (
+        NOTHING if at_us is None else screen.moment(at_us),
+        execution["job_name"],
+        execution["node_name"],
+        execution["status"],
+        ending(execution),
+        _took(screen, execution),
+        execution["trigger"],
+        execution["id"],
+        _reason(execution),
+    )
+
+
+def _took(screen: Screen, execution: Execution) -> str:
+    """How long it ran, or has run so far."""
+    started_us = read(execution["started_at"])
+    if started_us is None:
+        return NOTHING
+    if execution["status"] == "running":
+        return duration(max(0, screen.now_us - started_us))
+    return duration(int(execution["duration_ms"] or 0) * MS_US)
+
+
+def _reason(execution: Execution) -> str:
+    """The reason of an execution. For ticks that were skipped together, it includes their number."""
+    count = int(execution.get("count", 1))
+    ticks = {0: " (many ticks)", 1: ""}.get(count, f" ({count} ticks)")
+    return f"{execution['reason']}{ticks}"
+
+
+def ending(execution: Execution) -> str:
+    """How its process ended: an exit code, or `signal 9`."""
+    if execution.get("signal") is not None:
+        return f"signal {execution['signal']}"
+    return "" if execution.get("exit_code") is None else str(execution["exit_code"])
+
+
+@click.command()
+@NAME
+@ID
+@click.option("-f", "--follow", is_flag=True, help="Print new output until the execution ends.")
+@RAW
+@prints
+@talks
+def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
+    """Print what an execution wrote.
+
+    The output comes from the last run of a job, or from the execution with this ID ("meshcron history NAME" lists
+    them). If the run had several agents, a failed one comes first. --json prints the execution with its output.
+    Together with --follow, it waits until the execution has ended.
+    """
+    chosen = execution_id or last_execution(client, screen, name, follow=follow)
+    if follow or not screen.as_json:
+        cleaner = Cleaner(raw=raw)
+        for chunk in client.output(name, chosen, follow=follow):
+            if not screen.as_json:
+                write(cleaner.clean(chunk))
+        if not screen.as_json:
+            write(cleaner.end())
+    if screen.as_json:
+        found: Execution = client.get(url_path("executions", name, chosen))
+        while follow and found["status"] in OPEN:  # its output has ended: how it ended is recorded a little later
+            time.sleep(RETRY_SECONDS)
+            found = client.get(url_path("executions", name, chosen))
+        screen.data(found)
+
+
+def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = False) -> str:
+    """The id of the newest execution of a job that has an output. Hundreds of newer ones may have none.
+
+    If a requested run has not started yet, a remark says that the output is from an earlier run.
+    """
+    awaited = ""
+    start, found = 0, list[Execution]()
+    while start == 0 or len(found) == LOOKED_AT:
+        found = executions(client, name, {"_start": start, "_end": start + LOOKED_AT, "_order": "DESC"})
+        for execution in found:
+            if execution["status"] not in NOT_STARTED:
+                if awaited:
+                    screen.aside(f"{awaited} has not started yet; {execution['id']} wrote:")
+                return _of_run(client, screen, execution, follow=follow)
+            if execution["trigger"] == "manual" and execution["status"] in OPEN:
+                awaited = awaited or execution["id"]
+        start += LOOKED_AT
+    raise Failure(f'"{name}" has not run yet; meshcron run {name}', NOT_FOUND)
+
+
+def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) -> str:
+    """The id of the execution to show for a run on several agents.
+
+    Prefers a failed execution, or a running one if the output is followed. A line on stderr names its agent.
+    """
+    try:
+        run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
+    except ApiFailure:  # its record was just removed
+        run = []
+    started = [each for each in decisive(run) if each["status"] not in NOT_STARTED]
+    if len(started) < 2:
+        return str(newest["id"])
+    wanted = OPEN if follow else PROBLEMS
+    chosen = next((each for each in started if each["status"] in wanted), newest)
+    others = ", ".join(f"{each['node_name']} {each['status']}" for each in started if each["id"] != chosen["id"])
+    state = f"{chosen['node_name']} ({chosen['status']})"
+    screen.aside(f"output of {state}; also ran: {others}. Try: meshcron history {newest['job_name']}")
+    return str(chosen["id"])
+
+
+def decisive(executions: list[Execution]) -> list[Execution]:
+    """The executions without a later attempt. They decide the result of the run."""
+    left: list[Execution] = []
+    for execution in sorted(executions, key=lambda each: int(each["attempt"])):
+        before = [each for each in left if each["attempt"] == execution["attempt"] - 1 and each["status"] in REPEATED]
+        same = [each for each in before if each["node_name"] == execution["node_name"]]
+        for each in (same or before)[:1]:
+            left.remove(each)
+        left.append(execution)
+    return left
+
+
+def executions(client: Client, name: str, query: dict[str, str | int]) -> list[Execution]:
+    """Executions of a job, without their output. Raises Failure with the nearest name where there is no such job."""
+    try:
+        found: list[Execution] = client.get(url_path("jobs", name, "executions"), {**query, "output_size_limit": 0})
+    except ApiFailure as refusal:
+        raise with_nearest(client, name, refusal) from None
+    return found
+
+
+@click.command()
+@NAME
+@ID
+@prints
+@talks
+def kill(client: Client, screen: Screen, name: str, execution_id: str | None) -> None:
+    """Kill the running executions of a job.
+
+    Waiting retries and runs are cancelled, too. With an ID, only that execution and its retry end. The process group
+    gets TERM, then KILL after 10 seconds. An ID alone will do, also when its job was removed.
+    """
+    if not execution_id and EXECUTION_ID.fullmatch(name) and find_job(client, name) is None:
+        name, execution_id = _job_of(client, name), name
+    answers = [_kill_one(client, name, execution_id)] if execution_id else _kill_runs(client, name)
+    if screen.as_json:
+        screen.data(answers)
+        return
+    for answer in answers:
+        for target in answer["executions"]:
+            screen.line(f"sent TERM to {target}; KILL follows in 10 s if it still runs")
+        if not answer["executions"]:
+            waited = f"gave up run {answer['run_id']}, which waited"
+            screen.line(f"{execution_id} has ended; its retry was given up" if execution_id else waited)
+
+
+def _job_of(client: Client, execution_id: str) -> str:
+    """The name of the job whose execution runs under an id. Raises Failure where none does."""
+    running: list[Execution] = client.get(url_path("busy"), {"output_size_limit": 0})
+    for each in running:
+        if each["id"] == execution_id:
+            return str(each["job_name"])
+    raise Failure(f'no execution {execution_id} is running; "meshcron history" shows what ran', NOT_FOUND)
+
+
+def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
+    """Kill one execution. Raises Failure if it has ended and no retry waits."""
+    try:
+        killed: Killed = client.call("POST", url_path("executions", name, execution_id, "kill")).value
+    except ApiFailure as refusal:
+        if refusal.code == "unknown_job":
+            raise with_nearest(client, name, refusal) from None
+        if refusal.status != HTTPStatus.CONFLICT:
+            raise
+        raise Failure(f'{refusal.reason}; "meshcron history {name}" shows how', NOT_FOUND) from None
+    return killed
+
+
+def _kill_runs(client: Client, name: str) -> list[Killed]:
+    """Kill all open runs of a job. Waiting runs go first, or they would start in place of the killed runs.
+
+    Raises Failure if no run is open, or if the job does not exist.
+    """
+    try:
+        runs: list[Killed] = client.get(url_path("jobs", name, "runs"))
+    except ApiFailure as refusal:
+        left = [each["id"] for each in client.get(url_path("busy")) if each["job_name"] == name]
+        if refusal.code == "unknown_job" and left:
+            said = f'the job "{name}" was removed, and {len(left)} of its executions still run'
+            raise Failure(f"{said}. Try: meshcron kill {left[0]}", NOT_FOUND) from None
+        raise with_nearest(client, name, refusal) from None
+    killed: list[Killed] = []
+    for run in sorted(runs, key=lambda run: bool(run["executions"])):
+        try:
+            killed.append(client.call("POST", url_path("runs", run["run_id"], "kill")).value)
+        except ApiFailure as refusal:
+            if refusal.exit_code != NOT_FOUND:
+                raise  # not found: it has ended by itself meanwhile
+    if not killed:
+        raise Failure(f'nothing of "{name}" is running; "meshcron history {name}" shows what ran', NOT_FOUND)
+    return killed

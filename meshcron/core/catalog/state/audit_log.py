@@ -1,0 +1,120 @@
+"""Keeps a record of each change that somebody asked for.
+
+The leader puts a note into the entry of the change, so a change and its note are committed together. Each agent that
+holds the log makes the record when it applies that entry. Agents of older versions ignore the note. So the records are
+no part of the rows that agents compare, and no decision depends on them.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Mapping
+from typing import assert_never
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.state.idempotency import first_answer
+from meshcron.core.catalog.state.state import State, json_text
+from meshcron.core.ledger.interface import Committed
+from meshcron.domain import commands
+from meshcron.domain.audit import KEY, VIA, Note, Record, key_of
+from meshcron.domain.model import SECOND_US, Job
+from meshcron.formats import entries
+from meshcron.formats.rows import Drop, MetaRow, Row
+from meshcron.text.durations import spaced
+
+RECORDS_MAX = 10_000
+CHARS_MAX = 4 * 1024 * 1024
+"""How much is kept; then the oldest record goes. An agent reads all of it when it starts."""
+
+RECORD_BYTES_MAX = 64 * 1024
+"""A larger record loses its old and new values: a row must fit into a message."""
+
+DETAIL_CHARS_MAX = 500
+
+
+def note_of(command: commands.Command, state: State, wall_us: int, leader: str) -> Note | None:
+    """The note for the entry of a command; None where meshcron itself asks."""
+    if not command.actor:
+        return None
+    action, name, detail = _what(command, state, wall_us)
+    actor = command.actor if VIA in command.actor.rpartition("@")[2] else f"{command.actor}{VIA}{leader}"
+    return Note(actor, wall_us, action, name, detail[:DETAIL_CHARS_MAX])
+
+
+def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, str, str]:
+    """Action, name and detail. They hold no value of a secret, a receiver or a variable."""
+    match command:
+        case commands.PutJob():
+            return "job.change" if state.named(command.job.name) else "job.create", command.job.name, ""
+        case commands.DeleteJob():
+            return "job.delete", command.name, ""
+        case commands.RunJob():
+            said = {"on": command.on, "with": command.env or ()}
+            return "job.run", command.name, " ".join(f"{word} {', '.join(some)}" for word, some in said.items() if some)
+        case commands.StopRun():
+            parts = [state.open[id_] for id_ in state.run_open.get(command.run_id, ())] or state.owed.values()
+            uid = next((one.uid for one in parts if one.run_id == command.run_id), 0)
+            return "job.kill", state.job_name(uid) or "", f"run {command.run_id}"
+        case commands.ClearHistory():
+            return "job.clear_history", command.name, ""
+        case commands.SetPaused():
+            seconds = round((command.until_wall_us - wall_us) / SECOND_US)
+            detail = f"for {spaced(seconds * SECOND_US)}" if seconds > 0 else ""
+            return "cluster.pause" if command.paused else "cluster.resume", command.tag, detail
+        case commands.PutToken():
+            return "token.create", command.token.name, f"role {command.token.role}"
+        case commands.RevokeToken():
+            token = state.token_map.get(command.id)
+            return "token.delete", token.name if token else "", ""
+        case commands.PutResource(resource=resource):
+            verb = "change" if (resource.kind, resource.name) in state.resources else "create"
+            return f"{resource.kind}.{verb}", resource.name, ""
+        case commands.DeleteResource():
+            return f"{command.kind}.delete", command.name, ""
+        case commands.RemoveMember():
+            member = state.member_of(command.name)
+            return "member.delete", member.name if member else command.name, ""
+        case _:
+            assert_never(command)
+
+
+def record_of(committed: Committed, state: State) -> Record | None:
+    """The record of an entry that is about to be applied. A call that is repeated has none, and neither has a job that
+    is stored as it was."""
+    entry = committed.entry
+    if not isinstance(entry, entries.Noted) or entry.note is None or (entry.once and first_answer(state, entry.once)):
+        return None
+    stored = state.named(entry.note.name) if isinstance(entry, entries.JobPut | entries.JobDelete) else None
+    old, new = stored.job if stored else None, entry.job if isinstance(entry, entries.JobPut) else None
+    if old is None or new is None:
+        return Record(committed.index, entry.note, old, new)
+    return Record(committed.index, entry.note, _unlike(old, new), _unlike(new, old)) if old != new else None
+
+
+def _unlike(job: Job, other: Job) -> Job:
+    """A job with only the fields in which it differs from another one."""
+    own = {name: value for name in job.__struct_fields__ if (value := getattr(job, name)) != getattr(other, name)}
+    return replace(Job(name="", schedule=""), **own)
+
+
+class AuditLog:
+    """Knows the keys and sizes of the records. The records themselves are on the disk only."""
+
+    def __init__(self, meta: Mapping[str, str]) -> None:
+        self._kept = deque(sorted((key, len(text)) for key, text in meta.items() if key.startswith(KEY)))
+        self._chars = sum(size for _, size in self._kept)
+
+    def keep(self, record: Record) -> list[Row]:
+        """The rows that store a record, and drop the oldest ones."""
+        key, text = key_of(record.index), json_text(record)
+        if len(text.encode()) > RECORD_BYTES_MAX:
+            text = json_text(Record(record.index, replace(record.note, detail="the values are too large to keep")))
+        self._kept.append((key, len(text)))
+        self._chars += len(text)
+        rows: list[Row] = [MetaRow(key, text)]
+        while len(self._kept) > RECORDS_MAX or self._chars > CHARS_MAX:
+            oldest, size = self._kept.popleft()
+            self._chars -= size
+            rows.append(Drop("meta", (oldest,)))
+        return rows

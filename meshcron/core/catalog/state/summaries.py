@@ -1,0 +1,122 @@
+"""Counts what a daily summary tells: for each receiver that gets one, the runs since the last summary."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+import msgspec
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.domain.model import Execution, Status
+from meshcron.domain.notices import Notice
+from meshcron.formats.rows import Drop, MetaRow, Row
+
+JOBS_MAX = 500
+"""How many jobs a summary names, each by some 200 bytes."""
+
+SUMMARY = "summary "
+"""The rows of `meta` with a Summary begin with this; the name of the receiver follows."""
+
+JOB_COUNT = "summary_job "
+"""The rows of `meta` with a JobCount begin with this; the receiver and the uid follow."""
+
+
+class JobCount(Struct, frozen=True, array_like=True):
+    """What a summary says of one job that did not always go well."""
+
+    receiver: str
+    uid: int
+    job: str
+    failed: int = 0
+    skipped: int = 0
+    why_failed: str = ""
+    why_skipped: str = ""
+
+
+class Summary(Struct, frozen=True, array_like=True):
+    """What a summary says of all jobs."""
+
+    receiver: str
+    since_wall_us: int
+    runs: int = 0
+    """How many executions have ended."""
+
+
+_encode = msgspec.json.Encoder().encode
+_summary = msgspec.json.Decoder(Summary)
+_job_count = msgspec.json.Decoder(JobCount)
+
+
+class Summaries(Struct):
+    """The summaries of all receivers. Every change returns the rows to write."""
+
+    heads: dict[str, Summary] = {}
+    jobs: dict[tuple[str, int], JobCount] = {}
+    """By receiver and uid."""
+
+    @staticmethod
+    def load(meta: Mapping[str, str]) -> Summaries:
+        heads = [_summary.decode(text) for key, text in meta.items() if key.startswith(SUMMARY)]
+        jobs = [_job_count.decode(text) for key, text in meta.items() if key.startswith(JOB_COUNT)]
+        return Summaries({one.receiver: one for one in heads}, {(one.receiver, one.uid): one for one in jobs})
+
+    def count(self, receiver: str, uid: int, job: str, final: Execution) -> list[Row]:
+        """An execution has ended, or ticks were skipped."""
+        head = self.heads.get(receiver)
+        if head is None:
+            return []
+        if final.status is not Status.SKIPPED:
+            head = self.heads[receiver] = replace(head, runs=head.runs + 1)
+        rows: list[Row] = [MetaRow(f"{SUMMARY}{receiver}", _encode(head).decode())]
+        if final.status is not Status.SUCCESS:
+            one = self.jobs.get((receiver, uid)) or JobCount(receiver, uid, job)
+            if final.status is Status.SKIPPED:
+                one = replace(one, skipped=one.skipped + max(1, final.count), why_skipped=final.reason)
+            else:
+                one = replace(one, failed=one.failed + 1, why_failed=final.reason or final.status.value)
+            self.jobs[receiver, uid] = one
+            rows.append(MetaRow(f"{JOB_COUNT}{receiver} {uid}", _encode(one).decode()))
+        return rows
+
+    def close(self, receiver: str, wall_us: int) -> tuple[list[Notice], list[Row]]:
+        """Begin to count anew. Returns the notices of the summary that ends, none where there was none."""
+        head = self.heads.get(receiver)
+        theirs = [one for (name, _), one in self.jobs.items() if name == receiver]
+        rows = self.forget(receiver)
+        self.heads[receiver] = Summary(receiver, wall_us)
+        rows.append(MetaRow(f"{SUMMARY}{receiver}", _encode(self.heads[receiver]).decode()))
+        return (_notices(head, theirs, wall_us) if head else []), rows
+
+    def forget(self, receiver: str) -> list[Row]:
+        """Drop what was counted for a receiver."""
+        uids = sorted(uid for name, uid in self.jobs if name == receiver)
+        for uid in uids:
+            del self.jobs[receiver, uid]
+        keys = [f"{JOB_COUNT}{receiver} {uid}" for uid in uids]
+        if self.heads.pop(receiver, None):
+            keys.append(f"{SUMMARY}{receiver}")
+        return [Drop("meta", tuple(keys))] if keys else []
+
+
+def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:
+    """A summary: first all runs, then the jobs that failed, then those that were skipped, the worst ones first."""
+
+    def of(job: str, status: str, count: int, reason: str) -> Notice:
+        return Notice(
+            occasion="digest",
+            job=job,
+            at_wall_us=wall_us,
+            status=status,
+            reason=reason,
+            started_wall_us=head.since_wall_us,
+            finished_wall_us=wall_us,
+            count=count,
+        )
+
+    failed = sorted((one for one in jobs if one.failed), key=lambda one: (-one.failed, one.job, one.uid))
+    skipped = sorted((one for one in jobs if one.skipped), key=lambda one: (-one.skipped, one.job, one.uid))
+    told = [of(one.job, "failed", one.failed, one.why_failed) for one in failed]
+    told += [of(one.job, "skipped", one.skipped, one.why_skipped) for one in skipped]
+    more = f"{len(told) - JOBS_MAX} more jobs are not named" if len(told) > JOBS_MAX else ""
+    return [of("", "", head.runs, more), *told[:JOBS_MAX]]

@@ -1,0 +1,190 @@
+"""Starts the runs that no tick brings: retries, children, runs that waited for an earlier one, and those of a boot.
+
+The catalog keeps a row for each of them (OwedRow) until an entry has decided it.
+"""
+
+from __future__ import annotations
+
+import heapq
+import json
+from collections.abc import Container, Iterable
+
+from msgspec.structs import replace
+
+from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.clocks import ClusterClock
+from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.scheduling.locks import LockQueue
+from meshcron.core.leader.scheduling.overlap import judge, make_way, may_run
+from meshcron.domain.model import Instant, is_named_run
+from meshcron.formats import entries
+from meshcron.formats.entries import UNCHANGED, Entry, Intent
+from meshcron.formats.rows import OwedRow, Row
+
+RUNS_PER_TURN = 100
+"""How many owed runs one turn starts."""
+
+
+class OwedRuns:
+    """The owed runs of one term, by the time when each is due."""
+
+    def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder) -> None:
+        self._state = state
+        self._clock = clock
+        self._intents = intents
+        self._locks = LockQueue(state)
+        self._heap: list[tuple[int, str]] = []
+        self._looked_us = 0
+        """When `decide` last looked, in cluster time."""
+        self._held: dict[int, set[str]] = {}
+        """The runs of each job that wait for the next entry about it."""
+        self._paused: dict[str, int] = {}
+        """The runs that wait for the end of a pause, each with that end."""
+
+    def lead(self) -> None:
+        """Begin a term: look at every owed run anew."""
+        self._held.clear()
+        self._locks.lead()
+        self._paused.clear()
+        self._heap = [(row.due_cluster_us, key) for key, row in self._state.owed.items() if row.kind != "away"]
+        heapq.heapify(self._heap)
+
+    def applied(self, rows: Iterable[Row]) -> None:
+        """Take in the owed runs among the rows of an applied entry."""
+        for row in rows:
+            if isinstance(row, OwedRow) and row.kind != "away":
+                heapq.heappush(self._heap, (row.due_cluster_us, row.key))
+
+    def touched(self, uid: int) -> None:
+        """An entry about this job was applied. Look at its runs again."""
+        self._look_again(self._held.pop(uid, ()))
+
+    def _look_again(self, keys: Iterable[str]) -> None:
+        """Look at these runs in the next turn, first due first."""
+        for key in keys:
+            if row := self._state.owed.get(key):
+                heapq.heappush(self._heap, (self._due_us(row), key))
+
+    def _due_us(self, row: OwedRow) -> int:
+        """When a run was due, in cluster time. Of a tick that waited for an earlier run only the wall time is kept, and
+        the clocks may have stepped back since."""
+        return row.due_cluster_us or min(row.scheduled_wall_us - self._clock.offset_us, self._looked_us)
+
+    def next_cluster_us(self) -> int | None:
+        """When the next run is due, in cluster time."""
+        return self._heap[0][0] if self._heap else None
+
+    def is_due(self, cluster_us: int) -> bool:
+        """Whether a run is due that is not decided."""
+        return bool(self._heap) and self._heap[0][0] <= cluster_us
+
+    def decide(self, now: Instant, undecided: Container[int]) -> tuple[list[Intent], list[tuple[set[int], Entry]]]:
+        """The runs to start now, and the entries about runs that have to wait, with their jobs. `undecided`: the jobs
+        that an entry on its way is about."""
+        intents: list[Intent] = []
+        proposals: list[tuple[set[int], Entry]] = []
+        cluster_us = self._looked_us = self._clock.cluster_us(now)
+        if freed := self._locks.freed(undecided):
+            self._look_again(freed)
+        if not self._heap:
+            return intents, proposals
+        taken: set[str] = set()
+        while self.is_due(cluster_us) and len(intents) < RUNS_PER_TURN:
+            _, key = heapq.heappop(self._heap)
+            if key in taken:
+                continue
+            taken.add(key)
+            row = self._state.owed.get(key)
+            state = self._state.jobs.get(row.uid) if row else None
+            if row is None or state is None or row.kind in ("join", "late"):
+                self._locks.forget(key)
+                continue
+            alone = not state.open_ids if row.kind == "retry" else may_run(self._state, state)
+            waits = not alone and state.job.concurrency != "allow"
+            # `touched` puts it back: when it may run, and where the entry applied as nothing.
+            self._held.setdefault(row.uid, set()).add(key)
+            comes_anew = row.kind in ("child", "reboot")
+            if row.uid in undecided or (waits and not comes_anew):
+                continue
+            if self._waits_for_pause(state, row, self._clock.wall_us(now)):
+                continue
+            if comes_anew and (quiet := self._intents.quiet.of_job(state, self._clock.wall_us(now))):
+                intents.append(
+                    replace(self._intent(state, row, now), targets=(), down=(), held=(), reason=quiet.reason)
+                )
+                continue
+            if comes_anew and judge(self._state, state).what != "run":
+                proposals += [({row.uid}, entry) for entry in self._decide_waiting(state, row, now, intents)]
+            elif self._may_lock(state, row, now, intents):
+                intents.append(self._intent(state, row, now))
+                self._intents.decided(intents[-1:])
+        return intents, proposals
+
+    def _may_lock(self, state: JobState, row: OwedRow, now: Instant, intents: list[Intent]) -> bool:
+        """Whether a run gets the lock of its job now. If not, it waits until its `start_deadline`, and is skipped."""
+        late_us = self._due_us(row) + state.job.start_deadline_us
+        is_late = self._clock.cluster_us(now) >= late_us
+        has_waited = row.kind == "lock" and state.job.lock
+        if not (is_late and has_waited) and self._locks.promise(state, row):
+            return True
+        if is_late:
+            self._locks.forget(row.key)
+            reason = self._locks.too_late(state)
+            intents.append(replace(self._intent(state, row, now), targets=(), down=(), reason=reason))
+        elif self._locks.wait(state.job.lock, row.key, late_us):
+            heapq.heappush(self._heap, (late_us, row.key))
+        return False
+
+    def _waits_for_pause(self, state: JobState, row: OwedRow, wall_us: int) -> bool:
+        """Whether a run waits because its job is paused, or the machine that it belongs to. One that somebody asked for
+        does not."""
+        if row.trigger == "manual":
+            return False
+        quiet = self._intents.quiet.of_job(state, wall_us)
+        quiet = quiet if quiet and quiet.pause else self._intents.held(row.node_id, wall_us)
+        if quiet is None:
+            self._paused.pop(row.key, None)
+            return False
+        if self._paused.get(row.key) != quiet.until_wall_us:
+            self._paused[row.key] = quiet.until_wall_us
+            heapq.heappush(self._heap, (quiet.until_wall_us - self._clock.offset_us, row.key))
+        return True
+
+    def _intent(self, state: JobState, row: OwedRow, now: Instant) -> Intent:
+        return self._intents.build(
+            state,
+            now,
+            tick_wall_us=row.scheduled_wall_us,
+            due_cluster_us=max(row.due_cluster_us, self._clock.cluster_us(now)),
+            trigger=row.trigger,  # type: ignore[arg-type] # our own rows
+            attempt=row.attempt,
+            run_id=row.run_id,
+            owed_key=row.key,
+            env=json.loads(row.env) if row.env else None,
+            node_id=row.node_id,
+            named=is_named_run(row.run_id),
+        )
+
+    def _decide_waiting(self, state: JobState, row: OwedRow, now: Instant, intents: list[Intent]) -> list[Entry]:
+        """Decide a child whose parent has ended, or a run that a start triggers. If the job still runs, or its lock is
+        held, the same holds as for a tick."""
+        verdict = judge(self._state, state)
+        if verdict.what == "skip":
+            intent = self._intent(state, row, now)
+            intents.append(replace(intent, targets=(), down=(), held=(), reason=verdict.reason))
+            return []
+        assert verdict.what != "run", "it waits for what is over"
+        queued = entries.Queued(
+            uid=state.uid,
+            revision=state.revision,
+            epoch=state.epoch,
+            tick_wall_us=row.scheduled_wall_us,
+            next_wall_us=UNCHANGED,
+            kind=verdict.what,
+            trigger=row.trigger,  # type: ignore[arg-type] # our own rows
+            run_id=row.run_id,
+            owed_key=row.key,
+            env=json.loads(row.env) if row.env else None,
+            node_id=row.node_id,
+        )
+        return list(make_way(self._state, state, queued))

@@ -1,0 +1,173 @@
+"""Says whether a run may start at some time, and if not why: the one place that knows all reasons to keep still.
+
+The scheduler asks when a tick is due, so a change holds at once. Nothing here is made up for later. A run that a person
+asks for starts at any time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import Struct
+
+from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.pauses import PROTOCOL
+from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.leader.scheduling.selector import Candidate
+from meshcron.core.schedule.blackouts import blackout_end
+from meshcron.core.schedule.calendars import holiday_end
+from meshcron.core.schedule.schedule import zone_of
+from meshcron.domain import pauses
+from meshcron.domain.model import Execution, Job, Status
+from meshcron.domain.pauses import FOR_GOOD_US, Paused
+from meshcron.formats import entries
+
+STOPS_MAX = 1000
+"""How many executions one StopEntry ends (overlap.py)."""
+
+
+class Quiet(Struct, frozen=True):
+    """A time at which a job does not run on its schedule."""
+
+    reason: str
+    until_wall_us: int
+    """The first instant at which it may run again, as far as this reason goes. FOR_GOOD_US = nobody knows."""
+    pause: bool = True
+    """Somebody paused it: owed runs wait for the end. False: it is a time that the job itself leaves out."""
+
+
+class QuietTimes:
+    """The quiet times of one term."""
+
+    def __init__(self, state: State) -> None:
+        self._state = state
+        self._changed: set[int] = set()
+        """Jobs whose quiet times may have changed since their next ticks were armed."""
+        self._records: dict[int, Execution] = {}
+        """The last record of each job, where that is of ticks that were skipped."""
+        self._ended: Paused | None = None
+        """The pause of the cluster whose end is on its way through the log."""
+
+    # the rule
+
+    def of_job(self, job: JobState, wall_us: int) -> Quiet | None:
+        """Why a job does not run on its schedule at this time, on any machine; None = it does."""
+        pause = self._of_cluster(wall_us) if self._state.pauses else None
+        if pause is None and job.job.paused_until:
+            pause = _of_pause(pauses.of_job(job.job), wall_us)
+        return pause or (self._left_out(job.job, wall_us) if job.job.blackout or job.job.skip else None)
+
+    def _left_out(self, job: Job, wall_us: int) -> Quiet | None:
+        """The blackout of a job, or the day of a calendar, that an instant lies in."""
+        zone = zone_of(job.schedule, job.timezone)
+        if found := blackout_end(job.blackout, zone, wall_us):
+            return Quiet(f"blackout {found[0]}", found[1], pause=False)
+        for name in job.skip:
+            calendar = self._state.resources.get(("calendar", name))
+            if calendar and (day := holiday_end(calendar.body, zone, wall_us)):
+                return Quiet(f"calendar {name}{f': {day[0]}' if day[0] else ''}", day[1], pause=False)
+        return None
+
+    def _of_cluster(self, wall_us: int) -> Quiet | None:
+        part = self._state.paused_parts.get("")
+        for since_us, until_us in self._state.pauses:
+            if since_us <= wall_us <= until_us:
+                return Quiet("paused", until_us + 1)
+            if not until_us and since_us <= wall_us:
+                return _of_pause(part, wall_us) if part else Quiet("paused", FOR_GOOD_US)
+        return None
+
+    def of_machine(self, tags: Mapping[str, str], wall_us: int) -> Quiet | None:
+        """Why a machine with these tags runs nothing on a schedule at this time; None = it does."""
+        for tag, part in self._state.paused_parts.items():
+            key, _, value = tag.partition("=")
+            if tag and tags.get(key) == value and (quiet := _of_pause(part, wall_us)):
+                return quiet
+        return None
+
+    # pauses of the whole cluster
+
+    @property
+    def rests(self) -> bool:
+        """Whether all ticks wait for the end of a pause. Agents of an older protocol cannot add ticks to a record. Each
+        tick would have a record of its own, and these would push all others out of the history."""
+        return self._state.paused and self._state.protocol < PROTOCOL
+
+    @property
+    def ends_wall_us(self) -> int:
+        """When the pause of the cluster ends by itself; 0 = it does not, or that is on its way."""
+        part = self._state.paused_parts.get("") if self._state.paused else None
+        return part.until_wall_us if part and part != self._ended else 0
+
+    def end_pause(self, wall_us: int) -> entries.Pause | None:
+        """The entry that ends the pause of the cluster once its time has come. The last instant of the pause is the one
+        before its end: a tick at that time runs."""
+        if not 0 < self.ends_wall_us <= wall_us:
+            return None
+        self._ended = self._state.paused_parts[""]
+        return entries.Pause(False, self._ended.until_wall_us - 1, until_wall_us=self._ended.until_wall_us)
+
+    # records
+
+    def joins(self, job: JobState, reason: str) -> entries.Joined | None:
+        """The last record of a job, if it is of the ticks right before and says the same."""
+        last = self._records.get(job.uid)
+        if last is None or (last.reason, last.until_wall_us) != (reason, job.cursor_wall_us) or not last.count:
+            return None
+        same = last.revision == job.revision and last.run_id.startswith(f"{job.uid}-{job.epoch}-")
+        return entries.Joined(last.index, last.scheduled_wall_us, last.count) if same else None
+
+    # changes
+
+    def lead(self) -> None:
+        """Begin a term: the last leader may have armed what is quiet by now."""
+        self._changed = {one.uid for one in self._state.open.values() if one.status is Status.ARMED}
+        self._records.clear()
+        self._ended = None
+
+    def applied(self, entry: entries.Entry, applied: Applied) -> None:
+        """Take in what an applied entry has changed."""
+        for one in applied.closed:
+            if one.status is Status.SKIPPED and one.until_wall_us:
+                self._records[one.uid] = one
+            else:
+                self._records.pop(one.uid, None)
+        match entry:
+            case entries.JobPut():
+                self._changed |= applied.touched
+            case entries.Pause(tag=tag) if tag:
+                self._changed |= applied.touched
+            case entries.ResourcePut():
+                name = entry.resource.name
+                self._changed |= {uid for uid, job in self._state.jobs.items() if name in job.job.skip}
+            case entries.Prune() | entries.JobDelete():
+                self._records.pop(entry.uid, None)
+            case _:
+                pass
+
+    def stops(self, candidates: Iterable[Candidate], offset_us: int) -> list[entries.StopEntry]:
+        """The entries that stop what was armed before its time became quiet. `offset_us`: wall time less cluster
+        time."""
+        if not self._changed:
+            return []
+        changed, self._changed = self._changed, set()
+        tags = {one.node_id: one.tags for one in candidates}
+        found: dict[str, list[str]] = {}
+        for uid in sorted(changed):
+            job = self._state.jobs.get(uid)
+            for id_ in sorted(job.open_ids) if job else ():
+                one = self._state.open[id_]
+                if job is None or one.status is not Status.ARMED or one.stop or one.trigger == "manual":
+                    continue
+                due_us = one.due_cluster_us + offset_us
+                if quiet := self.of_job(job, due_us) or self.of_machine(tags.get(one.node_id, {}), due_us):
+                    found.setdefault(quiet.reason, []).append(id_)
+        return [
+            entries.StopEntry(tuple(ids[at : at + STOPS_MAX]), (), kill=False, reason=reason)
+            for reason, ids in found.items()
+            for at in range(0, len(ids), STOPS_MAX)
+        ]
+
+
+def _of_pause(part: Paused | None, wall_us: int) -> Quiet | None:
+    return Quiet(part.words, part.until_wall_us or FOR_GOOD_US) if part and part.covers(wall_us) else None

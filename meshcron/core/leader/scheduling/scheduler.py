@@ -1,0 +1,417 @@
+"""Decides which ticks are due, what becomes of late, missed and overlapping ones, and what is armed ahead.
+
+Each decision becomes an entry, and the catalog checks it again when it is applied. Until then the job is `_undecided`
+and left alone.
+"""
+
+from __future__ import annotations
+
+import heapq
+
+from meshcron.core.catalog.pauses import PROTOCOL
+from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.chunks import json_bytes, pieces
+from meshcron.core.clocks import ClusterClock
+from meshcron.core.leader.scheduling.away import AwayRuns
+from meshcron.core.leader.scheduling.intents import INTENTS_BYTES_MAX, IntentBuilder
+from meshcron.core.leader.scheduling.overlap import judge, make_way, may_arm
+from meshcron.core.leader.scheduling.owed_runs import OwedRuns
+from meshcron.core.leader.scheduling.quiet_times import Quiet
+from meshcron.core.schedule.job_schedule import job_schedule
+from meshcron.core.schedule.schedule import Schedule
+from meshcron.domain.model import SECOND_US, Instant, Job, Trigger
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry, Intent
+from meshcron.text.durations import spaced
+
+RECENT_US = 10 * SECOND_US
+"""How late a tick may be decided and still runs as if it were in time. Later ones are missed, and `catch_up`
+decides."""
+
+CATCH_UP_MOST = 100
+"""The most ticks that `catch_up: all` makes up for."""
+
+SLICE = 100
+"""How many jobs one turn decides: at up to 150 us each (croniter) that is under the 20 ms of a turn. Missed ticks that
+are looked for or counted one by one count like jobs."""
+
+COUNT_MOST = 100
+"""Up to this many missed ticks of a range are counted one by one. More are not counted."""
+
+MADE_UP_GAP_US = SECOND_US // 50
+"""The time between the starts of two runs that make up for missed ticks. After a night off, thousands are due at
+once."""
+
+RESEAT_STEP_US = 3 * 3600 * SECOND_US
+"""A fixed-time job keeps its cursor when the clock steps back by less than this."""
+
+
+def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
+    """The first tick of a job after an instant, within its `starts_at` and `expires_at`; 0 = never."""
+    if job.disabled:
+        return 0
+    tick = schedule.next_after(max(after_wall_us, job.starts_at_wall_us - 1))
+    if tick is None or (job.expires_at_wall_us and tick > job.expires_at_wall_us):
+        return 0
+    return tick
+
+
+class Scheduler:
+    """Decides ticks as they fall due within the horizon, in slices."""
+
+    def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, horizon_us: int) -> None:
+        self._state = state
+        self._clock = clock
+        self._intents = intents
+        self.owed = OwedRuns(state, clock, intents)
+        self.away = AwayRuns(state, clock, intents, self.spread)
+        # Ticks fall on whole seconds: half a second off, arming does not compete with what starts then.
+        self._quiet = intents.quiet
+        self._horizon_us = horizon_us - min(horizon_us // 6, SECOND_US // 2)
+        self._schedules: dict[int, tuple[int, Schedule]] = {}
+        self._heap: list[tuple[int, int]] = []
+        self._heaped: dict[int, int] = {}
+        """The tick of each job in the heap. Each job stands there once."""
+        self._undecided: dict[int, int] = {}
+        self._reseat: list[int] = []
+        self._next_made_up_us = 0
+        """When the next run that makes up for a missed tick may start, in cluster time."""
+        self._spent = 0
+        """What this turn has decided, in jobs (SLICE)."""
+        self.more = False
+
+    # what changed
+
+    def lead(self) -> None:
+        """Begin a term: look at every job anew."""
+        self._undecided.clear()
+        self._quiet.lead()
+        self._fill_heap()
+        self.owed.lead()
+        self.away.lead()
+        self._reseat = [uid for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch]
+
+    def _fill_heap(self) -> None:
+        self._heaped = {uid: state.next_wall_us for uid, state in self._state.jobs.items() if state.next_wall_us}
+        self._heap = [(tick, uid) for uid, tick in self._heaped.items()]
+        heapq.heapify(self._heap)
+
+    def _push(self, tick: int, uid: int) -> None:
+        if self._heaped.get(uid) != tick:
+            self._heaped[uid] = tick
+            heapq.heappush(self._heap, (tick, uid))
+
+    def _pop(self) -> tuple[int, int]:
+        tick, uid = heapq.heappop(self._heap)
+        if self._heaped.get(uid) == tick:
+            del self._heaped[uid]
+        return tick, uid
+
+    def touched(self, uids: set[int]) -> None:
+        """An entry about these jobs was applied, perhaps without any effect."""
+        for uid in uids:
+            state = self._state.jobs.get(uid)
+            if state is None:
+                self._schedules.pop(uid, None)
+                self._undecided.pop(uid, None)
+                continue
+            if self._undecided.get(uid, 0) <= self._state.applied[0]:
+                self._undecided.pop(uid, None)
+            if state.next_wall_us:
+                self._push(state.next_wall_us, uid)
+            self.owed.touched(uid)
+            self.away.touched(uid)
+
+    def clock_stepped(self) -> None:
+        """A new clock epoch has begun. Set the cursors of all jobs anew, in slices."""
+        self._reseat = [uid for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch]
+        self._fill_heap()
+
+    def schedule_of(self, state: JobState) -> Schedule:
+        """The parsed schedule of a job; its @every phase is the job's creation."""
+        known = self._schedules.get(state.uid)
+        if known is None or known[0] != state.revision:
+            parsed = job_schedule(state.job, state.created_wall_us)
+            known = self._schedules[state.uid] = state.revision, parsed
+        return known[1]
+
+    # when
+
+    def next_wakeup(self, now: Instant) -> int | None:
+        """When the next tick comes within the horizon or is due, on the clock that counts suspension."""
+        if self._reseat or (self.more and not self._quiet.rests):
+            return now.boot_us
+        wishes: list[int] = []
+        self._drop_stale()
+        if self._heap and not self._quiet.rests:
+            tick, uid = self._heap[0]
+            ahead_us = self._horizon_us if self._may_arm(self._state.jobs[uid], tick) else 0
+            wishes.append(self._clock.boot_us(tick - ahead_us - self._clock.offset_us))
+        if not self._state.paused:
+            if (owed_us := self.owed.next_cluster_us()) is not None:
+                wishes.append(self._clock.boot_us(owed_us))
+            if (away_us := self.away.next_cluster_us()) is not None:
+                wishes.append(self._clock.boot_us(away_us))
+        elif ends_us := self._quiet.ends_wall_us:
+            wishes.append(self._clock.boot_us(ends_us - self._clock.offset_us))
+        return min(wishes) if wishes else None
+
+    def _drop_stale(self) -> None:
+        while self._heap and not self._current(*self._heap[0]):
+            self._pop()
+
+    def _current(self, tick: int, uid: int) -> bool:
+        state = self._state.jobs.get(uid)
+        return state is not None and state.next_wall_us == tick and uid not in self._undecided
+
+    # deciding
+
+    def decide(self, now: Instant) -> list[tuple[set[int], Entry]]:
+        """The entries to propose now, at most a slice. `more` says whether there is more to do at once."""
+        self.more, self._spent = False, 0
+        proposals: list[tuple[set[int], Entry]] = []
+        if self._reseat:
+            proposals.append(self._reseat_some(now))
+        if stops := self._quiet.stops(self._intents.candidates, self._clock.offset_us):
+            proposals += [(set(), entry) for entry in stops]
+        intents: list[Intent] = []
+        if not self._state.paused:
+            intents = self._decide_owed(now, proposals)
+        elif self._quiet.rests:
+            return proposals
+        elif ended := self._quiet.end_pause(self._clock.wall_us(now)):
+            proposals.append((set(), ended))
+        self._decide_ticks(now, intents, proposals)
+        if not intents:
+            return proposals
+        cut = pieces(intents, json_bytes, INTENTS_BYTES_MAX)
+        return proposals + [({intent.uid for intent in some}, self._intents.entry(now, some)) for some in cut]
+
+    def proposed(self, uids: set[int], index: int) -> None:
+        """The entry about these jobs stands in the log at `index`. Leave them alone until it is applied."""
+        for uid in uids:
+            self._undecided[uid] = index
+
+    def _decide_owed(self, now: Instant, proposals: list[tuple[set[int], Entry]]) -> list[Intent]:
+        """The owed runs that start now. Entries about runs that must wait are added to `proposals`."""
+        intents, waiting = self.owed.decide(now, self._undecided)
+        proposals += waiting
+        cluster_us = self._clock.cluster_us(now)
+        self.more = self.owed.is_due(cluster_us)
+        if not self.away.is_idle:
+            intents += self.away.decide(now, self._undecided)
+            self.more = self.more or self.away.is_due(cluster_us)
+        return intents
+
+    def _decide_ticks(self, now: Instant, intents: list[Intent], proposals: list[tuple[set[int], Entry]]) -> None:
+        wall_us = self._clock.wall_us(now)
+        blocked: list[tuple[int, int]] = []
+        while self._heap and self._heap[0][0] - self._horizon_us <= wall_us:
+            tick, uid = self._pop()
+            if not self._current(tick, uid):
+                continue
+            state = self._state.jobs[uid]
+            if tick > wall_us and not self._may_arm(state, tick):
+                blocked.append((tick, uid))
+                continue
+            proposals.extend(({uid}, entry) for entry in self._decide_tick(state, tick, now, intents))
+            self._spent += 1
+            if self._spent >= SLICE:
+                self.more = True
+                break
+        for tick, uid in blocked:
+            self._push(tick, uid)
+
+    def _may_arm(self, state: JobState, tick: int) -> bool:
+        """Whether a tick may be decided before it is due."""
+        if self._state.paused or not may_arm(self._state, state):
+            return False
+        return not self._quiet.of_job(state, tick) and not any(self._intents.held_of(state.job, tick))
+
+    def _quiet_at(self, state: JobState, tick: int) -> Quiet | None:
+        """Why a tick runs nowhere, though agents have the tags of its job; None = nobody wants that."""
+        if quiet := self._quiet.of_job(state, tick):
+            return quiet
+        held = self._intents.held_of(state.job, tick)
+        if not held or not all(held):
+            return None
+        return min(filter(None, held), key=lambda quiet: quiet.until_wall_us)
+
+    def _decide_tick(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
+        """Decide one tick, and the missed ones after it."""
+        wall_us = self._clock.wall_us(now)
+        until_us, index = self._state.recovered
+        if tick <= until_us and state.uid < index:
+            return [self._skip(state, tick, until_us, "recovered", lost=True)]
+        if quiet := self._quiet_at(state, tick):
+            return [self._skip_quiet(state, tick, quiet, wall_us)]
+        if wall_us - tick > _recent_us(state.job, self.schedule_of(state)):
+            return self._decide_missed(state, tick, now, intents)
+        return self._run_or_wait(state, tick, now, intents, "schedule")
+
+    def _run_or_wait(
+        self, state: JobState, tick: int, now: Instant, intents: list[Intent], trigger: Trigger
+    ) -> list[Entry]:
+        """Run a tick, unless the job still runs (forbid, queue, replace), or its lock is held."""
+        verdict = judge(self._state, state)
+        if verdict.what == "run":
+            intents.append(self._tick_intent(state, tick, now, trigger))
+            self._intents.decided(intents[-1:])
+            return []
+        if verdict.what == "skip":
+            return [self._skip(state, tick, tick, verdict.reason)]
+        queued = entries.Queued(
+            uid=state.uid,
+            revision=state.revision,
+            epoch=state.epoch,
+            tick_wall_us=tick,
+            next_wall_us=next_tick(self.schedule_of(state), state.job, tick),
+            kind=verdict.what,
+        )
+        return list(make_way(self._state, state, queued))
+
+    def _decide_missed(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
+        """Decide ticks that nobody could run in time. The catch-up policy says which are made up for, and the rest
+        becomes one range."""
+        job, schedule, wall_us = state.job, self.schedule_of(state), self._clock.wall_us(now)
+        last = _last_due(job, schedule, tick, wall_us)
+        made_up = _made_up(job, schedule, tick, last, wall_us)
+        self._spent += len(made_up)
+        if not made_up:
+            older = _last_missed(job, schedule, tick, last, wall_us)
+            too_old = job.catch_up != "skip" and last < wall_us - job.start_deadline_us
+            limit = f"; start_deadline is {spaced(job.start_deadline_us)}" if too_old else ""
+            return [self._skip(state, tick, older, f"missed: nobody could run it in time{limit}")]
+        if made_up[0] == tick:
+            if quiet := self._quiet.of_job(state, wall_us):
+                return [self._skip_quiet(state, tick, quiet, tick)]
+            return self._run_or_wait(state, tick, now, intents, "catch_up")
+        before = schedule.latest_before(made_up[0] - 1, tick - 1) or tick
+        return [self._skip(state, tick, before, "missed: a later tick makes up for it")]
+
+    def skip_paused(self, state: JobState, wall_us: int) -> entries.Skip:
+        """The ticks that a pause has swallowed so far, as one entry."""
+        return self._skip(state, state.next_wall_us, wall_us, "paused")
+
+    def _skip_quiet(self, state: JobState, tick: int, quiet: Quiet, wall_us: int) -> entries.Skip:
+        """Ticks that fall into a quiet time and are due. They are added to the record of the ones before them."""
+        until_us = min(wall_us, quiet.until_wall_us - 1)
+        if self._state.protocol < PROTOCOL:
+            return self._skip(state, tick, until_us, quiet.reason)
+        count, last = 1, tick
+        after = next_tick(self.schedule_of(state), state.job, last)
+        while 0 < after <= until_us and count < COUNT_MOST:
+            count, last = count + 1, after
+            after = next_tick(self.schedule_of(state), state.job, last)
+        self._spent += count - 1
+        return entries.Skip(
+            uid=state.uid,
+            revision=state.revision,
+            epoch=state.epoch,
+            from_wall_us=tick,
+            to_wall_us=last,
+            count=count,
+            reason=quiet.reason,
+            next_wall_us=after,
+            joins=self._quiet.joins(state, quiet.reason),
+        )
+
+    def _skip(self, state: JobState, from_us: int, to_us: int, reason: str, *, lost: bool = False) -> entries.Skip:
+        schedule = self.schedule_of(state)
+        last = schedule.latest_before(to_us, from_us - 1) or from_us
+        count = 1 if last == from_us else schedule.count_between(from_us - 1, last, COUNT_MOST) or 0
+        if schedule.kind == "cron":
+            self._spent += count or COUNT_MOST
+        return entries.Skip(
+            uid=state.uid,
+            revision=state.revision,
+            epoch=state.epoch,
+            from_wall_us=from_us,
+            to_wall_us=last,
+            count=count,
+            reason=reason,
+            next_wall_us=next_tick(schedule, state.job, last),
+            lost=lost,
+        )
+
+    def _tick_intent(self, state: JobState, tick: int, now: Instant, trigger: Trigger) -> Intent:
+        next_wall_us = next_tick(self.schedule_of(state), state.job, tick)
+        due_cluster_us = tick - self._clock.offset_us
+        if trigger == "catch_up":
+            due_cluster_us = self.spread(state.job, tick, next_wall_us, now)
+        return self._intents.build(
+            state,
+            now,
+            tick_wall_us=tick,
+            due_cluster_us=due_cluster_us,
+            trigger=trigger,
+            next_wall_us=next_wall_us,
+        )
+
+    def spread(self, job: Job, tick: int, next_wall_us: int, now: Instant) -> int:
+        """When a run that makes up for a missed tick starts, in cluster time. Such runs start one after the other. Each
+        has half of the time until its deadline, and until the next tick of its job, which it must not meet."""
+        now_us, offset_us = self._clock.cluster_us(now), self._clock.offset_us
+        until_us = tick + job.start_deadline_us - offset_us
+        if next_wall_us:
+            until_us = min(until_us, next_wall_us - offset_us)
+        start_us = max(now_us, self._next_made_up_us)
+        self._next_made_up_us = start_us + MADE_UP_GAP_US
+        return max(tick - offset_us, min(start_us, now_us + max(0, until_us - now_us) // 2))
+
+    # reseating
+
+    def _reseat_some(self, now: Instant) -> tuple[set[int], Entry]:
+        """Set the cursors of some jobs for a new clock epoch. Wildcard jobs go on from the new time; fixed-time jobs
+        keep their cursor over a step of less than 3 h."""
+        some, self._reseat = self._reseat[:SLICE], self._reseat[SLICE:]
+        wall_us = self._clock.wall_us(now)
+        items: list[tuple[int, int, int, int, int]] = []
+        for uid in some:
+            state = self._state.jobs.get(uid)
+            if state is None:
+                continue
+            schedule = self.schedule_of(state)
+            keeps = schedule.follows_wall_clock and self._state.stepped_us < RESEAT_STEP_US
+            cursor = state.cursor_wall_us if keeps else min(state.cursor_wall_us, wall_us)
+            items.append((uid, state.revision, self._state.epoch, cursor, next_tick(schedule, state.job, cursor)))
+        return {item[0] for item in items}, entries.Reseat(tuple(items))
+
+
+def _recent_us(job: Job, schedule: Schedule) -> int:
+    """How late a tick of this job may be decided before it counts as missed."""
+    if schedule.kind == "at":  # late by less than start_deadline, it runs
+        return job.start_deadline_us
+    return min(RECENT_US, job.start_deadline_us)
+
+
+def _last_due(job: Job, schedule: Schedule, tick: int, wall_us: int) -> int:
+    """The last tick up to now, from `tick` on, and within the job's `expires_at`."""
+    until_us = min(wall_us, job.expires_at_wall_us or wall_us)
+    return max(tick, schedule.latest_before(until_us, tick - 1) or tick)
+
+
+def _last_missed(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> int:
+    """The last tick that is too old to run merely late."""
+    recent = min(RECENT_US, job.start_deadline_us)
+    if wall_us - last > recent:
+        return last
+    return schedule.latest_before(wall_us - recent - 1, tick - 1) or tick
+
+
+def _made_up(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> list[int]:
+    """The missed ticks from `tick` to `last` that run after all, oldest first; recent ones count as such for
+    `latest`."""
+    oldest = wall_us - job.start_deadline_us
+    recent = wall_us - last <= min(RECENT_US, job.start_deadline_us)
+    if job.catch_up == "skip" or last < oldest:
+        return []
+    if job.catch_up == "latest":
+        return [] if recent else [last]
+    ticks = [last]
+    while len(ticks) < CATCH_UP_MOST:
+        before = schedule.latest_before(ticks[-1] - 1, tick - 1)
+        if before is None or before < oldest:
+            break
+        ticks.append(before)
+    return ticks[::-1]

@@ -1,0 +1,53 @@
+"""Pauses of a job, a tag or the whole cluster, and their text in the records of skipped ticks."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+from msgspec import Struct
+
+from meshcron.domain.model import SECOND_US, Job
+
+FOR_GOOD_US = 253_402_300_799 * SECOND_US
+"""The end of the year 9999. A job's pause without an end lasts until then."""
+
+_EPOCH = datetime(1970, 1, 1, tzinfo=UTC)
+
+
+class Paused(Struct, frozen=True, omit_defaults=True):
+    """A pause of the whole cluster, or of the machines with a tag."""
+
+    tag: str = ""
+    """`role=web`; "" = the whole cluster."""
+    since_wall_us: int = 0
+    until_wall_us: int = 0
+    """0 = until somebody resumes."""
+    by: str = ""
+
+    def covers(self, wall_us: int) -> bool:
+        """Whether a tick at this instant is skipped."""
+        return self.since_wall_us <= wall_us and (not self.until_wall_us or wall_us < self.until_wall_us)
+
+    @property
+    def words(self) -> str:
+        """The reason in the record of a skipped tick, such as `paused until 2030-01-31 14:00 UTC by anna`."""
+        return pause_words(self.until_wall_us, self.by, f"{self.tag} is " if self.tag else "")
+
+
+def of_job(job: Job) -> Paused | None:
+    """The pause of a job itself, None where it has none. It may be over."""
+    if not job.paused_until:
+        return None
+    return Paused(until_wall_us=job.paused_until if job.paused_until < FOR_GOOD_US else 0, by=job.paused_by)
+
+
+def pause_words(until_wall_us: int, by: str, whose: str = "") -> str:
+    """A pause in words. The time is UTC, since every agent must write the same record."""
+    until = f" until {time_words(until_wall_us)}" if until_wall_us else ""
+    return f"{whose}paused{until}{f' by {by}' if by else ''}"
+
+
+def time_words(wall_us: int) -> str:
+    """An instant as `2030-01-31 14:00 UTC`, with seconds where it has some."""
+    moment = _EPOCH + timedelta(seconds=min(wall_us, FOR_GOOD_US) // SECOND_US)
+    return moment.strftime("%Y-%m-%d %H:%M:%S UTC" if moment.second else "%Y-%m-%d %H:%M UTC")

@@ -1,0 +1,130 @@
+"""Protocol versions: which entries and fields an agent can read and write in the log.
+
+Agents of protocol n and n + 1 work together. Each agent announces in its profile the highest protocol that it speaks.
+The cluster speaks the protocol of the last `ProtocolVersion` entry, which a leader writes once all members announced
+that protocol. Before that entry, nobody writes an entry kind or a field of a later protocol. An agent that meets an
+entry it does not know stops: if it skipped the entry, its state would differ from everybody else's.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from functools import cache
+
+from msgspec import MsgspecError, Struct, structs
+
+from meshcron.domain.model import Job
+from meshcron.errors import NewerProtocol
+from meshcron.formats import entries
+from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
+from meshcron.formats.rows import Loaded
+
+FIRST = 1
+"""The protocol of a cluster before its first `ProtocolVersion` entry."""
+
+REMEDY = "upgrade meshcron on this machine; nothing was changed here"
+
+
+class Vocabulary(Struct, frozen=True):
+    """The protocols, entry kinds and fields that one build of the agent knows."""
+
+    protocol: int
+    """The highest protocol of the build. It also speaks all lower ones."""
+    read: Callable[[bytes], Entry]
+    """Raises MsgspecError for a kind that this build does not know."""
+    kinds: Mapping[type[Struct], int] = {}
+    """Entry kinds added after the first protocol, each with the protocol that added it."""
+    fields: Mapping[type[Struct], Mapping[str, int]] = {}
+    """Fields added later to an entry kind or to Job, each with its protocol. A missing field has its default."""
+
+    unasked: int = FIRST
+    """The last protocol that also changes the effect of older entries.
+
+    No request needs such a change, so the leader raises the cluster to this protocol by itself.
+    """
+
+    def decode(self, body: bytes) -> Entry:
+        """Decode a logged entry. Raises NewerProtocol."""
+        try:
+            entry = self.read(body)
+        except MsgspecError as error:
+            raise NewerProtocol(f"the log holds an entry that this agent cannot read ({error}): {REMEDY}") from None
+        if isinstance(entry, ProtocolVersion):
+            self.refuse_newer(entry.protocol)
+        return entry
+
+    def needs(self, entry: Entry) -> int:
+        """The lowest protocol that has the entry's kind and all the fields that it uses."""
+        fields = self._fields_need(entry)
+        if isinstance(entry, JobPut):
+            fields = max(fields, self._fields_need(entry.job))
+        return max(self.kinds.get(type(entry), FIRST), fields)
+
+    def _fields_need(self, value: Struct) -> int:
+        """The first protocol that has all fields of a value that differ from their default."""
+        later = self.fields.get(type(value))
+        if not later:
+            return FIRST
+        defaults = _defaults(type(value))
+        return max([FIRST, *(since for name, since in later.items() if getattr(value, name) != defaults[name])])
+
+    def refuse_newer(self, protocol: int) -> None:
+        """Raise NewerProtocol if this build does not speak `protocol`, the protocol of the cluster."""
+        if protocol > self.protocol:
+            raise NewerProtocol(f"the cluster speaks protocol {protocol}, this agent only {self.protocol}: {REMEDY}")
+
+    def refuse_newer_disk(self, loaded: Loaded) -> None:
+        """Raise NewerProtocol if the stored state needs a newer build."""
+        self.refuse_newer(protocol_of(loaded.meta))
+        applied = int(loaded.meta.get("applied", "0").split()[0])
+        for row in loaded.log:
+            if row.index > applied:
+                self.decode(row.body)
+
+
+@cache
+def _defaults(kind: type[Struct]) -> Mapping[str, object]:
+    """The field defaults of an entry or a job. Cached, because the lookup is slower than applying an entry."""
+    return {field.name: field.default for field in structs.fields(kind)}
+
+
+def protocol_of(meta: Mapping[str, str]) -> int:
+    """The cluster's protocol, read from the catalog's `meta` rows."""
+    return int(meta.get("protocol", FIRST))
+
+
+PROTOCOL = 3
+"""The highest protocol that this build speaks."""
+
+KINDS: dict[type[Struct], int] = {
+    entries.MemberTags: 2,
+    entries.ResourcePut: 3,
+    entries.ResourceDelete: 3,
+    entries.Overdue: 3,
+    entries.SummaryDue: 3,
+    entries.NoticeTry: 3,
+    entries.NoticeOutcome: 3,
+}
+"""Entry kinds added after the first protocol, each with the protocol that added it."""
+
+JOB_FIELDS: dict[str, int] = {
+    **dict.fromkeys(("crontab_days", "parameters"), 2),
+    **dict.fromkeys(("listed", "lock", "secrets", "notify", "paused_until", "paused_by"), 3),
+    **dict.fromkeys(("blackout", "skip", "weeks", "jitter", "executor"), 3),
+}
+"""Job fields added after the first protocol, each with the protocol that added it. JSON has the same names."""
+
+ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
+    entries.Intents: {"named": 3},
+    entries.Queued: {"named": 3},
+    entries.Pause: {"until_wall_us": 3, "tag": 3, "by": 3},
+    entries.Skip: {"joins": 3},
+    entries.StopEntry: {"reason": 3},
+}
+"""Entry fields added after the first protocol, each with the protocol that added it."""
+
+UNASKED = 3
+"""With protocol 3, runs wait for machines that are down (core/catalog/away.py)."""
+
+VOCABULARY = Vocabulary(PROTOCOL, entries.decode, KINDS, {Job: JOB_FIELDS, **ENTRY_FIELDS}, UNASKED)
+"""The vocabulary of this build."""

@@ -1,0 +1,203 @@
+"""Keeps a client socket connected to one of several addresses, and reconnects after any failure."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+import socket
+from collections.abc import Callable, Sequence
+from contextlib import suppress
+
+import zmq
+
+from meshcron.net.address import endpoint
+from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
+
+TCP_THIN_LINEAR_TIMEOUTS = 16
+TCP_RTO_MIN_US = 45
+"""Two options of Linux that Python does not name. The second one needs Linux 6.16."""
+
+RTO_MIN_US = 50_000
+"""The shortest TCP retransmission timeout; the kernel's default is 200 ms.
+
+With the default, three losses in a row cause 600 ms of silence, a leader's whole lease.
+"""
+
+RESEND_OPTIONS: tuple[tuple[int, int | bytes], ...] = (
+    (TCP_RTO_MIN_US, RTO_MIN_US),
+    (TCP_THIN_LINEAR_TIMEOUTS, 1),
+    (socket.TCP_CONGESTION, b"reno"),
+)
+"""The TCP options that keep a connection moving while packets are lost.
+
+TCP doubles its timeout after each loss, so a few losses in a row silence a connection for seconds. With linear timeouts
+it first tries six times at the same pace, if fewer than four packets are on their way. Linux does that only after the
+first slow start has ended. With Reno a loss ends it; with BBR a connection as quiet as ours stays in it. Every kernel
+has Reno, and lets every user choose it.
+"""
+
+REDIAL_SECONDS = 0.1
+REDIAL_SECONDS_MAX = 1.0
+"""The delay after a refused handshake doubles up to this limit. The peer may learn our key at any moment."""
+
+ELSEWHERE_SECONDS_MAX = 5.0
+"""The longest delay if a server with another key answers and there are other places to try.
+
+The address probably belongs to another machine, and each attempt costs that machine a handshake.
+"""
+
+NEXT_SECONDS = 0.25
+"""The delay before the next place is tried.
+
+On a LAN a working place answers within milliseconds, so the places after it are never contacted.
+"""
+
+WATCHED = zmq.EVENT_CONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | HANDSHAKE_FAILED
+
+Place = tuple[str, int]
+"""An IP address and a port."""
+
+
+class Dial:
+    """Keeps `socket` connected to one place. Calls `changed(place)` on connecting and `changed(None)` on a loss.
+
+    A place works if the holder of the socket's server key answers there. All places are tried until one works. The
+    others are not contacted while it works.
+
+    libzmq restores lost connections by itself. But it never retries a refused handshake, and it retries an unfinished
+    one without a pause. In both cases this class disconnects and connects again.
+    """
+
+    def __init__(
+        self,
+        context: zmq.Context[zmq.Socket[bytes]],
+        socket: zmq.Socket[bytes],
+        changed: Callable[[Place | None], None],
+    ) -> None:
+        self.connected: Place | None = None
+        """Where the connection leads, from the end of the handshake until it is lost."""
+        self._socket = socket
+        self._changed = changed
+        self._monitor = Monitor(context, socket, WATCHED, self._happened)
+        self._places: tuple[Place, ...] = ()
+        self._tried: dict[str, Place] = {}
+        """The places that libzmq connects to, by their endpoints."""
+        self._redials: dict[Place, asyncio.TimerHandle] = {}
+        """Places that have refused the handshake, until they are tried again."""
+        self._delays: dict[Place, float] = {}
+        self._next: asyncio.TimerHandle | None = None
+
+    def start(self) -> None:
+        """Start monitoring the socket. Connecting begins with `dial`."""
+        self._monitor.start()
+
+    def dial(self, places: Sequence[Place]) -> None:
+        """Connect to one of these places, the first that works, in the background and for ever. A connection that works
+        is kept, wherever it leads."""
+        self._places = tuple(places)
+        if self.connected is None:
+            for place in set(self._tried.values()) - set(places):
+                self._leave(place)
+            self._try_next()
+
+    def close(self) -> None:
+        """Stop connecting. The owner of the socket closes it."""
+        self.connected = None
+        self._monitor.close()
+        self._cancel()
+
+    def _cancel(self) -> None:
+        for timer in self._redials.values():
+            timer.cancel()
+        self._redials.clear()
+        if self._next is not None:
+            self._next.cancel()
+            self._next = None
+
+    def _try_next(self) -> None:
+        """Try one more place, and another one a moment later."""
+        if self._next is not None:
+            self._next.cancel()
+            self._next = None
+        busy = {*self._tried.values(), *self._redials}
+        left = [place for place in self._places if place not in busy]
+        if left:
+            self._connect(left[0])
+        if len(left) > 1:
+            self._next = asyncio.get_running_loop().call_later(NEXT_SECONDS, self._try_next)
+
+    def _connect(self, place: Place) -> None:
+        self._redials.pop(place, None)
+        where = endpoint(*place)
+        self._socket.setsockopt(zmq.IPV6, int("[" in where))
+        self._socket.connect(where)
+        self._tried[where] = place
+
+    def _leave(self, place: Place) -> None:
+        where = endpoint(*place)
+        del self._tried[where]
+        self._socket.disconnect(where)
+
+    def _happened(self, event: int, value: int, where: str) -> None:
+        if event == zmq.EVENT_CONNECTED:
+            resend_soon(value)
+        place = self._tried.get(where)
+        if place is None:
+            return  # we have disconnected from it since
+        if event == zmq.EVENT_HANDSHAKE_SUCCEEDED:
+            self._works(place)
+        elif event == zmq.EVENT_DISCONNECTED:
+            if place == self.connected:
+                self._lost(place)
+        elif event != zmq.EVENT_CONNECTED:
+            self._refused(place, event)
+
+    def _works(self, place: Place) -> None:
+        self._cancel()
+        self._delays.clear()
+        for other in set(self._tried.values()) - {place}:
+            self._leave(other)
+        if self.connected != place:
+            self.connected = place
+            self._changed(place)
+
+    def _lost(self, place: Place) -> None:
+        """Handle a lost connection. libzmq reconnects to `place`; the other places are tried if that takes long."""
+        self.connected = None
+        if place in self._places:
+            self._next = asyncio.get_running_loop().call_later(NEXT_SECONDS, self._try_next)
+        else:
+            self._leave(place)
+            self._try_next()
+        self._changed(None)
+
+    def _refused(self, place: Place, event: int) -> None:
+        self._leave(place)
+        known_there = event == zmq.EVENT_HANDSHAKE_FAILED_AUTH or len(self._places) == 1
+        delay = self._delays.get(place, REDIAL_SECONDS)
+        self._delays[place] = min(2 * delay, REDIAL_SECONDS_MAX if known_there else ELSEWHERE_SECONDS_MAX)
+        self._redials[place] = asyncio.get_running_loop().call_later(delay, self._connect, place)
+        if place == self.connected:
+            self.connected = None
+            self._changed(None)
+        self._try_next()
+
+
+def resend_soon(descriptor: int) -> None:
+    """Make a TCP connection repeat lost packets soon, or all connections that a listening socket will accept.
+
+    Skips the options that the kernel lacks. Does nothing if the connection is already closed.
+    """
+    try:
+        ours = os.dup(descriptor)
+    except OSError:
+        return
+    try:
+        connection = socket.socket(fileno=ours)
+    except OSError:  # the descriptor was reused for a file or a pipe
+        os.close(ours)
+        return
+    with connection:
+        for option, value in RESEND_OPTIONS:
+            with suppress(OSError):
+                connection.setsockopt(socket.IPPROTO_TCP, option, value)

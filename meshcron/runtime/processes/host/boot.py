@@ -1,0 +1,60 @@
+"""Detects a new boot of the machine, so that `@reboot` jobs run once per boot, however often the agent starts."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import msgspec
+import structlog
+from msgspec import Struct
+
+from meshcron.files import replace_whole
+from meshcron.runtime.processes.host.table import process_stat
+
+BOOT_FILE = "boot.json"
+"""A file in the data directory."""
+
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
+"""The kernel generates this id at each boot."""
+
+log = structlog.get_logger("meshcron")
+
+
+class FirstStart(Struct, frozen=True):
+    """The first start of an agent since a boot, as the file keeps it."""
+
+    boot: str
+    node_id: str
+    start: int
+
+
+def this_boot() -> str:
+    """The name of the present boot; "" where the kernel does not tell.
+
+    A container shares the boot id of its machine. It boots when its process 1 starts.
+    """
+    try:
+        boot_id = BOOT_ID.read_text(encoding="ascii").strip()
+    except OSError:
+        return ""
+    first = process_stat(1)
+    return f"{boot_id} {first.start if first else 0}"
+
+
+def first_start(folder: Path, node_id: str, start: int, boot: str) -> int:
+    """The number of the agent's first start in this boot. `start` is the number of its present start.
+
+    The answer is durable. Where it cannot be kept, each start counts as the first one.
+    """
+    file = folder / BOOT_FILE
+    try:
+        kept = msgspec.json.decode(file.read_bytes(), type=FirstStart)
+    except (OSError, msgspec.MsgspecError, UnicodeDecodeError):
+        kept = None
+    if kept and boot and (kept.boot, kept.node_id) == (boot, node_id) and kept.start <= start:
+        return kept.start
+    try:
+        replace_whole(file, msgspec.json.encode(FirstStart(boot, node_id, start)) + b"\n")
+    except OSError as error:
+        log.warning("@reboot jobs may run again when this agent restarts", why=f"{file}: {error.strerror}")
+    return start

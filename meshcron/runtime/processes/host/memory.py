@@ -1,0 +1,117 @@
+"""Checks each second how much memory a job's processes use together. processes.py kills a job above its limit.
+
+A limit on the address space (RLIMIT_AS) would not work. Go and Java reserve far more than they use, and the kernel
+counts each process separately.
+"""
+
+from __future__ import annotations
+
+import os
+from asyncio import AbstractEventLoop, Future, TimerHandle
+from collections.abc import Callable, Iterable, Sequence
+from contextlib import suppress
+
+from msgspec import Struct
+
+from meshcron.runtime.processes.host.table import PROC, ProcessStat, Quarry, Table
+
+LOOK_SECONDS = 1.0
+"""The time between two checks."""
+
+_PAGE_BYTES = os.sysconf("SC_PAGE_SIZE")
+
+
+class Limited(Struct, frozen=True):
+    """A running execution with a limit on its memory."""
+
+    execution_id: str
+    quarry: Quarry
+    known: frozenset[ProcessStat]
+    bytes_max: int
+
+
+class Excess(Struct, frozen=True):
+    """An execution that uses more memory than it may."""
+
+    execution_id: str
+    used_bytes: int
+    bytes_max: int
+
+    def __str__(self) -> str:
+        used, allowed = (size / 2**20 for size in (self.used_bytes, self.bytes_max))
+        return f"memory limit: its processes used {used:.0f} MiB together, {allowed:.0f} MiB are allowed"
+
+
+class MemoryWatch:
+    """Checks the executions that `limited` returns, while there are any. Calls `exceeded` for each excess."""
+
+    def __init__(self, limited: Callable[[], Sequence[Limited]], exceeded: Callable[[Excess], None]) -> None:
+        self._limited = limited
+        self._exceeded = exceeded
+        self._timer: TimerHandle | None = None
+        self._closed = False
+
+    def begin(self, loop: AbstractEventLoop) -> None:
+        """Start the checks in a second, unless they already run."""
+        if self._timer is None:
+            self._timer = loop.call_later(LOOK_SECONDS, self._look, loop)
+
+    def close(self) -> None:
+        """Stop the checks."""
+        self._closed = True
+        if self._timer:
+            self._timer.cancel()
+
+    def _look(self, loop: AbstractEventLoop) -> None:
+        limited = self._limited()
+        if not limited:
+            self._timer = None
+            return
+
+        def looked(found: Future[list[Excess]]) -> None:
+            if self._closed:
+                return
+            self._timer = loop.call_later(LOOK_SECONDS, self._look, loop)
+            with suppress(OSError):  # out of descriptors: the next check tries again
+                for excess in found.result():
+                    self._exceeded(excess)
+
+        # A thread: the kernel takes milliseconds to add up the pages of a large process.
+        loop.run_in_executor(None, excesses, limited).add_done_callback(looked)
+
+
+def excesses(limited: Iterable[Limited]) -> list[Excess]:
+    """The executions that use too much at this moment. Raises OSError."""
+    table = Table.taken()
+    found = []
+    for one in limited:
+        used_bytes = memory_of([stat.pid for stat in table.family(one.quarry, one.known)], one.bytes_max)
+        if used_bytes > one.bytes_max:
+            found.append(Excess(one.execution_id, used_bytes, one.bytes_max))
+    return found
+
+
+def memory_of(pids: Sequence[int], enough_bytes: int) -> int:
+    """The memory that these processes use together.
+
+    The sum of their resident sizes is cheap, but counts shared pages once for each process. The exact sum is computed
+    only if the rough one is above `enough_bytes`.
+    """
+    rough_bytes = sum(map(_resident_bytes, pids))
+    return rough_bytes if rough_bytes <= enough_bytes else sum(map(_share_bytes, pids))
+
+
+def _resident_bytes(pid: int) -> int:
+    try:
+        return int((PROC / str(pid) / "statm").read_bytes().split()[1]) * _PAGE_BYTES
+    except OSError:  # the process is gone
+        return 0
+
+
+def _share_bytes(pid: int) -> int:
+    """The resident size of a process, with its share of each shared page."""
+    try:
+        lines = (PROC / str(pid) / "smaps_rollup").read_bytes().splitlines()
+    except OSError:  # it belongs to another user, or the kernel is older than 4.14
+        return _resident_bytes(pid)
+    return next((int(line.split()[1]) * 1024 for line in lines if line.startswith(b"Pss:")), 0)

@@ -1,0 +1,75 @@
+"""Reaps the orphans of jobs. The agent inherits them as a subreaper, and they would otherwise stay zombies."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Callable
+from contextlib import suppress
+
+from meshcron.runtime.processes.host.table import children
+
+UNCLAIMED_SECONDS = 5.0
+"""A zombie in the agent's own session is reaped after this time.
+
+Code that starts a process waits on its pidfd or in a thread, and so reaps it within one turn of the loop.
+"""
+
+BEHIND_SECONDS = 1.0
+"""How often to scan for zombies that an unreaped child hides. A scan takes about 10 us per process of the machine."""
+
+
+class Reaper:
+    """Reaps the children that have ended.
+
+    `ended(pid)` returns whether it has handled the child itself. If not, `unsure(pid)` returns whether the child may
+    still become known; then it is left for a later check.
+
+    Any other child outside the agent's session is an orphan; all descendants of jobs are outside it. A child in the
+    agent's session is left to the code that waits for it, for UNCLAIMED_SECONDS. An unclaimed child comes from a script
+    that became the agent (`x & exec meshcron up`), or descends from such a process.
+    """
+
+    def __init__(self, ended: Callable[[int], bool], unsure: Callable[[int], bool], now: Callable[[], float]) -> None:
+        """`now` counts seconds."""
+        self._ended = ended
+        self._unsure = unsure
+        self._now = now
+        self._alone: dict[tuple[int, int], float] = {}
+        """The zombies in the agent's own session: (pid, start) -> when first seen."""
+        self._behind_at = 0.0
+
+    def look(self) -> bool:
+        """Reap. False when the agent has no children at all."""
+        while True:
+            try:
+                found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)
+            except ChildProcessError:
+                return False
+            if found is None:
+                return True
+            if self._ended(found.si_pid):
+                continue
+            if self._unsure(found.si_pid):
+                return True
+            if os.getsid(found.si_pid) == os.getsid(0):
+                # waitid keeps returning this child until it is reaped, which hides the others.
+                if self._now() >= self._behind_at:
+                    self._behind_at = self._now() + BEHIND_SECONDS
+                    with suppress(OSError):  # out of descriptors: the next check tries again
+                        self._look_behind()
+                return True
+            os.waitpid(found.si_pid, os.WNOHANG)
+
+    def _look_behind(self) -> None:
+        """Scan /proc and reap all zombie children; those in the agent's session only after UNCLAIMED_SECONDS."""
+        now, own, before = self._now(), os.getsid(0), self._alone
+        self._alone = {}
+        for stat in children():
+            if stat.state != "Z" or self._ended(stat.pid) or self._unsure(stat.pid):
+                continue
+            which = stat.pid, stat.start
+            since = before.get(which, now)
+            if stat.session == own and now - since < UNCLAIMED_SECONDS:
+                self._alone[which] = since
+            else:
+                os.waitpid(stat.pid, os.WNOHANG)

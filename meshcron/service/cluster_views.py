@@ -1,0 +1,70 @@
+"""Views of this agent and the other members, for the API and the web pages."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+
+from msgspec import Struct
+
+from meshcron.domain.model import Condition, has_tags, without_counts
+
+ALIVE = 1
+FAILED = 4
+"""Status of a member that runs jobs, and of one that is not heard (serf's numbers)."""
+
+
+class MemberView(Struct, frozen=True, kw_only=True):
+    """A member as the API shows it: committed facts and what this agent knows of its health."""
+
+    node_id: str
+    name: str
+    address: str
+    port: int
+    tags: dict[str, str]
+    facts: dict[str, str]
+    status: int
+    """1 alive, 2 leaving, 3 left, 4 failed (serf's numbers)."""
+    voter: bool
+    leader: bool
+    version: str
+    running: int
+    clock_skew_ms: int = 0
+    url: str = ""
+    """The address of its API and its web page, without a slash at the end; "" = only its own machine reaches them."""
+    condition: Condition | None = None
+    """None if this agent never heard the member, or the member has an older version."""
+    silent_us: int | None = None
+    """How long ago this agent heard the member last. None = never since its own start."""
+
+
+def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> list[MemberView]:
+    """The members that are alive and have the tags of a job."""
+    wanted = without_counts(tags)
+    return [one for one in members if one.status == ALIVE and has_tags(wanted, one.tags, one.facts)]
+
+
+class AgentView(Struct, frozen=True, kw_only=True):
+    """This agent and its place in the cluster, for the status page."""
+
+    name: str
+    version: str
+    tags: dict[str, str]
+    cluster: str
+    fingerprint: str
+    term: int
+    generation: int
+    protocol: int
+    """The protocol version of the cluster (protocol.py)."""
+    leader: str
+    """Name of the leader, "" when nobody leads."""
+    commit_index: int
+    applied_index: int
+    jobs: int
+    open_executions: int
+    paused: bool
+    encrypted: bool
+    started_wall_us: int
+    warnings: tuple[str, ...] = ()
+    """What the operator should know, e.g. that the API is open."""
+    refused: Mapping[tuple[str, str], int] = {}
+    """How many connections or messages were refused since the start: (where, why) -> count."""

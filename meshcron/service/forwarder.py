@@ -1,0 +1,58 @@
+"""The interface through which the API forwards requests to the leader and reads output from other agents."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Protocol
+
+from msgspec import Struct
+
+from meshcron.domain.model import Execution
+from meshcron.service.sources import OutputChunk
+
+VIA_HEADER = "X-Meshcron-Via"
+"""Marks a forwarded request with `SECRET NODE_ID`.
+
+The request is not forwarded again, and the local token of the forwarding agent is valid for it.
+"""
+
+
+USER_HEADER = "X-Meshcron-User"
+"""`SECRET ROLE NAME` on a forwarded request of a user that a reverse proxy has signed in.
+
+The forwarding agent vouches for the user with its own token, so the user gets at most the rights of that token.
+"""
+
+ADDRESS_HEADER = "X-Meshcron-Address"
+"""The caller's address on a forwarded request, for the audit log."""
+
+
+class ForwardedAnswer(Struct, frozen=True):
+    """Another agent's answer to a forwarded request."""
+
+    status: int
+    headers: Mapping[str, str]
+    body: bytes
+
+
+class Forwarder(Protocol):
+    """Forwards writes to the leader, and reads of output to the agent that ran the command."""
+
+    def knows_tokens(self) -> bool:
+        """Whether this agent holds the log. Without the log it cannot check tokens or answer requests itself."""
+
+    def where(self) -> str:
+        """Node id of the agent that takes writes, "" = this one. Raises NoLeader."""
+
+    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
+        """Forward a request to the agent `to`, or to a new leader if the leader changes.
+
+        When this returns, a write is visible on this agent too. None means that this agent has become the leader and
+        may handle the request itself. Raises NoLeader, OutcomeUnknown, TooLarge.
+        """
+
+    def ran_here(self, execution: Execution) -> bool:
+        """Whether this agent holds the output of an execution."""
+
+    async def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
+        """Read a chunk of output from the agent that holds it. Raises NoLeader if that agent is unreachable."""

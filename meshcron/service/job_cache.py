@@ -1,0 +1,282 @@
+"""Caches the runs and upcoming ticks of jobs between requests.
+
+A page refreshes every few seconds, and most jobs do not change in that time.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from bisect import bisect_left
+from collections.abc import Sequence
+from typing import Generic, TypeVar
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job
+from meshcron.errors import MeshcronError
+from meshcron.service.seen import seen_of
+from meshcron.service.service import Service
+from meshcron.service.sources import Explained, JobFacts
+from meshcron.service.timeline import BAD, CLOSE_US, RunSummary, runs_of
+
+RUNS_MAX = 200
+"""How many executions of a job are read at once. By default a job keeps 100 runs."""
+
+JOBS_MAX = 500
+"""Jobs whose runs or ticks are remembered: about 30 kB each."""
+
+LONG_PASTS_MAX = 60
+"""Jobs whose older runs are remembered, too: about 300 kB each, for a run each minute."""
+
+SCHEDULES_MAX = 10_000
+
+TICKS_FEW = 3
+TICKS_MAX = 100
+"""The most ticks that are computed for one job. The first few cost 0.1 ms, each further tick up to 0.4 ms. Evenly
+spaced ticks need only the first few."""
+
+QUARTER_US = 15 * MINUTE_US
+"""Width of a bar in the line under the menu."""
+
+SETTLED_US = 2 * QUARTER_US
+"""After this time the execution count of a quarter hour hardly changes."""
+
+EVENLY = re.compile(r"Every (?!.* from )[\w ]+")
+"""Matches the description of a schedule with evenly spaced ticks. Such a description has no comma."""
+
+Value = TypeVar("Value")
+
+
+class ComingTicks(Struct, frozen=True):
+    """A schedule in words, and its coming ticks."""
+
+    words: str
+    ticks: tuple[int, ...]
+    step_us: int = 0
+    """The interval if the ticks are evenly spaced, else 0. Evenly spaced ticks never end."""
+    complete: bool = False
+    """True if the schedule has no further ticks."""
+
+    @property
+    def is_frequent(self) -> bool:
+        """True for a job that runs every few minutes."""
+        return len(self.ticks) > 1 and self.ticks[1] - self.ticks[0] < CLOSE_US
+
+    def between(self, now_us: int, until_us: int) -> Sequence[int]:
+        """The ticks between `now_us` and `until_us`. Evenly spaced ticks come as a lazy range."""
+        if self.step_us:
+            first = self.ticks[0] + max(0, (now_us - self.ticks[0]) // self.step_us + 1) * self.step_us
+            return range(first, until_us, self.step_us)
+        return [tick for tick in self.ticks if now_us < tick < until_us]
+
+    def reaches(self, until_us: int) -> bool:
+        """Whether all ticks until then are known."""
+        return bool(self.step_us) or self.complete or self.ticks[-1] >= until_us
+
+
+class Older(Struct, frozen=True):
+    """The cached older runs of a job (recent_runs.py)."""
+
+    runs: list[RunSummary]
+    """Newest first. The first of them was among the newest runs of the job."""
+    since_us: int
+    """How far back they reach."""
+
+
+class Memory(Generic[Value]):
+    """An LRU cache of values by name. Each value is stored with `made_of`, the inputs that it was computed from."""
+
+    def __init__(self, most: int) -> None:
+        self._most = most
+        self._values: dict[str, tuple[object, Value]] = {}
+
+    def get(self, name: str, made_of: object) -> Value | None:
+        """The cached value; None if it is missing or its inputs have changed."""
+        found = self._values.pop(name, None)
+        if found is None or found[0] != made_of:
+            return None
+        self._values[name] = found
+        return found[1]
+
+    def put(self, name: str, made_of: object, value: Value) -> Value:
+        """Stores a value and returns it."""
+        self._values[name] = (made_of, value)
+        if len(self._values) > self._most:
+            del self._values[next(iter(self._values))]
+        return value
+
+
+class JobCache:
+    """The jobs of one agent's cluster, as the pages and the API show them."""
+
+    def __init__(self, service: Service) -> None:
+        self._service = service
+        self._runs: Memory[list[RunSummary]] = Memory(JOBS_MAX)
+        self._ahead: Memory[ComingTicks] = Memory(JOBS_MAX)
+        self.older: Memory[Older] = Memory(LONG_PASTS_MAX)
+        self.pictures: Memory[str] = Memory(LONG_PASTS_MAX)
+        """The rendered day chart of each job."""
+        self._frequent: dict[tuple[str, str], bool] = {}
+        self._quarters: dict[int, int] = {}
+        self._jobs: tuple[int, Sequence[JobFacts], Sequence[JobFacts]] | None = None
+        """The log index of the last scan, all jobs, and the jobs that need attention."""
+
+    def jobs(self) -> Sequence[JobFacts]:
+        """Every job, by name."""
+        return self._looked()[0]
+
+    def needing(self) -> Sequence[JobFacts]:
+        """Enabled jobs whose last run failed: somebody has to look at them. The latest failure first."""
+        return self._looked()[1]
+
+    def _looked(self) -> tuple[Sequence[JobFacts], Sequence[JobFacts]]:
+        """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
+        index = self._service.index()
+        if self._jobs is None or self._jobs[0] != index:
+            found = self._service.all_job_facts()
+            needing = [facts for facts in found if needs_somebody(facts)]
+            self._jobs = index, found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)
+        return self._jobs[1:]
+
+    def state(self, facts: JobFacts) -> str:
+        """The state of a job in a word (web/widgets/states.py)."""
+        if self._service.job_status(facts) == "running":
+            return "running"
+        if facts.job.disabled:
+            return "disabled"
+        return facts.last_status or "new"
+
+    def runs(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
+        """The runs of a job, newest first."""
+        name = facts.job.name
+        made_of = (facts.success_count, facts.error_count, facts.last_status, facts.next_wall_us, facts.job)
+        known = None if facts.open_ids else self._runs.get(name, made_of)
+        if known is not None:
+            return known
+        found = runs_of(self.executions(facts, 0), now_us)
+        return self._runs.put(name, made_of, [_as_seen(run, facts) for run in found])
+
+    def executions(self, facts: JobFacts, offset: int) -> list[Execution]:
+        """RUNS_MAX executions of a job, newest first."""
+        return self._service.executions(facts.job.name, newest_first=True, offset=offset, limit=RUNS_MAX)[0]
+
+    def lacks_some(self, facts: JobFacts) -> bool:
+        """Whether older executions of a job are gone from its history."""
+        _, kept = self._service.executions(facts.job.name, newest_first=True, limit=1)
+        return facts.success_count + facts.error_count > kept
+
+    def begun(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
+        """The runs of a job, except those that are only armed."""
+        return [run for run in self.runs(facts, now_us) if run.has_begun]
+
+    def ahead(self, job: Job, until_us: int) -> ComingTicks:
+        """A job's schedule in words, with its ticks until `until_us`, but at most TICKS_MAX."""
+        made_of = (job.schedule, job.timezone, job.crontab_days)
+        known = self._ahead.get(job.name, made_of)
+        if known is None or not known.reaches(until_us):
+            known = self._ahead.put(job.name, made_of, self._explained(job, until_us))
+        return known
+
+    def is_frequent(self, job: Job) -> bool:
+        """Whether a job runs every few minutes. Jobs with the same schedule share the answer."""
+        schedule = (job.schedule, job.timezone)
+        if schedule not in self._frequent:
+            if len(self._frequent) >= SCHEDULES_MAX:
+                self._frequent.clear()
+            self._frequent[schedule] = self._explained(job, 0).is_frequent
+        return self._frequent[schedule]
+
+    def coming(self, facts: JobFacts, now_us: int, until_us: int) -> Sequence[int]:
+        """The ticks of a job between `now_us` and `until_us`."""
+        next_us = facts.next_wall_us
+        if facts.job.disabled or not next_us or next_us >= until_us:
+            return []
+        if (real := self._service.coming(facts.job, TICKS_MAX)) is not None:
+            return [tick for tick in real if now_us < tick < until_us]
+        ticks = self.ahead(facts.job, until_us).between(now_us, until_us)
+        if ticks and "@every" in facts.job.schedule:
+            # `@every` counts from the creation of the job, and the schedule does not contain that time.
+            step_us = ticks[1] - ticks[0] if len(ticks) > 1 else until_us
+            ticks = range(next_us, until_us, step_us)
+        return ticks[bisect_left(ticks, next_us) :] or [next_us]
+
+    def next_ticks(self, facts: JobFacts, now_us: int, count: int) -> list[int]:
+        """The next ticks of a job, however far away."""
+        next_us = facts.next_wall_us
+        if facts.job.disabled or not next_us:
+            return []
+        if (real := self._service.coming(facts.job, count)) is not None:
+            return list(real)
+        ahead = self.ahead(facts.job, now_us)
+        step_us = ahead.step_us
+        if step_us:
+            return [next_us + at * step_us for at in range(count)]
+        later = [tick for tick in ahead.ticks if tick > max(now_us, next_us)]
+        if len(later) < count - 1 and not ahead.complete:
+            found = self._explain(facts.job, count)
+            later = [tick for tick in found.next_wall_us if tick > next_us]
+        return [next_us, *later][:count]
+
+    def _explained(self, job: Job, until_us: int) -> ComingTicks:
+        try:
+            found = self._explain(job, TICKS_FEW)
+            ticks = found.next_wall_us
+            if len(ticks) < TICKS_FEW:
+                return ComingTicks(found.words, ticks, complete=True)
+            step_us = ticks[1] - ticks[0]
+            if EVENLY.fullmatch(found.words) and ticks[2] - ticks[1] == step_us:
+                return ComingTicks(found.words, ticks, step_us)
+            if ticks[-1] < until_us:
+                count = min(TICKS_MAX, (until_us - ticks[0]) // step_us + TICKS_FEW)
+                ticks = self._explain(job, count).next_wall_us
+            return ComingTicks(found.words, ticks)
+        except MeshcronError:  # an older agent took a schedule that this one refuses
+            return ComingTicks(job.schedule, (), complete=True)
+
+    def _explain(self, job: Job, count: int) -> Explained:
+        return self._service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
+
+    def mended(self, run: RunSummary, name: str) -> RunSummary:
+        """Marks a failed run as mended if a later run succeeded, or if a user marked the failure as seen."""
+        facts = self._service.job_facts(name)
+        if facts is None or run.status not in BAD:
+            return run
+        good = facts.last_success_wall_us > run.finished_us > 0
+        return replace(run, mended=True) if good else _as_seen(run, facts)
+
+    def knows_the_day(self, now_us: int) -> bool:
+        """Whether most counts for `quarters` are already cached."""
+        return (now_us - SETTLED_US) // QUARTER_US in self._quarters
+
+    async def count_the_day(self, now_us: int) -> None:
+        """Fills the cache for `quarters` step by step, so that the loop can schedule in between."""
+        for quarter in range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US):
+            if quarter not in self._quarters:
+                self._quarters[quarter] = self._count(quarter)
+                await asyncio.sleep(0)
+
+    def quarters(self, now_us: int) -> list[int]:
+        """How many executions were due in each quarter hour of the last 24 hours, oldest first."""
+        last = now_us // QUARTER_US
+        first = (now_us - DAY_US) // QUARTER_US + 1
+        for quarter in range(first, last + 1):
+            if quarter not in self._quarters or quarter * QUARTER_US > now_us - SETTLED_US:
+                self._quarters[quarter] = self._count(quarter)
+        self._quarters = {quarter: self._quarters[quarter] for quarter in range(first, last + 1)}
+        return list(self._quarters.values())
+
+    def _count(self, quarter: int) -> int:
+        return self._service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
+
+
+def _as_seen(run: RunSummary, facts: JobFacts) -> RunSummary:
+    """Marks a failed run as mended if a user marked it as seen."""
+    seen = seen_of(facts) if run.status in BAD else None
+    return replace(run, mended=True) if seen and seen.run_id == run.run_id else run
+
+
+def needs_somebody(facts: JobFacts) -> bool:
+    """Whether a job needs attention: it is enabled, its last run failed, and nobody marked the failure as seen."""
+    return facts.last_status in BAD and not facts.job.disabled and seen_of(facts) is None

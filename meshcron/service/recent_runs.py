@@ -1,0 +1,74 @@
+"""Reads all runs of a job since a given time. A job that runs every minute has over a thousand a day.
+
+The newest runs come from job_cache.py. Older runs are read in batches, and cached until a hundred newer runs exist.
+"""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Iterable, Iterator
+
+from msgspec.structs import replace
+
+from meshcron.domain.model import Execution
+from meshcron.service.job_cache import RUNS_MAX, JobCache, Older
+from meshcron.service.sources import JobFacts
+from meshcron.service.timeline import BAD, OPEN, RunSummary, runs_of
+
+READ_MAX = 20_000
+"""Executions looked at for one job: a run each minute on 18 agents, for 18 hours."""
+
+
+async def runs_since(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int) -> list[RunSummary]:
+    """The runs of a job due since `since_us`, and maybe some earlier ones, newest first. Older runs have no `parts`."""
+    newest = job_cache.runs(facts, now_us)
+    if sum(len(run.parts) for run in newest) < RUNS_MAX or newest[-1].due_us < since_us:
+        return newest
+    known = job_cache.older.get(facts.job.name, None)
+    at = _place_of(known.runs[0], newest) if known and known.since_us <= since_us else None
+    if known is None or at is None:
+        found = await _read(job_cache, facts, since_us, now_us)
+        begin = _place_of(newest[len(newest) // 2], found)
+        if begin is not None and not any(run.status in OPEN for run in found[begin:]):
+            job_cache.older.put(facts.job.name, None, Older(found[begin:], since_us))
+        return list(_mended(found))
+    # A run that was retried much later is in both lists.
+    whole = {run.run_id for run in known.runs if run.status not in BAD}
+    return list(_mended([*(run for run in newest[:at] if run.run_id not in whole), *known.runs]))
+
+
+def _place_of(wanted: RunSummary, runs: Iterable[RunSummary]) -> int | None:
+    return next((at for at, run in enumerate(runs) if run.run_id == wanted.run_id), None)
+
+
+async def _read(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int) -> list[RunSummary]:
+    """The runs of a job, without their parts."""
+    found: list[RunSummary] = []
+    piece: list[Execution] = []
+    rest: list[Execution] = []
+    for offset in range(0, READ_MAX, RUNS_MAX):
+        known = {one.id for one in piece}  # new executions shift the offsets, so some are read twice
+        piece = job_cache.executions(facts, offset)
+        is_last = len(piece) < RUNS_MAX or piece[-1].scheduled_wall_us < since_us
+        whole, rest = _whole([*rest, *(one for one in piece if one.id not in known)], is_last=is_last)
+        found += (replace(run, parts=()) for run in runs_of(whole, now_us))
+        if is_last:
+            break
+        await asyncio.sleep(0)  # the loop also schedules
+    return found
+
+
+def _whole(executions: list[Execution], *, is_last: bool) -> tuple[list[Execution], list[Execution]]:
+    """Splits executions into those of completely read runs and the rest. The first attempt of a run is read last."""
+    if is_last or not executions:
+        return executions, []
+    whole = {one.run_id for one in executions if one.attempt == 1} - {executions[-1].run_id}
+    return [one for one in executions if one.run_id in whole], [one for one in executions if one.run_id not in whole]
+
+
+def _mended(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
+    """Marks each failed run as mended if a later run succeeded. `runs`: newest first."""
+    good_since = False
+    for run in runs:
+        yield replace(run, mended=True) if good_since and run.status in BAD else run
+        good_since = good_since or run.status == "success"

@@ -1,0 +1,52 @@
+"""Records that a user has seen the last failure of a job. The job then needs no attention until it fails again.
+
+The record is a mark in the job's metadata (job_metadata.py). Answers show it as `seen`.
+"""
+
+from __future__ import annotations
+
+from typing import Protocol
+
+import msgspec
+from msgspec.structs import replace
+
+from meshcron.domain.model import Job
+from meshcron.service.job_metadata import SEEN
+
+
+class Seen(msgspec.Struct, frozen=True):
+    """Who has seen which failure."""
+
+    run_id: str
+    by: str
+    at_us: int
+    failed_us: int
+    """The time of the failure that was seen. A different time means a new failure."""
+
+
+class FailedJob(Protocol):
+    """The facts about a job that `seen_of` needs."""
+
+    @property
+    def job(self) -> Job: ...
+    @property
+    def last_success_wall_us(self) -> int: ...
+    @property
+    def last_error_wall_us(self) -> int: ...
+
+
+def seen_of(facts: FailedJob) -> Seen | None:
+    """The mark for the last failure of a job; None if there is no mark, or the job has succeeded since."""
+    text = (facts.job.metadata or {}).get(SEEN)
+    if text is None or facts.last_success_wall_us > facts.last_error_wall_us:
+        return None
+    try:
+        found = msgspec.json.decode(text, type=Seen)
+    except msgspec.MsgspecError:  # a user wrote this key through an older agent
+        return None
+    return found if found.failed_us == facts.last_error_wall_us else None
+
+
+def with_seen(job: Job, seen: Seen) -> Job:
+    """The job with this mark."""
+    return replace(job, metadata=(job.metadata or {}) | {SEEN: msgspec.json.encode(seen).decode()})

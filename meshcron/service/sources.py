@@ -1,0 +1,148 @@
+"""The Protocols through which the service reads the rest of the agent. `main` passes in the implementations."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from typing import Protocol
+
+from msgspec import Struct
+
+from meshcron.domain.audit import Record
+from meshcron.domain.commands import JobView, PutJob, RunCounts
+from meshcron.domain.model import Execution, Job, Resource, ResourceKind, Status, Token
+from meshcron.domain.notices import Delivery
+from meshcron.domain.pauses import Paused
+from meshcron.service.cluster_views import AgentView, MemberView
+
+
+class Explained(Struct, frozen=True):
+    """A schedule in words and its next ticks."""
+
+    schedule: str
+    timezone: str
+    words: str
+    next_wall_us: tuple[int, ...]
+
+
+class OutputChunk(Struct, frozen=True):
+    """A piece of an execution's output. `next_offset` is where to go on; `ended` = nothing will follow."""
+
+    data: bytes
+    next_offset: int
+    ended: bool
+
+
+class Owed(Protocol):
+    """A run, or an attempt of one, that is still to be decided."""
+
+    @property
+    def uid(self) -> int: ...
+    @property
+    def kind(self) -> str: ...
+    @property
+    def run_id(self) -> str: ...
+    @property
+    def scheduled_wall_us(self) -> int: ...
+
+
+START_NOTHING = frozenset({"late", "join"})
+"""Kinds of Owed that are not runs: a lost execution that may still report, a child that waits for more parents."""
+
+
+class JobFacts(Protocol):
+    """The values by which job lists are filtered and sorted: the part of a JobView that needs no computing."""
+
+    @property
+    def job(self) -> Job: ...
+    @property
+    def next_wall_us(self) -> int | None: ...
+    @property
+    def success_count(self) -> int: ...
+    @property
+    def error_count(self) -> int: ...
+    @property
+    def last_success_wall_us(self) -> int: ...
+    @property
+    def last_error_wall_us(self) -> int: ...
+    @property
+    def last_status(self) -> str:
+        """How its last run ended."""
+
+    @property
+    def open_ids(self) -> Collection[str]:
+        """Its open executions."""
+
+
+class CatalogSource(Protocol):
+    """The committed state of jobs, tokens and members, held in memory by the core. Read-only for us."""
+
+    @property
+    def applied(self) -> tuple[int, int, int]:
+        """Index, term and chain CRC of the last entry that is in it."""
+
+    @property
+    def open(self) -> Mapping[str, Execution]:
+        """Every open execution by its id."""
+
+    @property
+    def run_open(self) -> Mapping[str, Collection[str]]:
+        """Run -> its open executions."""
+
+    @property
+    def uids(self) -> Mapping[str, int]:
+        """Every job's uid by its name."""
+
+    @property
+    def resources(self) -> Mapping[tuple[ResourceKind, str], Resource]: ...
+    @property
+    def paused(self) -> bool: ...
+    @property
+    def paused_parts(self) -> Mapping[str, Paused]:
+        """The pauses by tag. The key "" holds the details of the pause of the whole cluster."""
+
+    @property
+    def owed(self) -> Mapping[str, Owed]: ...
+    def lock_waits(self, uid: int) -> Mapping[str, str]: ...
+    def lock_holder(self, lock: str) -> str: ...
+    def jobs_with_lock(self, lock: str) -> Collection[int]: ...
+    def waits_for(self, uid: int) -> Sequence[str]: ...
+    def job_view(self, name: str) -> JobView | None: ...
+    def named(self, name: str) -> JobFacts | None: ...
+    def job_name(self, uid: int) -> str | None: ...
+    def token_by_hash(self, sha256: str) -> Token | None: ...
+    def tokens(self) -> Sequence[Token]: ...
+    def deliveries(self) -> Sequence[Delivery]: ...
+
+
+class TableSource(Protocol):
+    """The committed rows on disk. Each call is short and indexed."""
+
+    def executions(self, uid: int, *, newest_first: bool, offset: int, limit: int) -> list[Execution]: ...
+    def execution_count(self, uid: int) -> int: ...
+    def count_due(self, since_wall_us: int, until_wall_us: int) -> int: ...
+    def ended_amiss(
+        self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
+    ) -> list[tuple[int, int]]: ...
+    def skipped(self, uid: int) -> tuple[str, int] | None: ...
+    def execution(self, uid: int, public_id: str) -> Execution | None: ...
+    def run_executions(self, run_id: str) -> list[Execution]: ...
+    def applied_index(self) -> int: ...
+    def audit(self, before_index: int, limit: int) -> list[Record]: ...
+    def history(self, *, filters: Mapping[str, object], offset: int, limit: int) -> list[Execution]: ...
+
+
+class ClusterSource(Protocol):
+    """The agent's view of itself and its peers."""
+
+    def agent_view(self) -> AgentView: ...
+    def member_views(self) -> Sequence[MemberView]: ...
+    def why_not_ready(self) -> str | None: ...
+    def run_counts(self, uid: int) -> RunCounts: ...
+    def why_waiting(self, execution: Execution) -> str: ...
+    def check_job(self, command: PutJob) -> None: ...
+    def coming(self, name: str, count: int) -> tuple[int, ...]: ...
+    def coming_of(self, job: Job, count: int) -> tuple[int, ...]: ...
+    def calendar_body(self, text: str) -> str: ...
+    def explain(
+        self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False
+    ) -> Explained: ...

@@ -1,0 +1,311 @@
+"""Groups the executions and upcoming ticks of a job for the web page and the API. Reads no clock and does no I/O."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from itertools import groupby, islice
+from statistics import median
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+
+PAST_US = 18 * HOUR_US
+AHEAD_US = 6 * HOUR_US
+"""The range of every day chart. The current time is always at the same position."""
+
+CLOSE_US = 11 * MINUTE_US
+"""Runs or ticks that are closer than this merge into a band. A job that runs every minute gets one mark, not 1,080."""
+
+BAND_RUNS_MIN = 4
+"""A band of at least this many runs is drawn thin, so that it does not look like one long run."""
+
+LATE_US = 10 * SECOND_US
+"""An execution is late if it has not started this long after its due time."""
+
+DELAY_SHOWN_US = 2 * MINUTE_US
+"""The day chart shows a start delay only if it is longer than this."""
+
+USUAL_RUNS = 30
+"""The usual duration is the median of this many successful runs."""
+
+NAMED_MAX = 2
+"""A sentence names at most this many agents. For more, it gives their number."""
+
+BAD = frozenset({"failed", "timeout", "lost"})
+"""The outcomes that count as failures."""
+
+CONTROL_SEQUENCE = re.compile(
+    r"\x1b\[([\d;:]*)m"  # colours
+    r"|\x1b\[[\x20-\x3f]*[\x40-\x7e]?"  # other sequences with parameters, such as movements of the cursor
+    r"|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)?"  # titles and links
+    r"|\x1b[\x20-\x2f]*[\x30-\x7e]?"
+    r"|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f]"
+)
+"""Matches a terminal control sequence. The first group holds the colour codes, or None."""
+
+OPEN = frozenset({"running", "armed", "waiting"})
+"""The states of an unfinished run."""
+
+LINE_CHARS_MAX = 300
+"""The last line of an output is cut to this many characters."""
+
+
+class Part(Struct, frozen=True, kw_only=True):
+    """One execution of a run: an attempt on an agent."""
+
+    id: str
+    """The public id."""
+    agent: str
+    node_id: str
+    attempt: int
+    status: str
+    """The status in the API's words. `waiting` means armed and already due."""
+    started_us: int
+    finished_us: int
+    exit_code: int | None
+    signal: int | None
+    last_line: str
+    """The last line of its output, or why it did not start."""
+    awaits_agent: bool = False
+    """True if the machine is down. It starts the execution when it is back."""
+
+    @property
+    def ended(self) -> str:
+        """`exit code 1`, `signal 9`; "" where there was no process."""
+        if self.signal is not None:
+            return f"signal {self.signal}"
+        return "" if self.exit_code is None else f"exit code {self.exit_code}"
+
+    def took_us(self, now_us: int) -> int:
+        """How long it ran, or has been running."""
+        return max(0, (self.finished_us or now_us) - self.started_us) if self.started_us else 0
+
+
+class RunSummary(Struct, frozen=True, kw_only=True):
+    """All executions of one run."""
+
+    run_id: str
+    due_us: int
+    trigger: str
+    status: str
+    parts: tuple[Part, ...]
+    """Oldest first."""
+    mended: bool = False
+    """True if the run failed, but a later run succeeded or a user marked the failure as seen."""
+    ticks: int = 1
+    """More than one: a range of ticks that was skipped for one reason."""
+    started_us: int
+    """When its first process started, 0 where none did."""
+    finished_us: int
+    """When its last process ended, 0 while one goes on."""
+
+    def took_us(self, now_us: int) -> int:
+        """From its first start to its last end, or to now."""
+        return max(0, (self.finished_us or now_us) - self.started_us) if self.started_us else 0
+
+    @property
+    def telling(self) -> Part:
+        """The execution that explains the run's status: the last one with the same status."""
+        return next((part for part in reversed(self.parts) if part.status == self.status), self.parts[-1])
+
+    @property
+    def failed_on(self) -> str:
+        """Where it failed: `on db1`, `on web2, not on web1`, `on all 3 agents`."""
+        bad = list(dict.fromkeys(part.agent for part in self.parts if part.status in BAD and part.agent))
+        good = [part.agent for part in self.parts if part.status == "success" and part.agent not in bad]
+        if not bad:
+            return ""
+        if len(bad) > NAMED_MAX:
+            return f"on {len(bad)} agents" if good else f"on all {len(bad)} agents"
+        return f"on {', '.join(bad)}" + (f", not on {', '.join(good)}" if 0 < len(good) <= NAMED_MAX else "")
+
+    @property
+    def has_begun(self) -> bool:
+        """False for a run that is already in the log but only armed."""
+        return self.status != "armed"
+
+    @property
+    def attempts(self) -> int:
+        """The highest number of an attempt."""
+        return max(part.attempt for part in self.parts)
+
+    @property
+    def agents(self) -> list[str]:
+        """The agents that ran it, without duplicates."""
+        return list(dict.fromkeys(part.agent for part in self.parts if part.agent and part.status != "skipped"))
+
+
+def runs_of(executions: Iterable[Execution], now_us: int) -> list[RunSummary]:
+    """Groups the executions of one job into runs. Input and result are newest first."""
+    runs, good_since = [], False
+    for _, group in groupby(_together(executions), key=lambda one: one.run_id):
+        run = run_of(group, now_us)
+        runs.append(replace(run, mended=True) if good_since and run.status in BAD else run)
+        good_since = good_since or run.status == "success"
+    return runs
+
+
+def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
+    """The run of these executions."""
+    found = sorted(executions, key=lambda one: (one.attempt, one.agent))
+    parts, first = tuple(_part(one, now_us) for one in found), found[0]
+    status = run_status(parts)
+    return RunSummary(
+        run_id=first.run_id,
+        due_us=first.scheduled_wall_us,
+        trigger=first.trigger,
+        status=status,
+        parts=parts,
+        ticks=first.count,
+        started_us=min((part.started_us for part in parts if part.started_us), default=0),
+        finished_us=0 if status in OPEN else max(part.finished_us for part in parts),
+    )
+
+
+def run_status(parts: Sequence[Part]) -> str:
+    """The state of a run. Retried attempts do not count. Machines that are down count only if there are no others."""
+    parts = [part for part in parts if not part.awaits_agent] or parts
+    states = [part.status for part in parts]
+    for state in ("running", "waiting", "armed"):
+        if state in states:
+            return state
+    failed = [part for part in parts if part.status in BAD and not _was_repeated(part, parts)]
+    if failed:
+        return failed[-1].status
+    return next((state for state in ("success", "killed") if state in states), states[-1])
+
+
+def usual_us(runs: Iterable[RunSummary]) -> int:
+    """How long a job usually takes, 0 where no run of it went well."""
+    good = [run.took_us(0) for run in islice((run for run in runs if run.status == "success"), USUAL_RUNS)]
+    return int(median(good)) if good else 0
+
+
+class Window(NamedTuple):
+    """A time range, such as the x axis of a chart."""
+
+    from_us: int
+    to_us: int
+
+    def at(self, wall_us: int) -> float:
+        """Where an instant lies, in percent."""
+        return 100 * (wall_us - self.from_us) / (self.to_us - self.from_us)
+
+    def wide(self, us: int) -> float:
+        """How wide a duration is, in percent."""
+        return 100 * us / (self.to_us - self.from_us)
+
+
+def hours_around(now_us: int) -> Window:
+    """The window of all day charts."""
+    return Window(now_us - PAST_US, now_us + AHEAD_US)
+
+
+def within(runs: Iterable[RunSummary], window: Window, now_us: int) -> list[RunSummary]:
+    """The runs that were due or running in the window."""
+    return [run for run in runs if run.due_us < window.to_us and _end_us(run, now_us) > window.from_us]
+
+
+def _end_us(run: RunSummary, now_us: int) -> int:
+    """When a run ended: now if it is still open, or its due time if it never began."""
+    return now_us if run.status in OPEN else run.finished_us or run.due_us
+
+
+class Mark(NamedTuple):
+    """A run in the picture of the day, or a band of good runs that lie close together."""
+
+    from_us: int
+    to_us: int
+    runs: int
+    run: RunSummary | None = None
+    """The run to link to; None for successful runs that started on time."""
+    late_from_us: int = 0
+    """The due time if the run began much later or is still overdue; else 0."""
+
+
+def marks(runs: Sequence[RunSummary], now_us: int) -> list[Mark]:
+    """The chart marks for these runs, oldest first. `runs`: newest first."""
+    found: list[Mark] = []
+    band: Mark | None = None
+    for run in reversed(runs):
+        from_us = run.started_us or run.due_us
+        to_us = from_us + run.took_us(now_us)
+        is_late = run.status != "skipped" and (run.started_us or now_us) - run.due_us > DELAY_SHOWN_US
+        if run.status != "success" or is_late:
+            band = None
+            found.append(Mark(from_us, to_us, 1, run, run.due_us if is_late else 0))
+        elif band is not None and from_us - band.to_us < CLOSE_US:
+            band = found[-1] = Mark(band.from_us, max(band.to_us, to_us), band.runs + 1)
+        else:
+            band = Mark(from_us, to_us, 1)
+            found.append(band)
+    return found
+
+
+def bands(ticks: Sequence[int]) -> list[tuple[int, int]]:
+    """Merges ticks that are close together into bands of (first, last)."""
+    if isinstance(ticks, range) and ticks and ticks.step < CLOSE_US:
+        return [(ticks[0], ticks[-1])]
+    found: list[tuple[int, int]] = []
+    for tick in ticks:
+        if found and tick - found[-1][1] < CLOSE_US:
+            found[-1] = (found[-1][0], tick)
+        else:
+            found.append((tick, tick))
+    return found
+
+
+def _together(executions: Iterable[Execution]) -> list[Execution]:
+    """Sorts executions so that those of one run are adjacent, newest run first. This is needed because a retry may come
+    after the next run."""
+    by_run: dict[str, list[Execution]] = {}
+    for one in executions:
+        by_run.setdefault(one.run_id, []).append(one)
+    runs = sorted(by_run.values(), key=lambda run: min(one.index for one in run), reverse=True)
+    return [one for run in runs for one in run]
+
+
+def _part(one: Execution, now_us: int) -> Part:
+    return Part(
+        id=one.public_id,
+        agent=one.agent,
+        node_id=one.node_id,
+        attempt=one.attempt,
+        status="waiting" if one.awaits_agent or is_late(one, now_us) else str(one.status),
+        started_us=one.started_wall_us,
+        finished_us=one.finished_wall_us,
+        exit_code=one.exit_code,
+        signal=one.signal,
+        last_line=last_line(one.output_tail) or one.reason,
+        awaits_agent=one.awaits_agent,
+    )
+
+
+def is_late(one: Execution, now_us: int) -> bool:
+    """Whether an execution is overdue on a machine that is up. Cluster time is within milliseconds of wall time."""
+    late_us = now_us - (one.due_cluster_us or one.scheduled_wall_us)
+    return one.status is Status.ARMED and not one.awaits_agent and late_us > LATE_US
+
+
+def last_line(output: str) -> str:
+    """The last non-empty line, without colours."""
+    for line in reversed(output.rstrip().splitlines()[-5:]):
+        if said := CONTROL_SEQUENCE.sub("", overwritten(line)).strip():
+            return said[:LINE_CHARS_MAX]
+    return ""
+
+
+def overwritten(line: str) -> str:
+    """The text after the last carriage return of a line. Progress bars overwrite their line this way."""
+    return line.rstrip("\r").rpartition("\r")[2]
+
+
+def _was_repeated(part: Part, parts: Sequence[Part]) -> bool:
+    """Whether a failed attempt was retried, on the same agent or on an agent that had no part in that attempt."""
+    before = {other.node_id for other in parts if other.attempt == part.attempt}
+    later = [other for other in parts if other.attempt == part.attempt + 1]
+    return any(other.node_id == part.node_id or other.node_id not in before for other in later)

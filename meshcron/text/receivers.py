@@ -1,0 +1,117 @@
+"""Parses and checks the mail server, URL and template of a notification receiver, and hides its secrets."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Mapping
+from urllib.parse import unquote, urlsplit
+
+from msgspec import Struct
+
+from meshcron.domain.notices import Receiver
+from meshcron.errors import InvalidRequest
+
+PLACEHOLDERS = ("title", "text", "id", "job", "occasion", "agent", "status", "reason", "output", "url")
+"""What a template may name, as in `{"content": "{title}"}`."""
+
+MAIL_PORTS = {"smtp": 25, "smtps": 465}
+"""The default port of a mail server. `smtps` begins with TLS; `smtp` changes to TLS where the server offers it."""
+
+SMTPS_PORT = 465
+"""A server on this port always begins with TLS."""
+
+WEB_SCHEMES = frozenset({"http", "https"})
+
+HIDDEN = "..."
+"""Stands for the part of a URL that works like a password."""
+
+_PLACEHOLDER = re.compile(r"\{([a-z_]+)\}")
+
+
+class MailServer(Struct, frozen=True):
+    """The address and user of an SMTP server."""
+
+    host: str
+    port: int
+    user: str
+    begins_with_tls: bool
+
+
+def mail_server(text: str) -> MailServer:
+    """Read `smtp://USER@HOST:PORT`; "" = the mail server of this machine. Raises InvalidRequest."""
+    example = "smtp://USER@mail.example.org:587"
+    try:
+        url = urlsplit(text if "://" in text else f"smtp://{text or 'localhost'}")
+        port = url.port
+    except ValueError:
+        raise InvalidRequest("server", "is not the address of a mail server", example) from None
+    if url.scheme not in MAIL_PORTS or not url.hostname or url.path.strip("/") or url.query or url.fragment:
+        raise InvalidRequest("server", "is not the address of a mail server", example)
+    if url.password is not None:
+        raise InvalidRequest("server", "holds a password, which everybody would see", "give it as the password")
+    port = port or MAIL_PORTS[url.scheme]
+    return MailServer(url.hostname, port, unquote(url.username or ""), url.scheme == "smtps" or port == SMTPS_PORT)
+
+
+def check_web_url(url: str) -> None:
+    """Raise InvalidRequest for a text that is not the URL of a web server."""
+    try:
+        parts = urlsplit(url)
+        is_complete = parts.scheme in WEB_SCHEMES and bool(parts.hostname) and parts.port != 0
+    except ValueError:
+        is_complete = False
+    if not is_complete or not url.isprintable() or " " in url:
+        raise InvalidRequest("to", "is not the URL of a web server", "https://example.org/hook")
+
+
+def kind_of(to: str) -> str:
+    """What kind of receiver has such an address: `mail`, `webhook`, or `apprise` for every other kind of URL."""
+    scheme, separator, _ = to.partition("://")
+    if not separator:
+        return "mail"
+    return "webhook" if scheme.lower() in WEB_SCHEMES else "apprise"
+
+
+def shown_address(receiver: Receiver) -> str:
+    """The address of a receiver with its secret parts hidden. Most of a chat service's URL is secret."""
+    if receiver.kind == "mail":
+        return receiver.to
+    scheme = receiver.to.partition("://")[0]
+    if receiver.kind == "apprise":
+        return f"{scheme}://{HIDDEN}"
+    url = urlsplit(receiver.to)
+    host = url.netloc.rpartition("@")[2]
+    return f"{scheme}://{host}/{HIDDEN}" if url.path.strip("/") or url.query else f"{scheme}://{host}/"
+
+
+def check_template(template: str) -> None:
+    """Raise InvalidRequest if a template is not JSON or has an unknown placeholder."""
+    try:
+        left = json.dumps(fill(template, dict.fromkeys(PLACEHOLDERS, "")))
+    except ValueError as error:
+        raise InvalidRequest("template", f"is not JSON: {error}", '{"content": "{text}"}') from None
+    except RecursionError:
+        raise InvalidRequest("template", "is nested too deep", '{"content": "{text}"}') from None
+    unknown = next(iter(_PLACEHOLDER.findall(left)), "")
+    if unknown:
+        raise InvalidRequest(
+            "template", f"{{{unknown}}} is not a known placeholder", f"one of {', '.join(PLACEHOLDERS)}"
+        )
+
+
+def fill(template: str, values: Mapping[str, str]) -> object:
+    """Parse a JSON template and fill its placeholders. Values go only into strings, so they stay text."""
+
+    def filled(value: object) -> object:
+        match value:
+            case str():
+                return _PLACEHOLDER.sub(lambda found: values.get(found[1], found[0]), value)
+            case list():
+                return [filled(item) for item in value]
+            case dict():
+                return {key: filled(item) for key, item in value.items()}
+            case _:
+                return value
+
+    return filled(json.loads(template))

@@ -1,0 +1,57 @@
+"""The audit page: shows each change as a sentence, with the old and new values of a job below it."""
+
+from __future__ import annotations
+
+import json
+from typing import ClassVar
+
+from meshcron.api.cluster.audit import AuditEntry, search
+from meshcron.text.times import instant_us
+from meshcron.web.page import Page
+
+COUNT = 50
+VALUE_CHARS_MAX = 300
+
+VERBS = {
+    "create": "added",
+    "change": "changed",
+    "delete": "removed",
+    "run": "ran",
+    "kill": "killed",
+    "seen": "acknowledged a failure of",
+    "clear_history": "cleared the history of",
+    "pause": "paused",
+    "resume": "resumed",
+}
+
+
+class AuditPage(Page):
+    """`/ui/audit?name=&who=&before=`."""
+
+    NEEDS: ClassVar = {"GET": "admin"}
+    HERE = "Settings"
+
+    async def get(self) -> None:
+        """The newest changes."""
+        found = await search(self.context.service, self.query, COUNT + 1)
+        self.show_page(
+            "audit.html",
+            "Who changed what",
+            changes=[(one, instant_us(one.at), what_was_done(one)) for one in found[:COUNT]],
+            before=found[COUNT - 1].id if len(found) > COUNT else 0,
+            asked={key: self.query.text(key) or "" for key in ("name", "who")},
+            value=value_text,
+        )
+
+
+def what_was_done(change: AuditEntry) -> str:
+    """The words between the user and the name of the object, such as `removed the token`."""
+    kind, _, verb = change.action.partition(".")
+    nouns = {"cluster": "machines with" if change.name else "cluster", "secrets_key": "key of all secrets"}
+    return f"{VERBS.get(verb, verb)} the {nouns.get(kind, kind)}"
+
+
+def value_text(value: object) -> str:
+    """The value of a field, cut where it is long. The API has all of it."""
+    text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
+    return text if len(text) <= VALUE_CHARS_MAX else text[:VALUE_CHARS_MAX] + "…"

@@ -1,0 +1,74 @@
+"""The Calendars page: lists the days on which jobs do not run, and has a form to set them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from datetime import UTC, datetime
+from http import HTTPStatus
+from types import MappingProxyType
+from typing import Any, ClassVar
+
+from msgspec import Struct
+
+from meshcron.api.jobs import calendars
+from meshcron.errors import Conflict, InvalidRequest
+from meshcron.web.page import Page
+from meshcron.web.widgets import links
+from meshcron.web.widgets.form_fields import FormFields
+
+BLANK = MappingProxyType({"name": "", "text": ""})
+
+COMING_SHOWN = 3
+
+
+class ShownCalendar(Struct, frozen=True):
+    """A calendar as the page shows it."""
+
+    name: str
+    count: int
+    """The number of days or ranges of days."""
+    coming: list[str]
+    """The next few days or ranges."""
+    jobs: list[str]
+
+
+class CalendarsPage(Page):
+    """`/ui/calendars`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "editor"}
+    HERE = "Jobs"
+
+    def get(self) -> None:
+        """All calendars."""
+        self._show(BLANK)
+
+    async def post(self) -> None:
+        """Sets a calendar, or removes one that no job needs."""
+        form = self.form()
+        texts = {key: form.get(key, "") for key in BLANK}
+        try:
+            if form.get("do") == "remove":
+                await calendars.remove(self, texts["name"])
+            else:
+                await calendars.store(self, texts["name"].strip(), texts["text"])
+        except (InvalidRequest, Conflict) as error:
+            self.set_status(HTTPStatus.BAD_REQUEST)
+            self._show(texts, {error.field if error.field in BLANK else "name": error})
+        else:
+            self.go(links.page_url("calendars"))
+
+    def _show(self, texts: Mapping[str, str], wrong: Mapping[str, object] = MappingProxyType({})) -> None:
+        today = datetime.fromtimestamp(self.context.wall_clock_us() / 1_000_000, UTC).date().isoformat()
+        known: list[Any] = [calendars.shown(self, one) for one in self.context.service.resources("calendar")]
+        found = [
+            ShownCalendar(one["name"], len(one["days"]), _coming(one["days"], today), one["jobs"]) for one in known
+        ]
+        self.show_page("calendars.html", "Calendars", known=found, form=FormFields(texts, wrong))
+
+
+def _coming(days: list[dict[str, str]], today: str) -> list[str]:
+    """The next days, `2027-01-01 New Year`."""
+    ahead = sorted((day["from"], day["to"], day["name"]) for day in days if day["to"] >= today)
+    return [
+        f"{first}{f' to {last}' if last != first else ''} {name}".rstrip() for first, last, name in ahead[:COMING_SHOWN]
+    ]

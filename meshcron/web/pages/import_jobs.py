@@ -1,0 +1,95 @@
+"""The Import page: shows the import plan for a crontab, and then adds its jobs as disabled."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import ClassVar
+
+from msgspec.structs import replace
+
+from meshcron.api.jobs.crontab_import import ImportPlan, Planned
+from meshcron.api.schema import fields
+from meshcron.errors import InvalidRequest, MeshcronError
+from meshcron.web.page import Form, Page
+from meshcron.web.widgets.form_fields import FormFields, message
+from meshcron.web.widgets.job_fields import Texts, prints
+
+NAMES = ("crontab", "agent", "user", "timezone", "cron")
+"""The fields of the form: the keys of `POST /v1/import`."""
+
+LINES_MAX = 500
+"""Each job has a field for its name, and a form has 1,000 fields at most."""
+
+
+class ImportPage(Page):
+    """`/ui/import`."""
+
+    NEEDS: ClassVar = {"GET": "editor", "POST": "editor"}
+    HERE = "Jobs"
+
+    def get(self) -> None:
+        """The empty form."""
+        settings = self.context.settings
+        facts = next((one.facts for one in self.context.service.members() if one.name == settings.agent), {})
+        given = {"agent": settings.agent, "user": facts.get("meshcron.user", "root"), "timezone": settings.job_timezone}
+        self._show(dict.fromkeys(NAMES, "") | given, {})
+
+    async def post(self) -> None:
+        """Shows the plan, or adds the jobs of a plan that was already shown. A repeated request adds no duplicates."""
+        form = self.form()
+        texts = {key: form.get(key, "").strip() for key in NAMES}
+        texts["crontab"] = form.get("crontab", "").replace("\r\n", "\n")
+        was_shown, add = form.get("shown") == prints(texts), form.get("do") == "add"
+        try:
+            if texts["crontab"].count("\n") > LINES_MAX:
+                raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "meshcron import crontab FILE")
+            plan = ImportPlan(self.context, {**texts, "crontab": texts["crontab"] + "\n"})  # pasting drops the last LF
+            lines = await plan.lines()
+            wrong = self._rename(lines, form) if was_shown else {}
+            if add and was_shown and not wrong:
+                await plan.store(lines, self.actor)
+                self.show_page("imported.html", "Import a crontab", texts=texts, lines=lines)
+                return
+        except MeshcronError as error:
+            self.set_status(self.context.refusal(error, self.request.headers).status)
+            if isinstance(error, InvalidRequest) and error.field in NAMES:
+                self._show(texts, {error.field: error})
+            else:
+                self._show(texts, {}, said=f"Not all jobs were added: {error}. Show the plan again to add the rest.")
+            return
+        why = "a name below needs a change" if wrong else "the form has changed, so look at the new plan first"
+        self._show(texts, wrong, lines, f"No job was added: {why}." if add else "")
+
+    def _rename(self, lines: list[Planned], form: Form) -> dict[str, object]:
+        """Give the new jobs the names that somebody typed. Returns what is wrong with them, by field."""
+        wrong: dict[str, object] = {}
+        used: set[str] = set()
+        for at, line in enumerate(lines):
+            if line.job is None:
+                continue
+            key = f"name{line.number}"
+            name = form.get(key, "").strip() or line.job.name
+            lines[at] = line._replace(job=replace(line.job, name=name))
+            try:
+                if fields.name(name, key) in used or self.context.service.job_facts(name):
+                    wrong[key] = "Another job has this name."
+            except InvalidRequest as error:
+                wrong[key] = message(error)
+            used.add(name)
+        return wrong
+
+    def _show(self, texts: Texts, wrong: Mapping[str, object], lines: Sequence[Planned] = (), said: str = "") -> None:
+        remarks = [line.remarks for line in lines if line.body]
+        shared = [one for one in remarks[0] if all(one in other for other in remarks)] if len(remarks) > 1 else []
+        self.show_page(
+            "import.html",
+            "Import a crontab",
+            form=FormFields(texts, wrong),
+            agents={member.name: member.name for member in self.context.service.members()},
+            pasted=texts["crontab"].split("\n"),
+            shown=prints(texts),
+            lines=lines,
+            shared=shared,
+            wrong=wrong,
+            said=said,
+        )

@@ -1,0 +1,100 @@
+"""The page of one job: shows its state, its last runs and its next ticks."""
+
+from __future__ import annotations
+
+from typing import ClassVar
+
+from meshcron.api.base.job_writes import edit, let_wait, switched
+from meshcron.api.cluster.notify import known
+from meshcron.api.jobs.pauses import paused_until
+from meshcron.api.runs.manual_runs import check_agents, may_run_on
+from meshcron.api.runs.runs import check_env
+from meshcron.api.schema import fields, forms
+from meshcron.api.schema.notify_rule import told
+from meshcron.domain.commands import RunJob
+from meshcron.domain.pauses import of_job
+from meshcron.errors import InvalidRequest, UnknownJob
+from meshcron.service.seen import seen_of
+from meshcron.service.sources import JobFacts
+from meshcron.service.timeline import usual_us
+from meshcron.web.page import Page
+from meshcron.web.widgets import charts, links, where
+from meshcron.web.widgets.job_fields import variables
+from meshcron.web.widgets.text import end_of_pause, schedule_words
+
+RUNS_SHOWN = 15
+NEXT_SHOWN = 5
+
+
+class JobPage(Page):
+    """`/ui/jobs/{name}`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
+    HERE = "Jobs"
+
+    async def get(self, name: str) -> None:
+        """The job."""
+        service, job_cache, times = self.context.service, self.job_cache, self.times()
+        facts = self._facts(name)
+        runs = job_cache.runs(facts, times.now_us)
+        paused = of_job(facts.job)
+        usual, members = usual_us(runs), service.members()
+        self.show_page(
+            "job.html",
+            facts.job.name,
+            job=facts.job,
+            facts=facts,
+            words=schedule_words(job_cache.ahead(facts.job, 0).words, facts.job),
+            runs=runs,
+            shown=RUNS_SHOWN,
+            last=next((run for run in runs if run.finished_us), None),
+            usual=usual,
+            chart=charts.durations(runs, usual, facts.job.timeout_us, times),
+            coming=job_cache.next_ticks(facts, times.now_us, NEXT_SHOWN),
+            place=where.found(facts.job, members),
+            agents=may_run_on(self, facts.job),
+            seen=seen_of(facts),
+            told=told(facts.job, known(service)),
+            paused=paused if paused and paused.covers(times.now_us) else None,
+            skipped=service.skip_reason(service.job(facts.job.name)),
+            waits=service.wait_reasons(facts.job.name),
+            lock_holder=service.lock_holder(facts.job.lock),
+            waits_for=service.waits_for(service.job(facts.job.name)),
+        )
+
+    async def post(self, name: str) -> None:
+        """Handles the buttons: run, enable, disable, pause, resume, and mark the failure as seen."""
+        form, name = self.form(), self._facts(name).job.name
+        match form.get("do"):
+            case "run":
+                env = self._variables(name, form.get("env", ""))
+                on = (form["on"],) if form.get("on") else ()
+                check_agents(self, name, on)
+                answer = await self.context.service.run_job(RunJob(name=name, env=env, actor=self.actor, on=on))
+                self.go(links.page_url("runs", answer.run_id, job=name))
+            case "enable" | "disable" as action:
+                await edit(self, name, switched(disabled=action == "disable"))
+                self.go(links.job_url(name))
+            case "pause" | "resume" as action:
+                end_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
+                await edit(self, name, paused_until(end_us))
+                self.go(links.job_url(name))
+            case "wait":
+                await let_wait(self, name, form.get("run_id", ""))
+                self.go(links.HOME)
+            case _:
+                raise InvalidRequest("do", "is not a button of this page")
+
+    def _variables(self, name: str, text: str) -> dict[str, str] | None:
+        """Reads the extra variables for a run, one on each line. Raises InvalidRequest, Forbidden."""
+        env = forms.run_form({"env": variables(text)})
+        if env and not self.may("editor"):
+            check_env(self, name, env)
+        return env
+
+    def _facts(self, name: str) -> JobFacts:
+        """The facts of a job. Raises UnknownJob."""
+        found = self.context.service.job_facts(fields.name(name, "name"))
+        if found is None:
+            raise UnknownJob(name)
+        return found

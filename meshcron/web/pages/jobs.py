@@ -1,0 +1,170 @@
+"""The Jobs page: lists jobs, filters them by state, tag and search words, and acts on many jobs at once."""
+
+from __future__ import annotations
+
+import asyncio
+from collections import Counter
+from collections.abc import Callable
+from types import MappingProxyType
+from typing import Any, ClassVar
+
+from msgspec import Struct
+
+from meshcron.api.base.job_writes import edit, switched
+from meshcron.api.runs.day import last_end_us
+from meshcron.domain.commands import DeleteJob, RunJob
+from meshcron.domain.model import Status, without_counts
+from meshcron.errors import Conflict, InvalidRequest, MeshcronError
+from meshcron.service.job_cache import JOBS_MAX, needs_somebody
+from meshcron.service.seen import seen_of
+from meshcron.service.sources import JobFacts
+from meshcron.service.timeline import BAD, RunSummary, is_late, usual_us
+from meshcron.web.page import Page
+from meshcron.web.widgets import charts, links, where
+from meshcron.web.widgets.markup import Markup
+from meshcron.web.widgets.text import schedule_words
+
+PAGE_JOBS = 100
+"""Jobs on one page."""
+
+GROUPS = MappingProxyType(
+    {"": "All", "failed": "Need you", "late": "Late", "running": "Running", "ok": "Ok", "disabled": "Off"}
+)
+"""State filter -> label. Jobs that never ran appear only under "All"."""
+
+ORDER = ("failed", "late", "running", "new", "ok", "disabled")
+"""The order of the groups in the list."""
+
+OPEN_MAX = 1000
+
+SLICE = 50
+"""Jobs looked at in one turn of the loop: up to 5 ms where somebody searches the words of their schedules."""
+
+SORTS: MappingProxyType[str, Callable[[JobFacts], Any]] = MappingProxyType(
+    {
+        "name": lambda facts: facts.job.name,
+        "last": lambda facts: -last_end_us(facts),
+        "next": lambda facts: facts.next_wall_us or 2**63,
+    }
+)
+
+
+class ListedJob(Struct, frozen=True):
+    """One job of the list."""
+
+    facts: JobFacts
+    state: str
+    words: str
+    last: RunSummary | None
+    bars: Markup
+    """Its last runs."""
+    usual_us: int
+    next_us: int
+    can_wait: bool
+    """True if a user marked the last failure as seen."""
+
+
+class JobsPage(Page):
+    """`/ui/jobs?status=&tag=&q=&sort=&from=`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
+    HERE = "Jobs"
+
+    async def get(self) -> None:
+        """One page of the list."""
+        query, job_cache, now_us = self.query, self.job_cache, self.context.wall_clock_us()
+        words, tag, status = query.text("q") or "", query.text("tag") or "", query.text("status") or ""
+        sort, begin = query.text("sort") or "", query.whole("from") or 0
+        jobs, late = job_cache.jobs(), self._late(now_us)
+        tags, by_words, groups = set[str](), list[JobFacts](), dict[str, str]()
+        for number, facts in enumerate(jobs):
+            tags |= {f"{key}={value}" for key, value in without_counts(facts.job.tags).items()}
+            if self._matches(facts, words, tag, with_words=len(jobs) <= JOBS_MAX):
+                by_words.append(facts)
+                groups[facts.job.name] = self._group(facts, late)
+            if number % SLICE == 0:
+                await asyncio.sleep(0)  # the loop also schedules
+        chosen = [facts for facts in by_words if not status or groups[facts.job.name] == status]
+        key = SORTS.get(sort, lambda facts: (ORDER.index(groups[facts.job.name]), facts.job.name))
+        chosen.sort(key=key)
+        rows = []
+        for facts in chosen[begin : begin + PAGE_JOBS]:
+            rows.append(self._row(facts, late, now_us))
+            await asyncio.sleep(0)
+        counts = Counter(groups.values())
+        counts[""] = len(by_words)
+        self.show_page(
+            "jobs.html",
+            "Jobs",
+            rows=rows,
+            total=len(jobs),
+            chosen_count=len(chosen),
+            begin=begin,
+            end=begin + len(rows),
+            groups=GROUPS,
+            counts=counts,
+            tags=sorted(tags),
+            asked={"q": words, "tag": tag, "status": status, "sort": sort},
+            where=where,
+        )
+
+    async def post(self) -> None:
+        """Applies one action to all selected jobs, with one write for each. An error names the jobs where it failed."""
+        form = self.form()
+        names, action = form.all("pick"), form.get("do", "")
+        if action in {"delete", "ask"}:
+            self.check_role("editor")
+        if action == "ask":
+            self.show_page("delete.html", "Delete", names=names)
+            return
+        failed = []
+        for name in names:
+            try:
+                await self._do(action, name)
+            except MeshcronError as error:
+                failed.append(f"{name}: {error}")
+        if failed:
+            raise Conflict("pick", f"{len(names) - len(failed)} of {len(names)} done. {'; '.join(failed)}")
+        self.go(self.request.uri or links.page_url("jobs"))
+
+    async def _do(self, action: str, name: str) -> None:
+        match action:
+            case "run":
+                await self.context.service.run_job(RunJob(name=name, actor=self.actor))
+            case "enable" | "disable":
+                await edit(self, name, switched(disabled=action == "disable"))
+            case "delete":
+                await self.context.service.delete_job(DeleteJob(name=name, actor=self.actor))
+            case _:
+                raise InvalidRequest("do", "is not a button of this page")
+
+    def _late(self, now_us: int) -> set[str]:
+        service = self.context.service
+        armed = service.history(filters={"status": Status.ARMED}, limit=OPEN_MAX)
+        return {service.job_name(one.uid) for one in armed if is_late(one, now_us)}
+
+    def _matches(self, facts: JobFacts, words: str, tag: str, *, with_words: bool) -> bool:
+        job = facts.job
+        if tag and tag not in {f"{key}={value}" for key, value in without_counts(job.tags).items()}:
+            return False
+        if not words:
+            return True
+        said = self.job_cache.ahead(job, 0).words if with_words else ""
+        texts = (job.name, job.displayname, job.action, job.schedule, job.owner, where.wanted(job), said)
+        found = " ".join(texts).casefold()
+        return all(word in found for word in words.casefold().split())
+
+    def _group(self, facts: JobFacts, late: set[str]) -> str:
+        state = "late" if facts.job.name in late else self.job_cache.state(facts)
+        if state in BAD:
+            return "failed" if needs_somebody(facts) else "ok"
+        return state if state in ORDER else "ok"
+
+    def _row(self, facts: JobFacts, late: set[str], now_us: int) -> ListedJob:
+        job_cache = self.job_cache
+        runs = job_cache.begun(facts, now_us)
+        state = "late" if facts.job.name in late else job_cache.state(facts)
+        next_us = next(iter(job_cache.next_ticks(facts, now_us, 1)), 0)
+        words = schedule_words(job_cache.ahead(facts.job, 0).words, facts.job)
+        last, bars, can_wait = next(iter(runs), None), charts.bars(runs, now_us), seen_of(facts) is not None
+        return ListedJob(facts, state, words, last, bars, usual_us(runs), next_us, can_wait)

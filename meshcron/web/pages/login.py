@@ -1,0 +1,116 @@
+"""Signing in and out: with a token, or with the one-time link of `meshcron ui`."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable
+from http import HTTPStatus
+from typing import ClassVar
+
+from meshcron.api.access.auth import new_id, secret_of, token_hash
+from meshcron.api.access.session import LINK_US, SESSION_US
+from meshcron.api.base.handler import Handler
+from meshcron.domain.model import SECOND_US
+from meshcron.errors import Forbidden, Unauthenticated
+from meshcron.web.page import Page
+from meshcron.web.widgets import links
+
+NOT_VALID = "This token is not valid here."
+OLD_LINK = "This link was used already, or is too old. Type meshcron ui again."
+
+
+class TokenKeeper(Handler):
+    """A handler that needs the tokens. This agent answers, even without a leader. An agent without the log knows no
+    tokens, so it forwards the request to the leader."""
+
+    LOCAL = True
+
+    def prepare(self) -> Awaitable[None] | None:
+        """Forwards the request if this agent knows no tokens. Otherwise runs the usual checks."""
+        forwarder = self.context.forwarder
+        if forwarder is None or self.clearance.via or forwarder.knows_tokens():
+            return super().prepare()
+        if self.clearance.error is not None:
+            raise self.clearance.error
+        return self.pass_on(forwarder, forwarder.where(), *self.asked_as())
+
+
+class Login(TokenKeeper, Page):
+    """`/ui/login`: the login form, and the target of one-time links."""
+
+    NEEDS: ClassVar = {"GET": "open", "POST": "open"}
+
+    def get(self) -> None:
+        """Shows the form, or signs in directly with `?link=`."""
+        link = self.query.text("link")
+        if not link:
+            self.show_page("login.html", "Sign in", wrong="")
+            return
+        settings, tickets = self.context.settings, self.context.authenticator.tickets
+        ticket = tickets.use_link(link, settings.node_id, self.context.wall_clock_us())
+        if ticket is None:
+            self._refuse(OLD_LINK)
+        else:
+            self._sign_in(ticket.token_sha256)
+
+    def post(self) -> None:
+        """Signs in with a token."""
+        token = self.form().get("token", "").strip()
+        if not self.context.settings.auth_on:
+            self.go(links.HOME)
+            return
+        try:
+            self.context.authenticator.admit(f"Bearer {token}", self.request.remote_ip or "", self.clearance.via)
+        except Unauthenticated:
+            self._refuse(NOT_VALID)
+        else:
+            self._sign_in(token_hash(token))
+
+    def _refuse(self, why: str) -> None:
+        self.set_status(HTTPStatus.UNAUTHORIZED)
+        self.show_page("login.html", "Sign in", wrong=why)
+
+    def _sign_in(self, token_sha256: str) -> None:
+        tickets, now_us = self.context.authenticator.tickets, self.context.wall_clock_us()
+        self.set_cookie(
+            tickets.cookie,
+            tickets.session(token_sha256, now_us),
+            max_age=SESSION_US // SECOND_US,
+            httponly=True,
+            samesite="Lax",
+            secure=self.request.protocol == "https",
+        )
+        wanted = self.query.text("next") or ""
+        self.go(wanted if wanted.startswith((links.HOME, "/docs")) else links.HOME)
+
+
+class LogoutPage(Page):
+    """`POST /ui/logout`."""
+
+    NEEDS: ClassVar = {"POST": "open"}
+    LOCAL = True
+
+    def post(self) -> None:
+        """Forgets the cookie."""
+        self.form()
+        self.clear_cookie(self.context.authenticator.tickets.cookie)
+        self.go(links.page_url("login"))
+
+
+class LoginLinks(TokenKeeper):
+    """`POST /v1/login-links`: creates the one-time link for `meshcron ui`."""
+
+    NEEDS: ClassVar = {"POST": "viewer"}
+
+    def post(self) -> None:
+        """Answers with a path that signs in its first visitor with the token of this request."""
+        now_us, authorization = self.context.wall_clock_us(), self.request.headers.get("Authorization", "")
+        if not self.context.settings.auth_on:
+            self.show({"path": links.HOME, "valid_seconds": 0}, HTTPStatus.CREATED)
+            return
+        secret = secret_of(authorization)
+        if not secret:
+            raise Forbidden("a link is made with a token, not with a cookie")
+        node_id, nonce = self.context.settings.node_id, bytes.fromhex(new_id())
+        ticket = self.context.authenticator.tickets.link(token_hash(secret), node_id, nonce, now_us)
+        path = links.page_url("login", link=ticket)
+        self.show({"path": path, "valid_seconds": LINK_US // SECOND_US}, HTTPStatus.CREATED)

@@ -1,0 +1,112 @@
+"""Shows the receivers of notifications: a list for the Settings page, and a page for each receiver."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from types import MappingProxyType
+from typing import ClassVar
+
+from msgspec import Struct
+
+from meshcron.api.access import auth
+from meshcron.api.cluster import notify
+from meshcron.api.schema import fields
+from meshcron.domain.notices import Delivery, Occasion, Receiver, Trial
+from meshcron.errors import InvalidRequest
+from meshcron.service.service import Service
+from meshcron.text.receivers import shown_address
+from meshcron.web.page import Page
+from meshcron.web.widgets import links
+
+TOLD: Mapping[Occasion, str] = MappingProxyType(
+    {
+        "failure": "failures",
+        "recovery": "recoveries",
+        "missed": "missed runs",
+        "late": "late starts",
+        "long": "long runs",
+        "success": "good runs",
+        "output": "output",
+    }
+)
+"""Occasion -> what the page calls it."""
+
+KINDS = MappingProxyType({"": "As the address says", "ping": "Ping (Healthchecks)", "mail": "Mail to each job's owner"})
+"""Kinds of receivers that the form offers."""
+
+BLANK = MappingProxyType({"receiver": "", "to": "", "kind": "", "server": "", "password": ""})
+"""The fields of the form for a new receiver."""
+
+TESTS_KEPT = 32
+"""The agent keeps the results of this many tests in memory, so that several admins can test at the same time."""
+
+
+class ShownReceiver(Struct, frozen=True):
+    """A receiver as the pages show it."""
+
+    name: str
+    address: str
+    told: str
+    last: Delivery | None
+    waiting: int
+
+
+def listed(service: Service) -> list[ShownReceiver]:
+    """All receivers."""
+    deliveries = service.deliveries()
+    return [_shown(name, one, deliveries) for name, one in notify.known(service).items()]
+
+
+def body_of(form: Mapping[str, str]) -> dict[str, object]:
+    """Converts the form to a body for the API. Empty fields are left out."""
+    return {
+        "name": form.get("receiver", ""),
+        **{key: form[key] for key in BLANK if key != "receiver" and form.get(key)},
+    }
+
+
+def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery]) -> ShownReceiver:
+    theirs = [one for one in deliveries if one.receiver == name]
+    told = [TOLD[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
+    return ShownReceiver(
+        name=name,
+        address=shown_address(receiver) if receiver.to else "the owner of each job",
+        told=", ".join(told) + ("" if receiver.every_job else " (only of jobs that name it)"),
+        last=notify.last_of(theirs),
+        waiting=sum(one.waiting for one in theirs),
+    )
+
+
+class ReceiverPage(Page):
+    """`/ui/receivers/{name}?test=ID`: sends test messages."""
+
+    NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
+    HERE = "Settings"
+    LOCAL = True
+    """This agent asks the other agents itself, as in `ReceiverTestHandler`."""
+
+    def get(self, name: str) -> None:
+        """Shows the receiver, and the results of the test that the URL names."""
+        notify.refuse_without_log(self)
+        self._show(name, self.context.trials.get((name, self.query.text("test") or ""), ()))
+
+    async def post(self, name: str) -> None:
+        """Sends a test message and redirects to the results, so that a reload sends nothing."""
+        form = self.form()
+        try:
+            trials = await notify.try_out(self, name, fields.email(form.get("to", ""), "to"))
+        except InvalidRequest as error:
+            self._show(name, wrong=error)
+        else:
+            kept, test_id = self.context.trials, auth.new_id()
+            kept[name, test_id] = trials
+            if len(kept) > TESTS_KEPT:
+                del kept[next(iter(kept))]
+            self.go(links.page_url("receivers", name, test=test_id))
+
+    def _show(self, name: str, trials: Sequence[Trial] = (), wrong: InvalidRequest | None = None) -> None:
+        service = self.context.service
+        receiver = notify.found(service, name)
+        has_no_address = not receiver.to
+        shown = _shown(name, receiver, service.deliveries())
+        self.show_page("receiver.html", name, shown=shown, trials=trials, wrong=wrong, has_no_address=has_no_address)

@@ -1,0 +1,126 @@
+"""The Settings page: receivers, tokens, retention limits, and the version of each agent."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from http import HTTPStatus
+from types import MappingProxyType
+from typing import ClassVar
+
+from meshcron.api.cluster import notify as api_notify
+from meshcron.api.cluster import tokens
+from meshcron.domain.commands import RevokeToken
+from meshcron.domain.model import History, Token
+from meshcron.errors import Conflict, InvalidRequest, NotFound
+from meshcron.web.page import Form, Page
+from meshcron.web.pages import notify
+from meshcron.web.widgets import links
+from meshcron.web.widgets.form_fields import FormFields
+
+MAY = MappingProxyType(
+    {
+        "viewer": "look",
+        "operator": "run, stop and switch off jobs",
+        "editor": "change jobs",
+        "admin": "do everything",
+    }
+)
+"""Role -> what somebody with it may do."""
+
+ENDS = MappingProxyType({"": "never", "1d": "tomorrow", "7d": "in a week", "90d": "in 90 days", "365d": "in a year"})
+"""Lifetime of a new token -> its label."""
+
+BLANK = MappingProxyType({"name": "", "role": "viewer", "expires_in": ""})
+
+
+NOBODY_NEW = FormFields(notify.BLANK, {})
+"""The empty form for a receiver."""
+
+
+class SettingsPage(Page):
+    """`/ui/settings`."""
+
+    NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
+    HERE = "Settings"
+
+    def get(self) -> None:
+        """All settings."""
+        self._show(BLANK)
+
+    async def post(self) -> None:
+        """Creates a token and shows it once, or adds a receiver. Removes a token or a receiver after confirmation."""
+        form = self.form()
+        match form.get("do"):
+            case "make":
+                texts = {key: form.get(key, "") for key in BLANK}
+                try:
+                    made, secret = await tokens.make(self, {key: text for key, text in texts.items() if text})
+                except (InvalidRequest, Conflict) as error:
+                    self.set_status(HTTPStatus.BAD_REQUEST)
+                    self._show(texts, {error.field: error})
+                else:
+                    self._show(BLANK, made=made, secret=secret)
+            case "ask":
+                caller, token = self.clearance.caller, self._token(form.get("id", ""))
+                is_own = caller is not None and caller.token_id == token.id
+                self.show_page("revoke.html", "Revoke", token=token, is_own=is_own)
+            case "revoke":
+                await self.context.service.revoke_token(RevokeToken(id=form.get("id", ""), actor=self.actor))
+                self.go(links.page_url("settings"))
+            case "tell":
+                await self._add_receiver(form)
+            case "ask-forget":
+                self.show_page("forget.html", "Remove", name=form.get("receiver", ""))
+            case "forget":
+                await api_notify.remove(self, form.get("receiver", ""))
+                self.go(links.page_url("settings"))
+            case _:
+                raise InvalidRequest("do", "is not a button of this page")
+
+    async def _add_receiver(self, form: Form) -> None:
+        """Add a receiver."""
+        texts = {key: form.get(key, "") for key in notify.BLANK}
+        try:
+            await api_notify.add(self, notify.body_of(texts))
+        except (InvalidRequest, Conflict) as error:
+            self.set_status(HTTPStatus.BAD_REQUEST)
+            field = "receiver" if error.field == "name" else error.field
+            self._show(BLANK, new=FormFields(texts | {"password": ""}, {field: error}))
+        else:
+            self.go(links.page_url("settings"))
+
+    def _token(self, token_id: str) -> Token:
+        found = next((token for token in self.context.service.tokens() if token.id == token_id), None)
+        if found is None:
+            raise NotFound("token", token_id)
+        return found
+
+    def _show(
+        self,
+        texts: Mapping[str, str],
+        wrong: Mapping[str, object] = MappingProxyType({}),
+        made: Token | None = None,
+        secret: str = "",
+        new: FormFields = NOBODY_NEW,
+    ) -> None:
+        service = self.context.service
+        known, members = service.tokens(), service.members()
+        names = {member.node_id: member.name for member in members}
+        self.show_page(
+            "settings.html",
+            "Settings",
+            told=notify.listed(service),
+            new=new,
+            kinds=notify.KINDS,
+            tokens=[token for token in known if not token.node_id],
+            locals=[names[token.node_id] for token in known if token.node_id in names],
+            form=FormFields(texts, wrong),
+            roles={role: f"{role}: {said}" for role, said in MAY.items()},
+            ends=ENDS,
+            made=made,
+            secret=secret,
+            kept=History(),
+            settings=self.context.settings,
+            members=members,
+            versions={member.version for member in members if member.version},
+        )

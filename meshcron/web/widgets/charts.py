@@ -1,0 +1,110 @@
+"""Draws bar charts of a job's run durations, one bar for each run."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+
+from meshcron.domain.model import SECOND_US
+from meshcron.service.timeline import BAD, RunSummary
+from meshcron.web.widgets.links import run_url
+from meshcron.web.widgets.markup import Markup, join, tag
+from meshcron.web.widgets.pictures import boxes, label, line, rect, svg
+from meshcron.web.widgets.states import WORDS, tone
+from meshcron.web.widgets.text import Times, plural, span, took
+
+BARS = 30
+BARS_HEIGHT = 18
+CHART_RUNS = 60
+CHART_HEIGHT = 150
+
+STEPS_SECONDS = (
+    *(0.01, 0.02, 0.05, 0.1, 0.2, 0.5, 1, 2, 5, 10, 15, 30),
+    *(60, 120, 300, 600, 900, 1800, 3600, 7200, 14400, 43200, 86400),
+)
+"""The possible distances between grid lines. Each gives round labels."""
+
+LINES_MAX = 4.5
+
+SHORT_US = SECOND_US // 20
+"""The scale covers at least this duration, because shorter runs differ only by chance."""
+
+TIMEOUT_NEAR = 2.5
+"""The timeout is drawn only if it is under this many times the longest run. Otherwise all bars would be flat."""
+
+HEADROOM = 1.08
+
+CHART_RUNS_MIN = 2
+"""One run alone says nothing of how long a job takes."""
+
+LABELS_PERCENT = 50
+"""Below this width two dates would touch on a phone."""
+
+
+def bars(runs: Sequence[RunSummary], now_us: int) -> Markup:
+    """A small chart of the last runs for a table row. Heights are relative to the longest run. `runs`: newest first."""
+    shown = runs[:BARS]
+    top = max([run.took_us(now_us) for run in shown], default=0) or 1
+    found = []
+    for at, run in enumerate(shown):
+        kind = tone(run.status, mended=run.mended)
+        height = 2 if kind == "off" else 4 + 13 * run.took_us(now_us) / top
+        found.append((kind, (BARS - 1 - at) * 100 / BARS, BARS_HEIGHT - height, 2.7, height))
+    bad = sum(run.status in BAD for run in shown)
+    return svg("bars", BARS_HEIGHT, boxes(BARS_HEIGHT, found), f"{plural(len(shown), 'run')}, {bad} failed")
+
+
+def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times: Times) -> Markup:
+    """How long each run took, with the usual time and the timeout. `runs`: newest first."""
+    shown = [run for run in runs[:CHART_RUNS] if run.started_us][::-1]
+    if len(shown) < CHART_RUNS_MIN:
+        return Markup("")
+    now_us = times.now_us
+    top = max(*(run.took_us(now_us) for run in shown), SHORT_US)
+    limit_us = timeout_us if timeout_us < top * TIMEOUT_NEAR else 0
+    high = max(top, limit_us) * HEADROOM
+
+    def y(us: float) -> float:
+        return CHART_HEIGHT - CHART_HEIGHT * us / high
+
+    step = next((each for each in STEPS_SECONDS if high / SECOND_US / each <= LINES_MAX), high / SECOND_US) * SECOND_US
+    lines = [step * (at + 1) for at in range(int(high / step))]
+    behind = [
+        join(line("", 0, y(us), 100, y(us)), label("", 0, y(us) - 4, _scale(int(us))) if us != limit_us else "")
+        for us in lines
+    ]
+    found = [_bar(run, at, len(shown), y, times) for at, run in enumerate(shown)]
+    if usual_us:
+        found.append(line("usual", 0, y(usual_us), 100, y(usual_us)))
+    if limit_us:
+        found += [
+            line("limit", 0, y(limit_us), 100, y(limit_us)),
+            label("limit", 100, y(limit_us) - 5, f"timeout {span(limit_us)}"),
+        ]
+    found += _ends(shown, times)
+    says = f"How long the last {plural(len(shown), 'run')} took, at most {span(top)}"
+    return join(svg("chart", CHART_HEIGHT, behind), svg("chart plot", CHART_HEIGHT + 22, found, says, links=True))
+
+
+def _ends(shown: Sequence[RunSummary], times: Times) -> list[Markup]:
+    """The time labels of the first run and, if there is room, of the last run."""
+    first_us, last_us, y = shown[0].due_us, shown[-1].due_us, CHART_HEIGHT + 17
+    said = times.clock if times.date(first_us) == times.date(last_us) else times.date
+    width = 100 * len(shown) / max(len(shown), BARS)
+    return [
+        label("", 0, y, said(first_us)),
+        *([label("end", width, y, said(last_us))] if width > LABELS_PERCENT else []),
+    ]
+
+
+def _scale(us: int) -> str:
+    """The label of a grid line. Between whole minutes it shows seconds, or `2 min` could appear twice."""
+    return span(us) if us < 60 * SECOND_US or us % (60 * SECOND_US) == 0 else took(us)
+
+
+def _bar(run: RunSummary, at: int, count: int, y: Callable[[float], float], times: Times) -> Markup:
+    took_us = run.took_us(times.now_us)
+    said = f"{times.stamp(run.due_us)}: {WORDS.get(run.status, run.status)}, {span(took_us)}"
+    width = 78 / max(count, BARS)
+    top = y(took_us) - 2
+    shape = rect(tone(run.status, mended=run.mended), 100 * at / max(count, BARS), top, width, CHART_HEIGHT - top)
+    return tag("a", join(tag("title", said), shape), href=run_url(run.run_id), tabindex=-1)

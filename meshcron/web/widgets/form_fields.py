@@ -1,0 +1,65 @@
+"""Renders form fields as HTML: each with its label, its value, and an error or a hint below it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+
+from meshcron.errors import Conflict, InvalidRequest, InvalidSchedule
+from meshcron.web.widgets.markup import Markup, join, tag
+
+
+class FormFields:
+    """The fields of one form. `texts` holds their values and `wrong` their errors, by field name."""
+
+    def __init__(self, texts: Mapping[str, str], wrong: Mapping[str, object]) -> None:
+        self._texts = texts
+        self._wrong = wrong
+
+    def line(self, name: str, title: str, hint: object = "", **more: object) -> Markup:
+        """A field of one line. `more` are attributes."""
+        given = {"name": name, "value": self._texts[name], "spellcheck": "false"}
+        return self._labelled(name, title, hint, tag("input", **given, **(self._described(name) | more)))
+
+    def area(self, name: str, title: str, hint: object = "", **more: object) -> Markup:
+        """A field of several lines."""
+        given = {"name": name, "spellcheck": "false"}
+        content = f"\n{self._texts[name]}"  # a browser drops the first line end
+        return self._labelled(name, title, hint, tag("textarea", content, **given, **(self._described(name) | more)))
+
+    def choice(self, name: str, title: str, options: Mapping[str, str], hint: object = "") -> Markup:
+        """A drop-down list. `options` maps each value to its label."""
+        shown = [
+            tag("option", said, value=value, selected=value == self._texts[name]) for value, said in options.items()
+        ]
+        return self._labelled(name, title, hint, tag("select", shown, name=name, **self._described(name)))
+
+    def any_wrong(self, *names: str) -> bool:
+        """Whether one of the named fields has an error. Without names, checks all fields."""
+        return any(name in self._wrong for name in names or self._wrong)
+
+    def _described(self, name: str) -> dict[str, object]:
+        wrong = name in self._wrong
+        return {"aria_invalid": "true" if wrong else None, "aria_describedby": f"about-{name}", "autofocus": wrong}
+
+    def _labelled(self, name: str, title: str, hint: object, control: Markup) -> Markup:
+        wrong = self._wrong.get(name)
+        about = tag("small", message(wrong) if wrong else hint, id=f"about-{name}", class_="wrong" if wrong else None)
+        return tag("div", tag("label", tag("span", title), control), about)
+
+
+def message(wrong: object) -> Markup:
+    """An error as HTML: what is wrong, and what to try."""
+    if not isinstance(wrong, InvalidRequest | Conflict):
+        return join(wrong)
+    inner = wrong.field.partition(".")[2]  # such as the name of a variable
+    why = wrong.why if not inner or inner.isdigit() else f"{inner} {wrong.why}"
+    return join(
+        f"{why[:1].upper()}{why[1:]}", "" if why.endswith("?") else ".", f" Try: {wrong.hint}" if wrong.hint else ""
+    )
+
+
+def place(wrong: object, schedule: str) -> Markup:
+    """A schedule with a caret under the character that is wrong."""
+    if not isinstance(wrong, InvalidSchedule) or not wrong.column:
+        return Markup()
+    return tag("pre", f"{schedule}\n{' ' * (wrong.column - 1)}^", class_="caret")

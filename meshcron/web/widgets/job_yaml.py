@@ -1,0 +1,86 @@
+"""Reads and writes the YAML beside the job form, without I/O. The job may still lack a name, schedule or command."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Callable, Sequence
+from types import MappingProxyType
+
+from msgspec.structs import replace
+
+from meshcron.api.jobs.job_sets import compact, refuse_unknown_keys
+from meshcron.api.schema import forms, views
+from meshcron.api.schema.bodies import JsonObject
+from meshcron.domain.model import Job
+from meshcron.errors import InvalidRequest
+from meshcron.web.widgets.job_fields import Texts, body, merged
+
+VALUES_MAX = 10_000
+"""The most values in one YAML text, because the agent must parse it between two heartbeats."""
+
+STAND_INS = MappingProxyType({"name": "job", "schedule": "@manually", "command": "true"})
+"""Placeholders for required fields that are still empty, so that the API can check the other fields."""
+
+
+def written(job: Job) -> str:
+    """The job as `meshcron export` writes it."""
+    shown = compact(job)
+    return _write(shown) if shown else ""
+
+
+def _write(value: object) -> str:
+    from meshcron.text import yaml_text  # noqa: PLC0415 - PyYAML takes 1 MiB, and most agents never show a form
+
+    return yaml_text.write(value)
+
+
+def read(text: str, stored: Job) -> Job:
+    """Parses YAML into a job. Raises InvalidRequest for the field `yaml`, with the line number."""
+    from meshcron.text import yaml_text  # noqa: PLC0415 - as in `_write`
+
+    try:
+        documents = yaml_text.read(text, VALUES_MAX) or [({}, {})]
+    except yaml_text.YamlError as error:
+        raise InvalidRequest("yaml", f"line {error.line}: {error.why}. {error.remedy}") from None
+    (given, lines), at = documents[0], ""
+    if isinstance(given, dict) and given.keys() == {"jobs"}:
+        given, at = given["jobs"], "jobs."
+    if isinstance(given, list) and len(given) == 1:
+        given, at = given[0], f"{at}0."
+    if len(documents) > 1 or not isinstance(given, dict):
+        raise InvalidRequest("yaml", "the text must hold one job", "lines such as name: backup")
+    try:
+        refuse_unknown_keys(given)
+        return _unfinished(lambda more: forms.job_form(given | more, stored, stored.name or None))
+    except InvalidRequest as error:
+        line = lines.get(at + error.field) or lines.get(at + error.field.partition(".")[0], 1)
+        raise InvalidRequest("yaml", f"line {line}: {error.field}: {error.why}", error.hint) from None
+
+
+def with_texts(job: Job, texts: Texts, systems: Sequence[str]) -> Job:
+    """Applies the form values to a job. Raises InvalidRequest."""
+    changes, named = body(texts, job, systems), replace(job, name=texts["name"] or STAND_INS["name"])
+    return replace(_unfinished(lambda more: forms.job_patch(changes | more, named)), name=texts["name"])
+
+
+def _unfinished(make: Callable[[JsonObject], Job]) -> Job:
+    missing: JsonObject = {}
+    while True:
+        try:
+            return replace(make(missing), **dict.fromkeys(missing, ""))
+        except InvalidRequest as error:
+            if error.field not in STAND_INS.keys() - missing.keys() or error.why != "is missing":
+                raise
+            missing[error.field] = STAND_INS[error.field]
+
+
+def by_key(job: Job) -> Texts:
+    """The value of each key as a text, for `prints`."""
+    shown = compact(job)
+    return {key: json.dumps(shown.get(key)) for key in views.definition(job)}
+
+
+def together(mine: Job, theirs: Job, began_with: str) -> tuple[str, set[str]]:
+    """Merges this user's job with the job that another user stored. Returns the YAML and the keys that conflict."""
+    values, both = merged(by_key(mine), by_key(theirs), began_with)
+    return _write({key: json.loads(text) for key, text in values.items() if text != "null"}), both

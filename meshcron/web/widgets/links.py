@@ -1,0 +1,42 @@
+"""Builds URLs and links for the web pages."""
+
+from __future__ import annotations
+
+from urllib.parse import quote, urlencode
+
+from meshcron.web.widgets.markup import Markup, tag
+
+HOME = "/ui/"
+
+
+def page_url(*parts: str, **query: object) -> str:
+    """`/ui/` and the parts, each percent-encoded whole; a parameter that is empty is left out."""
+    given = {name: value for name, value in query.items() if value not in (None, "", False)}
+    path = HOME + "/".join(_part(part) for part in parts)
+    return f"{path}?{urlencode(given)}" if given else path
+
+
+def _part(part: str) -> str:
+    """Percent-encodes a path segment. A segment of only dots is encoded too, or it would lead to another folder."""
+    return quote(part, safe="") if part.strip(".") else part.replace(".", "%2E")
+
+
+def job_url(name: str) -> str:
+    """The page of a job."""
+    return page_url("jobs", name)
+
+
+def run_url(run_id: str, execution_id: str = "") -> str:
+    """The page of a run, with the output of one of its executions."""
+    return page_url("runs", run_id, of=execution_id)
+
+
+def output_url(name: str, execution_id: str, **query: object) -> str:
+    """The output of an execution, at the API."""
+    path = f"/v1/jobs/{_part(name)}/executions/{_part(execution_id)}/output"
+    return f"{path}?{urlencode(query)}" if query else path
+
+
+def job_link(name: str) -> Markup:
+    """A job's name, which leads to its page."""
+    return tag("a", name, href=job_url(name), title=name)

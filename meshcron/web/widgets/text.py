@@ -1,0 +1,152 @@
+"""Formats times and numbers for the web page. Near times are relative, and distant times are absolute."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, tzinfo
+
+from meshcron.api.schema.bodies import printable
+from meshcron.domain.model import DAY_US, SECOND_US, Job
+from meshcron.domain.pauses import FOR_GOOD_US, Paused
+from meshcron.errors import InvalidRequest
+from meshcron.web.widgets.markup import Markup, join, tag
+
+KIB = 1024
+
+ALMOST_AN_HOUR_US = 3570 * SECOND_US
+"""From here on minutes would round to 60."""
+
+LONG_HOURS = 10
+"""Durations of at least this many hours are shown without minutes."""
+
+WEEKDAY_US = 5 * DAY_US
+"""Up to this far ahead, the weekday is enough to name a day."""
+
+
+class Times:
+    """Formats times relative to `now_us` in one time zone. `zone` None means the zone of this machine."""
+
+    def __init__(self, now_us: int, zone: tzinfo | None = None) -> None:
+        self.now_us = now_us
+        self._zone = zone
+
+    def local(self, wall_us: int) -> datetime:
+        """An instant as this zone's clocks show it."""
+        return datetime.fromtimestamp(wall_us // SECOND_US, UTC).astimezone(self._zone)
+
+    def instant(self, text: str) -> int:
+        """The instant of `2030-01-31T14:00` by this zone's clocks, as a browser sends it. Raises ValueError."""
+        moment = datetime.fromisoformat(text).replace(tzinfo=self._zone)
+        return int(moment.timestamp()) * SECOND_US
+
+    def clock(self, wall_us: int, *, seconds: bool = False) -> str:
+        """`03:12`, or `03:12:40`."""
+        return f"{self.local(wall_us):{'%H:%M:%S' if seconds else '%H:%M'}}"
+
+    def due(self, wall_us: int) -> str:
+        """`02:00`, and `02:00:10` for a tick that is not at a full minute."""
+        return self.clock(wall_us, seconds=wall_us // SECOND_US % 60 != 0)
+
+    def date(self, wall_us: int) -> str:
+        """`Fri 18 Dec`, with the year unless it is the current year."""
+        local = self.local(wall_us)
+        year = "" if local.year == self.local(self.now_us).year else f" {local.year}"
+        return f"{local:%a} {local.day} {local:%b}{year}"
+
+    def stamp(self, wall_us: int) -> str:
+        """`Fri 18 Dec, 02:00`."""
+        return f"{self.date(wall_us)}, {self.clock(wall_us)}"
+
+    def full(self, wall_us: int) -> str:
+        """The tooltip text: date and time, with seconds and zone."""
+        return f"{self.date(wall_us)}, {self.clock(wall_us, seconds=True)} {self.zone_name(wall_us)}"
+
+    def zone_name(self, wall_us: int = 0) -> str:
+        """Abbreviation of the zone, such as `CET`."""
+        return self.local(wall_us or self.now_us).tzname() or ""
+
+    def when(self, wall_us: int) -> Markup:
+        """`25 min ago`, `in 7 min`."""
+        away_us = wall_us - self.now_us
+        if abs(away_us) < SECOND_US:
+            return self._time(wall_us, "just now" if away_us < 0 else "now")
+        return self._time(wall_us, f"in {span(away_us)}" if away_us > 0 else f"{span(-away_us)} ago")
+
+    def soon(self, wall_us: int) -> Markup:
+        """`in 7 min`, later today `17:00`, this week `Mon 02:00`, then the date."""
+        away_us = wall_us - self.now_us
+        if away_us < ALMOST_AN_HOUR_US:
+            said = f"in {span(away_us)}" if away_us > 0 else "now"
+        elif self.date(wall_us) == self.date(self.now_us):
+            said = self.clock(wall_us)
+        elif away_us < WEEKDAY_US:
+            said = f"{self.local(wall_us):%a %H:%M}"
+        else:
+            said = self.date(wall_us)
+        return self._time(wall_us, said)
+
+    def at(self, wall_us: int) -> Markup:
+        """`02:00` today, else with its date."""
+        same_day = self.date(wall_us) == self.date(self.now_us)
+        return self._time(wall_us, self.clock(wall_us) if same_day else self.stamp(wall_us))
+
+    def until(self, paused: Paused) -> Markup:
+        """` until Fri 18 Dec, 14:00 by anna`. Parts that are not set are left out."""
+        end = join(" until ", self.at(paused.until_wall_us)) if paused.until_wall_us else ""
+        return join(end, f" by {paused.by}" if paused.by else "")
+
+    def _time(self, wall_us: int, said: str) -> Markup:
+        return tag("time", said, datetime=f"{self.local(wall_us):%Y-%m-%dT%H:%M:%S%z}", title=self.full(wall_us))
+
+
+def span(us: int) -> str:
+    """A duration to its first one or two parts: `850 ms`, `12 s`, `3 min`, `1 h 05 min`, `4 days`."""
+    if us < SECOND_US:
+        return f"{us // 1000} ms"
+    seconds = round(us / SECOND_US)
+    if seconds < 60:
+        return f"{seconds} s"
+    if us < ALMOST_AN_HOUR_US:
+        return f"{round(seconds / 60)} min"
+    if us < DAY_US:
+        hours, minutes = divmod(round(seconds / 60), 60)
+        return f"{hours} h" if minutes == 0 or hours >= LONG_HOURS else f"{hours} h {minutes:02d} min"
+    days = round(seconds / 86400)
+    return plural(days, "day")
+
+
+def took(us: int) -> str:
+    """A duration for a column, where all have the same form: `0:12`, `23:24`, `1:05:00`."""
+    minutes, seconds = divmod(max(1, round(us / SECOND_US)), 60)
+    hours, minutes = divmod(minutes, 60)
+    return f"{hours}:{minutes:02d}:{seconds:02d}" if hours else f"{minutes}:{seconds:02d}"
+
+
+def size(count: int) -> str:
+    """A number of bytes, rounded: `850 bytes`, `10 MiB`, `1.5 GiB`."""
+    if count < KIB:
+        return f"{count} bytes"
+    power = min(3, (count.bit_length() - 1) // 10)
+    return f"{round(count / KIB**power, 1):g} {('KiB', 'MiB', 'GiB')[power - 1]}"
+
+
+def plural(count: int, noun: str, nouns: str = "") -> str:
+    """`1 job`, `2,922 runs`."""
+    return f"{count:,} {noun if count == 1 else nouns or f'{noun}s'}"
+
+
+def schedule_words(words: str, job: Job) -> str:
+    """The schedule of a job in words, with its time zone where it names a time of day."""
+    if job.parent_jobs and job.schedule == "@manually":
+        return f"After {', '.join(job.parent_jobs)}"
+    return f"{words}, {job.timezone} time" if job.timezone and ":" in words else words
+
+
+def end_of_pause(text: str, times: Times) -> int:
+    """Parses the end of a pause. An empty text means until a user resumes. Raises InvalidRequest."""
+    try:
+        end_us = times.instant(text) if text else FOR_GOOD_US
+    except (ValueError, OverflowError):
+        raise InvalidRequest("until", f"{printable(text)!r} is not a time", "2030-01-31T14:00") from None
+    if end_us <= times.now_us:
+        raise InvalidRequest("until", "has passed", "a time in the future")
+    return end_us

@@ -1,0 +1,214 @@
+"""Which jobs, in which order; however many there are, in slices."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Sequence
+from itertools import pairwise
+
+import msgspec
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from meshcron.api.base import job_list
+from meshcron.api.base.job_list import COLUMNS, JobLists
+from meshcron.api.schema.query import Query
+from meshcron.errors import InvalidRequest
+from tests.unit.api.api_fake import FakeCluster
+
+
+def chosen(cluster: FakeCluster, **query: str | list[str]) -> tuple[Sequence[str], int]:
+    """Names of the jobs that a query chooses, and how many there are in all."""
+    arguments = {
+        name: [each.encode() for each in ([value] if isinstance(value, str) else value)]
+        for name, value in query.items()
+    }
+    return asyncio.run(JobLists(cluster.service(), lambda: cluster.monotonic_seconds, int).choose(Query(arguments)))
+
+
+@pytest.fixture
+def jobs() -> FakeCluster:
+    """Five jobs that differ in everything that is asked below."""
+    cluster = FakeCluster()
+    cluster.add_job("alpha", tags={"role": "web"}, metadata={"team": "x", "env": "prod"})
+    cluster.add_job("beta", tags={"role": "db"}, disabled=True, displayname="Big Alphabet")
+    cluster.add_job("delta", metadata={"team": "x"}, retries=2)
+    cluster.add_job("gamma", retries=1)
+    cluster.add_job("ÄTHER")
+    cluster.views["alpha"] = msgspec.structs.replace(cluster.views["alpha"], last_status="success", success_count=7)
+    cluster.views["gamma"] = msgspec.structs.replace(cluster.views["gamma"], last_status="running", open_runs=1)
+    return cluster
+
+
+ALL = ["alpha", "beta", "delta", "gamma", "ÄTHER"]
+
+
+@pytest.mark.parametrize(
+    ("query", "names"),
+    [
+        ({}, ALL),
+        ({"_order": "DESC"}, ALL[::-1]),
+        ({"_sort": "id", "_order": "ASC"}, ALL),
+        ({"_sort": "retries", "_order": "DESC", "_end": "2"}, ["delta", "gamma"]),
+        ({"_sort": "success_count", "_order": "desc", "_end": "1"}, ["alpha"]),
+        ({"_start": "1", "_end": "3"}, ["beta", "delta"]),
+        ({"_start": "4", "_end": "9"}, ["ÄTHER"]),
+        ({"_start": "5"}, []),
+        ({"q": "alpha"}, ["alpha", "beta"]),
+        ({"no_agent": "true"}, ["beta"]),
+        ({"no_agent": "false", "_end": "2"}, ["alpha", "delta"]),
+        ({"q": "äther"}, ["ÄTHER"]),
+        ({"q": ""}, ALL),
+        ({"id": ["gamma", "beta", "none"]}, ["beta", "gamma"]),
+        ({"status": "success"}, ["alpha"]),
+        ({"status": "running"}, ["gamma"]),
+        ({"status": "untriggered"}, ["beta", "delta", "ÄTHER"]),
+        ({"status": ""}, ALL),
+        ({"disabled": "true"}, ["beta"]),
+        ({"disabled": "false"}, ["alpha", "delta", "gamma", "ÄTHER"]),
+        ({"metadata[team]": "x"}, ["alpha", "delta"]),
+        ({"metadata[team]": "x", "metadata[env]": "prod"}, ["alpha"]),
+        ({"tags[role]": "db"}, ["beta"]),
+        ({"tags[role]": "db", "disabled": "false"}, []),
+        ({"unknown": "x", "pretty": ""}, ALL),
+    ],
+)
+def test_choose(jobs: FakeCluster, query: dict[str, str], names: list[str]) -> None:
+    """API.md, Lists."""
+    assert chosen(jobs, **query)[0] == names
+
+
+def test_an_unknown_status(jobs: FakeCluster) -> None:
+    """A word that no job's status can be is a slip, not an empty list."""
+    with pytest.raises(InvalidRequest) as caught:
+        chosen(jobs, status="bogus")
+    assert caught.value.field == "status"
+    assert "untriggered" in caught.value.hint
+
+
+def test_total_counts_what_passes(jobs: FakeCluster) -> None:
+    """X-Total-Count: before paging, after the filters."""
+    assert chosen(jobs, _start="1", _end="2")[1] == 5
+    assert chosen(jobs, q="alpha", _end="1") == (["alpha"], 2)
+
+
+def test_every_column_sorts(jobs: FakeCluster) -> None:
+    """Both ways, whatever stands in it."""
+    for column in COLUMNS:
+        for order in ("ASC", "DESC"):
+            assert sorted(chosen(jobs, _sort=column, _order=order)[0]) == sorted(ALL)
+
+
+@given(st.lists(st.integers(0, 9), max_size=60), st.booleans(), st.integers(0, 70), st.integers(0, 70))
+def test_slices_change_nothing(retries: list[int], descending: bool, start: int, length: int) -> None:
+    """Sorting in slices of seven is sorting."""
+    cluster = FakeCluster()
+    for number, count in enumerate(retries):
+        cluster.add_job(f"job-{number:02d}", retries=count)
+    whole = sorted(
+        (cluster.views[name] for name in sorted(cluster.views)), key=lambda view: view.job.retries, reverse=descending
+    )
+    job_list.SLICE, kept = 7, job_list.SLICE
+    try:
+        names, total = chosen(
+            cluster,
+            _sort="retries",
+            _order="DESC" if descending else "ASC",
+            _start=str(start),
+            _end=str(start + length),
+        )
+    finally:
+        job_list.SLICE = kept
+    assert total == len(retries)
+    assert names == [view.job.name for view in whole[start : start + length]]
+
+
+def test_many_jobs_leave_the_loop_free() -> None:
+    """While twenty slices are chosen from, the loop turns at least as often."""
+    cluster, turns = FakeCluster(), 0
+    blank = cluster.add_job("a")
+    cluster.views = {f"{n:05d}": blank for n in range(20 * job_list.SLICE)}
+
+    async def count() -> None:
+        nonlocal turns
+        while True:
+            turns += 1
+            await asyncio.sleep(0)
+
+    async def both() -> None:
+        counting = asyncio.get_running_loop().create_task(count())
+        await JobLists(cluster.service(), time.monotonic, int).choose(Query({"_sort": [b"retries"]}))
+        counting.cancel()
+
+    asyncio.run(both())
+    assert turns >= 20
+
+
+def test_readers_share_what_takes_long() -> None:
+    """A hundred pages that show 20,000 jobs by their next run ask every few seconds: the jobs are looked through once
+    for all who ask while the answer is fresh. A job that is added shows at once."""
+    cluster = FakeCluster()
+    for number in range(job_list.SLICE + 1):
+        cluster.add_job(f"{number:05d}", retries=number % 7)
+    service, looks, now = cluster.service(), 0, 100.0
+
+    def monotonic() -> float:
+        nonlocal now
+        now += 0.01
+        return now
+
+    def names() -> Sequence[str]:
+        nonlocal looks
+        looks += 1
+        return sorted(cluster.views)
+
+    service.job_names = names  # type: ignore[method-assign]
+    lists = JobLists(service, monotonic, int)
+
+    async def ask(readers: int, start: int = 0) -> tuple[list[tuple[Sequence[str], int]], int]:
+        nonlocal looks
+        looks = 0
+        query = {"_sort": [b"retries"], "_order": [b"DESC"], "_start": [b"%d" % start], "_end": [b"%d" % (start + 2)]}
+        found = await asyncio.gather(*(lists.choose(Query(query)) for _ in range(readers)))
+        return found, looks - readers
+
+    async def story() -> None:
+        first, made = await ask(100)
+        assert (first, made) == ([(["00006", "00013"], 2001)] * 100, 1)
+        assert await ask(1, start=2) == ([(["00020", "00027"], 2001)], 0)
+        cluster.add_job("new", retries=9)
+        assert await ask(1) == ([(["new", "00006"], 2002)], 1)
+        nonlocal now
+        now += 10
+        assert (await ask(1))[1] == 1
+
+    asyncio.run(story())
+
+
+def test_readers_of_whole_lists_take_turns() -> None:
+    """Four read all of many jobs while a tick is due. Between two of its turns of the loop only one of them shows a
+    slice, and each gets its share."""
+
+    async def read() -> tuple[list[int], list[int]]:
+        lists = JobLists(FakeCluster().service(), lambda: 0.0, int)
+        shown = [0] * 4
+
+        async def reader(number: int) -> None:
+            while True:
+                await lists.turn()
+                shown[number] += 1
+
+        readers = [asyncio.create_task(reader(number)) for number in range(len(shown))]
+        sums = []
+        for _ in range(400):
+            sums.append(sum(shown))
+            await asyncio.sleep(0)
+        for each in readers:
+            each.cancel()
+        return [after - before for before, after in pairwise(sums)], shown
+
+    between, shown = asyncio.run(read())
+    assert max(between) == 1
+    assert max(shown) - min(shown) <= 1

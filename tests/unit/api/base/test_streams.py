@@ -1,0 +1,79 @@
+"""Connections that say why they end."""
+
+from __future__ import annotations
+
+import asyncio
+import http.client
+import ssl
+import subprocess
+from pathlib import Path
+
+import pytest
+
+from meshcron.api.access.settings import ApiSettings
+from meshcron.api.routes import make_app
+from meshcron.api.server import ApiServer, serve, tls
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import FakeCluster
+from tests.unit.api.bad_input import answer_of
+
+
+def hello() -> bytes:
+    """The first bytes that a client of https:// sends."""
+    sent = ssl.MemoryBIO()
+    client = ssl.create_default_context().wrap_bio(ssl.MemoryBIO(), sent, server_hostname="localhost")
+    with pytest.raises(ssl.SSLWantReadError):
+        client.do_handshake()
+    return sent.read()
+
+
+def test_https_to_the_http_port(admin: Client) -> None:
+    """Somebody types https:// out of habit. The answer comes at once and in plain HTTP: Go's programs then say "server
+    gave HTTP response to HTTPS client", curl says "wrong version number"."""
+    answer = answer_of(admin.bytes(hello()))
+    assert (answer.status, answer.error["code"]) == (400, "invalid_request")
+    assert "http, not https" in answer.error["message"]
+    with pytest.raises(ssl.SSLError, match=r"(?i)wrong.version.number"):
+        http.client.HTTPSConnection("127.0.0.1", admin.port, timeout=5).request("GET", "/health")
+
+
+def test_tls_s_first_byte_within_a_request_is_nothing_special(admin: Client) -> None:
+    """Only the first byte of a connection tells its protocol."""
+    text = b'{"name": "a", "schedule": "@daily", "command": "x"}'
+    head = f"POST /v1/jobs HTTP/1.1\r\nHost: localhost\r\nAuthorization: Bearer {admin.token}\r\n"
+    request = head.encode() + b"Content-Length: %d\r\nConnection: close\r\n\r\n" % (len(text) + 1)
+    answer = answer_of(admin.bytes(request + b"\x16" + text))
+    assert "not JSON" in answer.error["message"]
+
+
+def test_http_to_the_https_port(
+    cluster: FakeCluster, settings: ApiSettings, loop: asyncio.AbstractEventLoop, tmp_path: Path
+) -> None:
+    """The other way round: the answer is in plain HTTP, too. Whoever speaks TLS is served."""
+    key, certificate = tmp_path / "key.pem", tmp_path / "cert.pem"
+    made = ["openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:prime256v1", "-nodes"]
+    names = ["-days", "2", "-subj", "/CN=localhost", "-addext", "subjectAltName=DNS:localhost"]
+    subprocess.run([*made, "-keyout", key, "-out", certificate, *names], check=True, capture_output=True)
+
+    async def listen() -> ApiServer:
+        app = make_app(cluster.service(), settings, wall_clock_us=lambda: 0, monotonic=lambda: 0.0)
+        return serve(app, "127.0.0.1", 0, tls(certificate, key))
+
+    async def close() -> None:
+        server.stop()
+        await server.close_all_connections()
+
+    server = asyncio.run_coroutine_threadsafe(listen(), loop).result(5)
+    try:
+        answer = Client(server.port)("GET", "/health")
+        assert (answer.status, answer.error["message"]) == (400, "request: this port speaks https, not http")
+        trusting = ssl.create_default_context(cafile=certificate)
+        connection = http.client.HTTPSConnection("localhost", server.port, timeout=5, context=trusting)
+        connection.request("GET", "/health")
+        assert connection.getresponse().status == 200
+        connection.close()
+        connection.request("GET", "/health", headers={"X-Long": "x" * 60_000, "X-Longer": "x" * 60_000})
+        assert connection.getresponse().status == 431
+        connection.close()
+    finally:
+        asyncio.run_coroutine_threadsafe(close(), loop).result(5)

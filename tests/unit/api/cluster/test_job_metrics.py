@@ -1,0 +1,28 @@
+"""The jobs in `/metrics`."""
+
+from __future__ import annotations
+
+from prometheus_client.parser import text_string_to_metric_families
+
+from meshcron.api.cluster.job_metrics import SLICE
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import SECRETS
+
+
+def test_each_family_has_all_jobs(admin, cluster):
+    """They are read in slices, and Prometheus wants the samples of a family together."""
+    names = [f"größe-{number:03}" for number in range(SLICE + 1)]
+    for name in names:
+        cluster.add_job(name)
+    families = text_string_to_metric_families(admin("GET", "/metrics").body.decode())
+    [failed] = [one for one in families if one.name == "meshcron_job_failed"]
+    assert [(one.labels["job_name"], one.value) for one in failed.samples] == [(name, 0) for name in names]
+    assert b"job_name" not in admin("GET", "/metrics?jobs=false").body
+
+
+def test_the_role_local_sees_no_job(admin, cluster):
+    """It is the role of machines that only run jobs."""
+    cluster.add_job("a")
+    body = Client(admin.port, SECRETS["local"])("GET", "/metrics").body
+    assert b"meshcron_up 1" in body
+    assert b"job_name" not in body

@@ -1,0 +1,126 @@
+"""Receivers of notifications over HTTP."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from meshcron.domain.notices import Delivery, Trial
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import NOW_US, FakeCluster
+
+HOOK = {"name": "chat", "to": "https://hooks.example.org/secret", "password": "secret"}
+
+
+def test_add_see_and_remove(admin: Client, viewer: Client, cluster: FakeCluster) -> None:
+    """An address is enough. No answer shows what works like a password."""
+    made = admin("POST", "/v1/notify", HOOK)
+    assert (made.status, made.headers["Location"]) == (201, "/v1/notify/chat")
+    assert made.json == {
+        "id": "chat",
+        "name": "chat",
+        "kind": "webhook",
+        "to": "https://hooks.example.org/...",
+        "on": ["failure", "recovery", "missed"],
+        "every_job": True,
+        "digest": "",
+        "timezone": "",
+        "server": "",
+        "sender": "",
+        "has_password": True,
+        "has_template": False,
+        "waiting": 0,
+        "given_up": 0,
+        "last": None,
+    }
+    assert admin("POST", "/v1/notify", HOOK).status == 201  # the same request again
+    assert admin("POST", "/v1/notify", {**HOOK, "password": "other"}).error["field"] == "name"
+    said = Delivery(receiver="chat", said="it is down", at_wall_us=NOW_US, waiting=2)
+    cluster.delivered = [said, Delivery(receiver="chat", to="ann@example.org", at_wall_us=NOW_US + 1)]
+    [listed] = viewer("GET", "/v1/notify").json
+    assert listed["last"] == {"at": "2030-01-01T00:00:00Z", "status": "failed", "error": "it is down"}
+    assert listed["waiting"] == 2
+    assert viewer("GET", "/v1/notify/chat").json == listed
+    assert viewer("DELETE", "/v1/notify/chat").status == 403
+    gone = admin("DELETE", "/v1/notify/chat")
+    assert (gone.status, b"secret" in gone.body) == (200, False)
+    assert admin("DELETE", "/v1/notify/chat").status == 404
+
+
+def test_what_is_not_shown_stays(admin: Client, cluster: FakeCluster) -> None:
+    """Whoever changes one field of an answer sends back the rest, without password and path."""
+    admin("POST", "/v1/notify", {**HOOK, "template": '"{title}"'})
+    shown = admin("GET", "/v1/notify/chat").json
+    assert admin("PUT", "/v1/notify/chat", {**shown, "on": ["success"]}).json == {**shown, "on": ["success"]}
+    stored = cluster.resources["receiver", "chat"].body
+    assert '"to":"https://hooks.example.org/secret"' in stored
+    assert '"password":"secret"' in stored
+    assert '"template":"\\"{title}\\""' in stored
+    assert not admin("PUT", "/v1/notify/chat", {**shown, "password": ""}).json["has_password"]
+
+
+def test_a_password_goes_to_no_other_server(admin: Client) -> None:
+    """It is not shown, so nobody may have it sent elsewhere either."""
+    mail = {"to": "ops@example.org", "server": "smtp://ops@mail.lan", "password": "secret"}
+    assert admin("PUT", "/v1/notify/ops", mail).status == 201
+    del mail["password"]
+    assert admin("PUT", "/v1/notify/ops", mail).json["has_password"]
+    assert not admin("PUT", "/v1/notify/ops", {**mail, "server": "smtp://ops@other.lan"}).json["has_password"]
+    hook = {"to": "https://a.lan/1", "template": '{"token": "secret"}'}
+    assert admin("PUT", "/v1/notify/chat", hook).status == 201
+    assert admin("PUT", "/v1/notify/chat", {"to": "https://a.lan/2"}).json["has_template"]
+    assert not admin("PUT", "/v1/notify/chat", {"to": "https://b.lan/2"}).json["has_template"]
+
+
+@pytest.mark.parametrize(
+    ("body", "field"),
+    [
+        ({}, "to"),
+        ({"name": "none", "to": "a@b.c"}, "name"),
+        ({"name": "a b", "to": "a@b.c"}, "name"),
+        ({"to": "nobody"}, "to"),
+        ({"to": "https://"}, "to"),
+        ({"to": "nothing", "kind": "apprise"}, "to"),
+        ({"to": "a@b.c", "kind": "pigeon"}, "kind"),
+        ({"to": "a@b.c", "on": ["test"]}, "on.0"),
+        ({"to": "a@b.c", "digest": "24:00"}, "digest"),
+        ({"kind": "mail", "digest": "07:00"}, "digest"),
+        ({"to": "a@b.c", "timezone": "Mars/Base"}, "timezone"),
+        ({"to": "a@b.c", "timezone": "../../etc/passwd"}, "timezone"),
+        ({"to": "a@b.c", "server": "https://mail.lan"}, "server"),
+        ({"to": "a@b.c", "password": "secret"}, "server"),
+        ({"to": "a@b.c", "template": "{}"}, "template"),
+        ({"to": "http://a/", "template": '{"a": "{titel}"}'}, "template"),
+        ({"to": "http://a/", "server": "mail.lan"}, "server"),
+        ({"to": "http://a/", "kind": "ping", "on": ["output"]}, "on"),
+        ({"to": "http://a/", "kind": "ping", "digest": "07:00"}, "digest"),
+    ],
+)
+def test_what_could_not_be_sent_is_refused(
+    admin: Client, cluster: FakeCluster, body: dict[str, Any], field: str
+) -> None:
+    """Now, and not in the night of the first failure."""
+    answer = admin("POST", "/v1/notify", {"name": "ops", **body})
+    assert (answer.status, answer.error["field"]) == (400, field), answer.json
+    assert answer.error["hint"]
+    assert not cluster.commands
+
+
+def test_a_test_says_how_each_agent_fared(admin: Client, cluster: FakeCluster) -> None:
+    """Each may have another firewall before it."""
+    cluster.trials = [Trial(agent="one", said="", took_ms=84), Trial(agent="two", said="it is down", took_ms=3)]
+    admin("POST", "/v1/notify", {"name": "owner", "kind": "mail"})
+    assert admin("POST", "/v1/notify/owner/test").error["field"] == "to"
+    assert admin("POST", "/v1/notify/owner/test", {"to": "ann@example.org"}).json == {
+        "status": "failed",
+        "ms": 84,
+        "agents": [
+            {"agent": "one", "status": "ok", "error": "", "ms": 84},
+            {"agent": "two", "status": "failed", "error": "it is down", "ms": 3},
+        ],
+    }
+    [(message, receiver)] = cluster.tried
+    assert (message.receiver, message.to, message.notices[0].occasion) == ("owner", "ann@example.org", "test")
+    assert receiver.kind == "mail"
+    assert admin("POST", "/v1/notify/none/test").status == 404

@@ -1,0 +1,107 @@
+"""The schedules of the cluster, of machines and of jobs are paused and resumed over HTTP."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain.commands import SetPaused
+from meshcron.domain.model import SECOND_US
+from meshcron.text.times import instant_text
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import SECRETS, FakeCluster
+
+NOTHING = {"paused": False, "until": None, "by": "", "tags": [], "jobs": []}
+
+
+@pytest.fixture
+def viewer(port: int) -> Client:
+    """Somebody who only looks."""
+    return Client(port, SECRETS["viewer"])
+
+
+@pytest.fixture
+def operator(port: int) -> Client:
+    """Somebody who may run jobs."""
+    return Client(port, SECRETS["operator"])
+
+
+@pytest.fixture
+def editor(port: int) -> Client:
+    """Somebody who may change jobs."""
+    return Client(port, SECRETS["editor"])
+
+
+def test_pause_and_unpause(admin: Client, viewer: Client, cluster: FakeCluster) -> None:
+    """Both answer with what is paused then, and say who asked."""
+    assert admin("POST", "/v1/pause").json == NOTHING | {"paused": True, "by": "admin"}
+    assert viewer("GET", "/v1/pause").json == NOTHING | {"paused": True, "by": "admin"}
+    assert admin("POST", "/v1/unpause").json == NOTHING
+    asked = [command for command, _ in cluster.commands]
+    assert asked == [SetPaused(True, "admin@127.0.0.1", by="admin"), SetPaused(False, "admin@127.0.0.1")]
+
+
+@pytest.mark.parametrize("how", ["for", "until"])
+def test_for_a_time(operator: Client, cluster: FakeCluster, how: str) -> None:
+    until = instant_text(cluster.wall_us + 7200 * SECOND_US)
+    body = {"tag": "role=web", how: "2h" if how == "for" else until}
+    answer = operator("POST", "/v1/pause", body).json
+    assert answer == NOTHING | {"tags": [{"tag": "role=web", "until": until, "by": "operator"}]}
+    assert operator("POST", "/v1/unpause", {"tag": "role=web"}).json == NOTHING
+
+
+def test_jobs(operator: Client, cluster: FakeCluster) -> None:
+    """An operator may do that. A job that does not exist is refused before another one is paused."""
+    cluster.add_job("a")
+    cluster.add_job("b")
+    assert operator("POST", "/v1/pause", {"jobs": ["a", "c"]}).status == 404
+    assert operator("GET", "/v1/pause").json == NOTHING
+    answer = operator("POST", "/v1/pause", {"jobs": ["a", "b"], "for": "1m"}).json
+    until = instant_text(cluster.wall_us + 60 * SECOND_US)
+    assert answer["jobs"] == [{"job": name, "until": until, "by": "operator"} for name in "ab"]
+    assert operator("POST", "/v1/unpause", {"jobs": ["a"]}).json["jobs"] == answer["jobs"][1:]
+    operator("POST", "/v1/pause", {"jobs": ["a"]})
+    assert operator("GET", "/v1/pause").json["jobs"][0] == {"job": "a", "until": None, "by": "operator"}
+
+
+def test_the_field_of_a_job(editor: Client, cluster: FakeCluster) -> None:
+    """`PATCH` pauses as well. What comes back unchanged keeps the name of who paused."""
+    cluster.add_job("a")
+    until = instant_text(cluster.wall_us + 60 * SECOND_US)
+    job = editor("PATCH", "/v1/jobs/a", {"paused_until": until}).json
+    assert (job["paused_until"], job["paused_by"]) == (until, "editor")
+    again = editor("PUT", "/v1/jobs/a", job | {"paused_by": "nobody"}).json
+    assert (again["paused_until"], again["paused_by"]) == (until, "editor")
+    job = editor("PATCH", "/v1/jobs/a", {"paused_until": None}).json
+    assert (job["paused_until"], job["paused_by"]) == (None, "")
+
+
+def test_a_paused_cluster_takes_no_new_job(editor: Client, cluster: FakeCluster) -> None:
+    """As Dkron. Edits and runs by hand work."""
+    cluster.add_job("a")
+    editor("POST", "/v1/pause")
+    refused = editor("POST", "/v1/jobs", {"name": "b", "schedule": "@every 1h", "command": "true"})
+    assert (refused.status, refused.json["error"]["code"]) == (503, "paused")
+    assert "b" not in cluster.views
+    assert editor("PATCH", "/v1/jobs/a", {"command": "false"}).status == 200
+    assert editor("POST", "/v1/jobs/a").status == 200
+
+
+@pytest.mark.parametrize(
+    ("body", "field"),
+    [
+        ({"for": "2h", "until": "2999-01-01T00:00:00Z"}, "for"),
+        ({"for": "0s"}, "for"),
+        ({"for": "soon"}, "for"),
+        ({"until": "2000-01-01T00:00:00Z"}, "until"),
+        ({"until": 5}, "until"),
+        ({"tag": "web"}, "tag"),
+        ({"tag": "role=web", "jobs": ["a"]}, "tag"),
+        ({"jobs": "a"}, "jobs"),
+    ],
+)
+def test_bad_input(operator: Client, cluster: FakeCluster, body: object, field: str) -> None:
+    """Refused, and nothing is paused."""
+    cluster.add_job("a")
+    refused = operator("POST", "/v1/pause", body)
+    assert (refused.status, refused.json["error"]["field"]) == (400, field)
+    assert not cluster.commands

@@ -1,0 +1,84 @@
+"""What comes: the next ticks of all jobs, and where a job would run."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import NOW_US, FakeCluster
+
+
+def due(cluster: FakeCluster, name: str, in_us: int, **fields: object) -> None:
+    """A job whose next tick lies so far ahead."""
+    view = cluster.add_job(name, **fields)
+    cluster.views[name] = replace(view, next_wall_us=NOW_US + in_us)
+
+
+def test_ticks_of_all_jobs_in_order(admin: Client, cluster: FakeCluster) -> None:
+    """Each with its usual duration. A job that is disabled, or due too late, is left out."""
+    cluster.words, cluster.step_us = "Every hour", HOUR_US
+    due(cluster, "hourly", HOUR_US)
+    due(cluster, "soon", 90 * MINUTE_US, schedule="@every 2h")
+    due(cluster, "off", HOUR_US, disabled=True)
+    due(cluster, "later", 4 * HOUR_US)
+    cluster.add_execution("hourly")
+    found = admin("GET", "/v1/upcoming?hours=4").json
+    assert [(one["job"], one["at"]) for one in found] == [
+        ("hourly", "2030-01-01T01:00:00Z"),
+        ("soon", "2030-01-01T01:30:00Z"),
+        ("hourly", "2030-01-01T02:00:00Z"),
+        ("soon", "2030-01-01T02:30:00Z"),
+        ("hourly", "2030-01-01T03:00:00Z"),
+        ("soon", "2030-01-01T03:30:00Z"),
+    ]
+    assert {one["job"]: one["usual_ms"] for one in found} == {"hourly": 1500, "soon": 0}
+    assert admin("GET", "/v1/upcoming?hours=4&_start=1&_end=3").json == found[1:3]
+    assert len(admin("GET", "/v1/upcoming").json) == 4
+
+
+def test_a_job_each_second_fills_no_memory(admin: Client, cluster: FakeCluster) -> None:
+    """A week has 604,800 of them; the answer holds what was asked for."""
+    cluster.words, cluster.step_us = "Every second", SECOND_US
+    for number in range(20):
+        due(cluster, f"busy{number:02d}", SECOND_US)
+    found = admin("GET", "/v1/upcoming?hours=168").json
+    assert len(found) == 100
+    assert [one["job"] for one in found[:20]] == [f"busy{number:02d}" for number in range(20)]
+    assert found[99]["at"] == "2030-01-01T00:00:05Z"
+    assert len(admin("GET", "/v1/upcoming?hours=168&_end=9999").json) == 1000
+
+
+@pytest.mark.parametrize("hours", ["x", "0", "-1", "169", "1.5", ""])
+def test_wrong_hours(admin: Client, hours: str) -> None:
+    """The error says what is possible."""
+    answer = admin("GET", f"/v1/upcoming?hours={hours}")
+    assert (answer.status, answer.error["field"], answer.error["hint"]) == (400, "hours", "1 to 168")
+
+
+def test_where_a_job_would_run(admin: Client, cluster: FakeCluster) -> None:
+    """On all agents with its tags, or on so many of them."""
+
+    def match(query: str) -> object:
+        return admin("GET", f"/v1/match{query}").json
+
+    assert match("") == {"agents": ["agent1", "agent2"], "take": 2}
+    assert match("?tags[role]=web") == {"agents": ["agent1", "agent2"], "take": 2}
+    assert match("?tags[role]=web:1&tags[meshcron.os]=linux") == {"agents": ["agent1", "agent2"], "take": 1}
+    assert match("?tags[role]=web:5") == {"agents": ["agent1", "agent2"], "take": 2}
+    assert match("?tags[role]=db") == {"agents": [], "take": 0}
+    cluster.failed = cluster.names.values()
+    assert match("?tags[role]=web:1") == {"agents": [], "take": 0}
+
+
+def test_a_tag_with_a_wrong_count(admin: Client) -> None:
+    """As where a job is stored."""
+    answer = admin("GET", "/v1/match?tags[role]=web:many")
+    assert (answer.status, answer.error["field"]) == (400, "tags.role")
+
+
+def test_a_page_far_ahead_is_refused(viewer: Client) -> None:
+    """A job that runs each second has 600,000 ticks in a week. Computing them would hold up the agent."""
+    assert viewer("GET", "/v1/upcoming?_start=10000").status == 200
+    assert viewer("GET", "/v1/upcoming?_start=10001").error["field"] == "_start"

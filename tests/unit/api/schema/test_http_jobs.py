@@ -1,0 +1,62 @@
+"""The request of a job is checked when the job is stored."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from meshcron.api.schema import forms, http_jobs, views
+from meshcron.errors import InvalidRequest
+from meshcron.formats.entries import JobPut
+from meshcron.formats.protocol import VOCABULARY
+
+
+def job(**config):
+    body = {"name": "a", "schedule": "@daily", "executor": "http"}
+    return forms.job_form(body | {"executor_config": {"url": "https://example.org"} | config})
+
+
+@pytest.mark.parametrize("headers", ['["A: 1", "B: 2"]', ["A: 1", "B: 2"], {"A": 1, "B": "2"}, "A: 1\r\n\r\nB: 2"])
+def test_headers_in_every_form(headers):
+    """All are shown as Dkron's clients expect, without keys of the shell."""
+    assert views.executor_config(job(headers=headers)) == {"url": "https://example.org", "headers": '["A: 1", "B: 2"]'}
+
+
+@pytest.mark.parametrize(
+    ("key", "value"),
+    [
+        *(("url", url) for url in ("", "example.org", "file:///a", "http://", "http://a:b", "http://[", "http://a b")),
+        *(("headers", text) for text in ("[", "token", '["A: 1\\r\\nB: 2"]', "[1]")),
+        ("method", "GET /"),
+        ("expectCode", "2xx"),
+        ("expectBody", "("),
+        ("tlsNoVerifyPeer", "perhaps"),
+        ("command", "true"),
+    ],
+)
+def test_a_wrong_value_is_named(key, value):
+    """The error has the field and a remedy."""
+    with pytest.raises(InvalidRequest) as refused:
+        job(**{key: value})
+    assert refused.value.field.endswith(key)
+    assert refused.value.hint
+
+
+@settings(derandomize=True, deadline=None)
+@given(st.sampled_from(http_jobs.KEYS), st.text('[]{}"$:/\\(,20Aä \n', max_size=12))
+def test_any_text_is_refused_or_reads_back(key, value):
+    """What GET shows of a stored job gives the same job."""
+    try:
+        stored = job(**{key: value})
+    except InvalidRequest:
+        return
+    assert forms.job_form(json.loads(views.encode(views.definition(stored)))) == stored
+
+
+def test_an_older_agent_gets_no_such_job():
+    """It would run the empty command and record a success."""
+    put = JobPut(job=job(), seen_revision=0, seen_cursor_wall_us=0, wall_us=0, cursor_wall_us=0, next_wall_us=0)
+    assert VOCABULARY.needs(put) == 3

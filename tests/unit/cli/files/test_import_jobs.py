@@ -1,0 +1,46 @@
+"""A take-over that goes wrong, and the jobs of Dkron."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from meshcron.cli.base.failures import NO_AGENT, Failure
+from meshcron.cli.files.crontabs import Crontab, on_this_machine
+from meshcron.cli.files.import_jobs import TAKEN_OVER, _from_dkron, _take_over
+
+PLAN = [{"line": number, "kind": "job", "job": {"name": f"job{number}"}} for number in (1, 2)]
+
+
+def saved(file: Path, data: bytes = b"@daily a\n@daily b\n") -> Crontab:
+    file.write_bytes(data)
+    return on_this_machine(str(file), "root", system=False, agent="one", zone="UTC")[0]
+
+
+def test_the_agent_dies_half_way(tmp_path: Path) -> None:
+    """cron gets back only the line that meshcron does not run."""
+    client = Mock(call=Mock(side_effect=[None, Failure("gone", NO_AGENT)]))
+    with pytest.raises(Failure, match="gone"):
+        _take_over(client, saved(tmp_path / "tab"), PLAN)
+    assert (tmp_path / "tab").read_text() == f"{TAKEN_OVER}@daily a\n@daily b\n"
+
+
+def test_somebody_edits_the_crontab_during_the_question(tmp_path: Path) -> None:
+    client, old = Mock(), saved(tmp_path / "tab")
+    (tmp_path / "tab").write_text("@daily c\n")
+    with pytest.raises(Failure, match="changed the crontab meanwhile"):
+        _take_over(client, old, PLAN)
+    assert ((tmp_path / "tab").read_text(), client.mock_calls) == ("@daily c\n", [])
+
+
+@pytest.mark.parametrize(("encoding", "says"), [("latin-1", "tab:2: is not UTF-8"), ("utf-16-le", "saved as UTF-16")])
+def test_a_command_in_another_encoding(tmp_path: Path, encoding: str, says: str) -> None:
+    with pytest.raises(Failure, match=says):
+        saved(tmp_path / "tab", "# für\n@daily für\n".encode(encoding))
+
+
+def test_a_request_of_dkron_gets_no_shell_setting() -> None:
+    job = {"name": "a", "executor": "http", "executor_config": {"url": "http://127.0.0.1:9/"}}
+    assert _from_dkron(job) == job | {"disabled": True}

@@ -1,0 +1,182 @@
+"""Jobs as people save them in files, and what is said of a slip in one."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+import pytest
+from hypothesis import given, seed
+from hypothesis import strategies as st
+
+from meshcron.cli.files.apply import _yaml
+from meshcron.cli.files.job_files import Wrong, parse, read_jobs
+from meshcron.text import yaml_text
+
+JOB = {"name": "backup", "schedule": "0 3 * * *", "command": "pg_dumpall", "tags": {"role": "db"}}
+
+YAML = """\
+jobs:
+- name: backup
+  schedule: 0 3 * * *
+  command: pg_dumpall
+  tags:
+    role: db
+"""
+JSON = (
+    '{"jobs": [\n\t{"name": "backup", "schedule": "0 3 * * *", "command": "pg_dumpall", "tags": {"role": "db"}}\n]}\n'
+)
+TOML = """\
+[[jobs]]
+name = "backup"
+schedule = "0 3 * * *"
+command = "pg_dumpall"
+tags.role = "db"
+"""
+FILES = {"jobs.yaml": YAML, "jobs.json": JSON, "jobs.toml": TOML}
+
+SAVED = {
+    "as it is": lambda text: text.encode(),
+    "by Notepad": lambda text: b"\xef\xbb\xbf" + text.replace("\n", "\r\n").encode(),
+    "with carriage returns": lambda text: text.replace("\n", "\r").encode(),
+    "without a last newline": lambda text: text.rstrip("\n").encode(),
+    "with empty lines": lambda text: ("\n\n" + text.replace("\n", "\n\n") + "\n").encode(),
+}
+
+
+def bodies(file: str, text: str) -> list[dict[str, Any]]:
+    return [job.body for job in parse(file, text.encode())]
+
+
+@pytest.mark.parametrize("how", SAVED)
+@pytest.mark.parametrize("file", FILES)
+def test_a_file_however_it_was_saved(file: str, how: str) -> None:
+    assert [job.body for job in parse(file, SAVED[how](FILES[file]))] == [JOB]
+
+
+def test_the_shapes_of_a_file() -> None:
+    """One job, a list, jobs by their names, several documents; keys that begin with x- hold what jobs share."""
+    one = "name: a\ncommand: x\n"
+    assert bodies("f.yaml", one) == [{"name": "a", "command": "x"}]
+    assert bodies("f.yaml", f"{one}---\n---\n{one}") == bodies("f.yaml", one) * 2
+    assert bodies("f.yaml", "- name: a\n  command: x\n") == bodies("f.yaml", one)
+    assert bodies("f.yaml", "jobs:\n  a:\n    command: x\n") == bodies("f.yaml", one)
+    shared = "x-all: &all {command: x, owner: me}\njobs:\n- <<: *all\n  name: a\n  owner: you\n"
+    assert bodies("f.yaml", shared) == [{"command": "x", "owner": "you", "name": "a"}]
+    assert bodies("f.toml", '[jobs.a]\ncommand = "x"\n[jobs.a.env]\nA = "1"\n') == [
+        {"name": "a", "command": "x", "env": {"A": "1"}}
+    ]
+    for file in ("f.yaml", "f.json", "f.toml"):
+        assert bodies(file, "") == []
+
+
+def test_words_mean_what_they_say() -> None:
+    """A time stays a time, yes stays a word, and a version in the environment keeps its zero."""
+    text = "name: a\nretries: 3\ndisabled: true\nowner: yes\ndigest: 07:00\nenv:\n  VERSION: 1.10\n  DEBUG: true\n"
+    assert bodies("f.yaml", text) == [
+        {
+            "name": "a",
+            "retries": 3,
+            "disabled": True,
+            "owner": "yes",
+            "digest": "07:00",
+            "env": {"VERSION": "1.10", "DEBUG": "true"},
+        }
+    ]
+
+
+@pytest.mark.parametrize(
+    ("file", "text", "says"),
+    [
+        ("f.yaml", "name: a\nschedule: */5 * * * *\n", "f.yaml:2: .*Put a schedule that begins with \\* in quotes"),
+        ("f.yaml", "name: a\nschedule: @daily\n", "f.yaml:2: .*no word can begin with '@'. Put the text in quotes"),
+        ("f.yaml", "jobs:\n\t- name: a\n", "f.yaml:2: .*Indent with spaces, not with tabs"),
+        ("f.yaml", "name: a\ncommand: echo a: b\n", "f.yaml:2: .*Put a text with a colon in quotes"),
+        ("f.yaml", "name: a\nname: b\n", "f.yaml:2: the key 'name' appears twice"),
+        ("f.yaml", "jobs:\n- schedule: '@daily'\n", "f.yaml:2: a job has no name"),
+        ("f.yaml", "version: 1\njobs: []\n", "f.yaml:1: 'version' is not allowed next to jobs"),
+        ("f.yaml", "just a text\n", "f.yaml:1: this is not a job"),
+        ("f.json", '{"name": "a",\n}', "f.json:2: is not JSON"),
+        ("f.json", '{"name": "a", "name": "b"}', "f.json: the key 'name' appears twice"),
+        ("f.yaml", "name: a\ncommand: ! grep x\n", "f.yaml:2: no word can begin with '!'"),
+        ("f.yaml", "name: ä\ncommand: \x07\n", "f.yaml:2: .*Remove the invisible character"),
+        pytest.param("f.yaml", "- " * 100_000, "f.yaml:1: .*nested too deeply", id="deep YAML"),
+        pytest.param("f.toml", "a = " + "[" * 100_000, "f.toml: is not TOML", id="deep TOML"),
+        ("f.yaml", "name:\xa0a\ncommand: x\n", "f.yaml:1: .*no-break space"),
+        ("f.toml", "name = a\n", "f.toml:1: is not TOML"),
+    ],
+)
+def test_a_slip_is_named_with_its_line(file: str, text: str, says: str) -> None:
+    with pytest.raises(Wrong, match=says):
+        parse(file, text.encode())
+
+
+@pytest.mark.parametrize("file", FILES)
+def test_the_place_of_a_field(file: str) -> None:
+    """Of a key, and of the nearest thing around a key that is not there."""
+    [job] = parse(file, FILES[file].encode())
+    lines = dict(enumerate(FILES[file].splitlines(), 1))
+    assert "schedule" in lines[int(job.place("schedule").partition(":")[2])]
+    assert "tags" in lines[int(job.place("tags.site").partition(":")[2])]
+    assert job.place("timeout") == job.place()
+
+
+def test_a_file_in_another_encoding() -> None:
+    with pytest.raises(Wrong, match=r"is saved as UTF-16\. Save it as UTF-8"):
+        parse("f.yaml", YAML.encode("utf-16"))
+    with pytest.raises(Wrong, match=r"f\.yaml:6: is not UTF-8\. Save it as UTF-8"):
+        parse("f.yaml", YAML.replace("db", "büro").encode("latin-1"))
+
+
+def test_a_few_aliases_that_name_billions() -> None:
+    """Quickly refused."""
+    levels = "".join(f"x-{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 9)}]\n" for n in range(1, 12))
+    with pytest.raises(Wrong, match="Use fewer aliases"):
+        parse("f.yaml", f"x-0: &a0 [1]\n{levels}jobs: []\n".encode())
+
+
+def test_a_folder(tmp_path: Path) -> None:
+    """All files of the three kinds, by their names; hidden ones are left out."""
+    (tmp_path / "b").mkdir()
+    (tmp_path / ".git").mkdir()
+    for file, name in (("b/1.yml", "one"), ("a.json", "two"), (".git/x.yaml", "three"), ("README.md", "four")):
+        (tmp_path / file).write_text(f'{{"name": "{name}"}}')
+    assert [job.body["name"] for job in read_jobs([str(tmp_path)])] == ["two", "one"]
+    with pytest.raises(Wrong, match="cannot be read: No such file"):
+        read_jobs([str(tmp_path / "none.yaml")])
+
+
+texts = st.text(st.characters(exclude_categories=["Cs", "Cc", "Cn"], include_characters="\n\t"), max_size=60)
+
+
+@seed(16)
+@given(st.dictionaries(texts, texts, max_size=4), texts)
+def test_what_is_written_is_read_again(env: dict[str, str], command: str) -> None:
+    """Whatever people name their jobs and variables."""
+    value = {"jobs": [{"name": "a", "command": command, "env": env}]}
+    [(read, _)] = yaml_text.read(yaml_text.write(value))
+    assert read == value
+
+
+@seed(16)
+@given(st.text(max_size=200))
+def test_any_text_is_read_or_refused(text: str) -> None:
+    for file in FILES:
+        try:
+            parse(file, text.encode("utf-8", "replace"))
+        except Wrong as wrong:
+            assert str(wrong).startswith(file)
+
+
+def test_names_and_commands_are_texts() -> None:
+    text = "name: 007\ncommand: true\nparent_jobs: [2024]\n"
+    assert bodies("f.yaml", text) == [{"name": "007", "command": "true", "parent_jobs": ["2024"]}]
+    assert yaml_text.read("headers: {Version: 1.10}")[0][0] == {"headers": {"Version": "1.10"}}
+
+
+@seed(16)
+@given(st.lists(st.text("a \n\t#:-.'\x85\u2028", max_size=6), min_size=1, max_size=3))
+def test_an_export_of_several_jobs_is_read_again(commands: list[str]) -> None:
+    """The empty line between two jobs does not become a part of a command that ends with empty lines."""
+    jobs = [{"name": "a", "command": command} for command in ("a\n\n", *commands)]
+    assert bodies("f.yaml", _yaml(jobs)) == jobs

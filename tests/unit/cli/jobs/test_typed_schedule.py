@@ -1,0 +1,68 @@
+"""What a schedule means by the clock of the person who typed it."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.cli.jobs.typed_schedule import split_line, spoken
+from meshcron.core.schedule.schedule import parse
+
+DECEMBER_US = 1_797_552_000 * 1_000_000
+"""2026-12-18T00:00:00Z."""
+
+
+@pytest.mark.parametrize(
+    ("here", "schedule", "zone", "words"),
+    [
+        ("Europe/Berlin", "0 3 * * *", "", "daily at 03:00 UTC, 04:00 here (05:00 in June)"),
+        ("Asia/Tokyo", "0 3 * * *", "", "daily at 03:00 UTC, 12:00 here"),
+        ("Europe/London", "0 3 * * *", "", "daily at 03:00 UTC, 03:00 here (04:00 in June)"),
+        ("UTC", "0 3 * * *", "", "daily at 03:00 UTC"),
+        ("Europe/Berlin", "0 3 * * *", "Europe/Berlin", "daily at 03:00 Europe/Berlin"),
+        ("America/New_York", "0 3 * * *", "Europe/Berlin", "daily at 03:00 Europe/Berlin, 21:00 here"),
+        ("Asia/Tokyo", "0 9 * * 1-5", "", "at 09:00 UTC, 18:00 here, Monday through Friday"),
+        ("Asia/Tokyo", "0 9,17 * * *", "", "at 09:00 and 17:00, by the clock of UTC, 9h behind the clock here"),
+        ("Europe/Berlin", "@every 10s", "", "every 10 seconds"),
+        ("Europe/Berlin", "*/5 * * * *", "", "every 5 minutes"),
+        ("Europe/Berlin", "@reboot", "", "when a machine boots, on that machine"),
+        ("Europe/Berlin", "0 */3 * * *", "", "every 3 hours, by the clock of UTC, 1h behind the clock here"),
+        ("Europe/Berlin", "0 */3 * * *", "Europe/Berlin", "every 3 hours, by the clock of Europe/Berlin"),
+        (
+            "Europe/Berlin",
+            "*/5 * * * FRI",
+            "",
+            "every 5 minutes, only on Friday, by the clock of UTC, 1h behind the clock here",
+        ),
+        (
+            "Asia/Kolkata",
+            "10 * * * *",
+            "",
+            "at 10 minutes past the hour, by the clock of UTC, 5h 30m behind the clock here",
+        ),
+        ("Asia/Kolkata", "*/10 * * * *", "", "every 10 minutes"),
+    ],
+    indirect=["here"],
+)
+def test_spoken(here: str, schedule: str, zone: str, words: str) -> None:
+    """Somebody in Berlin types `0 3 * * *`, which runs at 04:00 there, and `0 */3 * * *`, which runs at 01:00. Where
+    zones do not matter none is named; London hears of it in winter, too, and India of minutes."""
+    assert spoken(parse(schedule, timezone=zone), DECEMBER_US) == words
+
+
+@pytest.mark.parametrize(
+    ("line", "found"),
+    [
+        ("0 3 * * * /bin/a -b  'c  d'", ("0 3 * * *", "/bin/a -b  'c  d'")),
+        ("0 0 3 * * * /bin/a", ("0 0 3 * * *", "/bin/a")),
+        ("@every 1h /bin/a", ("@every 1h", "/bin/a")),
+        ("CRON_TZ=UTC 0 3 * * * /bin/a", ("CRON_TZ=UTC 0 3 * * *", "/bin/a")),
+        ("TZ=UTC @daily /bin/a", ("TZ=UTC @daily", "/bin/a")),
+        ("0 3 * * MON-FRI", None),
+        ("0 3 * *", None),
+        ("", None),
+        ("61 3 * * * /bin/a", None),
+    ],
+)
+def test_a_line_of_a_crontab(line: str, found: tuple[str, str] | None) -> None:
+    """Schedule and command; what has a fault in the schedule itself is left to whoever explains that."""
+    assert split_line(line) == found

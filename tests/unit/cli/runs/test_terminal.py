@@ -1,0 +1,72 @@
+"""The output of a job on a terminal: colours, and nothing that would control the terminal."""
+
+from __future__ import annotations
+
+import os
+import pty
+import subprocess
+import sys
+from typing import Any
+
+import pytest
+
+from meshcron.cli.runs import terminal
+from meshcron.cli.runs.terminal import Cleaner
+from tests.unit.cli.conftest import make_execution, make_job
+
+
+@pytest.fixture(autouse=True)
+def on_a_terminal(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(terminal, "_on_a_terminal", lambda: True)
+
+
+def cleaned(*pieces: bytes) -> bytes:
+    cleaner = Cleaner(raw=False)
+    return b"".join([*map(cleaner.clean, pieces), cleaner.end()])
+
+
+@pytest.mark.parametrize(
+    ("written", "shown"),
+    [
+        (b"\x1b[1;31mred\x1b[0m\n", b"\x1b[1;31mred\x1b[0m\n"),
+        (b"\x1b[38;2;1;2;3mx\x1b[m", b"\x1b[38;2;1;2;3mx\x1b[m"),
+        (b"\x1b[31mred", b"\x1b[31mred\x1b[0m"),
+        (b"\x1b[2J\x1b[1;1Hpasswd ok", b"passwd ok"),
+        (b"\x1b]0;title\x07a\x1b]52;c;ZXZpbA==\x1b\\b", b"ab"),
+        (b"\x1bP+q544e\x1b\\a\x1bcb\x1b(0c", b"abc"),
+        (b"\x1b[8mhidden", b"hidden"),
+        (b"bad\rgood\r\nnext\x08\x07\x00", b"bad\ngood\nnext"),
+        ("z\u00fcrich \u4e2d \u009b2J".encode(), "z\u00fcrich \u4e2d 2J".encode()),
+        (b"a\tb\xff\x9b", b"a\tb\xff\x9b"),
+        (b"cut \x1b[3", b"cut [3"),
+        (b"cut \x1b]0;" + b"x" * 9000, b"cut ]0;" + b"x" * 9000),
+    ],
+    ids=["colour", "many colours", "an open colour", "cursor", "title and clipboard", "others", "hidden text",
+         "one line over another", "C1 as UTF-8", "no UTF-8", "cut off", "no end"],
+)  # fmt: skip
+def test_only_colours_pass(written: bytes, shown: bytes) -> None:
+    """However the pieces are cut in which the output comes."""
+    assert cleaned(written) == shown
+    assert cleaned(*(written[at : at + 1] for at in range(len(written)))) == shown
+
+
+def test_raw_is_as_it_is() -> None:
+    """Who asks for it gets every byte."""
+    cleaner = Cleaner(raw=True)
+    assert cleaner.clean(b"\x1b[2J\r") + cleaner.end() == b"\x1b[2J\r"
+
+
+@pytest.mark.parametrize(("options", "shown"), [([], b"\x1b[32mok\x1b[0m"), (["--raw"], b"\x1b[2J\x1b[32mok")])
+@pytest.mark.parametrize("command", ["output a", "run a --wait"])
+def test_output_on_a_terminal(agent: Any, command: str, options: list[str], shown: bytes) -> None:
+    """The commands that show what a job writes, on a terminal of their own."""
+    agent.executions = [make_execution("a", "1-one")]
+    agent.jobs["a"] = make_job("a")
+    agent.outputs["1-one"] = b"\x1b[2J\x1b[32mok"
+    ours, theirs = pty.openpty()
+    env = os.environ | {"MESHCRON_URL": agent.url, "MESHCRON_TOKEN": agent.token}
+    words = [sys.executable, "-m", "meshcron", *command.split(), *options]
+    subprocess.run(words, stdout=theirs, env=env, timeout=20, check=True)
+    os.close(theirs)
+    assert os.read(ours, 1000) == shown
+    os.close(ours)

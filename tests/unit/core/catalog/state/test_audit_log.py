@@ -1,0 +1,64 @@
+"""Which changes leave a record, and how many records stay."""
+
+from __future__ import annotations
+
+import msgspec
+
+from meshcron.core.catalog.state import audit_log
+from meshcron.domain import commands
+from meshcron.domain.audit import KEY, Record
+from meshcron.domain.model import Job
+from meshcron.errors import Conflict
+from tests.unit.core.lab import Lab
+
+ACTOR = "deploy@10.0.0.9 via two"
+
+
+def put(lab, name="job", command="true", **fields):
+    return lab.ask(commands.PutJob(Job(name=name, schedule="@manually", command=command, **fields), actor=ACTOR))
+
+
+def records(lab):
+    meta = lab.disk.load().meta
+    return [msgspec.json.decode(meta[key], type=Record) for key in sorted(meta) if key.startswith(KEY)]
+
+
+def test_only_what_took_effect_is_recorded():
+    """The same job again, a repeated call and a refused delete leave nothing. The protocol stays as it is."""
+    lab = Lab().start()
+    put(lab)
+    put(lab)
+    for _ in range(2):
+        run_id = lab.ask(commands.RunJob("job", env={"PASSWORD": "sesame"}, actor=ACTOR), key="once").run_id
+    lab.ask(commands.StopRun(run_id, actor=ACTOR))
+    assert lab.agent.state.protocol == 1
+    put(lab, "child", parent_jobs=("job",))
+    assert isinstance(lab.ask(commands.DeleteJob("job", actor=ACTOR)), Conflict)
+    assert [(one.note.action, one.note.name, one.note.detail) for one in records(lab)] == [
+        ("job.create", "job", ""),
+        ("job.run", "job", "with PASSWORD"),
+        ("job.kill", "job", f"run {run_id}"),
+        ("job.create", "child", ""),
+    ]
+
+
+def test_the_oldest_records_go_also_after_a_restart(monkeypatch):
+    """Three are kept."""
+    monkeypatch.setattr(audit_log, "RECORDS_MAX", 3)
+    lab = Lab().start()
+    for name in "abc":
+        put(lab, name)
+    lab = lab.crash()
+    put(lab, "d")
+    assert [one.note.name for one in records(lab)] == ["b", "c", "d"]
+
+
+def test_a_large_job_keeps_small_changes():
+    """Only a change of the long command itself loses its values."""
+    lab = Lab().start()
+    put(lab, command="a" * 60_000)
+    put(lab, command="a" * 60_000, retries=2)
+    put(lab, command="b" * 60_000)
+    _, small, large = records(lab)
+    assert (small.old.retries, small.new.retries, small.new.command) == (0, 2, "")
+    assert (large.old, large.new, large.note.detail) == (None, None, "the values are too large to keep")

@@ -1,0 +1,67 @@
+"""Runs on agents that somebody chose by name; seen from outside the whole agent."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain import commands
+from meshcron.domain.model import SECOND_US, is_named_run, manual_run_id
+from meshcron.errors import Conflict, InvalidRequest
+from meshcron.formats.messages import Admit
+from tests.unit.core.lab import Lab
+from tests.unit.core.leader.test_proposals import profile
+
+
+@pytest.fixture
+def lab() -> Lab:
+    """A leading agent with a job that its tags do not match, and which may fail once."""
+    lab = Lab().start()
+    lab.put(schedule="@manually", tags={"role": "db"}, retries=1, retry_delay_us=SECOND_US)
+    return lab
+
+
+def test_the_id_says_how_the_agents_were_chosen() -> None:
+    """Ids of other runs do not look like it."""
+    assert is_named_run(manual_run_id(7, 12, named=True))
+    assert not any(
+        is_named_run(run_id) for run_id in (manual_run_id(7, 12, named=False), "7-0-12", "7-cfe-n12", "7-b1-2")
+    )
+
+
+def test_a_run_on_a_named_agent_ignores_the_tags(lab: Lab) -> None:
+    """So does its retry, also after a restart of the leader. A usual run still finds no agent."""
+    lab.run(on=("one", "one"))
+    assert lab.agent.state.protocol == 3
+    lab.end_all(code=1)
+    lab.crash()
+    lab.advance(5)
+    assert [(each.agent, each.attempt, each.status) for each in lab.executions()] == [
+        ("one", 1, "failed"),
+        ("one", 2, "running"),
+    ]
+    lab.run()
+    assert lab.executions()[-1].reason == "no agent matches its tags"
+
+
+def test_a_named_run_that_waits_keeps_its_agents(lab: Lab) -> None:
+    """It starts on them once the first run is over."""
+    lab.put(schedule="@manually", tags={"role": "db"}, concurrency="queue")
+    lab.run(on=("one",))
+    waiting = lab.run(on=("one",))
+    lab.end_all()
+    lab.advance(0.2)
+    assert (lab.executions()[-1].run_id, lab.executions()[-1].status) == (waiting, "running")
+
+
+def test_an_unknown_agent_and_one_that_is_down_are_refused(lab: Lab) -> None:
+    """Nothing is started, also not on the others that were named. The error names what there is."""
+    unknown = lab.ask(commands.RunJob("job", on=("one", "nobody")))
+    assert isinstance(unknown, InvalidRequest)
+    assert "nobody" in unknown.why
+    assert "one" in unknown.hint
+    lab.hear(Admit(profile("another", "b" * 32)))
+    lab.advance(30)
+    down = lab.ask(commands.RunJob("job", on=("one", "another")))
+    assert isinstance(down, Conflict)
+    assert "'another' is down" in down.why
+    assert not lab.launches

@@ -1,0 +1,51 @@
+"""How much room a disk has, and for whom."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+
+from meshcron.runtime.processes.host.disk import DataDisk
+
+MIB = 2**20
+
+
+@pytest.fixture
+def disk(monkeypatch: pytest.MonkeyPatch) -> SimpleNamespace:
+    """A disk of which the file system keeps a part for root."""
+    free = SimpleNamespace(f_frsize=MIB, f_bavail=100, f_bfree=200, f_files=50, f_favail=10, f_ffree=20)
+    monkeypatch.setattr(os, "statvfs", lambda _folder: free)
+    monkeypatch.setattr(os, "geteuid", lambda: 1000)
+    return free
+
+
+def test_a_disk_fills_up(disk: SimpleNamespace) -> None:
+    """From much room to none; the part for root is for root only."""
+    data = DataDisk(Path("/data"))
+    assert (data.is_full(), data.warning()) == (False, "")
+    disk.f_bavail = 8
+    assert (data.is_full(), data.warning()) == (
+        False,
+        "the disk of /data is almost full (8.0 MiB are free): free some space",
+    )
+    disk.f_bavail = 0
+    assert (data.is_full(), data.warning()) == (True, "the disk of /data is full: free some space")
+    assert not data.is_full(uid=0)
+
+
+def test_a_disk_without_inodes_is_full(disk: SimpleNamespace) -> None:
+    """Millions of small files: there is space, and no file can be made."""
+    disk.f_favail = 0
+    assert DataDisk(Path("/data")).is_full()
+    disk.f_files = 0  # btrfs counts none
+    assert not DataDisk(Path("/data")).is_full()
+
+
+def test_a_disk_that_fails_is_not_full(tmp_path: Path) -> None:
+    """Its fault is another one, and the operator hears of it."""
+    data = DataDisk(tmp_path / "missing")
+    assert not data.is_full()
+    assert "does not answer (No such file or directory)" in data.warning()

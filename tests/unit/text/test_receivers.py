@@ -1,0 +1,83 @@
+"""How people write receivers of notifications."""
+
+from __future__ import annotations
+
+from typing import Literal
+
+import pytest
+
+from meshcron.domain.notices import Receiver
+from meshcron.errors import InvalidRequest
+from meshcron.text.receivers import MailServer, check_template, check_web_url, fill, kind_of, mail_server, shown_address
+
+
+@pytest.mark.parametrize(
+    ("text", "server"),
+    [
+        ("", MailServer("localhost", 25, "", False)),
+        ("mail.lan", MailServer("mail.lan", 25, "", False)),
+        ("smtp://me@example.org@mail.example.org:587", MailServer("mail.example.org", 587, "me@example.org", False)),
+        ("smtps://ops@[::1]", MailServer("::1", 465, "ops", True)),
+        ("smtp://mail.lan:465", MailServer("mail.lan", 465, "", True)),
+    ],
+)
+def test_a_mail_server(text: str, server: MailServer) -> None:
+    """A name is enough. The port says whether TLS comes first."""
+    assert mail_server(text) == server
+
+
+@pytest.mark.parametrize("text", ["https://mail.lan", "smtp://", "smtp://a:b:c", "smtp://me:secret@mail.lan"])
+def test_what_is_not_a_mail_server(text: str) -> None:
+    """The error shows no password."""
+    with pytest.raises(InvalidRequest) as refused:
+        mail_server(text)
+    assert refused.value.field == "server"
+    assert "secret" not in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    "url", ["", "example.org", "ftp://example.org", "http://", "http://a b/", "http://a:x/", "http://[/"]
+)
+def test_what_is_not_a_web_url(url: str) -> None:
+    """Everything but a whole URL."""
+    check_web_url("https://example.org:8443/hook?room=1")
+    with pytest.raises(InvalidRequest):
+        check_web_url(url)
+
+
+@pytest.mark.parametrize(
+    ("kind", "to", "shown"),
+    [
+        ("mail", "ops@example.org", "ops@example.org"),
+        ("webhook", "https://me:secret@example.org:8443/secret?secret", "https://example.org:8443/..."),
+        ("webhook", "http://example.org", "http://example.org/"),
+        ("ping", "https://hc.example.org/secret", "https://hc.example.org/..."),
+        ("apprise", "tgram://secret/chat", "tgram://..."),
+    ],
+)
+def test_what_others_see_of_an_address(
+    kind: Literal["mail", "webhook", "apprise", "ping"], to: str, shown: str
+) -> None:
+    """A URL of a chat service is a password. Its kind follows from its form, but for a ping."""
+    assert shown_address(Receiver(kind=kind, to=to)) == shown
+    assert kind_of(to) == ("webhook" if kind == "ping" else kind)
+
+
+def test_a_template_takes_text_only_into_texts() -> None:
+    """What a job wrote closes no quotes, and is no placeholder itself."""
+    assert fill('{"a": ["{text}!", 1, null], "{text}": "{other}"}', {"text": '", "b": "{id}'}) == {
+        "a": ['", "b": "{id}!', 1, None],
+        "{text}": "{other}",
+    }
+
+
+@pytest.mark.parametrize(
+    ("template", "said"),
+    [("{", "is not JSON"), ('"{titel}"', "{titel} is not a known placeholder"), ("[" * 100_000, "is nested too deep")],
+)
+def test_a_wrong_template_is_refused(template: str, said: str) -> None:
+    """Before the first failure needs it."""
+    check_template('{"content": "{title}: {text}", "n": {"id": "{id}"}}')
+    with pytest.raises(InvalidRequest, match=r"^template: ") as refused:
+        check_template(template)
+    assert refused.value.why.startswith(said)

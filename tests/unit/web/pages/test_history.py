@@ -1,0 +1,63 @@
+"""The page of the history."""
+
+from __future__ import annotations
+
+import re
+
+from meshcron.domain.model import SECOND_US, Status
+from meshcron.web.widgets.day import HALF_HOUR_US
+from tests.unit.api.api_fake import NOW_US, FakeCluster
+from tests.unit.web.conftest import Browser
+from tests.unit.web.test_pages import page, words
+
+
+def found(browser: Browser, query: str = "") -> list[str]:
+    """The jobs of the runs that are listed."""
+    return re.findall(r'<td class="name"><a href="/ui/jobs/([^"]*)"', page(browser, f"/ui/history?{query}"))
+
+
+def ran(cluster: FakeCluster, name: str, status: str = "success", *, ago: int = 60, **more: object) -> None:
+    """A run some seconds ago."""
+    due_us = NOW_US - ago * SECOND_US
+    times = {"scheduled_wall_us": due_us, "started_wall_us": due_us, "finished_wall_us": due_us + SECOND_US}
+    cluster.add_execution(name, Status(status), **(times | more))
+
+
+def test_filters(admin: Browser, cluster: FakeCluster) -> None:
+    """What failed, what ran on that machine, what said "disk", what happened at half past two."""
+    for name in ("a", "b", "c"):
+        cluster.add_job(name)
+    cluster.step_us = 3600 * SECOND_US
+    ran(cluster, "a", ago=7200)
+    ran(cluster, "b", "failed", ago=3600, output_tail="disk full\n", exit_code=1)
+    ran(cluster, "c", "timeout", ago=60, agent="agent2")
+    assert found(admin) == ["c", "b", "a"]
+    assert (found(admin, "status=failed"), found(admin, "status=ok")) == (["c", "b"], ["a"])
+    assert (found(admin, "agent=agent2"), found(admin, "job=a"), found(admin, "q=DISK")) == (["c"], ["a"], ["b"])
+    assert found(admin, f"at={(NOW_US - 3600 * SECOND_US) // HALF_HOUR_US}") == ["b"]
+    assert "Nothing matches." in words(page(admin, "/ui/history?q=nothing"))
+    assert admin.get("/ui/history?status=odd").status == 400
+
+
+def test_routine_is_left_out(admin: Browser, cluster: FakeCluster) -> None:
+    """A job of each second fills the list: what went well of it is shown only where somebody asks."""
+    cluster.add_job("often")
+    ran(cluster, "often", ago=3)
+    ran(cluster, "often", "failed", ago=2)
+    assert found(admin) == ["often"]
+    assert "Without 1 run of jobs that run every few minutes" in words(page(admin, "/ui/history"))
+    assert found(admin, "all=1") == ["often", "often"]
+
+
+def test_pages(admin: Browser, cluster: FakeCluster) -> None:
+    """250 runs, of which 200 were due at the same time: each page leads further back, and none is left out."""
+    cluster.add_job("a")
+    for ago in (*range(250, 200, -1), *[200] * 200):
+        ran(cluster, "a", ago=ago)
+    path, runs = "/ui/history?all=1", list[str]()
+    for _ in range(3):
+        html = page(admin, path)
+        runs += re.findall(r'<td><a href="(/ui/runs/[^"]*)"', html)
+        older = re.search(r'<a href="([^"]*)">Further back', html)
+        path = older[1].replace("&amp;", "&") if older else ""
+    assert (len(runs), len(set(runs)), path) == (250, 250, "")

@@ -1,0 +1,91 @@
+"""The page of the settings."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+
+from meshcron.api.access.auth import token_hash
+from meshcron.domain.model import SECOND_US
+from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
+from tests.unit.web.conftest import Browser, Visit
+from tests.unit.web.test_pages import page, words
+
+PATH = "/ui/settings"
+
+
+def test_making_a_token(admin: Browser, cluster: FakeCluster) -> None:
+    """Its secret is shown once, and opens the API for as long as was asked."""
+    html = admin.send(PATH, do="make", name="ansible", role="editor", expires_in="7d").body.decode()
+    secret = re.search(r"mc_[\w-]{43}", html)
+    assert secret
+    made = cluster.token_by_hash(token_hash(secret[0]))
+    assert made
+    assert (made.name, made.role, made.expires_wall_us) == ("ansible", "editor", NOW_US + 7 * 86_400 * SECOND_US)
+    assert "ansible editor now in 7 days" in words(page(admin, PATH))
+    assert secret[0] not in page(admin, PATH)
+
+
+@pytest.mark.parametrize(
+    ("name", "why"),
+    [("admin", "There is a token named &#x27;admin&#x27;. Try: choose another name"), ("", "Is missing.")],
+)
+def test_wrong_name(admin: Browser, cluster: FakeCluster, name: str, why: str) -> None:
+    """The reason stands beside the field."""
+    answer = admin.send(PATH, do="make", name=name, role="editor", expires_in="")
+    assert answer.status == 400
+    assert why in words(answer.body.decode())
+    assert '<option value="editor" selected="">' in answer.body.decode()
+    assert len(cluster.token_rows) == len(SECRETS)
+
+
+def test_revoking_a_token(admin: Browser, cluster: FakeCluster) -> None:
+    """Somebody leaves the company: his token is revoked after a question, and whoever revokes his own is told."""
+    assert "Whoever uses it is refused at once. Revoke Keep" in words(
+        admin.send(PATH, do="ask", id="id-viewer").body.decode()
+    )
+    assert "You signed in with it yourself" in words(admin.send(PATH, do="ask", id="id-admin").body.decode())
+    assert "id-viewer" in cluster.token_rows
+    assert admin.send(PATH, do="revoke", id="id-viewer").headers["Location"] == PATH
+    assert "id-viewer" not in cluster.token_rows
+    assert admin.send(PATH, do="ask", id="id-viewer").status == 404
+
+
+def test_token_of_an_agent_has_no_button(admin: Browser, cluster: FakeCluster) -> None:
+    """Without it the command line on that machine would be locked out."""
+    cluster.add_token("of-agent1", "x", "admin", node_id=NODE_ID)
+    html = page(admin, PATH)
+    assert "programs on agent1 use the token" in words(html)
+    assert "id-of-agent1" not in html
+
+
+def test_what_is_kept(visit: Visit) -> None:
+    """Each limit stands beside the key that changes it."""
+    browser = visit(
+        output_max_bytes=10 * 2**20, output_total_max_bytes=3 * 2**29, output_orphan_age_us=7 * 86400 * SECOND_US
+    )
+    said = words(page(browser.sign_in("admin"), PATH))
+    assert "100 runs, 30 days" in said
+    assert "10 MiB on each agent output_max" in said
+    assert "1.5 GiB, then the oldest goes output_total_max" in said
+    assert "7 days output_orphan_age" in said
+    assert "agent1 0.1.0 agent2 0.1.0" in said
+
+
+def test_agent_that_was_never_heard(admin: Browser, cluster: FakeCluster) -> None:
+    """Nobody knows its version, so it is no other one."""
+    cluster.versions = {"agent2": ""}
+    said = words(page(admin, PATH))
+    assert "All agents that have reported run the same version." in said
+    assert "agent2 not heard yet" in said
+    cluster.versions = {"agent2": "0.2.0"}
+    assert "The agents have different versions." in words(page(admin, PATH))
+
+
+def test_only_an_admin_sees_it(visit: Visit) -> None:
+    """Others find no link to it."""
+    editor = visit().sign_in("editor")
+    assert PATH not in page(editor, "/ui/")
+    assert editor.get(PATH).status == 403
+    assert editor.send(PATH, form_on="/ui/login", do="revoke", id="id-admin").status == 403

@@ -1,0 +1,40 @@
+"""What a job wrote, as HTML."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.web.widgets import ansi
+
+
+@pytest.mark.parametrize(
+    ("written", "html"),
+    [
+        ("plain", "plain"),
+        ("<script>alert('1')</script>&", "&lt;script&gt;alert(&#x27;1&#x27;)&lt;/script&gt;&amp;"),
+        ("\x1b[32mok\x1b[0m done", '<span class="f2">ok</span> done'),
+        ("\x1b[1;31m<b>\x1b[22m!\x1b[39m.", '<span class="f1 bold">&lt;b&gt;</span><span class="f1">!</span>.'),
+        ("\x1b[38;5;196mred\x1b[m", "red"),
+        ("\x1b]0;a title\x07text\x1b[2K\x1b[1A", "text"),
+        ("\x1b]8;;javascript:alert(1)\x1b\\link\x1b]8;;\x1b\\", "link"),
+        ("10%\r 50%\r100%\r", "100%"),
+        ("a\x08b\x00c\x1b", "abc"),
+    ],
+)
+def test_line(written: str, html: str) -> None:
+    """Colours become classes, other sequences go, and all else is text."""
+    assert [str(line).replace('"bold f1"', '"f1 bold"') for line in ansi.coloured(written)] == [html]
+
+
+def test_colour_goes_on_over_lines() -> None:
+    """A job switches a colour on, and off some lines later."""
+    assert list(ansi.coloured("a\x1b[31mb\nc\x1b[0m\nd")) == [
+        'a<span class="f1">b</span>',
+        '<span class="f1">c</span>',
+        "d",
+    ]
+
+
+def test_a_colour_code_of_any_length() -> None:
+    """Python refuses to convert more than 4,300 digits."""
+    assert list(ansi.coloured(f"\x1b[{'7' * 5000}mtext")) == ["text"]

@@ -1,0 +1,69 @@
+"""Times and numbers as the page writes them."""
+
+from __future__ import annotations
+
+from zoneinfo import ZoneInfo
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Job
+from meshcron.web.widgets.text import Times, plural, schedule_words, span, took
+
+NOW_US = 1_797_559_920 * SECOND_US
+"""Friday, 18 December 2026, 03:12 in Berlin."""
+
+BERLIN = Times(NOW_US, ZoneInfo("Europe/Berlin"))
+
+
+@pytest.mark.parametrize(
+    ("us", "said"),
+    [
+        (0, "0 ms"),
+        (850_000, "850 ms"),
+        (12 * SECOND_US, "12 s"),
+        (59_600_000, "1 min"),
+        (3 * MINUTE_US, "3 min"),
+        (59 * MINUTE_US + 40 * SECOND_US, "1 h"),
+        (65 * MINUTE_US, "1 h 05 min"),
+        (11 * HOUR_US + 5 * MINUTE_US, "11 h"),
+        (DAY_US, "1 day"),
+        (4 * DAY_US, "4 days"),
+    ],
+)
+def test_span(us: int, said: str) -> None:
+    """A duration reads as a person would say it."""
+    assert span(us) == said
+
+
+def test_took() -> None:
+    """Durations of a column have one form; a run of a moment took a second."""
+    assert [took(us * SECOND_US) for us in (0, 12, 1404, 3900)] == ["0:01", "0:12", "23:24", "1:05:00"]
+
+
+def test_near_times_are_relative_and_far_ones_absolute() -> None:
+    """What is soon says how long; what is far says when. Hovering shows the second and the zone."""
+    ahead = (7 * MINUTE_US, 2 * HOUR_US, 23 * HOUR_US, 6 * DAY_US, 20 * DAY_US)
+    said = [BERLIN.soon(NOW_US + us).partition(">")[2].removesuffix("</time>") for us in ahead]
+    assert said == ["in 7 min", "05:12", "Sat 02:12", "Thu 24 Dec", "Thu 7 Jan 2027"]
+    assert 'title="Fri 18 Dec, 02:47:00 CET">25 min ago<' in BERLIN.when(NOW_US - 25 * MINUTE_US)
+
+
+def test_due() -> None:
+    """A job that runs every ten seconds has ticks that differ."""
+    assert [BERLIN.due(NOW_US), BERLIN.due(NOW_US + 10 * SECOND_US)] == ["03:12", "03:12:10"]
+
+
+def test_plural() -> None:
+    """Numbers agree with their noun."""
+    assert [plural(1, "job"), plural(0, "job"), plural(2922, "run")] == ["1 job", "0 jobs", "2,922 runs"]
+
+
+def test_schedule_in_words() -> None:
+    """A time of day comes with its zone. A job that follows others says so."""
+    job = Job(name="a", schedule="30 2 * * *", timezone="Europe/Berlin")
+    assert schedule_words("At 02:30", job) == "At 02:30, Europe/Berlin time"
+    assert schedule_words("At 02:30", replace(job, timezone="")) == "At 02:30"
+    assert schedule_words("Every 10 seconds", job) == "Every 10 seconds"
+    after = replace(job, schedule="@manually", parent_jobs=("backup", "dump"))
+    assert schedule_words("Only when asked to", after) == "After backup, dump"
