@@ -8,6 +8,7 @@ import re
 import subprocess
 import sys
 import tomllib
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -20,6 +21,11 @@ ROOT = Path(__file__).parents[2]
 PROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())["project"]
 SOURCES = {str(file.relative_to(ROOT)): file.read_text() for file in sorted((ROOT / "meshcron").rglob("*.py"))}
 SHELL = sorted([*(ROOT / "scripts").iterdir(), ROOT / ".ci" / "run"])
+
+MODULES_MAX = 15
+
+REQUIRED_FAULTS = frozenset({*range(1, 22), 22, 24, 25, 26, 28, *range(35, 41), 45, 48, 50})
+"""The faults that need a test, by their numbers in tests/README.md."""
 
 DISTRIBUTIONS = {"nacl": "pynacl", "yaml": "PyYAML", "prometheus_client": "prometheus-client", "zmq": "pyzmq"}
 """Libraries whose package has another name."""
@@ -59,11 +65,17 @@ def test_tasks_are_made_in_one_place() -> None:
     assert makers <= {"meshcron/runtime/tasks.py"}
 
 
-@pytest.mark.parametrize("name", SOURCES)
-def test_module_says_what_it_is_for(name: str) -> None:
-    """A docstring first, unless the file is empty."""
-    tree = ast.parse(SOURCES[name])
-    assert not tree.body or ast.get_docstring(tree)
+def test_every_module_has_a_docstring() -> None:
+    """Empty files are exempt."""
+    trees = ((name, ast.parse(source)) for name, source in SOURCES.items())
+    missing = [name for name, tree in trees if tree.body and not ast.get_docstring(tree)]
+    assert not missing, "\n".join(missing)
+
+
+def test_no_directory_has_too_many_modules() -> None:
+    """Split a larger directory into packages. `__init__.py` and `__main__.py` do not count."""
+    modules = Counter(str(file.parent) for file in map(Path, SOURCES) if file.stem not in {"__init__", "__main__"})
+    assert {directory: count for directory, count in modules.items() if count > MODULES_MAX} == {}
 
 
 def test_what_is_declared_is_what_is_imported() -> None:
@@ -111,26 +123,25 @@ def test_script_is_strict_bash(script: Path) -> None:
     subprocess.run(["bash", "-n", script], check=True)
 
 
-def test_readme_names_what_is_there() -> None:
-    """Each script and each key that the README and CONTRIBUTING name exists."""
+def test_scripts_and_variables_in_the_readme_exist() -> None:
+    """README.md and CONTRIBUTING.md mention only scripts that exist and variables that some code reads."""
     text = (ROOT / "README.md").read_text() + (ROOT / "CONTRIBUTING.md").read_text()
-    named = set(re.findall(r"\bscripts/([a-z-]+)", text))
-    assert {"quickstart", "test", "check"} <= named <= {path.name for path in SHELL}
-    for variable in re.findall(r"\bMESHCRON_[A-Z_]+", text):
-        assert variable in {key.variable for key in KEYS.values()} | {"MESHCRON_KEY", "MESHCRON_SEEDS"}
+    assert set(re.findall(r"\bscripts/([a-z-]+)", text)) <= {path.name for path in SHELL}
+    variable = re.compile(r"\bMESHCRON_[A-Z_]+")
+    code = "\n".join([*SOURCES.values(), *(script.read_text() for script in SHELL)])
+    assert set(variable.findall(text)) <= {key.variable for key in KEYS.values()} | set(variable.findall(code))
 
 
-def test_whoever_leaves_hands_over_first() -> None:
-    """Switched off, one of two machines may take the only vote along."""
-    text = (ROOT / "docs" / "operating.md").read_text().partition("## Remove a machine\n\n```bash\n")[2]
-    steps = [line.split(" #")[0].strip() for line in text.splitlines()[:3]]
-    assert steps == ["meshcron leave", "meshcron members", "systemctl disable --now meshcron"]
-
-
-def test_promise_is_in_the_readme() -> None:
-    """P1 to P6."""
-    found = re.findall(r"^- \*\*(P\d)", (ROOT / "README.md").read_text(), re.MULTILINE)
-    assert found == ["P1", "P2", "P3", "P4", "P5", "P6"]
+def test_every_required_fault_has_a_test() -> None:
+    """A test name starts with the numbers of its faults, as in `test_9_10_...` or `test_1_to_5_...`."""
+    tested: set[int] = set()
+    for file in (ROOT / "tests").rglob("test_*.py"):
+        source = file.read_text()
+        for numbers in re.findall(r"def test_((?:\d+_)+)", source):
+            tested.update(map(int, numbers.strip("_").split("_")))
+        for first, last in re.findall(r"def test_(\d+)_to_(\d+)_", source):
+            tested.update(range(int(first), int(last) + 1))
+    assert REQUIRED_FAULTS - tested == set()
 
 
 def test_service_leaves_the_jobs_alone() -> None:

@@ -9,8 +9,6 @@ from functools import cache
 from graphlib import TopologicalSorter
 from pathlib import Path
 
-import pytest
-
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 
@@ -132,19 +130,22 @@ def imports(file: Path) -> Iterator[str]:
             yield from (f"{node.module}.{alias.name}" for alias in node.names)
 
 
-@pytest.mark.parametrize("file", FILES, ids=lambda file: str(file.relative_to(ROOT)))
-def test_imports_point_inward(file: Path) -> None:
-    """A module imports only rooms further in, a library only in its own room, and pure code nothing impure."""
-    inside = file.relative_to(ROOT / "meshcron")
-    room = inside.parts[0].removesuffix(".py")
-    for name in imports(file):
-        top, _, ours = name.partition(".")
-        if top == "meshcron" and room != "main":
-            assert any(f"{ours}.".startswith(f"{each}.") for each in ROOMS[room]), f"{inside} imports {name}"
-        if top in LIBRARIES:
-            assert re.fullmatch(LIBRARIES[top], str(inside)), f"{inside} imports {name}"
-        if room in INNER | {"core"} or dotted(file) in INNER:
-            assert top not in IMPURE, f"{inside} is pure and imports {name}"
+def test_imports_point_inward() -> None:
+    """A module imports only inner layers and the libraries assigned to it. Pure code imports nothing impure."""
+    offenders = []
+    for file in FILES:
+        inside = file.relative_to(ROOT / "meshcron")
+        room = inside.parts[0].removesuffix(".py")
+        pure = room in INNER | {"core"} or dotted(file) in INNER
+        for name in imports(file):
+            top, _, ours = name.partition(".")
+            if top == "meshcron" and room != "main" and not f"{ours}.".startswith(tuple(f"{r}." for r in ROOMS[room])):
+                offenders.append(f"{inside} imports {name}, which ROOMS does not allow")
+            if top in LIBRARIES and not re.fullmatch(LIBRARIES[top], str(inside)):
+                offenders.append(f"{inside} imports {name}, which LIBRARIES does not allow")
+            if pure and top in IMPURE:
+                offenders.append(f"{inside} is pure and imports {name}")
+    assert not offenders, "\n".join(offenders)
 
 
 def part(module: str) -> str:
@@ -152,14 +153,18 @@ def part(module: str) -> str:
     return ".".join(module.split(".")[:2])
 
 
-@pytest.mark.parametrize("file", [file for file in FILES if part(dotted(file)) in WALLS], ids=dotted)
-def test_packages_have_walls(file: Path) -> None:
+def test_packages_have_walls() -> None:
     """Inside the core and the runtime, too, a package imports only what WALLS allows."""
-    ours = part(dotted(file))
-    for name in imports(file):
-        theirs = part(name.removeprefix("meshcron."))
-        if name.startswith("meshcron.") and theirs in WALLS and theirs != ours:
-            assert theirs in WALLS[ours].split(), f"{dotted(file)} imports {name}"
+    offenders = []
+    for file in FILES:
+        ours = part(dotted(file))
+        if ours not in WALLS:
+            continue
+        for name in imports(file):
+            theirs = part(name.removeprefix("meshcron."))
+            if name.startswith("meshcron.") and theirs in WALLS and theirs not in {ours, *WALLS[ours].split()}:
+                offenders.append(f"{dotted(file)} imports {name}")
+    assert not offenders, "\n".join(offenders)
 
 
 def test_walls_form_no_circle() -> None:
@@ -184,13 +189,17 @@ def test_the_ledger_is_known_by_its_interface() -> None:
     assert used <= {"meshcron.core.ledger.interface", "meshcron.core.ledger.voters"}
 
 
-def test_no_circle_in_any_folder() -> None:
-    """The files and packages of a folder import each other in one direction. Imports for types and late ones count."""
+def test_no_import_cycle() -> None:
+    """Neither modules nor packages import each other in a cycle. Type-only and function-level imports count."""
+    modules = {dotted(file) for file in FILES}
     uses: dict[tuple[str, ...], set[tuple[str, ...]]] = {}
     for file in FILES:
         ours = tuple(dotted(file).split("."))
         for name in (one for one in imports(file) if one.startswith("meshcron.")):
             theirs = tuple(name.split(".")[1:])
+            if ".".join(theirs) not in modules and ".".join((*theirs[:-1], "__init__")) in modules:
+                is_package = ".".join((*theirs, "__init__")) in modules
+                theirs = (*(theirs if is_package else theirs[:-1]), "__init__")
             apart = [at for at, (one, other) in enumerate(zip(ours, theirs, strict=False), 1) if one != other]
             if apart:
                 uses.setdefault(ours[: apart[0]], set()).add(theirs[: apart[0]])

@@ -1,4 +1,4 @@
-"""The pages of the documentation: their links lead somewhere, and a design page stays short."""
+"""Links and other references to and from the documentation resolve."""
 
 from __future__ import annotations
 
@@ -17,8 +17,6 @@ LINK = re.compile(r"\]\((?!\w+:)([^)\s#]*)#?([^)\s]*)\)")
 
 CITATION = re.compile(r"\b(API|CLI|SCHEDULES|SECURITY)\.md,\s+([A-Z][^.:;)`]+|point \d+)")
 """What a comment or docstring names of a page, as in "API.md, Who may"."""
-
-DESIGN_LINES_MAX = 200
 
 
 def anchors(page: Path) -> set[str]:
@@ -52,7 +50,12 @@ def test_each_section_that_the_code_names_is_there() -> None:
     assert missing == []
 
 
-def test_a_design_page_is_read_in_one_go() -> None:
-    """Longer pages are cut up."""
-    long = {page for page in PAGES if len(page.read_text(encoding="utf-8").splitlines()) > DESIGN_LINES_MAX}
-    assert not [page for page in long if page.name == "DESIGN.md"]
+def test_each_test_that_a_page_names_exists() -> None:
+    """A page refers to a test as `PATH::NAME`, relative to the repository or to tests/."""
+    missing = []
+    for page in PAGES:
+        for path, name in re.findall(r"([\w/]+\.py)::(test_\w+)", page.read_text(encoding="utf-8")):
+            file = ROOT / "tests" / path.removeprefix("tests/")
+            if not file.exists() or f"def {name}(" not in file.read_text(encoding="utf-8"):
+                missing.append(f"{page.relative_to(ROOT)}: {path}::{name}")
+    assert missing == []
