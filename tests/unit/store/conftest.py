@@ -6,6 +6,7 @@ import shutil
 import threading
 from collections.abc import Callable, Iterator
 from pathlib import Path
+from queue import SimpleQueue
 from typing import Any
 
 import pytest
@@ -61,6 +62,15 @@ def execution(number: int, **changes: Any) -> ExecutionRow:
     return ExecutionRow(Execution(**(fields | changes)))
 
 
+class WriterQueue(SimpleQueue[Any]):
+    """Disables the writer's idle timer by default. It runs in real time, so a stalled test would see a checkpoint."""
+
+    idle_timer = False
+
+    def get(self, block: bool = True, timeout: float | None = None) -> Any:
+        return super().get(block, timeout if self.idle_timer else None)
+
+
 class Agent:
     """A store and its writer. What the writer tells is called in its own thread."""
 
@@ -88,6 +98,7 @@ class Agent:
             hop=self._hop,
             clock=lambda: self.now,
         )
+        self.queue = self.writer._queue = WriterQueue()
         self.writer.start()
         return self
 

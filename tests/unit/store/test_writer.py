@@ -169,7 +169,7 @@ def test_the_floor_follows_at_most_once_a_second(agent: Any, build: Any, monkeyp
         write(file, state)
 
     monkeypatch.setattr(HardStateFile, "write", watched)
-    monkeypatch.setattr(writer, "FLOOR_SECONDS", 1000.0)  # of the test's clock; a second passes by itself
+    monkeypatch.setattr(writer, "FLOOR_SECONDS", 1000.0)
     for row in build.entries(12):
         agent.now += 250
         agent.write(row)
@@ -180,6 +180,7 @@ def test_the_floor_follows_at_most_once_a_second(agent: Any, build: Any, monkeyp
 def test_the_floor_follows_a_quiet_second(agent: Any, build: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """The last commit before a pause is proved without another one."""
     monkeypatch.setattr(writer, "FLOOR_SECONDS", 0.01)
+    agent.queue.idle_timer = True
     agent.write(*build.entries(3))
     for _ in range(2000):
         if agent.store.hard_state.state.last_index == 3:
