@@ -316,11 +316,10 @@ def test_another_users_process_with_its_number_gets_no_token(data_dir: Path, cur
 
 
 @needs_curl
-@pytest.mark.slow
 def test_smoke_test_fails_when_nothing_runs(agent: Agent, data_dir: Path) -> None:
     """An agent that takes every call and runs nothing does not pass."""
     agent.answer = "[]"
-    done = run("smoke-test", agent.url, MESHCRON_DATA_DIR=data_dir)
+    done = run("smoke-test", agent.url, MESHCRON_DATA_DIR=data_dir, SECONDS="60")  # starts the clock of bash late
     assert done.returncode == 1
     assert "no successful execution" in done.stderr
     assert [method for method, *_ in agent.asked][-1] == "DELETE"

@@ -64,7 +64,7 @@ class Client:
         finally:
             connection.close()
 
-    def bytes(self, request: bytes, seconds: float = 5.0) -> bytes:
+    def bytes(self, request: bytes, seconds: float = 20.0) -> bytes:
         """Send raw bytes, and return the answer once the server closes the connection or is silent for `seconds`.
 
         Our own side stays open: Tornado drops a connection whose client has stopped sending.

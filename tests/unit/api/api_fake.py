@@ -494,10 +494,11 @@ class FakeCluster(FakeNotifications):
         self.reads += 1
         if self.unread is not None:
             raise self.unread
-        whole = self.outputs.get(execution_id, b"")
-        data = whole[offset : offset + most]
+        # Read the status first: a test in another thread appends output and then ends the execution.
         row = next((row for row in self.rows if row.id == execution_id), None)
         final = row is None or row.status.final or execution_id in self.ended
+        whole = self.outputs.get(execution_id, b"")
+        data = whole[offset : offset + most]
         return OutputChunk(data, offset + len(data), final and offset + len(data) >= len(whole))
 
     def service(self) -> Service:

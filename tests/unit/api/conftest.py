@@ -17,6 +17,7 @@ from meshcron.service.forwarder import Forwarder
 from tests.unit.api import described
 from tests.unit.api.api_client import Answer, Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
+from tests.unit.virtual_time import AdvanceableLoop
 
 SETTINGS = ApiSettings(
     agent="agent1",
@@ -27,9 +28,9 @@ SETTINGS = ApiSettings(
 
 
 @pytest.fixture(scope="session")
-def loop() -> Iterator[asyncio.AbstractEventLoop]:
+def loop() -> Iterator[AdvanceableLoop]:
     """An event loop that runs in its own thread."""
-    running = asyncio.new_event_loop()
+    running = AdvanceableLoop()
     thread = threading.Thread(target=running.run_forever)
     thread.start()
     yield running

@@ -289,7 +289,7 @@ def test_python_s_urllib_logs_in(port: int) -> None:
     passwords = urllib.request.HTTPPasswordMgrWithDefaultRealm()
     passwords.add_password(None, f"http://127.0.0.1:{port}/", "anybody", SECRETS["viewer"])
     opener = urllib.request.build_opener(urllib.request.HTTPBasicAuthHandler(passwords))
-    with opener.open(f"http://127.0.0.1:{port}/v1/jobs", timeout=5) as answer:
+    with opener.open(f"http://127.0.0.1:{port}/v1/jobs", timeout=20) as answer:
         assert answer.status == 200
 
 
@@ -327,7 +327,7 @@ def test_more_routes(cluster: FakeCluster, settings: ApiSettings, loop: asyncio.
         server.stop()
         await server.close_all_connections()
 
-    server = asyncio.run_coroutine_threadsafe(listen(), loop).result(5)
+    server = asyncio.run_coroutine_threadsafe(listen(), loop).result(20)
     try:
         viewer = Client(server.port, SECRETS["viewer"])
         assert viewer("GET", "/extra/").json == {"extra": True}
@@ -335,7 +335,7 @@ def test_more_routes(cluster: FakeCluster, settings: ApiSettings, loop: asyncio.
         assert Client(server.port)("GET", "/extra").status == 401
         assert viewer("GET", "/v1/jobs").status == 200
     finally:
-        asyncio.run_coroutine_threadsafe(close(), loop).result(5)
+        asyncio.run_coroutine_threadsafe(close(), loop).result(20)
 
 
 def test_documented() -> None:

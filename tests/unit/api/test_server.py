@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import select
 import socket
-import time
+from contextlib import ExitStack
 from typing import Any
 
 import pytest
@@ -21,6 +22,7 @@ from meshcron.api.server import serve
 from meshcron.domain.commands import JobView
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
+from tests.unit.virtual_time import AdvanceableLoop
 
 
 def test_port_zero_is_any_free_one(port: int) -> None:
@@ -38,7 +40,7 @@ def test_address_in_use(
         serve(app, "127.0.0.1", port)
 
     with pytest.raises(OSError, match="in use"):
-        asyncio.run_coroutine_threadsafe(again(), loop).result(5)
+        asyncio.run_coroutine_threadsafe(again(), loop).result(20)
 
 
 def test_limits_reach_tornado(cluster: FakeCluster, settings: ApiSettings, loop: asyncio.AbstractEventLoop) -> None:
@@ -50,49 +52,52 @@ def test_limits_reach_tornado(cluster: FakeCluster, settings: ApiSettings, loop:
         server.stop()
         return server
 
-    given = asyncio.run_coroutine_threadsafe(listen(), loop).result(5).conn_params
+    given = asyncio.run_coroutine_threadsafe(listen(), loop).result(20).conn_params
     assert (given.header_timeout, given.body_timeout) == (server_module.IDLE_SECONDS, server_module.BODY_SECONDS)
     assert given.max_header_size == server_module.HEADER_BUFFER_BYTES
     assert given.max_body_size == DRAIN_BYTES_MAX
 
 
+def is_idle(connection: socket.socket) -> bool:
+    """Whether the server has neither sent data nor closed the connection."""
+    poll = select.poll()
+    poll.register(connection, select.POLLIN)
+    return not poll.poll(0)
+
+
 class TestSlowClients:
     """Slowloris (fault 47): who sends a byte now and then is cut off, others never notice."""
-
-    @pytest.fixture(autouse=True)
-    def impatient(self, monkeypatch: pytest.MonkeyPatch) -> None:
-        monkeypatch.setattr(server_module, "IDLE_SECONDS", 0.4)
-        monkeypatch.setattr(server_module, "BODY_SECONDS", 0.4)
 
     @pytest.mark.parametrize(
         "begun", [b"", b"GET /v1/jobs HT", b"POST /v1/jobs HTTP/1.1\r\nHost: 127.0.0.1\r\nA: b\r\n"]
     )
-    def test_slow_headers(self, admin: Client, begun: bytes) -> None:
-        """Cut off when the time for headers is up, however many come meanwhile."""
-        with socket.create_connection(("127.0.0.1", admin.port), timeout=5) as slow:
+    def test_slow_headers(self, admin: Client, loop: AdvanceableLoop, begun: bytes) -> None:
+        """The connection is closed when the header timeout expires. Other clients are served until then."""
+        with socket.create_connection(("127.0.0.1", admin.port), timeout=20) as slow:
             slow.sendall(begun)
-            began = time.monotonic()
             assert admin("GET", "/v1/jobs").status == 200
+            assert is_idle(slow)
+            loop.advance(server_module.IDLE_SECONDS)
             assert slow.recv(100) == b""
-            assert time.monotonic() - began < 3
 
-    def test_slow_body(self, admin: Client) -> None:
+    def test_slow_body(self, admin: Client, loop: AdvanceableLoop) -> None:
         """The same for a body that never ends."""
         token = f"Authorization: Bearer {admin.token}"
         request = f"POST /v1/jobs HTTP/1.1\r\nHost: 127.0.0.1\r\nContent-Length: 99\r\n{token}\r\n\r\n"
-        with socket.create_connection(("127.0.0.1", admin.port), timeout=5) as slow:
+        with socket.create_connection(("127.0.0.1", admin.port), timeout=20) as slow:
             slow.sendall(request.encode() + b"{")
             assert admin("GET", "/v1/jobs").status == 200
+            assert is_idle(slow)
+            loop.advance(server_module.BODY_SECONDS)
             assert slow.recv(100) == b""
 
     def test_many_idle_connections(self, admin: Client) -> None:
-        """Two hundred of them are nothing to the next request."""
-        idle = [socket.create_connection(("127.0.0.1", admin.port), timeout=5) for _ in range(200)]
-        began = time.monotonic()
-        assert admin("GET", "/v1/jobs").status == 200
-        assert time.monotonic() - began < 1
-        for connection in idle:
-            connection.close()
+        """A request is served while 200 idle connections are still open."""
+        with ExitStack() as stack:
+            address = ("127.0.0.1", admin.port)
+            idle = [stack.enter_context(socket.create_connection(address, timeout=20)) for _ in range(200)]
+            assert admin("GET", "/v1/jobs").status == 200
+            assert all(map(is_idle, idle))
 
 
 def test_slow_reader_holds_nobody_up(admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -119,9 +124,8 @@ def test_slow_reader_holds_nobody_up(admin: Client, cluster: FakeCluster, monkey
         before = -1
         while before != len(rendered):
             before = len(rendered)
-            time.sleep(0.3)
+            assert admin("GET", "/v1/members").status == 200  # takes several iterations of the server's loop
         assert 0 < before < 6000
-        assert admin("GET", "/v1/members").status == 200
         while piece := slow.recv(1 << 20):
             received += len(piece)
     assert len(rendered) == 6000

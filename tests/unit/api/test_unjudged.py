@@ -106,7 +106,7 @@ def test_leave_is_passed_on_by_node_id(holds_log: bool, port: int, leader: Leade
 def test_a_request_that_began_before_the_agent_led(port: int, leader: Leader, cluster: FakeCluster) -> None:
     """Its headers came when no token was known here. By the time its body is whole the agent leads, and could do what
     it asks; nobody has judged it, so nothing is done."""
-    with socket.create_connection(("127.0.0.1", port), timeout=5) as caller:
+    with socket.create_connection(("127.0.0.1", port), timeout=20) as caller:
         caller.sendall(head("POST", "/v1/jobs", f"Content-Length: {len(JOB)}") + JOB[:10])
         assert Client(port, SECRETS["local"])("GET", "/metrics").status == 200  # the headers have been read
         leader.leads_here = leader.holds_log_here = True

@@ -8,12 +8,14 @@ import time
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass, field
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from types import SimpleNamespace
 from typing import Any
 from urllib.parse import parse_qs, unquote, urlsplit
 
 import pytest
 from click.testing import CliRunner, Result
 
+from meshcron.cli.base import options
 from meshcron.cli.root import root
 
 NEVER = "0001-01-01T00:00:00Z"
@@ -350,6 +352,14 @@ def cli(agent: FakeAgent, monkeypatch: pytest.MonkeyPatch) -> Cli:
         return CliRunner().invoke(root, args, env=env, prog_name="meshcron", **more)
 
     return run
+
+
+@pytest.fixture
+def now_us(monkeypatch: pytest.MonkeyPatch) -> int:
+    """Freezes the clock of the command line and returns its value."""
+    frozen_us = 1_800_000_000 * 10**6
+    monkeypatch.setattr(options, "time", SimpleNamespace(time_ns=lambda: frozen_us * 1000))
+    return frozen_us
 
 
 @pytest.fixture

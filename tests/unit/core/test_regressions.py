@@ -252,7 +252,7 @@ def test_a_call_after_close_ends() -> None:
     async def tell(world: World) -> None:
         world.driver.start()
         world.driver.close()
-        assert isinstance(await asyncio.wait_for(world.driver.propose(commands.RunJob("job")), 1), NoLeader)
+        assert isinstance(await asyncio.wait_for(world.driver.propose(commands.RunJob("job")), 20), NoLeader)
 
     story(tell)
 

@@ -15,6 +15,7 @@ from meshcron.domain.model import SECOND_US, Instant, Launch, Limits
 from meshcron.formats.messages import GateMessage, Hello, Message, Refused
 from meshcron.formats.rows import Row
 from meshcron.runtime.driver import Driver
+from tests.unit import virtual_time
 
 NODE = "a" * 32
 FAR_US = 3600 * SECOND_US
@@ -134,4 +135,4 @@ def story(tell: Callable[[World], Any]) -> World:
         world.driver.close()
         return world
 
-    return asyncio.run(play())
+    return virtual_time.run(play())

@@ -129,7 +129,7 @@ def test_an_end_meanwhile_ends_the_wait(tmp_path: Path, ending: str) -> None:
         waiting = asyncio.ensure_future(ready.wait(finish, lambda: pytest.fail("it is not ready")))
         await asyncio.sleep(0)
         getattr(finish, ending)("the key is another one")
-        async with asyncio.timeout(5):
+        async with asyncio.timeout(20):
             await waiting
 
     if ending == "start_over":

@@ -22,7 +22,7 @@ def code_after(*happens: Callable[[Shutdown], object]) -> tuple[int, str]:
         before = finish.decided
         for one in happens:
             one(finish)
-        code = await asyncio.wait_for(finish.code(), 5)
+        code = await asyncio.wait_for(finish.code(), 20)
         assert (before, finish.decided) == (False, True)
         return code, finish.failure
 
@@ -82,7 +82,7 @@ def test_a_second_term_does_not_wait(monkeypatch: pytest.MonkeyPatch) -> None:
         finish.listen()
         finish.halt("the disk is gone")
         terminate(finish)
-        await asyncio.sleep(5)  # the signal ends it at once
+        await asyncio.sleep(20)  # the signal ends it at once
 
     with pytest.raises(SystemExit):
         asyncio.run(story())

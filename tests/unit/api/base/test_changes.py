@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from meshcron.api.base.changes import COMMENT, COMMENT_TURNS, NAMED_MAX, SLICE, Changes
 from meshcron.errors import NoEvents
 from meshcron.formats.rows import Drop, DropHistory, ExecutionRow, JobStateRow, MetaRow, Row
+from tests.unit import virtual_time
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 
 
@@ -67,7 +68,7 @@ def play(story: Callable[[Scene], Any]) -> None:
             await told
         scene.changes.remove(scene.listener)
 
-    asyncio.run(tell())
+    virtual_time.run(tell())
 
 
 def test_many_changes_of_a_thing_are_one_event() -> None:

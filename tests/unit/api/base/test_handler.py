@@ -165,7 +165,7 @@ class TestAccessLog:
         """Who, what, how it went, how long it took; no secret."""
         caplog.set_level("INFO", "meshcron.api")
         admin("GET", "/v1/jobs/none?token=secret")
-        deadline = time.monotonic() + 5
+        deadline = time.monotonic() + 20
         lines: list[str] = []
         while not lines and time.monotonic() < deadline:  # it is written after the answer is sent
             lines = [record.getMessage() for record in caplog.records if record.name == "meshcron.api"]

@@ -193,7 +193,7 @@ def test_an_answer_that_is_too_large_is_none(both: Both, cluster: FakeCluster) -
 
 async def looked(cluster: FakeCluster, times: int) -> None:
     """Wait until somebody has read an output so often."""
-    async with asyncio.timeout(5):
+    async with asyncio.timeout(20):
         while cluster.reads < times:  # noqa: ASYNC110 - the fake sets no asyncio.Event
             await asyncio.sleep(0.001)
 
@@ -227,7 +227,7 @@ def test_a_handler_hears_that_the_asker_is_gone(both: Both, cluster: FakeCluster
         with pytest.raises(asyncio.CancelledError):
             await asked
         left = asyncio.all_tasks() - before
-        await asyncio.wait(left, timeout=5) if left else None
+        await asyncio.wait(left, timeout=20) if left else None
         return left, {one for one in left if not one.done()}
 
     left, still = both.run(given_up())

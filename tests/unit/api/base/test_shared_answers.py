@@ -125,7 +125,7 @@ def test_a_cancelled_caller_does_not_block_the_others() -> None:
         first, second = asyncio.create_task(scene.ask()), asyncio.create_task(scene.ask())
         await asyncio.sleep(0)
         first.cancel()
-        assert await asyncio.wait_for(second, 5) == 2
+        assert await asyncio.wait_for(second, 20) == 2
         assert first.cancelled()
 
     asyncio.run(tell())

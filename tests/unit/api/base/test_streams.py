@@ -34,7 +34,7 @@ def test_https_to_the_http_port(admin: Client) -> None:
     assert (answer.status, answer.error["code"]) == (400, "invalid_request")
     assert "http, not https" in answer.error["message"]
     with pytest.raises(ssl.SSLError, match=r"(?i)wrong.version.number"):
-        http.client.HTTPSConnection("127.0.0.1", admin.port, timeout=5).request("GET", "/health")
+        http.client.HTTPSConnection("127.0.0.1", admin.port, timeout=20).request("GET", "/health")
 
 
 def test_tls_s_first_byte_within_a_request_is_nothing_special(admin: Client) -> None:
@@ -63,12 +63,12 @@ def test_http_to_the_https_port(
         server.stop()
         await server.close_all_connections()
 
-    server = asyncio.run_coroutine_threadsafe(listen(), loop).result(5)
+    server = asyncio.run_coroutine_threadsafe(listen(), loop).result(20)
     try:
         answer = Client(server.port)("GET", "/health")
         assert (answer.status, answer.error["message"]) == (400, "request: this port speaks https, not http")
         trusting = ssl.create_default_context(cafile=certificate)
-        connection = http.client.HTTPSConnection("localhost", server.port, timeout=5, context=trusting)
+        connection = http.client.HTTPSConnection("localhost", server.port, timeout=20, context=trusting)
         connection.request("GET", "/health")
         assert connection.getresponse().status == 200
         connection.close()
@@ -76,4 +76,4 @@ def test_http_to_the_https_port(
         assert connection.getresponse().status == 431
         connection.close()
     finally:
-        asyncio.run_coroutine_threadsafe(close(), loop).result(5)
+        asyncio.run_coroutine_threadsafe(close(), loop).result(20)

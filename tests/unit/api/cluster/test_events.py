@@ -12,7 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.api.access.settings import ApiSettings
-from meshcron.api.base.changes import Changes
+from meshcron.api.base.changes import TURN_SECONDS, Changes
 from meshcron.api.cluster.events import BEGIN, UNSENT_BYTES_MAX
 from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, close_server, serve
@@ -20,6 +20,7 @@ from meshcron.service.forwarder import VIA_HEADER
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 from tests.unit.api.conftest import SETTINGS, Serve
+from tests.unit.virtual_time import AdvanceableLoop
 
 HEADERS = {"Authorization": f"Bearer {SECRETS['viewer']}"}
 
@@ -58,10 +59,11 @@ def follow(port: int) -> http.client.HTTPResponse:
     return answer
 
 
-def test_a_change_is_heard(port: int, cluster: FakeCluster) -> None:
+def test_a_change_is_heard(port: int, cluster: FakeCluster, loop: AdvanceableLoop) -> None:
     """Within a second or so, without being asked for."""
     stream = follow(port)
     cluster.leader = "agent2"
+    loop.advance(TURN_SECONDS)
     assert stream.readline() == b"event: leader\n"
     assert stream.readline() == b'data: {"name":"agent2","id":"node-2"}\n'
     stream.close()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import http.client
 import json
-import threading
 from collections.abc import Callable
 
 import pytest
@@ -82,7 +81,7 @@ def test_only_the_tail_is_left(admin: Client, cluster: FakeCluster) -> None:
 
 def stream(admin: Client, target: str, headers: dict[str, str] | None = None) -> http.client.HTTPResponse:
     """A response whose body is read as it comes."""
-    connection = http.client.HTTPConnection("127.0.0.1", admin.port, timeout=5)
+    connection = http.client.HTTPConnection("127.0.0.1", admin.port, timeout=20)
     connection.request("GET", target, headers={"Authorization": f"Bearer {admin.token}", **(headers or {})})
     return connection.getresponse()
 
@@ -148,15 +147,11 @@ def test_one_that_breaks_in_the_middle_looks_broken(
 def test_follow_from_the_start(admin: Client, cluster: FakeCluster, running: Execution) -> None:
     """Nothing written yet: it waits."""
     cluster.outputs[running.id] = b""
-
-    def write_and_end() -> None:
-        cluster.outputs[running.id] = b"x"
-        cluster.end(running.id)
-
-    timer = threading.Timer(0.1, write_and_end)
-    timer.start()
-    assert admin("GET", path(running, "?follow=true")).body == b"x"
-    timer.join()
+    response = stream(admin, path(running, "?follow=true"))
+    assert cluster.reads > 0
+    cluster.outputs[running.id] = b"x"
+    cluster.end(running.id)
+    assert response.read() == b"x"
 
 
 def events(body: bytes) -> list[tuple[str, int, dict[str, object]]]:

@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import socket
 import threading
-import time
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
 import msgspec
 import pytest
 
+from meshcron.api.runs import runs
 from meshcron.api.runs.runs import VIA_WAIT_SECONDS
 from meshcron.domain.commands import RunJob
 from meshcron.domain.model import Execution, Status
@@ -181,29 +181,26 @@ def test_bad_wait(admin: Client, cluster: FakeCluster, wait: str) -> None:
 
 
 def test_who_waits_and_goes_away(admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
-    """Nobody looks at the run any more soon after the client has hung up."""
+    """The wait ends when the client disconnects. Nothing else can end it: the run and the fake clock stand still."""
     cluster.add_job("a")
     cluster.runs_end = False
-    looks: list[float] = []
+    waiting, ended = threading.Event(), threading.Event()
+    wait = runs._wait
 
-    def watched(_: FakeCluster) -> Mapping[str, Collection[str]]:
-        looks.append(time.monotonic())
-        return {cluster.rows[0].run_id: {"x"}}
+    async def watched(*arguments: Any) -> bool:
+        waiting.set()
+        over = await wait(*arguments)
+        ended.set()
+        return over
 
-    monkeypatch.setattr(FakeCluster, "run_open", property(watched))
+    monkeypatch.setattr(runs, "_wait", watched)
     request = f"POST /v1/jobs/a?wait=60 HTTP/1.1\r\nHost: 127.0.0.1\r\nAuthorization: Bearer {admin.token}\r\n\r\n"
-    with socket.create_connection(("127.0.0.1", admin.port), timeout=5) as connection:
+    with socket.create_connection(("127.0.0.1", admin.port), timeout=20) as connection:
         connection.sendall(request.encode())
-        deadline = time.monotonic() + 10
-        while len(looks) < 2:
-            assert time.monotonic() < deadline, "nobody waits for the run"
-            time.sleep(0.01)
-    gone = time.monotonic()
-    admin("GET", "/v1/jobs")
-    deadline = gone + 3
-    while time.monotonic() < deadline and time.monotonic() - looks[-1] < 1.0:
-        time.sleep(0.05)
-    assert looks[-1] < gone + 1.0
+        assert waiting.wait(20)
+        assert admin("GET", "/v1/jobs").status == 200
+        assert not ended.is_set()
+    assert ended.wait(20)
 
 
 Story = Callable[[Book], str]
@@ -336,10 +333,8 @@ def test_wait_for_a_job_that_goes_with_its_success(admin: Client, cluster: FakeC
         return answer
 
     cluster.propose = gone  # type: ignore[method-assign]
-    began = time.monotonic()
-    answer = admin("POST", "/v1/jobs/a?wait=10")
+    answer = admin("POST", "/v1/jobs/a?wait=10")  # the fake clock stands still, so this wait cannot expire
     assert (answer.status, answer.json["name"]) == (200, "a")
-    assert time.monotonic() - began < 5
 
 
 def test_one_run_says_whether_it_is_over(admin: Client, cluster: FakeCluster) -> None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import re
 import socket
 import threading
@@ -62,7 +63,7 @@ class Script:
         self._listener.close()
 
     def close(self) -> None:
-        self._thread.join(5)
+        self._thread.join(20)
         for connection in self._held:
             connection.close()
         assert not self._thread.is_alive(), "an answer was never asked for"
@@ -266,7 +267,17 @@ def test_an_output_that_is_not_followed_fails_at_once(script: Any) -> None:
 
 def test_a_quiet_job_is_followed_on(script: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     """Silence is no failure while the agent is there: asked again from where it stood, however often."""
-    monkeypatch.setattr(module, "ANSWER_SECONDS", 0.05)
+    getresponse = http.client.HTTPConnection.getresponse
+
+    def with_short_timeout(connection: http.client.HTTPConnection) -> http.client.HTTPResponse:
+        """The server sends each response in one segment, so the short timeout can expire only after all of it."""
+        sock = connection.sock
+        assert sock.gettimeout() == module.ANSWER_SECONDS
+        response = getresponse(connection)
+        sock.settimeout(0.001)
+        return response
+
+    monkeypatch.setattr(http.client.HTTPConnection, "getresponse", with_short_timeout)
     quiet = chunked(b"one\n", ended=False), chunked(ended=False), chunked(ended=False)
     server = script(*quiet, chunked(b"two\n"), hold=True)
     monkeypatch.setattr(module, "PATIENCE_SECONDS", 0.0)

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from pathlib import Path
 from typing import Any
 
@@ -75,17 +74,17 @@ def test_next_of_a_manual_schedule(cli: Any) -> None:
     assert (result.exit_code, result.stdout) == (0, "")
 
 
-def test_next_of_a_job_keeps_its_phase(cli: Any, agent: Any) -> None:
+def test_next_of_a_job_keeps_its_phase(cli: Any, agent: Any, now_us: int) -> None:
     """The first tick is the cluster's own word; those of @every follow at its distance."""
-    first_us = (time.time_ns() // 10**9 + 7) * 10**6
+    first_us = now_us + 7_000_000
     agent.jobs["a"] = make_job("a", next=iso(first_us))
     ticks = json.loads(cli("next", "a", "-n", "3", "--json").stdout)
     assert ticks == [iso(first_us + k * 10_000_000) for k in range(3)]
 
 
-def test_next_of_a_job_that_expires(cli: Any, agent: Any) -> None:
+def test_next_of_a_job_that_expires(cli: Any, agent: Any, now_us: int) -> None:
     """No tick after, one at that very instant; of one that has none left it is said why."""
-    first_us = (time.time_ns() // 10**9 + 7) * 10**6
+    first_us = now_us + 7_000_000
     ticks = [iso(first_us + k * 10_000_000) for k in range(3)]
     agent.jobs["a"] = make_job("a", next=ticks[0], expires_at=ticks[2])
     assert json.loads(cli("next", "a", "--json").stdout) == ticks

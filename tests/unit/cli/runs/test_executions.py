@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import time
 from typing import Any
 
 import pytest
@@ -93,9 +92,9 @@ def test_history_shows_how_each_ended(cli: Any, agent: Any) -> None:
     ]
 
 
-def test_history_of_what_runs(cli: Any, agent: Any) -> None:
+def test_history_of_what_runs(cli: Any, agent: Any, now_us: int) -> None:
     """A backup has run for three hours, and has no duration yet."""
-    began = iso(time.time_ns() // 1000 - 3 * 3600 * 1_000_000)
+    began = iso(now_us - 3 * 3600 * 1_000_000)
     agent.executions = [execution("4-one", status="running", started_at=began, exit_code=None, duration_ms=0)]
     assert rows(cli("history").stdout)[1][3:5] == ["running", "-"]
     assert rows(cli("history").stdout)[1][5].strip() == "3h"
@@ -312,9 +311,9 @@ def test_output_of_a_run_that_failed_on_one_agent(cli: Any, agent: Any) -> None:
     assert (cli("output", "hello").stdout, cli("output", "hello").stderr) == ("well\n", "")
 
 
-def test_a_tick_that_is_skipped_before_its_time(cli: Any, agent: Any) -> None:
+def test_a_tick_that_is_skipped_before_its_time(cli: Any, agent: Any, now_us: int) -> None:
     """It is decided three seconds ahead. A history shows nothing as skipped that is still to come."""
-    soon = iso(time.time_ns() // 1000 + 3_000_000)
+    soon = iso(now_us + 3_000_000)
     agent.executions = [execution("4-none", status="skipped", started_at=NEVER, scheduled_at=soon)]
     assert "(now)" in cli("history").stdout
     agent.executions[0]["status"] = "armed"

@@ -18,6 +18,7 @@ from meshcron.runtime.peers.forwarding import Answering, MeshForwarder
 from meshcron.runtime.peers.rpc import Answered, RemoteCalls
 from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
 from meshcron.service.sources import OutputChunk
+from tests.unit import virtual_time
 
 
 class FakeAgent:
@@ -51,7 +52,7 @@ def no_output(execution_id: str, offset: int, most: int) -> OutputChunk:
 def answer(own_api: OwnApi, headers: dict[str, str] | None = None) -> Any:
     call = Call(call_id="c", method="POST", path="/v1/jobs", headers=headers or {}, incarnation=1, payload=(b"{", b"}"))
     answering = Answering(cast(Agent, FakeAgent()), no_output, own_api, "secret")
-    return asyncio.run(answering("node-2", call))
+    return virtual_time.run(answering("node-2", call))
 
 
 def test_a_call_is_put_to_the_own_api() -> None:
@@ -152,7 +153,7 @@ def others(
 
 
 def ask(method: str, follower: Follower, calls: FakeCalls) -> ForwardedAnswer | None:
-    return asyncio.run(others(follower, calls).ask("old", method, "/v1/jobs", {}, b""))
+    return virtual_time.run(others(follower, calls).ask("old", method, "/v1/jobs", {}, b""))
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
@@ -195,7 +196,7 @@ def test_the_token_that_speaks_for_a_caller_who_needs_none(
     """Authentication is off here: this agent's own, an admin's. A worker's opens next to nothing, so that a token that
     the caller has counts there."""
     calls = FakeCalls(DONE)
-    asyncio.run(others(agent, calls, auth_on=False).ask("it", "GET", "/v1/jobs", given, b""))
+    virtual_time.run(others(agent, calls, auth_on=False).ask("it", "GET", "/v1/jobs", given, b""))
     assert calls.sent == [sent]
 
 
@@ -204,7 +205,7 @@ def test_a_write_is_answered_once_it_is_on_this_disk(method: str) -> None:
     """Whoever wrote through this agent reads executions here, which are read from the disk."""
     looks = iter((7, 7, 8))
     asking = others(Holder(), FakeCalls(Answered(201, {}, b"done", 8)), lambda: next(looks))
-    assert asyncio.run(asking.ask("old", method, "/v1/jobs", {}, b"")) == ForwardedAnswer(201, {}, b"done")
+    assert virtual_time.run(asking.ask("old", method, "/v1/jobs", {}, b"")) == ForwardedAnswer(201, {}, b"done")
     assert next(looks, None) is None
 
 
@@ -213,8 +214,8 @@ def test_a_write_that_does_not_come_to_this_disk_is_not_called_done(monkeypatch:
     monkeypatch.setattr(forwarding, "SHOWN_SECONDS", 0.0)
     written = Answered(200, {}, b"done", 8)
     with pytest.raises(OutcomeUnknown, match="did not reach this agent"):
-        asyncio.run(others(Holder(), FakeCalls(written)).ask("old", "POST", "/v1/jobs", {}, b""))
-    assert asyncio.run(others(Holder(), FakeCalls(written)).ask("old", "GET", "/v1/jobs", {}, b"")) is not None
+        virtual_time.run(others(Holder(), FakeCalls(written)).ask("old", "POST", "/v1/jobs", {}, b""))
+    assert virtual_time.run(others(Holder(), FakeCalls(written)).ask("old", "GET", "/v1/jobs", {}, b"")) is not None
 
 
 def test_a_first_refusal_is_passed_on() -> None:
@@ -263,7 +264,7 @@ def test_output_that_its_agent_refuses() -> None:
     """Is the recorded tail, as where that agent is gone."""
     asking = others(Follower(), FakeCalls(BEGINNING))
     execution = ended_on("it")
-    assert asyncio.run(asking.output(execution, 0, 100)) == OutputChunk(b"the end", 7, True)
+    assert virtual_time.run(asking.output(execution, 0, 100)) == OutputChunk(b"the end", 7, True)
 
 
 class Asks:
@@ -286,7 +287,7 @@ def test_an_old_leader_gets_no_field_that_it_would_drop() -> None:
     )
 
     def put(body: bytes) -> ForwardedAnswer | None:
-        return asyncio.run(others.ask("old", "POST", "/v1/jobs", {}, body))
+        return virtual_time.run(others.ask("old", "POST", "/v1/jobs", {}, body))
 
     with pytest.raises(Conflict, match=r"web1 leads.*upgrade web1") as refused:
         put(b'{"name": "a", "parameters": ["LEVEL"]}')

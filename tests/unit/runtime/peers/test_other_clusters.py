@@ -6,11 +6,11 @@ import asyncio
 from types import SimpleNamespace
 from typing import Any, cast
 
-import pytest
 from structlog.testing import capture_logs
 
 from meshcron.runtime.peers import other_clusters
 from meshcron.runtime.peers.other_clusters import OtherClusters
+from tests.unit import virtual_time
 
 
 class Around:
@@ -47,24 +47,22 @@ async def ends(one: OtherClusters) -> list[str]:
     """Why it halts within some looks."""
     halted: list[str] = []
     watching = asyncio.create_task(one.watch(halted.append))
-    await asyncio.sleep(0.05)
+    await asyncio.sleep(50 * other_clusters.LOOK_SECONDS)
     watching.cancel()
     return halted
 
 
-def test_a_refused_key_ends_a_newcomer_alone(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_refused_key_ends_a_newcomer_alone() -> None:
     """The members of a cluster get a new key one after the other: to them a refusal is nothing that lasts."""
-    monkeypatch.setattr(other_clusters, "LOOK_SECONDS", 0.001)
     refused = Around(refused=True)
-    (why,) = asyncio.run(ends(clusters(refused)))
+    (why,) = virtual_time.run(ends(clusters(refused)))
     assert why.startswith("--join: the agent there does not accept the key from /etc/meshcron/cluster.key")
-    assert asyncio.run(ends(clusters(refused, remembers="c"))) == []
-    assert asyncio.run(ends(clusters(refused, cluster="c", members=2))) == []
+    assert virtual_time.run(ends(clusters(refused, remembers="c"))) == []
+    assert virtual_time.run(ends(clusters(refused, cluster="c", members=2))) == []
 
 
-def test_the_log_tells_of_another_cluster_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_the_log_tells_of_another_cluster_once() -> None:
     """However long it is there."""
-    monkeypatch.setattr(other_clusters, "LOOK_SECONDS", 0.001)
     with capture_logs() as lines:
-        assert asyncio.run(ends(clusters(Around("192.0.2.7"), cluster="c", members=1))) == []
+        assert virtual_time.run(ends(clusters(Around("192.0.2.7"), cluster="c", members=1))) == []
     assert len(lines) == 1

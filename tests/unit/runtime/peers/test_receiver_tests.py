@@ -16,6 +16,7 @@ from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers import receiver_tests
 from meshcron.runtime.peers.receiver_tests import Trials
 from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls
+from tests.unit import virtual_time
 
 RECEIVER = Receiver(kind="webhook", to="https://example.org/")
 MESSAGE = Message(id="m", receiver="ops", notices=(Notice(occasion="test", job="", at_wall_us=1, agent="one"),))
@@ -54,7 +55,7 @@ class Others:
 def test_each_voter_sends_a_message_of_its_own() -> None:
     """A receiver drops what has an id that it knows."""
     others = Others()
-    found = asyncio.run(others.trials(MESSAGE, RECEIVER))
+    found = virtual_time.run(others.trials(MESSAGE, RECEIVER))
     assert [(one.agent, one.said) for one in found] == [
         ("down", "this agent is down"),
         ("one", ""),
@@ -76,7 +77,7 @@ def test_a_silent_receiver_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) ->
         return await others.trials(MESSAGE, RECEIVER)
 
     monkeypatch.setattr(receiver_tests, "SECONDS_MAX", 0.01)
-    found = {one.agent: one.said for one in asyncio.run(story(Others()))}
+    found = {one.agent: one.said for one in virtual_time.run(story(Others()))}
     assert found["one"] == found["two"] == "the receiver did not take the message within 0.01 s"
 
 
@@ -84,7 +85,7 @@ def test_a_worker_commands_no_messages() -> None:
     """It holds no log, so it knows no receiver. It cannot name one of its own either."""
     others = Others()
     call = Call(call_id="c", method=TRIAL, path="", payload=(msgspec.json.encode((MESSAGE, RECEIVER)),), **blank())
-    answer = asyncio.run(others.trials.answer("worker-node-id", call))
+    answer = virtual_time.run(others.trials.answer("worker-node-id", call))
     assert (answer.status, others.sent) == (503, [])
 
 

@@ -10,6 +10,7 @@ from meshcron.errors import NoLeader, OutcomeUnknown, TooLarge
 from meshcron.formats.messages import Call, Message, Reply
 from meshcron.runtime.peers.rpc import BODY_BYTES_MAX, ENDED, OUTPUT, PIECE_BYTES, Answered, RemoteCalls
 from meshcron.runtime.tasks import Tasks
+from tests.unit import virtual_time
 
 BODY = b"x" * (PIECE_BYTES + 1)
 
@@ -79,7 +80,7 @@ def test_an_answer_arrives_whole() -> None:
         assert answer == Answered(200, {"asked": "a GET /v1/jobs"}, BODY, 7)
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 @pytest.mark.parametrize(("method", "error"), [("POST", OutcomeUnknown), ("GET", NoLeader), (OUTPUT, NoLeader)])
@@ -100,7 +101,7 @@ def test_an_agent_that_ends_answers_nothing(method: str, error: type[Exception])
             await asking
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
@@ -119,7 +120,7 @@ def test_a_call_that_was_lost_is_sent_again(method: str) -> None:
         assert pair.asked == ["/"]
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_a_write_whose_answer_was_lost_is_done_once() -> None:
@@ -139,7 +140,7 @@ def test_a_write_whose_answer_was_lost_is_done_once() -> None:
         assert pair.asked == ["/"]
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 @pytest.mark.parametrize("bound", ["KEPT_MAX", "KEPT_BYTES_MAX"])
@@ -155,7 +156,7 @@ def test_answers_kept_are_bounded(bound: str, monkeypatch: pytest.MonkeyPatch) -
         assert len(pair.asked) == 10
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_a_copy_that_comes_after_a_long_sleep_is_not_done(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -173,7 +174,7 @@ def test_a_copy_that_comes_after_a_long_sleep_is_not_done(monkeypatch: pytest.Mo
         assert pair.asked == ["/"]
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_calls_sort_as_they_were_asked_over_all_starts() -> None:
@@ -190,7 +191,7 @@ def test_calls_sort_as_they_were_asked_over_all_starts() -> None:
         assert len(pair.asked) == 21
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_one_agent_piles_up_no_calls(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -222,7 +223,7 @@ def test_one_agent_piles_up_no_calls(monkeypatch: pytest.MonkeyPatch) -> None:
         assert served.status == 200
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 @pytest.mark.parametrize(
@@ -250,7 +251,7 @@ def test_whatever_goes_wrong_is_answered(method: str, error: Exception, status: 
         assert code in answer.body
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 @pytest.mark.parametrize("method", ["GET", "POST"])
@@ -280,7 +281,7 @@ def test_a_new_leader_ends_the_wait_for_the_old_one(method: str) -> None:
         assert len(pair.sent) == 3
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_the_old_leaders_last_answer_counts() -> None:
@@ -302,7 +303,7 @@ def test_the_old_leaders_last_answer_counts() -> None:
         assert answer.status == 200
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_a_body_that_no_message_holds_is_refused() -> None:
@@ -314,7 +315,7 @@ def test_a_body_that_no_message_holds_is_refused() -> None:
             await pair.a.ask("b", "POST", "/", {}, b"x" * (BODY_BYTES_MAX + 1))
         assert pair.sent == []
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_an_answer_without_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -327,7 +328,7 @@ def test_an_answer_without_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> N
             await pair.ask("GET")
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
 def test_a_restarted_agent_does_not_what_its_earlier_session_was_asked() -> None:
@@ -341,13 +342,11 @@ def test_a_restarted_agent_does_not_what_its_earlier_session_was_asked() -> None
         assert pair.asked == []
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
 
 
-def test_a_write_to_an_agent_not_heard_yet_is_sent_once(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_write_to_an_agent_not_heard_yet_is_sent_once() -> None:
     """Whether it was restarted in between could not be told."""
-    monkeypatch.setattr("meshcron.runtime.peers.rpc.CALL_SECONDS", 0.3)
-    monkeypatch.setattr("meshcron.runtime.peers.rpc.REPEAT_SECONDS", 0.05)
 
     async def story() -> None:
         pair = Pair()
@@ -357,4 +356,4 @@ def test_a_write_to_an_agent_not_heard_yet_is_sent_once(monkeypatch: pytest.Monk
         assert len(pair.sent) == 1
         await pair.tasks.close()
 
-    asyncio.run(story())
+    virtual_time.run(story())
