@@ -1,4 +1,4 @@
-"""A rolling upgrade from the release: its agents and today's are one cluster, and no job notices."""
+"""A rolling upgrade: agents of a release and of the current build form one cluster, and no job is affected."""
 
 from __future__ import annotations
 
@@ -9,86 +9,91 @@ from pathlib import Path
 
 import pytest
 
-from tests.checker import SECOND_US
-from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster, Watch
-
-LATE_US = 10 * SECOND_US
-"""An agent that was killed makes up for its ticks; the others are on time by the checker's own rule."""
+from meshcron.formats.protocol import JOB_FIELDS
+from tests.integration.agent.real_agent import wait_for
+from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch
+from tests.released.releases import OldAgent, Release
 
 SOAK_SECONDS = int(os.environ.get("MESHCRON_SOAK_SECONDS", "600"))
 
-TRIES = 9
-"""Each second election or so is won by the old agent."""
-
 QUIET_SECONDS = 60
-"""Between two deaths of a leader."""
-
-
-class OldAgent(MeshAgent):
-    """An agent of the release."""
-
-    def __init__(self, folder: Path, key_file: Path, build: dict[str, str]) -> None:
-        super().__init__(folder, key_file, "--tag", "role=web")
-        self._build = build
-
-    def spawn(self, *flags: str, **variables: str) -> None:
-        super().spawn(*flags, **self._build, **variables)
+"""The time between two leader failures in the soak test."""
 
 
 @pytest.fixture
 def mixed(tmp_path: Path, old_build: dict[str, str]) -> Iterator[RealCluster]:
-    """One agent of the release, which forms the cluster and leads, and two of today's build that join it."""
+    """One agent of the release and two current agents. The old agent has just become the leader.
+
+    A current agent forms the cluster, because its short timers admit voters sooner. It then hands over to the old
+    agent, which has a higher priority until its next start.
+    """
     real = RealCluster(tmp_path / "mixed", ["old", "two", "three"])
     old = real.agents[0] = OldAgent(real.folder / "old", real.key_file, old_build)
     try:
-        old.start()
-        real.heal(voters=3, seconds=FORM_SECONDS)
-        for _ in range(TRIES):  # on a busy machine another one may have taken over
-            if real.leader is old:
-                break
-            real.leader.kill()
-            real.heal(voters=3, seconds=FORM_SECONDS)
-        assert real.leader is old
+        real["two"].start()
+        wait_for(lambda: real["two"].leader_name, "a cluster")
+        real["three"].spawn()
+        old.start("--priority", "200")
+        wait_for(lambda: old.leader_name == "old", "the hand-over to the old agent", FORM_SECONDS)
+        real.heal(voters=3)
         yield real
     finally:
         real.close()
 
 
-def kill_leader(cluster: RealCluster, watch: Watch) -> None:
-    """The leader dies and comes back, while the jobs go on."""
-    leader = cluster.leader
-    watch.kill(leader)
+def write_through_each_agent(cluster: RealCluster, release: Release, label: str) -> None:
+    """Create a job through each agent, and wait until all agents return all of these jobs."""
+    settings = {"schedule": "@manually", "command": "true"}
+    if release.protocol >= JOB_FIELDS["lock"]:
+        settings["lock"] = "db"  # raises the protocol of the cluster
+    jobs = {f"{label}-{agent.name}": agent for agent in cluster.agents}
+    for name, agent in jobs.items():
+        # The key lets the agent forward the write to the next leader, if the leader changes.
+        response = agent.client("POST", "/v1/jobs", {"name": name, **settings}, {"Idempotency-Key": name})
+        assert response.status == 201, response
+    wait_for(lambda: all(jobs.keys() <= set(agent.jobs()) for agent in cluster.agents), "the jobs on all agents")
+    for agent in cluster.agents:
+        assert all(settings.items() <= agent.call("GET", f"/v1/jobs/{name}").items() for name in jobs), agent.name
+        assert agent.mesh["protocol"] == release.protocol, agent.name
+
+
+def restart(cluster: RealCluster, watch: Watch, name: str) -> None:
+    """Kill an agent, and start it again after the other two have run jobs under a leader of their own."""
+    agent = cluster[name]
+    watch.kill(agent)
+    others = [other for other in cluster.agents if other is not agent]
+    wait_for(lambda: all(other.leader_name not in {"", name} for other in others), "another leader")
     watch.wait_for_more(2)
     cluster.heal()
-    watch.back(leader)
-    watch.wait_for_more(2)
+    watch.back(agent)
 
 
-def check_nothing_was_set_aside(cluster: RealCluster) -> None:
-    """An agent that thinks its rows differ from the others' sets its database aside and joins anew."""
-    assert [file.name for file in cluster.folder.glob("*/set-aside*")] == []
+def check_no_replica_diverged(cluster: RealCluster) -> None:
+    """An agent whose rows differ from those of the others quarantines its database and joins again."""
+    assert list(cluster.folder.glob("*/set-aside*")) == []
 
 
 @pytest.mark.slow
-def test_old_and_new_agents_are_one_cluster(mixed: RealCluster) -> None:
-    """The old agent leads the new ones, then a new one leads the old one. No tick is missing, none is doubled, and all
-    three tell the same history."""
+def test_old_and_new_agents_are_one_cluster(mixed: RealCluster, release: Release) -> None:
+    """The old agent leads first, then it rejoins under a current leader. In both phases, every agent accepts writes.
+    No run is missing or doubled, and all agents return the same history."""
+    write_through_each_agent(mixed, release, "old-leader")
     watch = Watch(mixed, "mixed")
     watch.begin()
-    kill_leader(mixed, watch)
-    assert mixed.leader is not mixed["old"]
-    watch.end(late_us=LATE_US)
-    check_nothing_was_set_aside(mixed)
+    restart(mixed, watch, "old")
+    write_through_each_agent(mixed, release, "new-leader")
+    watch.end()
+    check_no_replica_diverged(mixed)
 
 
 @pytest.mark.named
 def test_old_and_new_agents_stay_one_cluster(mixed: RealCluster) -> None:
-    """The same for ten minutes, while a leader dies every minute."""
+    """Jobs run for ten minutes, and the leader is killed every minute."""
     watch = Watch(mixed, "long")
     watch.begin()
     until = time.monotonic() + SOAK_SECONDS
     while time.monotonic() < until:
         watch.wait_for_more(QUIET_SECONDS)
-        kill_leader(mixed, watch)
-    watch.end(late_us=LATE_US)
-    check_nothing_was_set_aside(mixed)
+        restart(mixed, watch, mixed.leader.name)
+    watch.end()
+    check_no_replica_diverged(mixed)

@@ -1,81 +1,126 @@
-"""The data of a released agent opens whole with today's build."""
+"""The current build opens everything in the data directory of a release."""
 
 from __future__ import annotations
 
 import json
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 from urllib.parse import quote
 
 import pytest
-from msgspec.structs import replace
 
-from meshcron.store.files.directory import DataDirectory, machine_id
-from tests.integration.agent.real_agent import RealAgent, wait_for
-from tests.released.conftest import RELEASED, unpack
+from tests.integration.agent.real_agent import wait_for
+from tests.released.releases import R_8034C91, Release
+from tests.released.upgraded import UpgradedAgent, upgraded
 
-TOLD: dict[str, list[dict[str, Any]]] = json.loads((RELEASED / "told-480d0a9.json").read_text())
-"""What the release itself answers about this data. Later builds may add fields."""
+only_8034c91 = pytest.mark.parametrize("release", [R_8034C91], indirect=True, ids=str)
 
 
 @pytest.fixture(scope="module")
-def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
-    """Today's agent on the data of 480d0a9, as after an upgrade of its machine. The tests read only."""
-    folder = unpack("data-480d0a9.tar.xz", tmp_path_factory.mktemp("released"))
-    bring_home(folder / "data")
-    flags = ["--key-file", str(folder / "cluster.key"), "--tag", "role=web", "--tag", "site=a"]
-    real = RealAgent(folder / "data", *flags)
-    real.start()
-    yield real
-    real.stop()
+def agent(release: Release, tmp_path_factory: pytest.TempPathFactory) -> Iterator[UpgradedAgent]:
+    """Shared by the tests that only read."""
+    with upgraded(release, tmp_path_factory.mktemp("released")) as started:
+        yield started
 
 
-def bring_home(data: Path) -> None:
-    """Write this machine and folder into node.json, as if the data had been made here: a copy would be refused."""
-    directory = DataDirectory(data, machine_id())
-    node = directory._read()
-    assert node is not None
-    directory._replace(replace(node, place=directory._place()))
+def known_part(current: Any, recorded: Any) -> Any:
+    """`current` without the keys that `recorded` lacks, because later builds may add fields to a response."""
+    if isinstance(current, dict) and isinstance(recorded, dict) and recorded:
+        return {key: known_part(current[key], value) for key, value in recorded.items() if key in current}
+    if isinstance(current, list) and isinstance(recorded, list) and len(current) == len(recorded):
+        return [known_part(*pair) for pair in zip(current, recorded, strict=True)]
+    return current
 
 
-def kept(before: dict[str, Any], after: dict[str, Any]) -> dict[str, Any]:
-    """As much of an object as the release knew."""
-    return {key: after.get(key) for key in before}
+def output_of(agent: UpgradedAgent, execution: dict[str, Any]) -> str:
+    response = agent.client("GET", f"/v1/executions/{quote(execution['job_name'])}/{execution['id']}/output")
+    assert response.status == 200, response
+    return response.body.decode()
 
 
-def test_every_job_has_every_setting(agent: RealAgent) -> None:
-    """Eight jobs were stored; each still has the schedule, tags, environment and all else that it had."""
-    jobs = {job["name"]: job for job in agent.call("GET", "/v1/jobs")}
-    assert sorted(jobs) == sorted(job["name"] for job in TOLD["jobs"])
-    assert [kept(job, jobs[job["name"]]) for job in TOLD["jobs"]] == TOLD["jobs"]
+def test_jobs_keep_their_settings(agent: UpgradedAgent, release: Release) -> None:
+    """This includes the acknowledgement of a failure, and the pause of a job."""
+    recorded = release.responses["jobs"]
+    assert known_part(agent.call("GET", "/v1/jobs"), recorded) == recorded
 
 
-def test_every_execution_has_its_record_and_output(agent: RealAgent) -> None:
-    """The history is whole: times, exit codes, reasons, and what each command wrote."""
-    found = []
-    for told in TOLD["executions"]:
-        place = f"/v1/executions/{quote(told['job_name'])}/{told['id']}"
-        output = agent.client("GET", f"{place}/output")
-        assert output.status == 200, output
-        record = kept(told, agent.call("GET", place))
-        found.append(record | {"output": output.body.decode(), "output_truncated": told["output_truncated"]})
-    assert found == TOLD["executions"]
+def test_executions_keep_their_records_and_outputs(agent: UpgradedAgent, release: Release) -> None:
+    """Times, exit codes, reasons and complete outputs are unchanged."""
+    recorded = release.responses["executions"]
+    found = [
+        agent.call("GET", f"/v1/executions/{quote(one['job_name'])}/{one['id']}") | {"output": output_of(agent, one)}
+        for one in recorded
+    ]
+    assert known_part(found, recorded) == recorded
 
 
-def test_the_execution_that_was_open_ends(agent: RealAgent) -> None:
-    """Its agent was killed while it ran. Its process is gone, and the record says so."""
-
-    def ended() -> str:
-        [slow] = agent.executions("slow")
-        return str(slow["status"]) if slow["status"] in {"failed", "lost"} else ""
-
-    wait_for(ended, "the end of `slow`")
+def test_the_open_execution_ends(agent: UpgradedAgent) -> None:
+    """The job `slow` was running when the agent was killed. Its process is gone."""
+    wait_for(lambda: [one["status"] for one in agent.executions("slow")] in (["failed"], ["lost"]), "the end of slow")
 
 
-def test_tokens_are_valid(agent: RealAgent) -> None:
-    """Programs have them in their configuration. The file holds the administrator's."""
-    assert [token for token in agent.call("GET", "/v1/tokens") if not token["node_id"]] == TOLD["tokens"]
-    client = agent.client
-    client.token = (agent.folder / "admin.token").read_text().strip()
-    assert client("GET", "/v1/tokens").status == 200
+def test_tokens_are_kept(agent: UpgradedAgent, release: Release) -> None:
+    """Names, roles and expiry times are unchanged, and the admin token still authenticates."""
+    response = agent.client_with("data/admin.token")("GET", "/v1/tokens")
+    assert response.status == 200, response
+    recorded = release.responses["tokens"]
+    assert known_part([token for token in response.json if not token["node_id"]], recorded) == recorded
+
+
+@only_8034c91
+@pytest.mark.parametrize(
+    ("token", "read", "write"), [("reader", 200, 403), ("deploy", 200, 200), ("revoked", 401, 401)]
+)
+def test_tokens_keep_their_permissions(agent: UpgradedAgent, token: str, read: int, write: int) -> None:
+    """The viewer reads, the editor also writes, and the revoked token stays revoked."""
+    client = agent.client_with(f"{token}.token")
+    change = {"jobs": [{"name": "new", "schedule": "@manually", "command": "true"}], "dry_run": True}
+    assert (client("GET", "/v1/jobs").status, client("POST", "/v1/apply", change).status) == (read, write)
+
+
+@only_8034c91
+@pytest.mark.parametrize("resource", ["calendars", "notify", "pause", "secrets"])
+def test_resources_are_kept(agent: UpgradedAgent, release: Release, resource: str) -> None:
+    """Each receiver also keeps its password and its pending notification."""
+    recorded = release.responses[resource]
+    assert known_part(agent.call("GET", f"/v1/{resource}"), recorded) == recorded
+
+
+@only_8034c91
+def test_the_export_is_unchanged(agent: UpgradedAgent) -> None:
+    """Job files in version control show no difference after the upgrade, and jobs keep their source."""
+    assert agent.call("GET", "/v1/export") == json.loads((agent.unpacked / "jobs.json").read_bytes())
+    assert [job["name"] for job in agent.call("GET", "/v1/export?source=git")] == ["applied", "applied-too"]
+
+
+@only_8034c91
+def test_the_audit_log_is_kept(agent: UpgradedAgent) -> None:
+    """All 35 entries keep their actor, their time, and their old and new values."""
+    recorded = json.loads((agent.unpacked / "audit.json").read_bytes())
+    assert known_part(agent.call("GET", "/v1/audit"), recorded) == recorded
+
+
+@only_8034c91
+def test_the_run_that_waited_for_a_lock_starts(agent: UpgradedAgent) -> None:
+    """A manual run of `backup` was waiting for the lock that `slow` held."""
+
+    def finished() -> list[dict[str, Any]]:
+        found = [one for one in agent.executions("backup") if one["run_id"] == "16-m52"]
+        return [one for one in found if one["status"] in {"success", "failed", "skipped", "lost"}]
+
+    [execution] = wait_for(finished, "the end of the waiting run")
+    assert (execution["status"], output_of(agent, execution)) == ("success", "backup at level 9\n")
+
+
+@only_8034c91
+def test_secrets_still_decrypt(release: Release, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """The job `secret` prints the SHA-256 of both secrets. A new run prints the same as the run of the release."""
+    [recorded] = [one for one in release.responses["executions"] if one["job_name"] == "secret"]
+    with upgraded(release, tmp_path_factory.mktemp("secrets")) as agent:  # a run would change the shared audit log
+        agent.call("POST", "/v1/jobs/secret/run")
+
+        def succeeded() -> list[dict[str, Any]]:
+            return [one for one in agent.executions("secret") if one["success"] and one["id"] != recorded["id"]]
+
+        [execution] = wait_for(succeeded, "a new successful run")
+        assert output_of(agent, execution) == recorded["output"]

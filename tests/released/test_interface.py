@@ -11,20 +11,18 @@ import click
 import pytest
 
 from meshcron.cli.root import root
-from tests.released.conftest import RELEASED
-
-RECORD = RELEASED / "interface-480d0a9.json"
+from tests.released.releases import RELEASED, RELEASES, Release
 
 
-def check(record: Path) -> subprocess.CompletedProcess[str]:
-    """Compare today's command with a record."""
+def check(*records: Path) -> subprocess.CompletedProcess[str]:
+    """Compare the current build with recorded interfaces."""
     meshcron = Path(sys.executable).with_name("meshcron")
-    words = [sys.executable, str(RELEASED / "interface.py"), "check", str(meshcron), str(record)]
+    words = [sys.executable, str(RELEASED / "interface.py"), "check", str(meshcron), *map(str, records)]
     return subprocess.run(words, capture_output=True, text=True, check=False)
 
 
 def command(words: str) -> click.Command:
-    """A command of today's command line by its words."""
+    """The current command with this name, such as "token add"."""
     found: click.Command = root
     for word in words.split():
         assert isinstance(found, click.Group)
@@ -34,9 +32,9 @@ def command(words: str) -> click.Command:
     return found
 
 
-def test_every_command_has_its_options() -> None:
-    """The quick half of the next test: an option may become an alias, and does not go away."""
-    for words, options in json.loads(RECORD.read_text())["commands"].items():
+def test_every_command_has_its_options(release: Release) -> None:
+    """The fast part of the next test. An option may become an alias, but must not be removed."""
+    for words, options in json.loads(release.interface.read_text())["commands"].items():
         known = command(words)
         today = {name for option in known.params for name in [*option.opts, *option.secondary_opts]}
         assert set(options) - {"--help", "--version"} <= today, f"meshcron {words}"
@@ -44,27 +42,30 @@ def test_every_command_has_its_options() -> None:
 
 @pytest.mark.slow
 def test_nothing_is_gone() -> None:
-    """All that the release had is there today. Each option is tried in a process of its own."""
-    done = check(RECORD)
+    """The current build has the whole interface of every release. One call reads each help text only once."""
+    done = check(*(release.interface for release in RELEASES))
     assert (done.stdout, done.returncode) == ("all is there\n", 0), done.stderr
 
 
 @pytest.mark.slow
 def test_what_is_gone_is_named(tmp_path: Path) -> None:
-    """The check itself works: it names an option, a route, a field and a metric that no build has."""
+    """The check reports an option, a route, a field, a metric, a label and a parameter that no build has."""
     record = {
         "commands": {"ls": ["--nowhere"]},
         "routes": {"/v1/jobs": ["GET", "DELETE"]},
         "fields": {"status": [".nowhere"]},
-        "metrics": ["meshcron_nowhere"],
+        "metrics": ["meshcron_nowhere", "meshcron_jobs{nowhere}"],
+        "operations": {"GET /v1/jobs": ["_start", "nowhere"]},
         "configuration": {},
     }
     file = tmp_path / "record.json"
     file.write_text(json.dumps(record))
     done = check(file)
     assert done.stdout.splitlines() == [
+        "OpenAPI, GET /v1/jobs: nowhere",
         "command: meshcron ls --nowhere",
         "field of status: .nowhere",
+        "metric: meshcron_jobs{nowhere}",
         "metric: meshcron_nowhere",
         "route: DELETE /v1/jobs",
     ]

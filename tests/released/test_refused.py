@@ -1,4 +1,4 @@
-"""An agent of the release that comes too late: the cluster speaks a protocol that it does not know."""
+"""A cluster refuses an agent of a release that does not speak the protocol of the cluster."""
 
 from __future__ import annotations
 
@@ -8,12 +8,13 @@ import pytest
 
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
-from tests.released.test_cluster import OldAgent
+from tests.released.releases import R_480D0A9, OldAgent
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("release", [R_480D0A9], indirect=True, ids=str)
 def test_an_old_agent_is_told_to_upgrade(tmp_path: Path, old_build: dict[str, str]) -> None:
-    """Its own log names the remedy, and it is no member."""
+    """The log of the old agent says what to do, and the agent does not become a member."""
     real = RealCluster(tmp_path / "new", ["one"])
     real.agents[0].module = "tests.soon_raised"
     old = OldAgent(tmp_path / "old", real.key_file, old_build)

@@ -1,0 +1,90 @@
+"""The releases that later builds must stay compatible with, and their files in this directory."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import sys
+import tarfile
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from tests.integration.agent.real_agent import environment
+from tests.integration.mesh.real_cluster import MeshAgent
+
+RELEASED = Path(__file__).parent
+
+
+@dataclass(frozen=True)
+class Release:
+    commit: str
+    protocol: int
+    """The highest protocol that the release speaks."""
+    catalog_modules: tuple[str, str, str]
+    """The modules that define `decode` for entries, `Catalog` and `State` in the release."""
+    restart_at: str
+    """A time shortly after the agent that wrote the data directory was killed."""
+    needs_namespace: bool = False
+    """Whether the data names receivers outside this machine."""
+
+    def __str__(self) -> str:
+        return self.commit
+
+    @property
+    def interface(self) -> Path:
+        return RELEASED / f"interface-{self.commit}.json"
+
+    @property
+    def responses(self) -> dict[str, Any]:
+        """What the API of the release returns for its data directory."""
+        found: dict[str, Any] = json.loads((RELEASED / f"responses-{self.commit}.json").read_text(encoding="utf-8"))
+        return found
+
+    def unpack_data(self, directory: Path) -> None:
+        _unpack(f"data-{self.commit}.tar.xz", directory)
+
+    def unpack_sources(self, directory: Path) -> dict[str, str]:
+        """Returns the environment variables that make `python -m meshcron` run the release."""
+        _unpack(f"meshcron-{self.commit}.tar.xz", directory)
+        # Without PYTHONSAFEPATH, Python imports the checkout in the working directory.
+        variables = {"PYTHONPATH": str(directory), "PYTHONSAFEPATH": "1"}
+        command = [sys.executable, "-c", "import meshcron; print(meshcron.__file__)"]
+        found = subprocess.run(command, env=environment(**variables), capture_output=True, text=True, check=True)
+        assert found.stdout.startswith(str(directory))
+        return variables
+
+
+R_480D0A9 = Release(
+    commit="480d0a9",
+    protocol=1,
+    catalog_modules=("meshcron.entries", "meshcron.core.catalog", "meshcron.core.state"),
+    restart_at="2026-12-18T22:02:30Z",
+)
+
+R_8034C91 = Release(
+    commit="8034c91",
+    protocol=3,
+    catalog_modules=("meshcron.entries", "meshcron.core.catalog.catalog", "meshcron.core.catalog.state"),
+    restart_at="2026-12-26T02:06:20Z",
+    needs_namespace=True,
+)
+
+RELEASES = (R_480D0A9, R_8034C91)
+
+
+class OldAgent(MeshAgent):
+    """An agent of a release. `build` is the result of `Release.unpack_sources`."""
+
+    def __init__(self, folder: Path, key_file: Path, build: dict[str, str], *flags: str) -> None:
+        super().__init__(folder, key_file, "--tag", "role=web", *flags)
+        self.module = "meshcron"
+        self._build = build
+
+    def spawn(self, *flags: str, **variables: str) -> None:
+        super().spawn(*flags, **self._build, **variables)
+
+
+def _unpack(name: str, directory: Path) -> None:
+    with tarfile.open(RELEASED / name) as archive:
+        archive.extractall(directory, filter="data")

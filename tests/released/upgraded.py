@@ -1,0 +1,105 @@
+"""Starts the current build on the data directory of a release, as after an upgrade of its machine."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import time
+from collections.abc import Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack, closing, contextmanager
+from datetime import datetime
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.store.files.directory import DataDirectory, machine_id
+from tests.integration.agent.real_agent import ROOT, RealAgent, wait_for
+from tests.netns.network import Network, enter
+from tests.released.releases import Release
+from tests.unit.api.api_client import Answer, Client
+
+SHIFTED_CLOCK = """
+import time
+
+real = time.time_ns
+time.time_ns = lambda: real() + {offset_ns}
+time.time = lambda: time.time_ns() / 1e9
+"""
+"""A `sitecustomize` module that shifts the wall clock of the agent."""
+
+
+class NamespaceClient(Client):
+    """Sends each request from a thread inside a network namespace."""
+
+    def __init__(self, namespace: str, port: int, token: str | None) -> None:
+        super().__init__(port, token)
+        self._namespace = namespace
+
+    def __call__(self, *args: Any, **kwargs: Any) -> Answer:
+        with ThreadPoolExecutor(1, initializer=enter, initargs=(self._namespace,)) as inside:
+            return inside.submit(super().__call__, *args, **kwargs).result()
+
+
+class UpgradedAgent(RealAgent):
+    """An agent on an unpacked data archive. With a `namespace`, it runs in that network namespace."""
+
+    def __init__(self, unpacked: Path, namespace: str) -> None:
+        flags = ["--key-file", str(unpacked / "cluster.key"), "--tag", "role=web", "--tag", "site=a"]
+        before: Sequence[str] = ("ip", "netns", "exec", namespace) if namespace else ()
+        super().__init__(unpacked / "data", *flags, before=before)
+        self.unpacked = unpacked
+        self._namespace = namespace
+
+    @property
+    def client(self) -> Client:
+        plain = super().client
+        return NamespaceClient(self._namespace, plain.port, plain.token) if self._namespace else plain
+
+    def client_with(self, token_file: str) -> Client:
+        """A client that sends a token of the archive."""
+        client = self.client
+        client.token = (self.unpacked / token_file).read_text().strip()
+        return client
+
+
+@contextmanager
+def upgraded(release: Release, directory: Path) -> Iterator[UpgradedAgent]:
+    """The agent's clock starts at `release.restart_at`, so nothing in the data expires, whatever today's date is."""
+    release.unpack_data(directory)
+    _claim(directory / "data")
+    offset_ns = int(datetime.fromisoformat(release.restart_at).timestamp()) * 10**9 - time.time_ns()
+    (directory / "sitecustomize.py").write_text(SHIFTED_CLOCK.format(offset_ns=offset_ns))
+    with ExitStack() as stack:
+        namespace = stack.enter_context(_namespace(directory.name)) if release.needs_namespace else ""
+        agent = UpgradedAgent(directory, namespace)
+        try:
+            agent.start(PYTHONPATH=f"{directory}:{ROOT}")
+            wait_for(lambda: agent.client("GET", "/ready").status == 200, "a ready agent")
+            yield agent
+        finally:
+            if agent.running:
+                agent.kill()
+
+
+@contextmanager
+def _namespace(name: str) -> Iterator[str]:
+    """A network namespace that has only a loopback interface. Skips the test if there can be none."""
+    if os.geteuid() != 0 or shutil.which("ip") is None:
+        pytest.skip("a network namespace needs root and iproute2")
+    if subprocess.run(["unshare", "--net", "true"], check=False).returncode != 0:
+        pytest.skip("this system does not permit network namespaces")
+    with closing(Network(name)) as network:
+        network.add_bare("one")
+        yield network.namespace("one")
+
+
+def _claim(data: Path) -> None:
+    """Write this machine and path into node.json. Otherwise the agent refuses the directory as a copy."""
+    directory = DataDirectory(data, machine_id())
+    node = directory._read()
+    assert node is not None
+    directory._replace(replace(node, place=directory._place()))
