@@ -10,6 +10,7 @@ import sys
 import tomllib
 from collections import Counter
 from collections.abc import Iterator
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -52,9 +53,14 @@ def test_forbidden_is_found(sample: str) -> None:
     assert any(re.search(pattern, sample) for pattern in FORBIDDEN.values())
 
 
+@cache
+def parsed(source: str) -> ast.Module:
+    return ast.parse(source)
+
+
 def calls(source: str) -> Iterator[str]:
     """The names of all functions and methods that a source calls."""
-    for node in ast.walk(ast.parse(source)):
+    for node in ast.walk(parsed(source)):
         if isinstance(node, ast.Call):
             yield node.func.attr if isinstance(node.func, ast.Attribute) else getattr(node.func, "id", "")
 
@@ -67,7 +73,7 @@ def test_tasks_are_made_in_one_place() -> None:
 
 def test_every_module_has_a_docstring() -> None:
     """Empty files are exempt."""
-    trees = ((name, ast.parse(source)) for name, source in SOURCES.items())
+    trees = ((name, parsed(source)) for name, source in SOURCES.items())
     missing = [name for name, tree in trees if tree.body and not ast.get_docstring(tree)]
     assert not missing, "\n".join(missing)
 
@@ -84,7 +90,7 @@ def test_what_is_declared_is_what_is_imported() -> None:
     imported = {
         module.split(".")[0]
         for source in SOURCES.values()
-        for node in ast.walk(ast.parse(source))
+        for node in ast.walk(parsed(source))
         for module in (
             [a.name for a in node.names] if isinstance(node, ast.Import) else [getattr(node, "module", None)]
         )

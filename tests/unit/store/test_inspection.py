@@ -63,10 +63,10 @@ def flip_everywhere(agent: Any, damage: Any, name: str, whole: Loaded, step: int
 @pytest.mark.parametrize("way", ["stopped", "killed"])
 def test_a_flipped_bit_in_the_wal_is_found(agent: Any, build: Any, damage: Any, way: str, step: int) -> None:
     """Any bit of the `-wal` counts, whether the agent was stopped, or killed a second after its last commit."""
-    fill(agent, build)
+    fill(agent, build, 10)  # each flip scans the whole file, so the cost is quadratic in its size
     prove(agent)
     whole = _end(agent, way)
-    assert len(whole.log) == COMMITS
+    assert len(whole.log) == 10
     found, harmless = flip_everywhere(agent, damage, "database-wal", whole, step)
     assert (found > 5, harmless) == (True, 0)
     agent.start()

@@ -161,21 +161,21 @@ FILTERS: dict[str, list[Any]] = {
 }
 
 
-@pytest.mark.parametrize("chosen", list(itertools.product(*FILTERS.values())))
-def test_history_filters_as_it_says(filled: Any, chosen: tuple[Any, ...]) -> None:
+def test_history_filters_as_it_says(filled: Any) -> None:
     """Every combination, against a plain loop over all of it."""
-    filters = {name: value for name, value in zip(FILTERS, chosen, strict=True) if value is not None}
     every = [one for uid in range(1, 5) for one in filled.executions(uid, newest_first=True, offset=0, limit=99)]
-    wanted = [
-        one
-        for one in sorted(every, key=lambda one: -one.index)
-        if one.uid == filters.get("uid", one.uid)
-        and one.agent == filters.get("agent", one.agent)
-        and one.status == filters.get("status", one.status)
-        and filters.get("since_wall_us", 0) <= one.scheduled_wall_us <= filters.get("until_wall_us", 2**60)
-    ]
-    assert filled.history(filters=filters, offset=0, limit=99) == wanted
-    assert filled.history(filters=filters, offset=2, limit=3) == wanted[2:5]
+    for chosen in itertools.product(*FILTERS.values()):
+        filters = {name: value for name, value in zip(FILTERS, chosen, strict=True) if value is not None}
+        wanted = [
+            one
+            for one in sorted(every, key=lambda one: -one.index)
+            if one.uid == filters.get("uid", one.uid)
+            and one.agent == filters.get("agent", one.agent)
+            and one.status == filters.get("status", one.status)
+            and filters.get("since_wall_us", 0) <= one.scheduled_wall_us <= filters.get("until_wall_us", 2**60)
+        ]
+        assert filled.history(filters=filters, offset=0, limit=99) == wanted, filters
+        assert filled.history(filters=filters, offset=2, limit=3) == wanted[2:5], filters
 
 
 def test_what_ended_amiss(filled: Any) -> None:

@@ -45,16 +45,16 @@ ANYTHING = st.recursive(
 )
 
 
-@pytest.mark.parametrize("reader", READERS)
 @given(value=ANYTHING)
-def test_anything_is_read_or_refused(reader: str, value: object) -> None:
+def test_anything_is_read_or_refused(value: object) -> None:
     """Whatever a TOML file may hold gives a value or InvalidRequest that names the place; never another error."""
-    try:
-        READERS[reader]("there", value)
-    except InvalidRequest as refusal:
-        assert refusal.field == "there"
-        assert refusal.why
-        assert refusal.hint
+    for name, reader in READERS.items():
+        try:
+            reader("there", value)
+        except InvalidRequest as refusal:
+            assert refusal.field == "there", name
+            assert refusal.why, name
+            assert refusal.hint, name
 
 
 @pytest.mark.parametrize(

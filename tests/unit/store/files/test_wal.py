@@ -110,15 +110,15 @@ def test_the_images_are_what_sqlite_would_read(made: Made) -> None:
 
 
 @pytest.mark.parametrize("byte", [0, 4, 8, 12, 16, 20, 24, 25, 2000, FRAME - 1])
-@pytest.mark.parametrize("commit", range(COMMITS - 1))
-def test_a_flip_before_the_last_transaction_is_damage(made: Made, commit: int, byte: int) -> None:
+def test_a_flip_before_the_last_transaction_is_damage(made: Made, byte: int) -> None:
     """SQLite stops there without a word, and every later commit is gone; we say so."""
-    frame = made.ends[commit] - 2
-    made.flip(made.place(frame, byte))
-    assert made.sqlite_reads() < 3 * COMMITS
-    found = scan(made.wal)
-    assert "later transaction" in found.damage
-    assert found.frames == made.ends[commit - 1] if commit else found.frames <= made.ends[0]
+    for commit in range(COMMITS - 1):
+        made.leave()  # restores the undamaged files
+        made.flip(made.place(made.ends[commit] - 2, byte))
+        assert made.sqlite_reads() < 3 * COMMITS, commit
+        found = scan(made.wal)
+        assert "later transaction" in found.damage, commit
+        assert found.frames == made.ends[commit - 1] if commit else found.frames <= made.ends[0]
 
 
 def test_a_flip_in_the_commit_frame_itself_is_damage(made: Made) -> None:
