@@ -42,6 +42,7 @@ from meshcron.formats.messages import Endpoint, MemberInfo
 from meshcron.formats.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, OwedRow, Row, SeenRow
 from tests.fits import assert_fits
 from tests.simulation.network import LAN, Card, address_seen, machine_at
+from tests.simulation.tcp import TcpLinks
 from tests.simulation.world import START_WALL_US, Disk
 
 BOOT_US = 1_000_000_000
@@ -171,6 +172,8 @@ class Host:
         self.held: list[Effect] = []
         self.unwritten: list[tuple[int, Callable[[], None]]] = []
         self.writing = False
+        self.commit_us: tuple[int, ...] = (150, 200, 400, 3_000)
+        """The possible durations of a commit on a healthy disk."""
         self.slow_disk = False
         self.hanging_disk = False
         self.processes: dict[str, Process] = {}
@@ -329,6 +332,8 @@ class Host:
         self.paused_until_us = 0
         silent = self.world.deaths.random() < self.world.silent_chance
         self.world.happened["silent death"] += silent
+        if silent and self.world.tcp is not None:
+            self.world.tcp.lose_power(self)
         for other in self.world.hosts:
             if other is not self and other.connected and self.node_id in other.connected.dial:
                 delay = self.world.random.randrange(20_000, 60_000)
@@ -561,7 +566,7 @@ class Host:
     def _commit(self) -> None:
         group, self.unwritten = self.unwritten, []
         self.writing = True
-        delay = self.world.random.choice((150, 200, 400, 3_000))
+        delay = self.world.random.choice(self.commit_us)
         if self.slow_disk:
             delay = self.world.random.choice((50_000, 400_000, 1_500_000))
         if self.hanging_disk:
@@ -651,6 +656,8 @@ class Cluster:
         """Addresses by name."""
         self.cuts: set[tuple[Host, Host]] = set()
         """(source, target) pairs whose messages are dropped, in that direction only."""
+        self.tcp: TcpLinks | None = None
+        """If set, these links carry the messages: cuts and packet loss delay them, and nothing is reordered."""
         self.crash_chance = 0.0
         self.crashes = 0
         self.silent_chance = 0.0
@@ -809,26 +816,34 @@ class Cluster:
     def _passes(self, source: Host, target: Host) -> bool:
         return (source, target) not in self.cuts and self.random.random() >= self.weather.loss
 
-    def _carry(self, source: Host, target: Host, message: messages.Message) -> None:
+    def use_tcp(self) -> None:
+        """Carry messages over TCP-like links from now on (tcp.py)."""
+        self.tcp = TcpLinks(self, own_dice(self.seed, "tcp"))
+
+    def _carry(self, source: Host, target: Host, message: messages.Message, *, published: bool = False) -> None:
         cluster = source.connected.cluster if source.connected else ""
         generation = source.connected.generation if source.connected else 0
         sender, receiver = source.node_id, target.node_id
+
+        def arrive() -> None:
+            if not target.is_up or target.connected is None or target.connected.cluster != cluster:
+                return  # each message names its cluster: those of another one are dropped
+            if target.node_id != receiver or sender not in target.known:
+                return  # a machine with a new disk has new keys
+            if generation == target.connected.generation:
+                heard = in_present_words(message) if isinstance(message, messages.Heartbeat) else message
+                target.give(events.MessageReceived(sender, heard))
+            elif generation > target.connected.generation:
+                target.give(events.HigherGeneration(sender, generation))
+
+        if self.tcp is not None:
+            assert self.hold is None, "`hold` would reorder the messages of a connection"
+            self.tcp.send(source, target, arrive, published=published)
+            return
         copies = 2 if self.weather.duplicate and self.random.random() < self.weather.duplicate else 1
         for _ in range(copies):
             if not self._passes(source, target):
                 continue
-
-            def arrive() -> None:
-                if not target.is_up or target.connected is None or target.connected.cluster != cluster:
-                    return  # each message names its cluster: those of another one are dropped
-                if target.node_id != receiver or sender not in target.known:
-                    return  # a machine with a new disk has new keys
-                if generation == target.connected.generation:
-                    heard = in_present_words(message) if isinstance(message, messages.Heartbeat) else message
-                    target.give(events.MessageReceived(sender, heard))
-                elif generation > target.connected.generation:
-                    target.give(events.HigherGeneration(sender, generation))
-
             if self.hold is not None and self.hold(source, target, message):
                 self.hung.append(arrive)
             else:
@@ -858,7 +873,7 @@ class Cluster:
             if source.node_id not in target.connected.dial or not target.reaches(source):
                 continue
             if topic in {HEARTBEATS, ALL} or topic in {tag_topic(*tag) for tag in target.agent.known.tags.items()}:
-                self._carry(source, target, message)
+                self._carry(source, target, message, published=True)
 
     def machine_at(self, source: Host, host: str) -> Host | None:
         """The machine that answers at an address or a name when another one dials it."""

@@ -58,6 +58,9 @@ LARGE_EVERY = 100
 
 AGENTS_MAX = 50
 
+TCP_EVERY = 3
+"""One seed in this many uses TCP-like links (tcp.py). The others drop, duplicate and reorder messages."""
+
 SCALE = 20
 """The long times are divided by it: half a minute and more in the product."""
 
@@ -103,7 +106,16 @@ UNSCALED_US = {
 }
 """Long times that stay as they are, and why."""
 
-CONTAINED = ("snapshot", "dead voter replaced", "silent death", "moved", "waited for a lock", "notified")
+CONTAINED = (
+    "snapshot",
+    "dead voter replaced",
+    "silent death",
+    "moved",
+    "waited for a lock",
+    "notified",
+    "held during a cut",
+    "connection timed out",
+)
 """What is to happen in seeds (`Cluster.happened`)."""
 
 SCALED = Timing(stable_us=LAN.stable_us // SCALE, lost_us=LAN.lost_us // SCALE)
@@ -145,6 +157,11 @@ def scaled(seed: int) -> Iterator[None]:
 def is_long(seed: int) -> bool:
     """Whether it is 2 hours long, with every time as it is in the product."""
     return seed % LONG_EVERY == LONG_EVERY - 1
+
+
+def uses_tcp(seed: int) -> bool:
+    """Whether the seed's messages travel over TCP-like links."""
+    return seed % TCP_EVERY == 0
 
 
 def formed(world: Cluster) -> None:
@@ -199,6 +216,8 @@ def live_through(seed: int) -> Cluster:
         return _two_hours(seed)
     soon = own_dice(seed, "protocol").random() < 0.5  # from then on machines make up for what they missed
     world = Cluster(seed, replace(SCALED, agreed_us=SECOND_US) if soon else SCALED)
+    if uses_tcp(seed):
+        world.use_tcp()
     dice = world.random
     large = seed % LARGE_EVERY == LARGE_EVERY // 2
     voters = 5 if large else dice.choice((1, 3, 3, 3, 5))
@@ -232,6 +251,8 @@ def _two_hours(seed: int) -> Cluster:
     """Every time as in the product; trouble comes now and then, and goes before the next."""
     dice_timing = LAN if seed // LONG_EVERY % LAN_EVERY == 0 else SLOW
     world = Cluster(seed, dice_timing)
+    if uses_tcp(seed):
+        world.use_tcp()
     dice = world.random
     voters = dice.choice((1, 1, 3, 3) if dice_timing is LAN else (1, 3, 3, 5))
     workers = 0 if dice_timing is LAN else dice.choice((0, 2))
