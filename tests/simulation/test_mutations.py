@@ -47,6 +47,7 @@ from tests.simulation import test_addresses as addresses
 from tests.simulation import test_cluster_seeds as seeds
 from tests.simulation import test_comparing as comparing
 from tests.simulation import test_elections as elections
+from tests.simulation import test_flapping as flapping
 from tests.simulation import test_locks as locks
 from tests.simulation import test_scripts as scripts
 from tests.simulation import test_senders as senders
@@ -796,6 +797,24 @@ MUTATIONS = (
         "0",
         script("an_old_append_during_an_election"),
         "b: leader expected, candidate found",
+    ),
+    Mutation(
+        "a former leader does not depose the winner when its link flaps",
+        Election,
+        "vote",
+        "turn.now.boot_us + raft.timing.sticky_us",
+        "0",
+        flapping.test_13_a_link_that_returns_during_an_election_does_not_disrupt_it,
+        "an election was disrupted",
+    ),
+    Mutation(
+        "old appends do not cost a term when a link flaps",
+        Election,
+        "pre_vote",
+        "turn.now.boot_us + raft.timing.vote_us",
+        "0",
+        flapping.test_13_a_link_that_returns_during_an_election_does_not_disrupt_it,
+        "an election was disrupted: a term has no leader",
     ),
     Mutation(
         "the leader's verdict needs another watcher",
