@@ -1388,7 +1388,8 @@ def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
 @pytest.mark.parametrize("seed", [4, 15, 17])
 def test_seeds_whose_followers_lack_too_much_of_a_short_log(seed: int) -> None:
     """Two such were stuck for ever, and so would these be if what a follower says to a snapshot did not count."""
-    assert keeps_its_promise(seed).happened["snapshot"]
+    with changed("tests.simulation.test_cluster_seeds.uses_tcp", lambda _seed: False):  # they need lost messages
+        assert keeps_its_promise(seed).happened["snapshot"]
 
 
 def test_a_snapshot_that_comes_late_takes_nothing_back() -> None:
@@ -2407,7 +2408,7 @@ def hand_overs(world: Cluster) -> list[int]:
 
 
 def test_a_voter_of_higher_priority_is_handed_the_lead() -> None:
-    """Once it has been stable for long enough; nobody waits for an election."""
+    """The hand-over comes 30 s after the voter has joined, and ticks stay on time."""
     world = Cluster(26)
     for priority in (100, 100, 200):
         world.add(priority=priority)
@@ -2416,11 +2417,11 @@ def test_a_voter_of_higher_priority_is_handed_the_lead() -> None:
         host.start()
     world.run_for(4)
     favoured.start()
+    started_us = world.now_us
     voters_are(world, 3)
-    assert led(world) is not favoured
     put(world, "tick", tags={"role": "web:1"})
-    world.run_for(40)
-    assert led(world) is favoured
+    assert world.run_until(lambda: world.leader() is favoured, 32), "no hand-over"
+    assert 30 <= (world.now_us - started_us) / SECOND_US <= 31.5  # joining, and the leader's periodic check
     assert len(hand_overs(world)) == 1
     at_end(world)
     assert max(world.late_us.values()) < 300_000, "the old leader stopped first, and ticks were armed"
@@ -2428,7 +2429,7 @@ def test_a_voter_of_higher_priority_is_handed_the_lead() -> None:
 
 @pytest.mark.slow
 def test_an_agent_that_flaps_is_not_handed_the_lead_each_time() -> None:
-    """At most one hand-over in five minutes, whoever comes back with whatever priority."""
+    """The second hand-over comes when the hold-down of five minutes ends, however often the agent restarts."""
     world = Cluster(27)
     for priority in (100, 100, 200):
         world.add(priority=priority)
@@ -2441,10 +2442,10 @@ def test_an_agent_that_flaps_is_not_handed_the_lead_each_time() -> None:
         world.run_for(5)
         favoured.start()
         world.run_for(40)
-    times = hand_overs(world)
-    assert times, "it was handed over at all"
-    assert all(later - earlier >= 300 * SECOND_US for earlier, later in pairwise(times)), "15"
-    assert len(times) <= 2
+    assert len(hand_overs(world)) == 1, "15: one hand-over is expected within the hold-down"
+    assert world.run_until(lambda: world.leader() is favoured, 30), "no hand-over after the hold-down"
+    first_us, second_us = hand_overs(world)
+    assert 300 <= (second_us - first_us) / SECOND_US <= 301
     at_end(world)
 
 
