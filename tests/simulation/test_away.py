@@ -77,7 +77,8 @@ def hour_of(wall_us: int) -> str:
 
 
 @pytest.mark.usefixtures("calm")
-@pytest.mark.parametrize("leader_changes", [pytest.param(False, marks=pytest.mark.slow), True])
+@pytest.mark.slow
+@pytest.mark.parametrize("leader_changes", [False, True])
 def test_a_laptop_that_was_off_makes_its_backup_in_the_morning(leader_changes: bool) -> None:
     """Off from 22:00 to 09:00. The backup of 02:00 may be twelve hours late, and runs once. Another job has the usual
     deadline, and its record names it."""
@@ -158,6 +159,7 @@ def test_an_order_that_never_arrived_is_made_up_for() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_only_the_latest_tick_waits() -> None:
     """A job of every second, on all machines. The laptop is off for a while: each tick has its record, and one of those
     that were missed runs. The others never wait for it, though the job forbids overlap."""
@@ -175,6 +177,7 @@ def test_only_the_latest_tick_waits() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_with_catch_up_all_each_tick_runs() -> None:
     """They start one after the other."""
     world, laptop = raised(4)

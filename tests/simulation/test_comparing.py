@@ -50,6 +50,7 @@ def test_a_voter_that_computes_other_rows_is_set_aside(leads: bool) -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_two_voters_that_differ_only_say_so() -> None:
     """Nobody can tell which of them is right."""
     world = grown(73)
@@ -92,6 +93,7 @@ def test_rows_are_compared_across_restarts_and_snapshots() -> None:
         at_end(world)
 
 
+@pytest.mark.slow
 def test_what_another_build_has_computed_is_not_compared() -> None:
     """After an upgrade the digest is void until it begins anew, the same for all."""
     world = grown(75)

@@ -78,6 +78,7 @@ def test_a_busy_machine_keeps_its_leader() -> None:
     assert (led(world), leader.agent.ledger.term) == (leader, term)
 
 
+@pytest.mark.slow
 def test_nobody_looks_for_members_that_are_only_late() -> None:
     """All messages take two seconds, so for a moment nobody hears anybody. A knock costs both sides milliseconds: many
     of them would keep a busy machine busy."""

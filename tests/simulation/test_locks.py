@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Status
 from tests.simulation.test_scripts import START_BY_S, at_end, grown, led, put, runs_of, voters_are
@@ -40,6 +42,7 @@ def test_leaders_die_while_jobs_wait_for_a_lock() -> None:
     assert ended.count(Status.SUCCESS) > 10
 
 
+@pytest.mark.slow
 def test_a_lost_holder_frees_its_lock() -> None:
     """Its agent is cut off while it runs. Others go on when the record says lost, which means that it may still run."""
     world = grown(73)

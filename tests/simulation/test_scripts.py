@@ -454,6 +454,7 @@ def far_away(timing: Timing, learning_seconds: float = 0) -> tuple[Cluster, int,
     return world, uid, rose
 
 
+@pytest.mark.slow
 def test_16_delay_jitter_reorder_and_duplicates() -> None:
     """With `--timing slow` nobody is taken for dead, and every tick runs on all three."""
     world, uid, rose = far_away(msgspec.structs.replace(SLOW, stable_us=2 * SECOND_US))
@@ -652,6 +653,7 @@ def test_the_parameters_of_a_run_are_told_to_its_agents_only() -> None:
     assert len(world.starts) == 6
 
 
+@pytest.mark.slow
 def test_what_piles_up_while_an_agent_hears_nothing_arrives_all_the_same() -> None:
     """Outcomes with outputs of control characters, 24 jobs of 60 KiB that it has not been told of, and forty runs
     with 16 KiB of parameters each: all is told again in the moment when it is back."""
@@ -1363,6 +1365,7 @@ def test_a_follower_that_dies_before_its_snapshot_is_durable_gets_another_one() 
         at_end(world)
 
 
+@pytest.mark.slow
 def test_a_snapshot_that_takes_too_long_is_followed_by_another() -> None:
     """Meanwhile the leader's log was cut beyond it: there is nothing to go on with."""
     with changed("meshcron.core.ledger.log.KEPT_ENTRIES", 10):
@@ -1751,6 +1754,7 @@ def test_an_agent_that_comes_back_too_late_for_what_it_had_accepted_says_so(away
     at_end(world)
 
 
+@pytest.mark.slow
 def test_a_voter_cut_off_while_its_cluster_dissolved_follows_it() -> None:
     """The others are gone under new node ids, and nobody is left to lead or to tell it."""
     world = grown(69)
@@ -2074,6 +2078,7 @@ def test_a_new_member_runs_what_matches_it_before_its_first_beat() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_a_member_that_leaves_gives_up_its_seat_first() -> None:
     """Its place is taken by a learner; it gets no new run, ends the one that it has, and is removed then."""
     world = grown(25, 4)
@@ -2206,6 +2211,7 @@ def test_who_is_refused_forms_no_cluster_of_its_own() -> None:
     at_end(world, restart=False)
 
 
+@pytest.mark.slow
 def test_who_is_back_before_the_others_waits_for_its_cluster() -> None:
     """It may vote, and is none of the eight that hold the log. Alone it would form a cluster, dissolve it once the
     others are there, and be somebody else: what it ran would be lost."""
@@ -2502,6 +2508,7 @@ def test_a_voter_cut_off_while_the_voters_changed_finds_the_leader_it_does_not_k
     assert cut_off.agent.ledger.voters == led(world).agent.ledger.voters
 
 
+@pytest.mark.slow
 def test_a_worker_asks_at_another_worker_s_gate_who_leads() -> None:
     """It comes back where it reaches none of those that led when it was cut off: the one whom it hears holds no log and
     tells nothing by itself, but its gate answers."""
@@ -2552,6 +2559,7 @@ def works(world: Cluster, uid: int) -> None:
     assert [one.status for one in runs_of(world, uid)[-8:-5]] == [Status.SUCCESS] * 3
 
 
+@pytest.mark.slow
 def test_a_member_that_comes_back_with_another_priority_is_believed_once() -> None:
     """One entry, and the lead follows the priority."""
     world = grown(61)
@@ -2605,6 +2613,7 @@ def test_a_machine_cannot_be_renamed_to_another_one() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_a_voter_that_wants_no_vote_gives_up_its_seat_first() -> None:
     """Another one has its seat; only then it loses the right to it, and works on as a worker without the log."""
     world = grown(62, 4)
@@ -2710,6 +2719,7 @@ def test_an_agent_that_stood_still_accuses_nobody() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_an_agent_that_stood_still_starts_what_is_in_time_and_says_what_is_not() -> None:
     """SIGSTOP for 10 s with ticks armed: those that may start within 2 s are skipped as late, those that may within a
     minute start once."""
@@ -2740,6 +2750,7 @@ def test_an_agent_that_stood_still_starts_what_is_in_time_and_says_what_is_not()
     at_end(world)
 
 
+@pytest.mark.slow
 def test_a_late_result_turns_lost_into_the_truth() -> None:
     """Silent for longer than `lost_us`: its run is lost, that is unknown, until it says what became of it."""
     world = grown(28)
@@ -2926,6 +2937,7 @@ def test_ticks_that_are_due_together_are_spread_over_idle_agents() -> None:
 # clocks
 
 
+@pytest.mark.slow
 def test_one_voter_s_clock_an_hour_ahead_moves_nothing() -> None:
     """The median of the voters' clocks holds, whether a follower or the leader is wrong, and the wrong one is named."""
     for seed in (40, 41):
@@ -3226,6 +3238,7 @@ def test_a_survivor_goes_on_alone_and_the_dead_come_back_as_newcomers() -> None:
     assert ledger_messages.generation_number(left.agent.generation) == 1
 
 
+@pytest.mark.slow
 def test_a_lost_majority_that_still_lives_stops_when_it_hears_of_the_recovery() -> None:
     """An operator was wrong: the two were only cut off, and they lead. Once they hear of the higher generation they
     stop at once, whatever their term; no execution has started twice and no order of theirs is obeyed again."""
@@ -3373,6 +3386,7 @@ def test_in_a_large_cluster_nobody_knocks_where_others_listen() -> None:
     at_end(world)
 
 
+@pytest.mark.slow
 def test_in_a_large_cluster_every_agent_shows_the_members_as_they_are() -> None:
     """Whoever holds the log answers who they are, and hears everyone; a learner heard its neighbours and the voters,
     and called all others failed. A member without the log lets the leader answer, and counts in its metrics whom the

@@ -512,6 +512,7 @@ def test_the_cluster_key_s_word_does() -> None:
     assert not leader.is_up or leader.agent.state.dissolved == "0" * 32
 
 
+@pytest.mark.slow
 def test_everything_that_was_ever_said_is_said_again() -> None:
     """Fault 17, by somebody who may speak: orders, stops, votes, appends and reports of two terms, all delivered once
     more when they are over. Nothing starts again, nobody votes twice, the term and the leader stay (the invariants are

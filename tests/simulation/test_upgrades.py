@@ -59,6 +59,7 @@ def anything_new(world: Cluster) -> bool:
     return any(news_on(host) or any(word in bodies_on(host) for word in words) for host in world.hosts)
 
 
+@pytest.mark.slow
 def test_nothing_new_is_written_until_the_last_is_upgraded() -> None:
     """One old and two new agents: the log holds what the old one knows, whoever leads. With the last upgrade the
     cluster moves on by itself, and all hold the same."""
@@ -212,6 +213,7 @@ def test_a_newcomer_of_an_old_build_is_refused_at_the_gate() -> None:
     assert world.run_until(lambda: newcomer.agent.cluster == led(world).agent.cluster, 10)
 
 
+@pytest.mark.slow
 def test_a_voter_that_is_away_is_waited_for() -> None:
     """It has not announced anything since: it may come back as it went."""
     world = grown(8)
