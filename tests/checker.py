@@ -41,6 +41,18 @@ COMMAND = 'echo "$MESHCRON_JOB $MESHCRON_SCHEDULED_AT $MESHCRON_AGENT $MESHCRON_
 """The command of a checked job. Its line is short enough to be appended atomically."""
 
 
+Stalled = Callable[[int, int], int]
+"""How many microseconds the test machine stalled between two instants. They do not count as lateness."""
+
+
+def never_stalled(from_us: int, to_us: int) -> int:
+    return 0
+
+
+def now_us() -> int:
+    return time.time_ns() // 1000
+
+
 class Start(NamedTuple):
     """A line that a job wrote."""
 
@@ -49,6 +61,9 @@ class Start(NamedTuple):
     agent: str
     attempt: int
     start_us: int
+
+    def late_us(self, stalled: Stalled) -> int:
+        return self.start_us - self.tick_us - stalled(self.tick_us, self.start_us)
 
 
 class Record(NamedTuple):
@@ -125,7 +140,12 @@ class Findings:
 
 
 def check(
-    job: Job, starts: Iterable[Start], records: Iterable[Record], down: Collection[Down], until_us: int
+    job: Job,
+    starts: Iterable[Start],
+    records: Iterable[Record],
+    down: Collection[Down],
+    until_us: int,
+    stalled: Stalled = never_stalled,
 ) -> Findings:
     """Check every tick from the job's first up to `until_us`: each target has one record, and each record has its start
     and is a success. The caller must have given open records time to end (see `settled`).
@@ -140,7 +160,7 @@ def check(
     for tick_us in range(first_us, until_us, SECOND_US):
         found.ticks += 1
         _check_targets(job, tick_us, told[tick_us], found)
-        _match(tick_us, begun[tick_us], told[tick_us], down, found)
+        _match(tick_us, begun[tick_us], told[tick_us], down, stalled, found)
     if not found.ticks:
         found.missing.append(f"{job.name}: not a single tick")
     return found
@@ -175,7 +195,12 @@ def _check_targets(job: Job, tick_us: int, records: Sequence[Record], found: Fin
 
 
 def _match(
-    tick_us: int, starts: Sequence[Start], records: Sequence[Record], down: Collection[Down], found: Findings
+    tick_us: int,
+    starts: Sequence[Start],
+    records: Sequence[Record],
+    down: Collection[Down],
+    stalled: Stalled,
+    found: Findings,
 ) -> None:
     """Match the starts and records of one tick, one to one."""
     left = defaultdict(list)
@@ -192,7 +217,7 @@ def _match(
         elif not started or record.status != "success":
             _account(where, record, bool(started), away, found)
         if started and record.attempt <= 1 and not away:
-            late_us = started[0].start_us - tick_us
+            late_us = started[0].late_us(stalled)
             found.worst_us = max(found.worst_us, late_us)
             if late_us > LATE_US:
                 found.late.append(f"{where}: {late_us // 1000} ms late")
@@ -275,13 +300,14 @@ def checked(
     executions: Executions,
     down: Collection[Down] = (),
     seconds: float = SETTLE_SECONDS,
+    stalled: Stalled = never_stalled,
 ) -> Findings:
     """Check all ticks up to a moment ago. Waits at most `seconds` for their records to settle."""
     until_us = int(time.time()) * SECOND_US - SETTLE_US
     records = settled(jobs, executions, down, until_us, seconds)
     starts, total = read_starts(file), Findings()
     for job in jobs:
-        total.add(check(job, starts, records, down, until_us))
+        total.add(check(job, starts, records, down, until_us, stalled))
     return total
 
 

@@ -3,10 +3,13 @@
 from __future__ import annotations
 
 import gc
+from collections.abc import Iterator
 
 import pytest
 import structlog
 from hypothesis import HealthCheck, settings
+
+from tests.stalls import Stalls
 
 # An example is not wrong for being slow: how long it takes is the machine's affair, and Hypothesis gives it 200 ms.
 settings.register_profile("random", derandomize=False, deadline=None, suppress_health_check=[HealthCheck.too_slow])
@@ -20,6 +23,23 @@ gc.set_threshold(20_000)  # at Python's 700, the collector takes 6 % of the unit
 def pytest_collection_finish() -> None:
     """Hide the collected tests from the garbage collector. They live until the end."""
     gc.freeze()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_collection_modifyitems(items: list[pytest.Function]) -> None:
+    """A test that uses `stalls` bounds wall time, so it belongs to the timed lane."""
+    for item in items:
+        if "stalls" in item.fixturenames:
+            item.add_marker(pytest.mark.timed)
+
+
+@pytest.fixture
+def stalls(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Stalls]:
+    """The stalls of the machine during the test."""
+    recorded = Stalls()
+    with recorded.recording(tmp_path_factory.getbasetemp() / "stall-probe"):
+        yield recorded
+    print(f"stalls in ms: {[(end - begin) // 1000 for begin, end in recorded.intervals]}")
 
 
 @pytest.fixture(autouse=True, scope="session")

@@ -14,7 +14,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron import main
-from meshcron.cli import main as command_line
 from meshcron.core.agent import Agent
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.settings import Settings
@@ -24,6 +23,7 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Entry
 from meshcron.formats.protocol import VOCABULARY, Vocabulary
 from meshcron.formats.rows import Loaded, MetaRow
+from tests import short_timers
 
 
 class Remark(Struct, frozen=True, tag="remark"):
@@ -97,4 +97,4 @@ class NextAgent(Agent):
 
 if __name__ == "__main__":
     main.__dict__.update(VOCABULARY=NEXT, Agent=NextAgent)
-    command_line()
+    short_timers.main()

@@ -43,9 +43,9 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
 
 @pytest.fixture(scope="session")
 def chromium() -> Iterator[Browser]:
-    """The system's own."""
-    program = shutil.which("chromium") or shutil.which("chromium-browser")
-    assert program, "needs chromium. Try: apt-get install chromium"
+    """The system's Chromium. Its headless shell is preferred, because it has no user interface to draw."""
+    program = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))), None)
+    assert program, "needs chromium. Try: apt-get install chromium-headless-shell"
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"])
         yield browser

@@ -3,33 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 from playwright.sync_api import Browser, expect
 
 from tests.browser.conftest import overview
-from tests.integration.mesh.real_cluster import RealCluster
+from tests.integration.mesh.real_cluster import RealCluster, three_voters
 
 pytestmark = pytest.mark.browser
 
 
-@pytest.fixture(scope="module")
-def formed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
-    """Three agents that vote, with one job."""
-    real = RealCluster(tmp_path_factory.mktemp("page") / "three", ["one", "two", "three"])
-    try:
-        real.start(voters=3)
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[RealCluster]:
+    """Three voters with one job."""
+    with three_voters(tmp_path) as real:
         real.leader.add("backup", "echo saved")
         yield real
-    finally:
-        real.close()
-
-
-@pytest.fixture
-def cluster(formed: RealCluster) -> RealCluster:
-    """All three are well."""
-    formed.heal()
-    return formed
 
 
 def test_the_leader_dies(cluster: RealCluster, chromium: Browser) -> None:

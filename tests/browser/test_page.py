@@ -67,6 +67,9 @@ def test_the_end_of_a_run_does_not_cancel_a_click(page: Page, agent: RealAgent, 
     expect(page.locator(".log li")).to_have_text("begun", timeout=WAIT_MS)
 
     def answer_after_the_end(route: Route) -> None:
+        if not route.request.is_navigation_request():  # the next page refreshes itself from the same URL
+            route.continue_()
+            return
         done.touch()
         page.wait_for_timeout(2000)
         route.continue_()
@@ -76,6 +79,7 @@ def test_the_end_of_a_run_does_not_cancel_a_click(page: Page, agent: RealAgent, 
         page.get_by_role("link", name="ending").click()
         expect(page.get_by_role("link", name="Edit")).to_be_visible()
     finally:
+        page.unroute_all(behavior="wait")
         agent.call("DELETE", "/v1/jobs/ending")
 
 

@@ -7,9 +7,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.netns.everywhere import Everywhere
-from tests.netns.machines import Lan
+from tests.netns.everywhere import Everywhere, every_second
+from tests.netns.machines import Lan, formed
 from tests.netns.network import why_not
+from tests.shared_cluster import SharedCluster
 
 
 @pytest.fixture(scope="session")
@@ -20,24 +21,24 @@ def networks_work() -> None:
 
 
 @pytest.fixture(scope="session")
-def trio(networks_work: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lan]:
-    """Three voters. They are whole again at the end of each story that cuts them."""
-    lan = Lan("trio", tmp_path_factory.mktemp("trio"), 3)
-    try:
-        lan.start()
-        lan.wait_until_whole(voters=3)
-        yield lan
-    finally:
-        lan.close()
+def shared_trio(
+    networks_work: None, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[SharedCluster[Lan]]:
+    with SharedCluster(request.session, lambda: formed("trio", tmp_path_factory.mktemp("trio"), 3)) as made:
+        yield made
+
+
+@pytest.fixture
+def trio(shared_trio: SharedCluster[Lan]) -> Lan:
+    """Three healthy voters."""
+    lan = shared_trio.get()
+    lan.network.heal()
+    lan.wait_until_whole(voters=3)
+    return lan
 
 
 @pytest.fixture
 def ticks(trio: Lan, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Everywhere]:
-    """A job each second on the three, which agree again when the story is over."""
-    job = Everywhere(trio, request.node.name[:100].replace("[", "-").replace("]", ""), tmp_path / "starts")
-    trio.wait_until_whole(voters=3)
-    job.begin()
-    yield job
-    trio.network.heal()
-    trio.wait_until_whole(voters=3)
-    job.end()
+    """A job each second on the three."""
+    with every_second(trio, tmp_path, request) as job:
+        yield job

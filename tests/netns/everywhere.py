@@ -5,9 +5,12 @@ from __future__ import annotations
 
 import time
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Collection, Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
+
+import pytest
 
 from tests.checker import (
     COMMAND,
@@ -17,6 +20,7 @@ from tests.checker import (
     Findings,
     Job,
     Record,
+    Stalled,
     Start,
     checked,
     read_records,
@@ -49,10 +53,10 @@ class Told(NamedTuple):
         mine = (one for one in self.records if one.agent in names)
         return Counter(one.status for one in mine if ticks is None or one.tick_us // SECOND_US in ticks)
 
-    def lateness_p99_ms(self, machines: Iterable[Machine]) -> int:
-        """The 99th percentile of start lateness on these machines, as the jobs measured it."""
+    def lateness_p99_ms(self, machines: Iterable[Machine], stalled: Stalled) -> int:
+        """The 99th percentile of start lateness on these machines, as the jobs measured it, less any stalls."""
         names = {one.name for one in machines}
-        late = sorted((one.start_us - one.tick_us) // 1000 for one in self.starts if one.agent in names)
+        late = sorted(one.late_us(stalled) // 1000 for one in self.starts if one.agent in names)
         return late[len(late) * 99 // 100]
 
 
@@ -140,3 +144,14 @@ class Everywhere:
         assert found.clean, found.story()
         records = [one for one in read_records(answers) if one.tick_us < until_us]
         return Told(found, self.starts(), records)
+
+
+@contextmanager
+def every_second(lan: Lan, folder: Path, request: pytest.FixtureRequest) -> Iterator[Everywhere]:
+    """The job of one test on a shared network. After a failure the job stays, because the network is discarded."""
+    job = Everywhere(lan, request.node.name[:100].replace("[", "-").replace("]", ""), folder / "starts")
+    job.begin()
+    failures = request.session.testsfailed
+    yield job
+    if request.session.testsfailed == failures:
+        job.end()

@@ -7,7 +7,8 @@ import json
 import signal
 import subprocess
 import sys
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, NamedTuple
 from urllib.parse import urlsplit
@@ -18,6 +19,8 @@ from meshcron.runtime.credentials import new_key
 from tests.integration.agent.real_agent import environment, wait_for
 from tests.netns.network import Network, connection
 
+REAL_LEASE = "tests.real_lease"
+
 ANSWER_SECONDS = 10.0
 """Longer than the 5 s after which an agent gives up a write without a majority."""
 
@@ -25,7 +28,7 @@ STOPPED_SECONDS = 20.0
 """An agent hands its runs and its leadership over before it ends."""
 
 FORMED_SECONDS = 30.0
-"""Three agents are members within 3 s and voters within 15 s. The rest is a margin for a slow, busy machine."""
+"""A timeout: three agents are members within 3 s, and vote within 15 s even with the real timers."""
 
 NOTHING: dict[str, Any] = {"cluster": "", "leader": "", "term": 0, "voters": 0, "members": 0, "alive": 0, "failed": 0}
 """The result of `mesh()` for an agent that answers 503 because it is not in a cluster yet."""
@@ -57,7 +60,7 @@ class Machine:
         self._key = key
         self._log = folder / f"{name}.log"
         self._process: subprocess.Popen[bytes] | None = None
-        self.module = "meshcron"
+        self.module = REAL_LEASE
         """The module to run as the agent."""
 
     @property
@@ -151,7 +154,7 @@ class Machine:
 class Lan:
     """Machines `a`, `b`, `c` ... on one network, 10.77.0.1 and on, with one key; all gone after `close`."""
 
-    def __init__(self, name: str, folder: Path, count: int, module: str = "meshcron") -> None:
+    def __init__(self, name: str, folder: Path, count: int, module: str = REAL_LEASE) -> None:
         """`module` is the module that all machines run as their agent."""
         self._module = module
         self.network = Network(name)
@@ -226,3 +229,15 @@ class Lan:
     def others(self, *without: Machine) -> list[Machine]:
         """All machines except these."""
         return [one for one in self.machines if one not in without]
+
+
+@contextmanager
+def formed(name: str, folder: Path, voters: int, module: str = REAL_LEASE) -> Iterator[Lan]:
+    """A network with a formed cluster of `voters` machines, which is removed when the block ends."""
+    lan = Lan(name, folder, voters, module)
+    try:
+        lan.start()
+        lan.wait_until_whole(voters)
+        yield lan
+    finally:
+        lan.close()

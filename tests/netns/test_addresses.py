@@ -13,6 +13,7 @@ import pytest
 from tests.integration.agent.real_agent import wait_for
 from tests.netns import without_ipv6
 from tests.netns.machines import Lan, Machine
+from tests.stalls import Stalls
 
 pytestmark = pytest.mark.netns
 
@@ -120,23 +121,22 @@ SETUPS = (
 )
 
 
-def one_cluster_that_survives_its_leader(lan: Lan, setup: Callable[[Lan], None]) -> None:
-    """Three agents become one cluster in time, and the death of the leader is made good in time."""
-    began = time.monotonic()
+def one_cluster_that_survives_its_leader(lan: Lan, setup: Callable[[Lan], None], stalls: Stalls) -> None:
+    """Three agents form a cluster in time, and replace a dead leader in time."""
     setup(lan)
-    wait_for(lambda: together(lan), "one cluster", FORMED_SECONDS)
-    formed = time.monotonic() - began
+    wait_until_together(lan, stalls)
     lan.wait_until_whole(voters=3)
     assert "no mDNS" not in lan.logs()
     leader = lan.leader()
     rest = lan.others(leader)
     leader.kill()
-    killed = time.monotonic()
-    wait_for(lambda: _led_by_one_of(rest), "a new leader")
-    took = time.monotonic() - killed
-    print(f"{setup.__name__}: one cluster after {formed:.1f} s, the next leader after {took:.2f} s")
-    assert formed <= FORMED_SECONDS
-    assert took <= LEADERLESS_SECONDS, lan.logs()
+    with stalls.at_most(LEADERLESS_SECONDS, "the election"):
+        wait_for(lambda: _led_by_one_of(rest), "a new leader")
+
+
+def wait_until_together(lan: Lan, stalls: Stalls) -> None:
+    with stalls.at_most(FORMED_SECONDS, "forming"):
+        wait_for(lambda: together(lan), "one cluster", 2 * FORMED_SECONDS)
 
 
 def together(lan: Lan) -> bool:
@@ -153,17 +153,19 @@ def _led_by_one_of(machines: list[Machine]) -> bool:
 
 
 @pytest.mark.parametrize("setup", SETUPS)
-def test_three_machines_become_one_cluster(lan: Lan, setup: Callable[[Lan], None]) -> None:
+def test_three_machines_become_one_cluster(lan: Lan, setup: Callable[[Lan], None], stalls: Stalls) -> None:
     """Whatever network cards the machines have, and in whatever order."""
-    one_cluster_that_survives_its_leader(lan, setup)
+    one_cluster_that_survives_its_leader(lan, setup, stalls)
 
 
 @pytest.mark.named
 @pytest.mark.parametrize("start", range(STARTS))
 @pytest.mark.parametrize("setup", SETUPS)
-def test_three_machines_become_one_cluster_each_time(lan: Lan, setup: Callable[[Lan], None], start: int) -> None:
+def test_three_machines_become_one_cluster_each_time(
+    lan: Lan, setup: Callable[[Lan], None], stalls: Stalls, start: int
+) -> None:
     """The same, many times: what is a matter of luck shows."""
-    one_cluster_that_survives_its_leader(lan, setup)
+    one_cluster_that_survives_its_leader(lan, setup, stalls)
 
 
 def missed(lan: Lan, machine: Machine) -> bool:
@@ -171,14 +173,13 @@ def missed(lan: Lan, machine: Machine) -> bool:
     return all(one.mesh()["alive"] == len(lan.machines) - 1 for one in lan.others(machine))
 
 
-def wait_until_back(lan: Lan) -> None:
+def wait_until_back(lan: Lan, stalls: Stalls) -> None:
     """Until the machines are one whole cluster again, in time."""
-    began = time.monotonic()
-    lan.wait_until_whole(voters=3, seconds=BACK_SECONDS)
-    print(f"whole again after {time.monotonic() - began:.1f} s")
+    with stalls.at_most(BACK_SECONDS, "the return"):
+        lan.wait_until_whole(voters=3)
 
 
-def test_a_network_adapter_is_unplugged_and_plugged_in_again(lan: Lan) -> None:
+def test_a_network_adapter_is_unplugged_and_plugged_in_again(lan: Lan, stalls: Stalls) -> None:
     """The card is a new one for the kernel, with the address that it had. The member is back within seconds."""
     default(lan)
     lan.wait_until_whole(voters=3)
@@ -188,10 +189,10 @@ def test_a_network_adapter_is_unplugged_and_plugged_in_again(lan: Lan) -> None:
     wait_for(lambda: missed(lan, machine), "its absence is seen")
     time.sleep(AWAY_SECONDS)
     lan.network.plug(machine.name, address)
-    wait_until_back(lan)
+    wait_until_back(lan, stalls)
 
 
-def test_a_cable_is_pulled_and_put_back(lan: Lan) -> None:
+def test_a_cable_is_pulled_and_put_back(lan: Lan, stalls: Stalls) -> None:
     """The card stays, and keeps its address."""
     default(lan)
     lan.wait_until_whole(voters=3)
@@ -200,10 +201,10 @@ def test_a_cable_is_pulled_and_put_back(lan: Lan) -> None:
     wait_for(lambda: missed(lan, machine), "its absence is seen")
     time.sleep(AWAY_SECONDS)
     lan.network.set_cable(machine.name, "up")
-    wait_until_back(lan)
+    wait_until_back(lan, stalls)
 
 
-def test_every_machine_gets_a_new_address_by_dhcp(lan: Lan) -> None:
+def test_every_machine_gets_a_new_address_by_dhcp(lan: Lan, stalls: Stalls) -> None:
     """The router was replaced: one after the other loses its address and gets one of another network."""
     default(lan)
     lan.wait_until_whole(voters=3)
@@ -215,13 +216,12 @@ def test_every_machine_gets_a_new_address_by_dhcp(lan: Lan) -> None:
         members = lan.machines[0].ask("GET", "/v1/members").json
         return {one["Name"]: one["Addr"] for one in members} == expected
 
-    began = time.monotonic()
-    wait_for(found, "the new addresses of all", BACK_SECONDS)
-    print(f"all new addresses are known after {time.monotonic() - began:.1f} s")
-    wait_until_back(lan)
+    with stalls.at_most(BACK_SECONDS, "learning the new addresses"):
+        wait_for(found, "the new addresses of all", 2 * BACK_SECONDS)
+    wait_until_back(lan, stalls)
 
 
-def test_an_agent_starts_before_its_network(lan: Lan) -> None:
+def test_an_agent_starts_before_its_network(lan: Lan, stalls: Stalls) -> None:
     """At boot DHCP is slower than the agent of one machine: it joins the others once it has an address."""
     machines = [lan.add_bare(name) for name in NAMES]
     for number, machine in enumerate(machines[:2], 1):
@@ -231,7 +231,5 @@ def test_an_agent_starts_before_its_network(lan: Lan) -> None:
         machine.wait()
     time.sleep(AWAY_SECONDS)
     lan.network.plug("c", "10.77.0.3")
-    began = time.monotonic()
-    wait_for(lambda: together(lan), "one cluster", FORMED_SECONDS)
-    print(f"one cluster {time.monotonic() - began:.1f} s after the machine got its address")
+    wait_until_together(lan, stalls)
     lan.wait_until_whole(voters=3)

@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from pathlib import Path
+
 import pytest
 
 from tests.netns.everywhere import Everywhere
-from tests.netns.machines import Lan
+from tests.netns.machines import Lan, formed
 from tests.netns.network import between
+from tests.stalls import Stalls
 
 pytestmark = pytest.mark.netns
 
@@ -18,17 +22,21 @@ LED_SECONDS = 20
 """How long a leader must stay on average where a fifth of all packets is lost. Its lease ends when the connections to
 both followers stall for 0.6 s."""
 
-PATIENT_SECONDS = 21
-"""For so long after bad times the voters wait longer for a silent leader (core/ledger/election_timeout.py)."""
 
 LATE_MS_MAX = 1000
 """At p99: what is armed ahead has three seconds to arrive. This needs a kernel that lets `resend_soon`
 (net/sockets/dial.py) lower the retransmission timeout."""
 
 
-def lossy(lan: Lan, ticks: Everywhere, seconds: float) -> None:
-    """A fifth of all packets is lost: nobody is taken for dead, the leader is seldom replaced, every tick runs
-    everywhere, in time."""
+@pytest.fixture
+def trio(networks_work: None, tmp_path: Path) -> Iterator[Lan]:
+    """Not the shared cluster: after these faults the voters wait longer for a silent leader."""
+    with formed("bad", tmp_path, 3) as lan:
+        yield lan
+
+
+def lossy(lan: Lan, ticks: Everywhere, stalls: Stalls, seconds: float) -> int:
+    """A fifth of all packets is lost: no member fails, and every tick runs on time. Returns the number of new terms."""
     before = lan.term()
     dead: list[str] = []
 
@@ -40,13 +48,11 @@ def lossy(lan: Lan, ticks: Everywhere, seconds: float) -> None:
     lan.network.heal()
     lan.wait_until_whole(voters=3)
     assert not dead
-    assert lan.term() - before <= max(LEADER_CHANGES_MAX, seconds / LED_SECONDS)
-    lateness_ms = ticks.check().lateness_p99_ms(lan.machines)
-    ticks.pass_by(PATIENT_SECONDS)
-    assert lateness_ms < LATE_MS_MAX
+    assert ticks.check().lateness_p99_ms(lan.machines, stalls.during_us) < LATE_MS_MAX
+    return lan.term() - before
 
 
-def flapping(lan: Lan, ticks: Everywhere, seconds: float) -> None:
+def flapping(lan: Lan, ticks: Everywhere, stalls: Stalls, seconds: float) -> None:
     """The leader's cable comes and goes. Once it is replaced nobody follows it again: what it tries while it is gone is
     no election, and what it asks for when it is back is refused."""
     before, leader = lan.term(), lan.leader()
@@ -59,28 +65,28 @@ def flapping(lan: Lan, ticks: Everywhere, seconds: float) -> None:
         lan.network.heal()
         ticks.pass_by(FLAP_SECONDS)
     lan.wait_until_whole(voters=3)
-    assert lan.term() - before <= LEADER_CHANGES_MAX
+    assert lan.term() - before <= LEADER_CHANGES_MAX + stalls.expired_leases
     ticks.back(leader)
     assert set(ticks.check().states([leader])) <= {"success", "skipped"}
 
 
-def test_15_a_fifth_of_all_packets_is_lost(trio: Lan, ticks: Everywhere) -> None:
-    """Three minutes, the short dose."""
-    lossy(trio, ticks, 180)
+def test_15_a_fifth_of_all_packets_is_lost(trio: Lan, ticks: Everywhere, stalls: Stalls) -> None:
+    """Too short for a rate of elections; the long run checks that."""
+    lossy(trio, ticks, stalls, 40)
 
 
-def test_13_a_link_that_flaps(trio: Lan, ticks: Everywhere) -> None:
+def test_13_a_link_that_flaps(trio: Lan, ticks: Everywhere, stalls: Stalls) -> None:
     """A short dose."""
-    flapping(trio, ticks, 20)
+    flapping(trio, ticks, stalls, 10)
 
 
 @pytest.mark.named
-def test_15_a_fifth_of_all_packets_is_lost_for_five_minutes(trio: Lan, ticks: Everywhere) -> None:
-    """The full dose."""
-    lossy(trio, ticks, 300)
+def test_15_a_fifth_of_all_packets_is_lost_for_five_minutes(trio: Lan, ticks: Everywhere, stalls: Stalls) -> None:
+    """The leader is seldom replaced."""
+    assert lossy(trio, ticks, stalls, 300) <= 300 / LED_SECONDS + stalls.expired_leases
 
 
 @pytest.mark.named
-def test_13_a_link_that_flaps_for_two_minutes(trio: Lan, ticks: Everywhere) -> None:
+def test_13_a_link_that_flaps_for_two_minutes(trio: Lan, ticks: Everywhere, stalls: Stalls) -> None:
     """The full dose."""
-    flapping(trio, ticks, 120)
+    flapping(trio, ticks, stalls, 120)

@@ -15,7 +15,7 @@ import pytest
 from tests.debian_cron import SCHEDULES, STARTS, cron_ticks, our_ticks
 from tests.integration.agent import real_agent
 from tests.integration.agent.real_agent import RealAgent, environment, wait_for
-from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster
+from tests.integration.mesh.real_cluster import FORM_SECONDS, SHORT_TIMERS, RealCluster
 
 pytestmark = [pytest.mark.netns, pytest.mark.slow]
 
@@ -50,6 +50,7 @@ class Machine:
         self._inside = ["unshare", "--mount", "--propagation", "private", "sh", "-c", MOUNT, str(root)]
         flags = ["--name", root.name, "--key-file", str(key_file), "--run-as", "alice"]
         self.agent = RealAgent(root / "data", *flags, "--mdns-interface", "127.0.0.1", before=self._inside)
+        self.agent.module = SHORT_TIMERS
 
     def write(self, name: str, text: str, mode: int = 0o644) -> None:
         (self.root / name).parent.mkdir(parents=True, exist_ok=True)

@@ -7,42 +7,43 @@ from pathlib import Path
 
 import pytest
 
-from tests.netns.everywhere import Everywhere
-from tests.netns.machines import Lan, Machine
+from tests.netns.everywhere import Everywhere, every_second
+from tests.netns.machines import Lan, Machine, formed
+from tests.shared_cluster import SharedCluster
 
 pytestmark = pytest.mark.netns
 
 VOTERS = 5
 
-FORMED_SECONDS = 60.0
-"""Each new voter is heard for ten seconds first, and they come in pairs."""
 
 BACK_SECONDS = 30.0
 """From the end of the trouble to one whole cluster."""
 
-ASLEEP_SECONDS = 20.0
+ASLEEP_SECONDS = 12.0
 """Longer than the others take to give a machine up."""
 
 
 @pytest.fixture(scope="module")
-def five(networks_work: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lan]:
-    """Five voters, whose machines make up for what they miss."""
-    lan = Lan("five", tmp_path_factory.mktemp("five"), VOTERS, "tests.soon_raised")
-    try:
-        lan.start()
-        lan.wait_until_whole(VOTERS, FORMED_SECONDS)
-        yield lan
-    finally:
-        lan.close()
+def shared(
+    networks_work: None, request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[SharedCluster[Lan]]:
+    with SharedCluster(
+        request.session, lambda: formed("five", tmp_path_factory.mktemp("five"), VOTERS, "tests.soon_raised")
+    ) as made:
+        yield made
+
+
+@pytest.fixture
+def five(shared: SharedCluster[Lan]) -> Lan:
+    """Five voters, whose machines catch up on the ticks that they miss."""
+    return shared.get()
 
 
 @pytest.fixture
 def ticks(five: Lan, tmp_path: Path, request: pytest.FixtureRequest) -> Iterator[Everywhere]:
     """A job each second on all five; `check` compares its records with the starts that it wrote down."""
-    job = Everywhere(five, request.node.name, tmp_path / "starts")
-    job.begin()
-    yield job
-    job.end()
+    with every_second(five, tmp_path, request) as job:
+        yield job
 
 
 def back(lan: Lan, ticks: Everywhere, *machines: Machine) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -12,6 +13,7 @@ from meshcron.runtime.credentials import new_key
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.everywhere import Everywhere
 from tests.netns.machines import Lan, Machine
+from tests.stalls import Stalls
 
 pytestmark = pytest.mark.netns
 
@@ -37,7 +39,7 @@ def lan(networks_work: None, tmp_path: Path) -> Iterator[Lan]:
         lan.close()
 
 
-def test_three_machines_with_one_key(lan: Lan, tmp_path: Path) -> None:
+def test_three_machines_with_one_key(lan: Lan, tmp_path: Path, stalls: Stalls) -> None:
     """They form one cluster of three voters. Any one may be killed: the others run every tick, and it finds its way
     back. They may all lose their addresses at once."""
     lan.wait_until_whole(voters=3)
@@ -46,7 +48,7 @@ def test_three_machines_with_one_key(lan: Lan, tmp_path: Path) -> None:
     for victim in list(lan.machines):
         before = lan.term()
         killed(lan, victim, ticks)
-        assert lan.term() - before <= 2
+        assert lan.term() - before <= 2 + stalls.expired_leases
     told = ticks.check()
     for victim in lan.machines:
         # Of one that is killed nobody can know what it did last.
@@ -55,6 +57,27 @@ def test_three_machines_with_one_key(lan: Lan, tmp_path: Path) -> None:
     moved(lan)
     ticks.back(*lan.machines)
     ticks.check()
+
+
+def test_the_real_timers(networks_work: None, tmp_path: Path, stalls: Stalls) -> None:
+    """Unmodified agents: a new member votes after 10 s, and one of higher priority takes over after 30 s."""
+    lan = Lan("real", tmp_path, 2, "meshcron")
+    try:
+        lan.start()
+        lan.wait_until_whole(voters=1)
+        top = lan.add("top", "10.77.0.3", lan.key)
+        began = time.monotonic()
+        top.launch("--priority", "1000")
+        lan.wait_until_whole(voters=3)
+        assert time.monotonic() - began > 10
+        ticks = Everywhere(lan, "tick", tmp_path / "starts")
+        ticks.begin()
+        wait_for(lambda: lan.leader() is top, "the hand-over", 60)
+        assert time.monotonic() - began > 30 or stalls.expired_leases
+        ticks.pass_by(HERE_SECONDS)
+        ticks.check()
+    finally:
+        lan.close()
 
 
 def killed(lan: Lan, victim: Machine, ticks: Everywhere) -> None:
@@ -118,7 +141,7 @@ def test_what_a_default_start_opens(trio: Lan) -> None:
         assert len(places) == 4
 
 
-def test_a_machine_gets_another_address(trio: Lan, ticks: Everywhere) -> None:
+def test_a_machine_gets_another_address(trio: Lan, ticks: Everywhere, stalls: Stalls) -> None:
     """While its agent runs, as by DHCP or another Wi-Fi. The others find it there; nothing is lost."""
     before, leader = trio.term(), trio.leader()
     mover, other = [one for one in trio.machines if one is not trio.machines[0]]
@@ -132,7 +155,7 @@ def test_a_machine_gets_another_address(trio: Lan, ticks: Everywhere) -> None:
     # Its connections still stand where nobody answers; how long it is missed, if at all, is nobody's promise.
     wait_for(found, "the others know its new address")
     trio.wait_until_whole(voters=3)
-    assert trio.term() - before <= (1 if leader is mover else 0)
+    assert trio.term() - before <= (1 if leader is mover else 0) + stalls.expired_leases
     ticks.back(mover)
     ticks.pass_by(HERE_SECONDS)
     assert set(ticks.check().states([mover])) <= {"success", "skipped"}

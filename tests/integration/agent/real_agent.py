@@ -35,10 +35,11 @@ Found = TypeVar("Found")
 
 def wait_for(condition: Callable[[], Found | None], what: str = "", seconds: float = READY_SECONDS) -> Found:
     """The first true value of a condition. Fails when there is none in time."""
-    deadline = time.monotonic() + seconds
+    began = time.monotonic()
     while not (found := condition()):
-        assert time.monotonic() < deadline, f"waited {seconds:g} s in vain: {what or condition}"
-        time.sleep(0.02)
+        waited = time.monotonic() - began
+        assert waited < seconds, f"timed out after {seconds:g} s: {what or condition}"
+        time.sleep(0.02 if waited < 1 else 0.1)  # polling the API costs more CPU than the agents' own work
     return found
 
 
@@ -94,6 +95,8 @@ class RealAgent:
         self._before = before
         self._log = log or folder.with_suffix(".log")
         self.process: subprocess.Popen[bytes] | None = None
+        self.module = "meshcron"
+        """The module that the next start runs."""
 
     @property
     def running(self) -> bool:
@@ -148,7 +151,7 @@ class RealAgent:
         words = ["up", "--data-dir", str(self.folder), *LOOPBACK, *self.flags, *flags]
         with self._log.open("ab") as log:
             self.process = subprocess.Popen(
-                [*self._before, sys.executable, "-m", "meshcron", *words],
+                [*self._before, sys.executable, "-m", self.module, *words],
                 env=environment(**variables),
                 stdout=log,
                 stderr=log,

@@ -5,11 +5,13 @@ from __future__ import annotations
 
 import re
 import shutil
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from meshcron.store.files.wal import scan
+from tests.integration.agent import disk_failpoint
 from tests.integration.agent.real_agent import RealAgent, contents, meshcron, refusal, until_there, wait_for
 from tests.integration.agent.ticks import Ticks
 
@@ -18,12 +20,6 @@ pytestmark = pytest.mark.slow
 WAL_HEADER_BYTES = 32
 FRAME_BYTES = 24 + 4096
 """A frame's header and its page: https://www.sqlite.org/fileformat2.html#walformat."""
-
-SALTS = slice(16, 24)
-"""Of the `-wal`: they change when it begins anew."""
-
-WRITE_TRIES = 3
-"""When nothing is written for a second, as on a busy machine, it may begin anew."""
 
 
 def flip(file: Path, offset: int, bit: int = 0) -> None:
@@ -67,39 +63,35 @@ def most_lost(said: str) -> int:
     return int(found[1])
 
 
-def forty_jobs(agent: RealAgent, file: Path) -> tuple[Ticks, list[tuple[str, int]], set[bytes]]:
-    """Written while the ticks go on, and then killed. Each job with the size of the `-wal` once it was stored, and
-    the salts that this had: more than one where it began anew."""
-    wal, ticks = agent.folder / "database-wal", Ticks(agent, file)
-    ticks.begin()
-    acknowledged, salts = [], set()
-    for number in range(40):
-        agent.add(f"job_{number:02}")
-        acknowledged.append((f"job_{number:02}", wal.stat().st_size))
-        salts.add(wal.read_bytes()[SALTS])
-    ticks.wait_for_more(2)
-    agent.kill()
-    return ticks, acknowledged, salts | {wal.read_bytes()[SALTS]}
+@pytest.fixture
+def wal_agent(tmp_path: Path) -> Iterator[RealAgent]:
+    """An agent with the disk failpoint. Its `-wal` only grows, so the size of that file tells where a write is."""
+    real = RealAgent(tmp_path / "data")
+    real.module = disk_failpoint.MODULE
+    real.start()
+    yield real
+    if real.running:
+        real.stop()
 
 
-def test_a_flipped_bit_in_the_middle_of_the_wal(agent: RealAgent, tmp_path: Path) -> None:
+def test_a_flipped_bit_in_the_middle_of_the_wal(wal_agent: RealAgent, tmp_path: Path) -> None:
     """SQLite would go on silently without all that follows. Here every job acknowledged before the damage is kept, the
     operator is told how many entries are not, and each tick since has its record: none doubled, none missing."""
-    wal = agent.folder / "database-wal"
-    ticks, acknowledged, salts = forty_jobs(agent, tmp_path / "ticks-1")
-    for number in range(2, WRITE_TRIES + 1):
-        if len(salts) > 1:
-            shutil.rmtree(agent.folder)
-            agent.start()
-            ticks, acknowledged, salts = forty_jobs(agent, tmp_path / f"ticks-{number}")
-    assert len(salts) == 1, "the -wal began anew meanwhile: this would prove nothing"
+    wal = wal_agent.folder / "database-wal"
+    ticks, acknowledged = Ticks(wal_agent, tmp_path / "ticks"), []
+    ticks.begin()
+    for number in range(40):
+        wal_agent.add(f"job_{number:02}")
+        acknowledged.append((f"job_{number:02}", wal.stat().st_size))
+    ticks.wait_for_more(2)
+    disk_failpoint.crash(wal_agent)
     frame = (acknowledged[20][1] - WAL_HEADER_BYTES) // FRAME_BYTES
     kept = [name for name, size in acknowledged if size <= WAL_HEADER_BYTES + frame * FRAME_BYTES]
     flip(wal, WAL_HEADER_BYTES + frame * FRAME_BYTES + 24 + 2000, bit=3)
     for _ in range(2):  # trying again changes nothing either
-        assert f"frame {frame + 1} is bad" in refused_as_damaged(agent, wal)
-    said = salvaged(agent)
-    jobs = [name for name in agent.jobs() if name != "tick"]
+        assert f"frame {frame + 1} is bad" in refused_as_damaged(wal_agent, wal)
+    said = salvaged(wal_agent)
+    jobs = [name for name in wal_agent.jobs() if name != "tick"]
     assert jobs[: len(kept)] == kept
     assert jobs == [name for name, _ in acknowledged][: len(jobs)], "kept is a beginning, without gaps"
     assert 40 - len(jobs) <= most_lost(said)
@@ -109,52 +101,54 @@ def test_a_flipped_bit_in_the_middle_of_the_wal(agent: RealAgent, tmp_path: Path
     assert lost
     assert lost >= {tick for tick in ticks.starts() if min(lost) <= tick <= max(lost)}
     assert set(states.values()) == {"success", "lost"}
-    agent.kill()
-    agent.start()  # what was recovered once is not recovered again
+    wal_agent.kill()
+    wal_agent.start()  # what was recovered once is not recovered again
     ticks.wait_for_more(1)
     again = ticks.check()
     assert {tick: again[tick] for tick in states} == states
 
 
-def test_a_run_that_waited_at_the_damage_is_not_started_twice(agent: RealAgent, tmp_path: Path) -> None:
+def test_a_run_that_waited_at_the_damage_is_not_started_twice(wal_agent: RealAgent, tmp_path: Path) -> None:
     """Of two runs one waited in the queue; it ran in the part that is lost. Both are lost on record, neither runs again
     (P1)."""
-    wal, starts = agent.folder / "database-wal", tmp_path / "starts"
+    wal, starts = wal_agent.folder / "database-wal", tmp_path / "starts"
     command = f'echo "$MESHCRON_RUN" >> {starts}; {until_there(tmp_path / "go")}'
-    agent.add("turns", command, concurrency="queue")
+    wal_agent.add("turns", command, concurrency="queue")
     for _ in range(2):
-        agent.call("POST", "/v1/jobs/turns/run")
+        wal_agent.call("POST", "/v1/jobs/turns/run")
     wait_for(starts.exists, "the first runs")
-    agent.add("before")
+    wal_agent.add("before")
     frame = (wal.stat().st_size - WAL_HEADER_BYTES) // FRAME_BYTES
-    agent.add("behind")
+    wal_agent.add("behind")
     (tmp_path / "go").touch()
-    wait_for(lambda: [one["status"] for one in agent.executions("turns")] == ["success"] * 2, "both have run")
-    agent.kill()
-    shutil.rmtree(agent.folder / "executions/open")  # a folder keeps its exit code until another run reuses it
+    wait_for(lambda: [one["status"] for one in wal_agent.executions("turns")] == ["success"] * 2, "both have run")
+    wal_agent.kill()
+    shutil.rmtree(wal_agent.folder / "executions/open")  # a folder keeps its exit code until another run reuses it
     flip(wal, WAL_HEADER_BYTES + frame * FRAME_BYTES + 1000)
-    refused_as_damaged(agent, wal)
-    salvaged(agent)
-    assert agent.jobs() == ["before", "turns"]
-    wait_for(lambda: all(one["status"] != "running" for one in agent.executions("turns")[1:]), "the second is decided")
-    assert [one["status"] for one in agent.executions("turns")] == ["lost", "lost"]
+    refused_as_damaged(wal_agent, wal)
+    salvaged(wal_agent)
+    assert wal_agent.jobs() == ["before", "turns"]
+    wait_for(
+        lambda: all(one["status"] != "running" for one in wal_agent.executions("turns")[1:]), "the second is decided"
+    )
+    assert [one["status"] for one in wal_agent.executions("turns")] == ["lost", "lost"]
     assert len(set(starts.read_text().split())) == len(starts.read_text().split()) == 2
 
 
-def test_every_part_of_the_wal_is_watched(agent: RealAgent) -> None:
+def test_every_part_of_the_wal_is_watched(wal_agent: RealAgent) -> None:
     """The head of the file, the head and the page of a frame, early and late."""
     for number in range(10):
-        agent.add(f"job_{number}")
-    agent.kill()
-    wal = agent.folder / "database-wal"
+        wal_agent.add(f"job_{number}")
+    wal_agent.kill()
+    wal = wal_agent.folder / "database-wal"
     frames = (wal.stat().st_size - WAL_HEADER_BYTES) // FRAME_BYTES
     starts = [WAL_HEADER_BYTES + frame * FRAME_BYTES for frame in (0, frames // 3, frames // 2)]
     for offset in (0, 17, 30, *(start + at for start, at in zip(starts, (0, 20, 4100), strict=True))):
         flip(wal, offset)
-        refused_as_damaged(agent, wal)
+        refused_as_damaged(wal_agent, wal)
         flip(wal, offset)
-    agent.start()
-    assert len(agent.jobs()) == 10
+    wal_agent.start()
+    assert len(wal_agent.jobs()) == 10
 
 
 def test_flipped_bits_in_the_pages_of_the_database(agent: RealAgent) -> None:

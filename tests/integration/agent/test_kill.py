@@ -53,13 +53,13 @@ def burst(agent: RealAgent) -> list[int]:
     return ticks
 
 
-def test_five_kills_in_two_minutes(agent: RealAgent, tmp_path: Path) -> None:
-    """The full dose. Once it is away for 18 s: of its ticks in that time those run, late, that were armed or are no
+def test_five_kills_and_a_long_outage(agent: RealAgent, tmp_path: Path) -> None:
+    """Once it is away for 18 s: of its ticks in that time those run, late, that were armed or are no
     older than 10 s, and the rest are one range, recorded as skipped. A job whose ticks are all older is caught up with
     (`latest`): its last one runs, marked so, and those before it are one range."""
     ticks = Ticks(agent, tmp_path / "ticks")
     ticks.begin()
-    assert set(kill_story(agent, ticks, downs=(1, 1), ticks_between=19).values()) <= {"success", "lost"}
+    assert set(kill_story(agent, ticks, downs=(1, 1), ticks_between=3).values()) <= {"success", "lost"}
     missed = burst(agent)
     agent.kill()
     killed = int(time.time())
@@ -72,7 +72,7 @@ def test_five_kills_in_two_minutes(agent: RealAgent, tmp_path: Path) -> None:
     assert (made_up["status"], made_up["trigger"]) == ("success", "catch_up")
     assert seconds_of(made_up["scheduled_at"]) == missed[2]
     agent.call("DELETE", "/v1/jobs/burst")
-    states = kill_story(agent, ticks, downs=(1, 1), ticks_between=19)
+    states = kill_story(agent, ticks, downs=(1, 1), ticks_between=3)
     (skipped,) = [one for one in agent.executions("tick") if one["status"] == "skipped"]
     first = seconds_of(skipped["scheduled_at"])
     assert skipped["reason"] == "missed: nobody could run it in time"

@@ -8,9 +8,8 @@ from contextlib import ExitStack
 from pathlib import Path
 from urllib.parse import urlsplit
 
-import pytest
-
 from tests.integration.agent.real_agent import RealAgent, wait_for
+from tests.stalls import Stalls
 
 OPEN_FILES = 256
 """Soft and hard limit of the agent. It has some 40 open by itself; a quarter of the rest is for HTTP."""
@@ -23,8 +22,7 @@ CPU_SHARE_MAX = 0.3
 """Of a processor, of an agent that is flooded and has one job a second; it was 45 % and a megabyte of log a second."""
 
 
-@pytest.mark.slow
-def test_26_a_flood_of_silent_connections_leaves_descriptors_for_runs(tmp_path: Path) -> None:
+def test_26_a_flood_of_silent_connections_leaves_descriptors_for_runs(tmp_path: Path, stalls: Stalls) -> None:
     """Accepting pauses and says so once, runs go on, and when the flood ends the API answers at once."""
     limit = ("/bin/sh", "-c", f'ulimit -n {OPEN_FILES}; exec "$@"', "sh")
     agent = RealAgent(tmp_path / "data", before=limit)
@@ -41,9 +39,8 @@ def test_26_a_flood_of_silent_connections_leaves_descriptors_for_runs(tmp_path: 
             began, cpu = time.monotonic(), agent.cpu_seconds
             wait_for(lambda: time.monotonic() > began + 4)
             assert agent.cpu_seconds - cpu < CPU_SHARE_MAX * 4
-        ended = time.monotonic()
-        assert agent.client("GET", "/health").status == 200
-        assert time.monotonic() - ended < 2
+        with stalls.at_most(2, "the first response after the flood"):
+            assert agent.client("GET", "/health").status == 200
         done = [one for one in agent.executions("each-second") if one["status"] not in ("armed", "running")]
         assert len(done) >= 3
         assert {one["status"] for one in done} == {"success"}

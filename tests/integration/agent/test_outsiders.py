@@ -15,6 +15,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from meshcron.runtime.credentials import new_key
 from tests.integration.agent.real_agent import LOOPBACK, RealAgent, meshcron, wait_for
+from tests.stalls import Stalls
 from tests.unit.api.api_client import Client
 
 CURVE_PORTS = ("gate_port", "mesh_port", "pub_port")
@@ -134,7 +135,7 @@ def test_what_a_worker_s_machine_opens(agent: RealAgent, tmp_path: Path) -> None
         worker.kill()
 
 
-def hostile(agent: RealAgent, seconds: float) -> None:
+def hostile(agent: RealAgent, seconds: float, stalls: Stalls) -> None:
     """Bytes at every port, with and without a right beginning, while somebody asks the API. The processor time that the
     agent used is printed: how much it may be depends on the machine."""
     assert agent.process is not None
@@ -142,39 +143,30 @@ def hostile(agent: RealAgent, seconds: float) -> None:
     ports = [*(agent.record[name] for name in CURVE_PORTS), agent.client.port]
     rss, lines, cpu = agent.rss_bytes, agent.log.count("\n"), agent.cpu_seconds
     beginnings = [b"", GREETING, b"GET / HTTP/1.1\r\n", GREETING + b"\0CURVE".ljust(53, b"\0"), b"\x16\x03\x01"]
-    slowest, callers = 0.0, 0
+    callers = 0
     end = time.monotonic() + seconds
     while time.monotonic() < end:
         for port in ports:
             with socket.create_connection(("127.0.0.1", port), timeout=5) as connection:
                 connection.sendall(chance.choice(beginnings) + chance.randbytes(chance.randint(1, 4000)))
             callers += 1
-        began = time.monotonic()
-        assert agent.client("GET", "/v1/").status == 200
-        slowest = max(slowest, time.monotonic() - began)
+        with stalls.at_most(1.0, "a response of the API"):
+            assert agent.client("GET", "/v1/").status == 200
         time.sleep(0.01)
     grown, said, used = agent.rss_bytes - rss, agent.log.count("\n") - lines, agent.cpu_seconds - cpu
-    print(f"{callers} callers in {seconds:g} s: {grown / 1e6:.1f} MB more, {said} lines, {used:.1f} s of CPU,", end=" ")
-    print(f"the API took {slowest:.3f} s at most")
+    print(f"{callers} callers in {seconds:g} s: {grown / 1e6:.1f} MB more, {said} lines, {used:.1f} s of CPU")
     assert agent.running
     assert grown < RSS_GROWTH_BYTES
     assert said < LOG_LINES * max(1, seconds / 60), agent.log[-4000:]
-    assert slowest < 1.0
     assert refused(agent, "gate", "handshake") > callers / 16
 
 
-def test_36_hostile_bytes(agent: RealAgent) -> None:
+def test_36_hostile_bytes(agent: RealAgent, stalls: Stalls) -> None:
     """A short dose."""
-    hostile(agent, NOISE_SECONDS)
-
-
-@pytest.mark.slow
-def test_36_hostile_bytes_for_a_minute(agent: RealAgent) -> None:
-    """A longer one."""
-    hostile(agent, 60.0)
+    hostile(agent, NOISE_SECONDS, stalls)
 
 
 @pytest.mark.named
-def test_36_hostile_bytes_for_ten_minutes(agent: RealAgent) -> None:
+def test_36_hostile_bytes_for_ten_minutes(agent: RealAgent, stalls: Stalls) -> None:
     """The full dose, or as long as MESHCRON_SOAK_SECONDS says."""
-    hostile(agent, float(os.environ.get("MESHCRON_SOAK_SECONDS", "600")))
+    hostile(agent, float(os.environ.get("MESHCRON_SOAK_SECONDS", "600")), stalls)

@@ -47,12 +47,13 @@ def ticks(agent: RealAgent, name: str) -> dict[int, str]:
 def pause_for(agent: RealAgent, seconds: int) -> None:
     """The pause ends by itself, and nothing is made up."""
     wait_for(lambda: all(agent.executions(name) for name in JOBS), "every job has run")
+    asked = time.time()
     agent.call("POST", "/v1/pause", {"for": seconds})
     begun = time.time()
     wait_for(lambda: not agent.call("GET", "/v1/pause")["paused"], "the end of the pause", seconds=seconds + 10)
-    assert time.time() - begun > seconds - 0.1
+    assert time.time() - asked > seconds - 0.1
     time.sleep(2)
-    inside = range(int(begun) + 1, int(begun + seconds) - 1)
+    inside = range(int(begun) + 1, int(asked + seconds) - 1)
     for name in JOBS:
         found = ticks(agent, name)
         assert all(found[tick].startswith("paused until ") for tick in inside)

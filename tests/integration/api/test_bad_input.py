@@ -7,7 +7,6 @@ import contextlib
 import json
 import random
 import socket
-import time
 from collections.abc import Iterator
 from typing import Any
 from urllib.parse import quote
@@ -38,9 +37,8 @@ JOB: dict[str, Any] = {"name": "new", "schedule": "@daily", "command": "true"}
 GROWTH_BYTES_MAX = 32 * MIB
 """How much more memory the agent may hold after all that a test sent: caches fill, nothing is kept."""
 
-ANSWER_SECONDS_MAX = 2.0
-"""The parser refuses in under 50 ms (tests/unit/api/schema/test_bodies.py); here the machine is shared with the
-tests."""
+CPU_SECONDS_MAX = 1.0
+"""The CPU time that one refusal may cost the agent. The parser needs under 50 ms."""
 
 
 @pytest.fixture(scope="module")
@@ -191,9 +189,9 @@ def test_schedules(agent: RealAgent) -> None:
     for schedule in SCHEDULES:
         for method, path in (("POST", "/v1/jobs"), ("PUT", "/v1/jobs/kept"), ("PATCH", "/v1/jobs/kept")):
             body = (KEPT if "kept" in path else JOB) | {"schedule": schedule}
-            began = time.monotonic()
+            used = agent.cpu_seconds
             error = refused(agent.client(method, path, body), body)
-            assert time.monotonic() - began < ANSWER_SECONDS_MAX
+            assert agent.cpu_seconds - used < CPU_SECONDS_MAX
             assert error["field"] in {"schedule", "timezone"}, error
             assert error["hint"] or error["column"], error
     error = refused(agent.client("POST", "/v1/jobs", JOB | {"timezone": "Mars/Base"}), "timezone")
@@ -224,9 +222,9 @@ def test_bodies_that_cost_much(agent: RealAgent, what: str) -> None:
     """As large as may be and as deep: refused soon, and others hardly notice."""
     body = HUGE_BODIES[what]
     for write in ("POST /v1/jobs", "PATCH /v1/jobs/kept"):
-        began = time.monotonic()
+        used = agent.cpu_seconds
         error = refused(send(agent, write, raw=body), what)
-        assert time.monotonic() - began < ANSWER_SECONDS_MAX
+        assert agent.cpu_seconds - used < CPU_SECONDS_MAX
         assert error["field"] == "body"
 
 
@@ -237,8 +235,8 @@ def test_bodies_without_end(agent: RealAgent) -> None:
         answer = answer_of(connection.recv(65536))
     assert (answer.status, answer.error["code"]) == (413, "too_large")
     chunk = b"10000\r\n" + b"x" * 65536 + b"\r\n"
-    wanted = head("POST", "/v1/jobs", "Transfer-Encoding: chunked", token=agent.token)
-    assert answer_of(agent.client.bytes(wanted + chunk * 40 + b"0\r\n\r\n", 0.5)).status == 413
+    wanted = head("POST", "/v1/jobs", "Transfer-Encoding: chunked", "Connection: close", token=agent.token)
+    assert answer_of(agent.client.bytes(wanted + chunk * 40 + b"0\r\n\r\n")).status == 413
 
 
 @pytest.mark.parametrize("path", ["/v1/jobs/kept", "/v1/jobs/kept/run"])
@@ -372,9 +370,9 @@ def test_connections_that_say_nothing(agent: RealAgent) -> None:
         for number in range(300):
             each = connections.enter_context(socket.create_connection(("127.0.0.1", agent.client.port), timeout=5))
             each.sendall(begun[: number * len(begun) // 250] + b"x" * max(0, number - 250))
-        began = time.monotonic()
+        used = agent.cpu_seconds
         assert agent.jobs() == ["kept"]
-        assert time.monotonic() - began < ANSWER_SECONDS_MAX
+        assert agent.cpu_seconds - used < CPU_SECONDS_MAX
 
 
 def test_unknown_keys_are_no_error(agent: RealAgent) -> None:

@@ -1,5 +1,4 @@
-"""One cluster of three voters for all tests here: forming it takes a quarter of a minute. Each test finds it whole and
-leaves it so, or the next one fails with that."""
+"""One cluster of three voters for the tests in this directory."""
 
 from __future__ import annotations
 
@@ -8,24 +7,24 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.mesh.real_cluster import RealCluster, Watch
+from tests.integration.mesh.real_cluster import RealCluster, Watch, three_voters
+from tests.shared_cluster import SharedCluster
 
 
 @pytest.fixture(scope="session")
-def formed(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealCluster]:
-    real = RealCluster(tmp_path_factory.mktemp("mesh"), ["one", "two", "three"])
-    try:
-        real.start(voters=3)
-        yield real
-    finally:
-        real.close()
+def shared(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory
+) -> Iterator[SharedCluster[RealCluster]]:
+    with SharedCluster(request.session, lambda: three_voters(tmp_path_factory.mktemp("mesh"))) as made:
+        yield made
 
 
 @pytest.fixture
-def cluster(formed: RealCluster) -> RealCluster:
-    """Three agents, three voters, all well."""
-    formed.heal()
-    return formed
+def cluster(shared: SharedCluster[RealCluster]) -> RealCluster:
+    """Three healthy voters."""
+    real = shared.get()
+    real.heal()
+    return real
 
 
 @pytest.fixture
@@ -34,8 +33,10 @@ def watch(cluster: RealCluster, request: pytest.FixtureRequest) -> Iterator[Watc
     label = "".join(letter if letter.isalnum() else "-" for letter in request.node.name).strip("-").lower()
     watched = Watch(cluster, label[-60:].strip("-"))
     watched.begin()
+    failures = request.session.testsfailed
     yield watched
-    watched.remove()
+    if request.session.testsfailed == failures:  # otherwise the cluster is discarded
+        watched.remove()
 
 
 @pytest.fixture

@@ -1,5 +1,6 @@
 """An agent that kills itself, as kill -9 would, at the very moment it reaches a step of a launch for the n-th time.
-`MESHCRON_FAIL=step:n python -m tests.integration.mesh.failpoint up ...` is its command line."""
+`MESHCRON_FAIL=step:n python -m tests.integration.mesh.failpoint up ...` is its command line. It counts from the
+moment at which it receives SIGUSR1."""
 
 from __future__ import annotations
 
@@ -9,7 +10,6 @@ from collections.abc import Callable, Mapping
 
 import structlog
 
-from meshcron.cli import main
 from meshcron.core.agent import Agent
 from meshcron.core.effects import Effect, Publish, Send
 from meshcron.core.events import Event, MessageReceived
@@ -18,6 +18,7 @@ from meshcron.formats import entries
 from meshcron.formats.ledger_messages import Append
 from meshcron.formats.messages import ResultAck, Run, RunAck, StartedReport
 from meshcron.runtime.driver import Driver
+from tests.short_timers import main
 
 log = structlog.get_logger("meshcron")
 
@@ -79,5 +80,5 @@ def install(passing: Callable[[Event | Effect], None]) -> None:
 
 if __name__ == "__main__":
     if text := os.environ.get("MESHCRON_FAIL"):  # not set for the restart after the kill
-        install(killer(text))
+        signal.signal(signal.SIGUSR1, lambda *_: install(killer(text)))
     main()

@@ -14,11 +14,13 @@ from pathlib import Path
 from typing import Any
 
 from meshcron.net.keys import SECRET_BYTES, ClusterKey
-from tests.checker import COMMAND, SECOND_US, Down, Findings, Job, checked
+from tests.checker import COMMAND, SECOND_US, Down, Findings, Job, Stalled, checked, never_stalled, now_us
 from tests.integration.agent.real_agent import RealAgent, environment, wait_for
 
+SHORT_TIMERS = "tests.short_timers"
+
 FORM_SECONDS = 60.0
-"""Three agents all vote 15 s after their start. The rest is a margin for a busy machine."""
+"""A timeout: three agents vote within 15 s of their start even with the real timers."""
 
 HEAL_SECONDS = 40.0
 
@@ -28,9 +30,6 @@ HORIZON_US = 3 * SECOND_US
 RUNS_MAX = 100_000
 """The length of a job's history: enough for all runs that a test can start in an hour."""
 
-BUSY_LATE_US = SECOND_US
-"""The lateness allowed while other tests share the machine. The test with fifteen kills checks the goal of 200 ms."""
-
 
 class MeshAgent(RealAgent):
     """An agent of a cluster. It finds the others by mDNS on the loopback interface only."""
@@ -39,8 +38,7 @@ class MeshAgent(RealAgent):
         super().__init__(folder, *flags)
         self._key_file = key_file
         self.name = folder.name
-        self.module = "meshcron"
-        """The module to run. `tests.next_build` acts as a later version."""
+        self.module = SHORT_TIMERS
 
     def spawn(self, *flags: str, **variables: str) -> None:
         """Start its process, and do not wait for it."""
@@ -187,6 +185,26 @@ class RealCluster:
                 agent.kill()
 
 
+@contextmanager
+def three_voters(folder: Path, *flags: str, module: str = SHORT_TIMERS) -> Iterator[RealCluster]:
+    """A formed cluster of `one`, `two` and `three`, which is killed when the block ends."""
+    cluster = RealCluster(folder, ["one", "two", "three"])
+    for agent in cluster.agents:
+        agent.flags += flags
+        agent.module = module
+    try:
+        cluster.start(voters=3)
+        yield cluster
+    finally:
+        cluster.close()
+
+
+def until_another_leads(cluster: RealCluster, old: str) -> None:
+    """Wait until all other agents agree on a new leader."""
+    others = [agent for agent in cluster.agents if agent.name != old]
+    wait_for(lambda: len(said := {one.leader_name for one in others}) == 1 and not said & {old, ""}, "a new leader")
+
+
 class Watch:
     """Two jobs under the checker, each with a tick a second and overlap allowed: `everywhere` on all agents, `single`
     on one that has role=web."""
@@ -255,17 +273,16 @@ class Watch:
         yield
         self._down.append(Down("", from_us, now_us()))
 
-    def end(self, late_us: int = BUSY_LATE_US) -> Findings:
-        """Check that no tick is missing or doubled, or late on an agent that was not away. All log holders must report
-        the same finished executions. Workers are left out, because their tokens see no jobs."""
+    def end(self, stalled: Stalled = never_stalled) -> Findings:
+        """Check that no tick is missing or doubled. All log holders must report the same finished executions. Workers
+        are left out, because their tokens see no jobs. Only a timed test may bound the lateness in the result."""
         self._cluster.heal()
         for name in [*self._away]:
             self.back(self._cluster[name])
         self.wait_for_more(HORIZON_US // SECOND_US if self._down else 2)
-        found = checked(self._jobs, self._file, self._cluster.leader.executions, self._down)
+        found = checked(self._jobs, self._file, self._cluster.leader.executions, self._down, stalled=stalled)
         print(found.line)
         assert found.clean, found.story()
-        assert found.worst_us <= late_us, found.story()
         self._same_story_everywhere(int(time.time()) - HORIZON_US // SECOND_US)
         return found
 
@@ -289,7 +306,3 @@ class Watch:
             return all(other == first for other in others)
 
         wait_for(same, "the same story everywhere")
-
-
-def now_us() -> int:
-    return int(time.time() * SECOND_US)

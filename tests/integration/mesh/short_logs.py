@@ -3,8 +3,8 @@ Run it with `python -m tests.integration.mesh.short_logs up ...`."""
 
 from __future__ import annotations
 
-from meshcron.cli import main
 from meshcron.core.ledger import log
+from tests.short_timers import main
 
 KEPT_ENTRIES = 20
 

@@ -2,20 +2,18 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from meshcron.runtime.recovery.voter_note import gates
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealCluster
+from tests.stalls import Stalls
 
 NEW_LEADER_SECONDS = 0.6
 """From `kill -9` of the leader until another one takes writes."""
-
-ROUNDS = 3
-"""Other tests may load the machine: the quickest of so many counts."""
 
 
 @pytest.fixture
@@ -50,23 +48,21 @@ def start_joined(cluster: RealCluster, *flags: str) -> None:
     cluster.heal(3, FORM_SECONDS)
 
 
-@pytest.mark.slow
-def test_two_agents_that_know_only_the_first_elect_a_leader(own: RealCluster) -> None:
+def test_two_agents_that_know_only_the_first_elect_a_leader(own: RealCluster, stalls: Stalls) -> None:
     """Three agents with --no-mdns, the second and third with `--join FIRST`: each lists all others as alive. After
     `kill -9` of the leader another one leads as quickly as with mDNS. The first agent, which has no --join, comes back
     on other ports: it remembers where the others were."""
+    for agent in own.agents:
+        agent.module = "tests.real_lease"
     start_joined(own)
-    took = []
-    for _ in range(ROUNDS):
-        leader, began = own.leader, time.monotonic()
-        leader.kill()
-        left = [agent for agent in own.agents if agent is not leader]
-        wait_for(lambda left=left, old=leader: any(one.leader_name not in ("", old.name) for one in left), "a leader")  # type: ignore[misc]
-        took.append(time.monotonic() - began)
-        own.heal()
-    print(f"another leader after {', '.join(f'{one:.2f}' for one in took)} s")
-    assert min(took) <= NEW_LEADER_SECONDS
     first = own.agents[0]
+    ports = {agent.record["gate_port"] for agent in own.agents[1:]}
+    wait_for(lambda: ports <= {port for _, port in gates(first.folder)}, "the note of the other voters' addresses")
+    leader, left = own.leader, own.followers
+    with stalls.at_most(NEW_LEADER_SECONDS, "the election"):
+        leader.kill()
+        wait_for(lambda: any(one.leader_name not in ("", leader.name) for one in left), "a leader")
+    own.heal()
     first.kill()
     first.start("--gate-port", "0", "--mesh-port", "0", "--pub-port", "0")
     own.heal()

@@ -10,7 +10,6 @@ from typing import Any
 
 import pytest
 
-from tests.checker import SECOND_US
 from tests.integration.agent.real_agent import wait_for
 from tests.integration.mesh.real_cluster import FORM_SECONDS, RealCluster, Watch
 
@@ -74,8 +73,8 @@ def test_each_tick_of_a_machine_that_was_away_is_on_record(office: RealCluster) 
     watch = Watch(office, "away")
     watch.begin()
     watch.kill(office["laptop"])
-    watch.wait_for_more(AWAY_SECONDS)
+    watch.wait_for_more(AHEAD_SECONDS)
     office.heal()
     watch.back(office["laptop"])
     watch.wait_for_more(3)
-    watch.end(late_us=10 * SECOND_US)
+    watch.end()

@@ -14,6 +14,9 @@ from tests.integration.mesh.real_cluster import FORM_SECONDS, MeshAgent, RealClu
 
 HOUR_SECONDS = 3600
 
+CLOCK_SECONDS = 10
+"""Twice the window over which clocks are compared (core/clocks.py)."""
+
 TURNED = """
 import mmap, os, struct, time
 
@@ -55,8 +58,8 @@ def cluster(folder: Path) -> Iterator[RealCluster]:
 
 @pytest.mark.slow
 def test_28_the_leader_s_clock_an_hour_wrong(cluster: RealCluster) -> None:
-    """An hour ahead, right again, an hour behind, each for ten seconds: the median of the three holds. Nobody else
-    leads, no tick stalls, none is missed, none runs again, every start is at its time, and the log names the clock."""
+    """An hour ahead, right again, an hour behind, each for some seconds: the median of the three holds. Nobody else
+    leads, no tick stalls, none is missed, none runs again, and the log names the clock."""
     clocks = Clocks(cluster)
     for agent in cluster.agents:
         clocks.turn(agent, 0)
@@ -69,7 +72,7 @@ def test_28_the_leader_s_clock_an_hour_wrong(cluster: RealCluster) -> None:
     leader, term = cluster.leader, cluster.leader.mesh["term"]
     for seconds in (HOUR_SECONDS, 0, -HOUR_SECONDS, 0):
         clocks.turn(leader, seconds)
-        watch.wait_for_more(10)
+        watch.wait_for_more(CLOCK_SECONDS if seconds else 3)
     assert (cluster.leader.name, leader.mesh["term"]) == (leader.name, term), leader.log
     for how in ("3600.0 s ahead of", "3600.0 s behind"):
         assert f"the clock of '{leader.name}' is {how} the voters' median" in leader.log

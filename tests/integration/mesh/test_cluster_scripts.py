@@ -8,14 +8,14 @@ import re
 import shutil
 import subprocess
 import sys
-import time
 import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.integration.agent.real_agent import ROOT
+from tests.integration.agent.real_agent import ROOT, wait_for
+from tests.integration.mesh.real_cluster import SHORT_TIMERS
 
 pytestmark = pytest.mark.slow
 
@@ -37,7 +37,8 @@ def script(tmp_path: Path) -> Iterator[Script]:
     shutil.copy(ROOT / "pyproject.toml", tmp_path)
     programs = tmp_path / ".venv/bin"
     programs.mkdir(parents=True)
-    for name, words in {"python": "", "meshcron": "-m meshcron "}.items():
+    module = f'-m "$([ "$1" = up ] && echo {SHORT_TIMERS} || echo meshcron)" '
+    for name, words in {"python": "", "meshcron": module}.items():
         program = programs / name
         program.write_text(f'#!/bin/sh\nPYTHONPATH={ROOT} exec {sys.executable} {words}"$@"\n')
         program.chmod(0o755)
@@ -89,7 +90,7 @@ def test_quickstart(script: Script, tmp_path: Path) -> None:
     assert script("smoke-test").returncode == 0
     assert script("job-add", "long", "@manually", "sleep 30", "meshcron.host=two").returncode == 0
     assert script("job-run", "long").returncode == 0
-    time.sleep(1)
+    wait_for(lambda: '"running"' in script("executions", "long").stdout, "the start of the job")
     stopped = script("quickstart", "stop")
     assert stopped.returncode == 0
     assert "these jobs still run: long\n" in stopped.stdout

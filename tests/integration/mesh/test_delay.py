@@ -7,18 +7,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.checker import SECOND_US
-from tests.integration.mesh.real_cluster import RealCluster, Watch
+from tests.integration.mesh.real_cluster import RealCluster, Watch, until_another_leads
 from tests.integration.mesh.relay import HERE, Delay, Relay, free_ports
-from tests.integration.mesh.test_faults import until_another_leads
 
 FAR = Delay(0.15, 0.40, jitter=0.05)
 """As the simulator has it (test_scripts.py, far_away): 150 to 450 ms each way."""
 
-FAIL_OVER_US = 20 * SECOND_US
-"""An election takes four times as long as on a LAN, and as much again in round trips."""
 
-FAR_SECONDS = 60
+FAR_SECONDS = 15
 
 WAYS = 3 * 2 * 2 * 2
 """Each of three agents dials two others at two ports, and each connection has two directions."""
@@ -61,8 +57,8 @@ def far(folder: Path, relay: Relay) -> Iterator[RealCluster]:
 
 @pytest.mark.slow
 def test_16_delay_jitter_and_reorder(far: RealCluster, relay: Relay) -> None:
-    """For a minute each word is on its way for 150 to 450 ms, and what is published overtakes what is sent to one.
-    Nobody is taken for dead, the leader stays, no tick is missing, doubled or late."""
+    """Each message is on its way for 150 to 450 ms, and what is published overtakes what is sent to one.
+    Nobody is taken for dead, the leader stays, no tick is missing or doubled."""
     leader, term = far.leader, far.leader.mesh["term"]
     watch = Watch(far, "far")
     watch.begin()
@@ -83,8 +79,8 @@ def test_16_a_leader_dies_and_comes_back_over_such_links(far: RealCluster, relay
     watch.begin()
     leader = far.leader
     watch.kill(leader)
-    print(f"another one leads after {until_another_leads(far, leader.name):.1f} s")
+    until_another_leads(far, leader.name)
     watch.wait_for_more(5)
     far.heal()
     watch.back(leader)
-    watch.end(late_us=FAIL_OVER_US)
+    watch.end()

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
@@ -15,10 +14,11 @@ from msgspec.structs import replace
 from meshcron.store.files.hard_state import HardStateFile
 from meshcron.store.files.wal import scan
 from meshcron.store.store import HARD_STATE
+from tests.integration.agent import disk_failpoint
 from tests.integration.agent.real_agent import contents, meshcron, refusal, wait_for
 from tests.integration.agent.test_damage import FRAME_BYTES, WAL_HEADER_BYTES, flip
 from tests.integration.agent.test_full_disk import MIB, Disk
-from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
+from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster, Watch
 
 DISK_BYTES = 40 * MIB
 """Room for the reserve of 8 MiB and what it keeps free."""
@@ -29,7 +29,7 @@ SOME_FRAMES = 100
 """Three times as many as a transaction has here: a bad one in the middle shows by what was committed behind it."""
 
 RETURN_SECONDS = 60.0
-"""Who comes back under another node id takes its name after 30 s of silence."""
+"""Who comes back under another node id takes its name after some silence."""
 
 FORGOT = "this agent's disk has lost entries that it had acknowledged"
 
@@ -61,6 +61,24 @@ def roll_back(folder: Path) -> Path:
     return folder / "database"
 
 
+def follower_with_failpoint(cluster: RealCluster) -> MeshAgent:
+    """Restart a follower with the disk failpoint."""
+    agent = cluster.followers[0]
+    assert agent.stop() == 0
+    agent.module = disk_failpoint.MODULE
+    cluster.heal()
+    wait_for((agent.folder / "others").exists, "the note of the others")
+    return agent
+
+
+def crash(agent: MeshAgent, watch: Watch) -> None:
+    """Kill an agent at the disk failpoint, once its `-wal` holds several transactions. It restarts without one."""
+    wait_for(lambda: scan(agent.folder / "database-wal").frames > SOME_FRAMES, "more than the last transaction")
+    watch.away(agent)
+    disk_failpoint.crash(agent)
+    agent.module = SHORT_TIMERS
+
+
 def remove_old(cluster: RealCluster, back: MeshAgent, old_id: str) -> None:
     """An agent is back as a new member and has taken its name again: remove the old one, so that the new one votes."""
     other = next(one for one in cluster.agents if one is not back)
@@ -77,12 +95,11 @@ def remove_old(cluster: RealCluster, back: MeshAgent, old_id: str) -> None:
 def test_24_a_flipped_bit_on_a_follower(cluster: RealCluster, damage: Callable[[Path], Path]) -> None:
     """Killed, damaged, started: it asks the others, which go on without it, sets its files aside, says so, and is back
     by itself as a new member. The old one keeps its seat until it is removed."""
+    hurt, other = follower_with_failpoint(cluster), cluster.leader
     watch = Watch(cluster, damage.__name__.replace("_", "-"), everywhere=False)  # the old member is a target, too
     watch.begin()
-    hurt, other = cluster.followers[0], cluster.leader
     old_id = hurt.record["node_id"]
-    wait_for(lambda: scan(hurt.folder / "database-wal").frames > SOME_FRAMES, "more than the last transaction")
-    watch.kill(hurt)
+    crash(hurt, watch)
     said_before, aside_before = len(hurt.log), set(hurt.folder.glob("set-aside-*"))
     file = damage(hurt.folder)
     damaged = contents(hurt.folder)
@@ -107,15 +124,15 @@ def test_24_a_flipped_bit_on_a_follower(cluster: RealCluster, damage: Callable[[
 
 @pytest.mark.slow
 def test_a_damaged_voter_is_refused_where_nobody_says_that_others_lead(cluster: RealCluster) -> None:
-    """All have lost their power, and the only one that is back has a damaged disk: what lies there may be all that is
+    """All agents are down, and the only one that is back has a damaged disk: what lies there may be all that is
     left. It is refused and touches nothing, also beside one other, which leads nobody; salvaged, it is none of the
     voters any more. Without the cluster key nobody can be asked."""
     hurt, beside, third = cluster.agents
     wait_for((hurt.folder / "others").exists, "the note of the others")
-    for agent in cluster.agents:
+    assert hurt.stop() == 0
+    for agent in (beside, third):
         agent.kill()
     file = flip_the_database(hurt.folder)
-    (hurt.folder / "agent.json").unlink()
     before = contents(hurt.folder)
     assert "the cluster key is missing" in refusal(hurt.folder)
     for _ in range(2):
@@ -151,14 +168,11 @@ def test_25_a_torn_end_of_the_log(cluster: RealCluster) -> None:
     end, in its last frame, at its last byte. Each start goes on with all that it has promised, or is refused and
     touches nothing; its vote is never forgotten. From where it can, it follows again. Only the last transaction can
     be lost unseen. Where the follower had acknowledged it, the leader notices, and the follower joins anew."""
-    torn = cluster.followers[0]
+    torn = follower_with_failpoint(cluster)
     old_id = torn.record["node_id"]
     watch = Watch(cluster, "torn", everywhere=False)  # the old member is a target, too
     watch.begin()
-    watch.wait_for_more(3)
-    # Kill it between two starts. If its disk loses the note of a start, the agent cannot know that the job ran.
-    wait_for(lambda: 0.3 < time.time() % 1 < 0.45, "a moment between two ticks")
-    watch.kill(torn)
+    crash(torn, watch)
     before = ballot(torn.folder)
     wal = torn.folder / "database-wal"
     whole = wal.read_bytes()
@@ -249,6 +263,6 @@ def test_22_a_full_disk(folder: Path) -> None:
                 disks[full.name].clear()
                 cluster.heal()
                 watch.back(full)
-            watch.end(late_us=10 * 1_000_000)
+            watch.end()
         finally:
             cluster.close()

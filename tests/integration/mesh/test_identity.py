@@ -46,13 +46,7 @@ def pair_story(folder: Path, rounds: int) -> None:
 @pytest.mark.slow
 def test_20_two_fresh_nodes_in_the_same_instant(folder: Path) -> None:
     """A short dose."""
-    pair_story(folder, 1)
-
-
-@pytest.mark.slow
-def test_20_two_fresh_nodes_in_the_same_instant_ten_times(folder: Path) -> None:
-    """A longer one."""
-    pair_story(folder, 10)
+    pair_story(folder, 3)
 
 
 @pytest.mark.named
@@ -66,7 +60,7 @@ def test_21_a_wiped_disk(cluster: RealCluster) -> None:
     """A voter's data directory is gone, and the others have started since, so that nobody remembers its starts. It
     comes back on its old ports, under its name and key. Where node.json alone is left it does not start: under its old
     node id it would vote again in a term in which it has voted. Under a new one it is a new member, which takes the
-    name after 30 s of silence and holds what the others hold. The old one keeps only its seat, until an operator
+    name after some silence and holds what the others hold. The old one keeps only its seat, until an operator
     removes it: then the new one votes."""
     watch = Watch(cluster, "wiped", everywhere=False)  # the old member is a target of its own until it is removed
     watch.begin()
@@ -106,6 +100,17 @@ def test_21_a_wiped_disk(cluster: RealCluster) -> None:
     watch.remove()
 
 
+def copy_while_paused(agent: MeshAgent, target: Path) -> None:
+    """Copy a data directory as of one instant. Otherwise the copy may be refused as damaged."""
+    assert agent.process is not None
+    agent.pause()
+    try:
+        os.waitid(os.P_PID, agent.process.pid, os.WSTOPPED)
+        shutil.copytree(agent.folder, target, ignore=PASSING)
+    finally:
+        agent.resume()
+
+
 def believe(folder: Path) -> None:
     """Have a copied folder's node.json say that it was made where it lies, as no check at a start can tell."""
     file = folder / "node.json"
@@ -124,13 +129,7 @@ def test_a_copy_that_no_check_at_its_start_can_tell(cluster: RealCluster, tmp_pa
     watch = Watch(cluster, "twin", everywhere=False)
     watch.begin()
     copy = MeshAgent(tmp_path / "copy", cluster.key_file)
-    assert original.process is not None
-    original.pause()  # `-wal` and hard_state of one instant: else the copy may be refused as damaged
-    try:
-        os.waitid(os.P_PID, original.process.pid, os.WSTOPPED)
-        shutil.copytree(original.folder, copy.folder, ignore=PASSING)
-    finally:
-        original.resume()
+    copy_while_paused(original, copy.folder)
     believe(copy.folder)
     copy.name = original.name
     copy.spawn()
@@ -158,7 +157,7 @@ def test_a_copy_of_a_data_directory(cluster: RealCluster, tmp_path: Path) -> Non
     watch = Watch(cluster, "copied", everywhere=False)  # a fourth member is a target of the other job
     watch.begin()
     copy = MeshAgent(tmp_path / "copy", cluster.key_file)
-    shutil.copytree(cluster.followers[0].folder, copy.folder, ignore=PASSING)
+    copy_while_paused(cluster.followers[0], copy.folder)
     assert "--adopt-data-dir" in refusal(copy.folder, "--key-file", cluster.key_file)
     try:
         copy.start("--adopt-data-dir")

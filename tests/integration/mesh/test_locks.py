@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from tests.integration.agent.real_agent import wait_for
+from tests.integration.agent.real_agent import until_there, wait_for
 from tests.integration.mesh.real_cluster import RealCluster
 
 COMMAND = "echo begin $MESHCRON_EXECUTION >> {file}; sleep 0.4; echo end $MESHCRON_EXECUTION >> {file}"
@@ -41,11 +43,11 @@ def test_jobs_with_one_lock_take_turns_while_leaders_are_killed(cluster: RealClu
         assert (begin, end, one) == ("begin", "end", other), f"{one} and {other} overlap"
 
 
-def test_a_run_by_hand_says_for_whom_it_waits(cluster: RealCluster) -> None:
+def test_a_run_by_hand_says_for_whom_it_waits(cluster: RealCluster, tmp_path: Path) -> None:
     """Asked at any agent, and in the record when it is too late."""
     first, second = (agent.name for agent in cluster.agents[:2])
     more = {"lock": "held", "start_deadline": "2s"}
-    cluster.leader.add("holder", "sleep 6", "@manually", tags={"meshcron.host": first}, **more)
+    cluster.leader.add("holder", until_there(tmp_path / "go"), "@manually", tags={"meshcron.host": first}, **more)
     cluster.leader.add("waiter", "true", "@manually", tags={"meshcron.host": second}, **more)
     for agent in cluster.agents:
         wait_for(lambda agent=agent: agent.client("GET", "/v1/jobs/waiter").status == 200, "the job everywhere")
@@ -56,5 +58,6 @@ def test_a_run_by_hand_says_for_whom_it_waits(cluster: RealCluster) -> None:
     assert [(one["status"], one["reason"]) for one in found] == [
         ("skipped", f"lock held was held by holder on {first}")
     ]
+    (tmp_path / "go").touch()
     for name in ("waiter", "holder"):
         cluster.leader.call("DELETE", f"/v1/jobs/{name}")

@@ -9,8 +9,7 @@ import pytest
 
 from meshcron.store.database import read_only
 from tests.integration.agent.real_agent import wait_for
-from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
-from tests.integration.mesh.test_faults import until_another_leads
+from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch, until_another_leads
 
 FORGOTTEN_SECONDS = 60.0
 """Twice 20 entries; two jobs with a tick a second write some each second."""
@@ -60,8 +59,8 @@ def test_a_follower_catches_up_by_a_snapshot(folder: Path) -> None:
         wait_for(lambda: min(map(first_entry, alive)) > lacks, "its next entry is forgotten", FORGOTTEN_SECONDS)
         behind.start()
         cluster.heal()
-        assert first_entry(behind) > lacks
-        assert sorted(behind.jobs()) == sorted(cluster.leader.jobs())
+        wait_for(lambda: first_entry(behind) > lacks, "the snapshot is installed")
+        wait_for(lambda: sorted(behind.jobs()) == sorted(cluster.leader.jobs()), "the same jobs")
         assert len(behind.jobs()) == JOBS + 2
         watch.back(behind)
         watch.wait_for_more(3)

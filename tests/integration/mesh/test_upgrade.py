@@ -8,30 +8,22 @@ from pathlib import Path
 
 import pytest
 
-from tests.checker import SECOND_US
 from tests.integration.agent.real_agent import wait_for
-from tests.integration.mesh.real_cluster import MeshAgent, RealCluster, Watch
+from tests.integration.mesh.real_cluster import SHORT_TIMERS, MeshAgent, RealCluster, Watch, three_voters
 from tests.next_build import NEXT as NEXT_BUILD
 from tests.next_build import TOO_OLD
 
-OLD, NEXT = "meshcron", "tests.next_build"
+OLD, NEXT = SHORT_TIMERS, "tests.next_build"
 
 NEWS = ["protocol", "remark", "signed"]
 """What only the next build writes, in the catalog's scalars."""
-
-LATE_US = 10 * SECOND_US
-"""An agent that was away for a restart makes up for its ticks; the others are on time by the checker's own rule."""
 
 
 @pytest.fixture
 def own(folder: Path) -> Iterator[RealCluster]:
     """A cluster of this test's own: what it becomes nobody else can use."""
-    real = RealCluster(folder, ["one", "two", "three"])
-    try:
-        real.start(voters=3)
+    with three_voters(folder) as real:
         yield real
-    finally:
-        real.close()
 
 
 def news_on(agent: MeshAgent) -> list[str]:
@@ -89,4 +81,4 @@ def test_48_a_rolling_upgrade_and_back(own: RealCluster) -> None:
     back.start()
     own.heal()
     watch.back(back)
-    watch.end(late_us=LATE_US)
+    watch.end()

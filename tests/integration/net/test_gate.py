@@ -26,6 +26,7 @@ from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.runtime.processes.host.agent_limits import raise_limit
 from tests.integration.net.net_stage import CLUSTER, HOST, inspected, linked, sample, stations, until
 from tests.integration.net.test_strangers import CUT_SECONDS, busy, calling, closed, noises
+from tests.stalls import Stalls
 
 KEY = ClusterKey(secrets.token_bytes(32))
 OTHER_KEY = ClusterKey(secrets.token_bytes(32))
@@ -95,12 +96,11 @@ async def test_a_large_cluster_fits() -> None:
         assert await client.knock(HOST, server.port, hello()) == answer
 
 
-async def test_another_key_is_told_apart_from_nobody() -> None:
+async def test_another_key_is_told_apart_from_nobody(stalls: Stalls) -> None:
     """A gate that does not know our key, or is no gate, is counted; a host that is not there is not. All say None."""
     async with gate() as server, gate(key=OTHER_KEY, patience=SocketTimeouts(handshake_ms=1000)) as client:
-        began = time.monotonic()
-        assert await client.knock(HOST, server.port, hello()) is None
-        assert time.monotonic() - began < 1.0
+        with stalls.at_most(1.0, "the refusal"):
+            assert await client.knock(HOST, server.port, hello()) is None
         assert client.counters.another_key == 1
         assert server.counters.refused >= 1
         with socket.socket() as nobody:
@@ -288,17 +288,16 @@ async def test_half_open_connections_do_not_keep_newcomers_out() -> None:
         assert server.counters.shut == 0
 
 
-async def test_37_a_flooded_gate_leaves_the_mesh_alone() -> None:
+async def test_37_a_flooded_gate_leaves_the_mesh_alone(stalls: Stalls) -> None:
     """As many half-open connections as a gate bears, from opening to the cut: two members beside it talk on."""
     raise_limit()
-    async with gate() as server, stations("ab") as (a, b), busy(a, b) as took:
+    async with gate() as server, stations("ab") as (a, b), busy(a, b, stalls, SUSPICION_SECONDS) as took:
         async with calling(server.port, module.CONNECTIONS_MAX - 1) as said:
             await said.readline()
             talked = len(took)
             await asyncio.wait_for(said.readline(), CUT_SECONDS)
         print(f"a message took {max(took):.3f} s at most, of {len(took)}")
         assert len(took) > talked
-        assert max(took) < SUSPICION_SECONDS
         assert linked(a, b)
         assert server.counters.shut == 0
 

@@ -36,6 +36,7 @@ from tests.integration.net.net_stage import (
     subscribed,
     until,
 )
+from tests.stalls import Stalls
 
 FRAMES = encode(Header(CLUSTER, 0), TakeOver(99))
 PORTS = ("mesh_port", "pub_port")
@@ -122,7 +123,7 @@ async def test_40_a_member_cannot_speak_for_another(context: zmq.Context[zmq.Soc
         assert sorted((who, message) for who, _, message in a.heard) == [("b", TakeOver(1)), ("c", TakeOver(99))]
 
 
-async def test_39_a_removed_member_is_cut_off() -> None:
+async def test_39_a_removed_member_is_cut_off(stalls: Stalls) -> None:
     """Its connections live, and it is heard no more from this moment; what is published reaches it no more within a
     second; the others notice a moment's gap at most."""
     async with stations("abc") as (a, b, c):
@@ -135,10 +136,10 @@ async def test_39_a_removed_member_is_cut_off() -> None:
         await until(lambda: a.transport.counters.uninvited)
         assert a.heard == []
         # Nothing is published meanwhile: the cut waits for no next time.
-        await until(lambda: a.transport.counters.refused, 1.0)
-        back_after = await subscribed(b, a)
-        assert back_after < 1.0
-        print(f"removed: the others are back at PUB after {back_after:.3f} s")
+        with stalls.at_most(1.0, "the cut"):
+            await until(lambda: a.transport.counters.refused)
+        with stalls.at_most(1.0, "the return of the others"):
+            await subscribed(b, a)
         b.heard.clear()
         c.heard.clear()
 
@@ -185,8 +186,8 @@ async def calling(port: int, count: int) -> AsyncIterator[asyncio.StreamReader]:
 
 
 @asynccontextmanager
-async def busy(a: Station, b: Station) -> AsyncIterator[list[float]]:
-    """Two members that talk while something else happens; yields how long each of their messages took."""
+async def busy(a: Station, b: Station, stalls: Stalls, seconds: float = 2.0) -> AsyncIterator[list[float]]:
+    """Two members that talk while something else happens. Each message has `seconds`. Yields their times."""
     took: list[float] = []
     end = asyncio.Event()
 
@@ -194,7 +195,8 @@ async def busy(a: Station, b: Station) -> AsyncIterator[list[float]]:
         while not end.is_set():
             b.heard.clear()
             if a.transport.send(b.node_id, TakeOver(1)):
-                took.append(await until(lambda: b.heard))
+                with stalls.at_most(seconds, "a message"):
+                    took.append(await until(lambda: b.heard))
             await asyncio.sleep(0.001)
 
     talking = asyncio.create_task(talk())
@@ -222,10 +224,10 @@ def noises(chance: random.Random) -> list[bytes]:
     ]
 
 
-async def test_noise_at_every_port_disturbs_nobody() -> None:
+async def test_noise_at_every_port_disturbs_nobody(stalls: Stalls) -> None:
     """Hundreds of connections that say anything but what they should, while two members talk."""
     chance = random.Random(os.environ.get("MESHCRON_SEEDS", "1"))
-    async with stations("ab") as (a, b), busy(a, b) as took:
+    async with stations("ab") as (a, b), busy(a, b, stalls) as took:
         for _ in range(10):
             callers = []
             for port in PORTS:
@@ -235,12 +237,11 @@ async def test_noise_at_every_port_disturbs_nobody() -> None:
                     caller.send(noise)
                     callers.append(caller)
             already = len(took)
-            await until(lambda already=already: len(took) > already + 3)  # type: ignore[misc]
+            await until(lambda already=already: len(took) > already + 3)
             for caller in callers:
                 caller.close()
         await until(lambda: b.transport.counters.refused >= 20)
         assert linked(a, b)
-        assert max(took) < 2.0
         assert b.transport.counters.malformed == 0
 
 
@@ -268,12 +269,12 @@ print(time.monotonic() - began, flush=True)
 up on all."""
 
 
-async def half_open(count: int) -> None:
+async def half_open(count: int, stalls: Stalls) -> None:
     """Many that say nothing: two members talk on, one who comes meanwhile is let in, and in the end all are closed."""
     async with stations("abc", start=False) as (a, b, c):
         acquaint(a, c)
         await until(lambda: linked(a, c))
-        async with busy(a, c) as took, calling(c.transport.mesh_port, count) as said:
+        async with busy(a, c, stalls) as took, calling(c.transport.mesh_port, count) as said:
             opened_after = float(await said.readline())
             acquaint(a, b, c)
             linked_after = await until(lambda: linked(a, b, c))
@@ -281,24 +282,23 @@ async def half_open(count: int) -> None:
         print(f"{count} half-open after {opened_after:.3f} s: linked after {linked_after:.3f} s,", end=" ")
         print(f"all cut after {closed_after:.3f} s; a message took {max(took):.3f} s at most, of {len(took)}")
         assert linked(a, b, c)
-        assert max(took) < 2.0
 
 
-@pytest.mark.parametrize("count", [500, pytest.param(2000, marks=pytest.mark.slow)])
-async def test_37_half_open_connections_are_cut_after_the_handshake_time(count: int) -> None:
+@pytest.mark.parametrize("count", [500, 2000])
+async def test_37_half_open_connections_are_cut_after_the_handshake_time(count: int, stalls: Stalls) -> None:
     """A short dose."""
     raise_limit()
-    await half_open(count)
+    await half_open(count, stalls)
 
 
 @pytest.mark.named
-async def test_37_ten_thousand_half_open_connections() -> None:
+async def test_37_ten_thousand_half_open_connections(stalls: Stalls) -> None:
     """The full dose: each end needs as many open files."""
     raise_limit()
     allowed, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     if allowed != resource.RLIM_INFINITY and allowed < HALF_OPEN + FILES_BESIDES:
         pytest.skip(f"{HALF_OPEN + FILES_BESIDES} open files are needed, and {allowed} allowed (ulimit -Hn)")
-    await half_open(HALF_OPEN)
+    await half_open(HALF_OPEN, stalls)
 
 
 def closed(caller: socket.socket) -> bool:

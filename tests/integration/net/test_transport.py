@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import errno
 import select
-import time
 from itertools import pairwise
 from typing import Any
 
@@ -36,6 +35,7 @@ from tests.integration.net.net_stage import (
     subscribed,
     until,
 )
+from tests.stalls import Stalls
 
 PUBLISHED = 4000
 """Of 10 kB each: a thousand may wait at either end, and in the kernel what goes into its buffers."""
@@ -330,7 +330,7 @@ async def test_a_lost_connection_leaves_nothing_undone() -> None:
         news = int(a.transport._links["b"]._dealer.getsockopt(zmq.FD))
         await b.transport.close()
         await until(lambda: not a.transport.connected("b"))
-        await until(lambda: not select.select([news], [], [], 0)[0], 5)
+        await until(lambda: not select.select([news], [], [], 0)[0])
 
 
 async def test_who_does_not_read_costs_little() -> None:
@@ -405,17 +405,16 @@ async def test_a_subscriber_survives_a_lost_connection_with_a_full_queue() -> No
         await until(heard_again)
 
 
-async def test_a_flood_starves_nobody() -> None:
+async def test_a_flood_starves_nobody(stalls: Stalls) -> None:
     """While one peer sends what it can, another's message arrives, and no turn of the loop is long."""
     async with stations("abc") as (a, b, c):
         flood = encode(Header(CLUSTER, 7), append())
         for _ in range(20):
             while a.transport._links["b"].send(flood):
                 pass
-            sent_at = time.monotonic()
-            assert c.transport.send("b", TakeOver(1))
-            await until(lambda: TakeOver(1) in b.messages("c"))
-            assert time.monotonic() - sent_at < 2.0
+            with stalls.at_most(2.0, "a message beside the flood"):
+                assert c.transport.send("b", TakeOver(1))
+                await until(lambda: TakeOver(1) in b.messages("c"))
             b.heard.clear()
 
 
@@ -443,12 +442,11 @@ async def test_a_taken_port_is_named_with_its_remedy(which: str) -> None:
             Station("b").up(**taken)
 
 
-async def test_close_is_quick_and_final() -> None:
+async def test_close_is_quick_and_final(stalls: Stalls) -> None:
     """Also with a peer that is connected and one that never answered."""
     async with stations("ab") as (a, b):
         c = Station("c")
         c.up()
         c.transport.set_peers([a.peer, b.peer, Peer("x", Station("x").pair.public.decode(), (HOST,), 1, 1)])
-        began = time.monotonic()
-        await c.transport.close()
-        assert time.monotonic() - began < 1.0
+        with stalls.at_most(1.0, "closing"):
+            await c.transport.close()

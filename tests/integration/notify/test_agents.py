@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
 
 from tests.integration.agent.real_agent import RealAgent, meshcron, wait_for
-from tests.integration.mesh.real_cluster import RealCluster
+from tests.integration.mesh.real_cluster import RealCluster, three_voters
 from tests.integration.notify.loopback import Hook, Mailbox
+from tests.shared_cluster import SharedCluster
 
 pytestmark = pytest.mark.slow
 
@@ -30,17 +32,23 @@ def hook() -> Iterator[Hook]:
 
 
 @pytest.fixture(scope="module")
-def cluster(tmp_path_factory: pytest.TempPathFactory, box: Mailbox, hook: Hook) -> Iterator[RealCluster]:
-    """Three voters, which tell `ops` by mail and `chat` by a webhook."""
-    real = RealCluster(tmp_path_factory.mktemp("notify"), ["one", "two", "three"])
-    for agent in real.agents:
-        agent.flags = (*agent.flags, "--notify-local", "127.0.0.1")
-    try:
-        real.start(voters=3)
-        told(real.leader, box, hook)
-        yield real
-    finally:
-        real.close()
+def shared(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, box: Mailbox, hook: Hook
+) -> Iterator[SharedCluster[RealCluster]]:
+    @contextmanager
+    def build() -> Iterator[RealCluster]:
+        with three_voters(tmp_path_factory.mktemp("notify"), "--notify-local", "127.0.0.1") as real:
+            told(real.leader, box, hook)
+            yield real
+
+    with SharedCluster(request.session, build) as made:
+        yield made
+
+
+@pytest.fixture
+def cluster(shared: SharedCluster[RealCluster]) -> RealCluster:
+    """Three voters, which notify `ops` by mail and `chat` by a webhook."""
+    return shared.get()
 
 
 def told(agent: RealAgent, box: Mailbox, hook: Hook) -> None:

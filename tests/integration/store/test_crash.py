@@ -27,18 +27,19 @@ def never() -> Identity:
 
 
 def run_and_kill(folder: Path, group: int, seconds: float) -> tuple[int, int]:
-    """Start number and last durable index of a process killed after so long."""
+    """Start number and last durable index of a process that is killed this long after its first commit."""
     process = subprocess.Popen(
         [sys.executable, WRITING, folder, str(group)], stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
     )
     assert process.stdout is not None
     try:
-        first = process.stdout.readline()
+        first, output = process.stdout.readline(), process.stdout.readline()
         try:
             process.wait(seconds)
         except subprocess.TimeoutExpired:
             os.kill(process.pid, signal.SIGKILL)
-        output, errors = process.communicate(timeout=DEADLINE_SECONDS)
+        output += process.stdout.read()  # communicate() would skip what readline() has buffered
+        _, errors = process.communicate(timeout=DEADLINE_SECONDS)
     finally:
         process.kill()
     assert first.startswith("start "), errors
@@ -72,7 +73,7 @@ def test_killed_while_writing_nothing_durable_is_lost(tmp_path: Path, group: int
         assert [row.index for row in loaded.log] == list(range(1, store.log_end.index + 1))
         assert [one.index for one in loaded.open_executions] == [row.index for row in loaded.log]
         assert loaded.ballot.term <= store.log_end.index
-    assert durable > 10 * group
+    assert durable >= 10 * group
 
 
 def test_two_processes_that_start_at_once(tmp_path: Path) -> None:

@@ -52,7 +52,7 @@ def main() -> int:
     if len(sys.argv) > 3:
         resource.setrlimit(resource.RLIMIT_FSIZE, (int(sys.argv[3]), int(sys.argv[3])))
     told, over = Event(), Event()
-    durable = [0]
+    durable = [store.log_end.index]
 
     def persisted(n: int) -> None:
         durable[0] = n
@@ -82,7 +82,7 @@ def main() -> int:
             rows += [LogRow(index, 1, crc, BODY), execution(index)]
         rows += [MetaRow("applied", str(index)), BallotRow(index, "me")] if index % 50 < group else []
         writer.submit(index, tuple(rows))
-        while index - durable[0] > IN_FLIGHT_MAX * group and not over.is_set() and durable[0]:
+        while index - durable[0] > IN_FLIGHT_MAX * group and not over.is_set():
             told.wait(1)
             told.clear()
     writer.close()
