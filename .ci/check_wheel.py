@@ -1,0 +1,23 @@
+"""Builds the wheel in a directory, and checks that it has every file of the package except the design pages."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+import zipfile
+from pathlib import Path
+
+
+def main(out: Path) -> str | None:
+    """Return an error message if files are missing."""
+    subprocess.run([sys.executable, "-m", "pip", "wheel", "--quiet", "--no-deps", "--wheel-dir", out, "."], check=True)
+    files = (file for file in Path("meshcron").rglob("*") if file.is_file() and file.name != "DESIGN.md")
+    ours = {str(file) for file in files if not any(part.startswith((".", "__pycache__")) for part in file.parts)}
+    [wheel] = out.glob("meshcron-*.whl")
+    with zipfile.ZipFile(wheel) as archive:
+        missing = ours - set(archive.namelist())
+    return f"the wheel lacks {sorted(missing)}" if missing else None
+
+
+if __name__ == "__main__":
+    sys.exit(main(Path(sys.argv[1])))

@@ -1,0 +1,49 @@
+"""The verdict of .ci/run, from reports that the real pytest writes."""
+
+from __future__ import annotations
+
+import subprocess
+import sys
+from pathlib import Path
+
+SUMMARY = Path(__file__).parents[2] / ".ci/summary.py"
+
+TESTS = """
+import pytest
+def test_good(): pass
+def test_bad(): assert 1 == 2
+def test_left_out(): pytest.skip("no root")
+def test_broken(missing): pass
+"""
+
+
+def summary(out, steps, *selection):
+    (out / "steps").write_text(steps)
+    (out / "test_it.py").write_text(TESTS)
+    pytest = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "--junitxml=it.xml", *selection]
+    subprocess.run(pytest, cwd=out, capture_output=True, check=False)
+    done = subprocess.run([sys.executable, SUMMARY, out], capture_output=True, text=True, check=False)
+    return done.returncode, done.stdout
+
+
+def test_passing_steps_pass(tmp_path):
+    code, printed = summary(tmp_path, "setup check 0 5\ncpu it 0 7\ncpu seeds 0 1\n", "-k", "good")
+    assert code == 0
+    assert printed.endswith("test_it::test_good\n== tests: it 1\n== seconds: setup 5, cpu 8 (total 13)\n== passed\n")
+
+
+def test_a_skipped_test_fails_the_run(tmp_path):
+    code, printed = summary(tmp_path, "cpu it 0 7\n", "-k", "good or left_out")
+    assert code == 1
+    assert printed.endswith("== failures: 1\nskipped test_it::test_left_out: no root\n")
+
+
+def test_every_failure_is_listed(tmp_path):
+    code, printed = summary(tmp_path, "setup check 124 5\ncpu it 1 7\ntimed netns 0 1\n", "-k", "bad or broken")
+    assert code == 1
+    assert [line.partition(",")[0].partition(": failed")[0] for line in printed.splitlines()[-4:]] == [
+        "step check: timed out",
+        "step it: exit code 1",
+        "failed test_it::test_bad: assert 1 == 2",
+        "error in test_it::test_broken",
+    ]
