@@ -21,7 +21,7 @@ def summary(out, steps, *selection):
     (out / "steps").write_text(steps)
     (out / "test_it.py").write_text(TESTS)
     pytest = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "--junitxml=it.xml", *selection]
-    subprocess.run(pytest, cwd=out, capture_output=True, check=False)
+    subprocess.run(pytest, cwd=out, env={}, capture_output=True, check=False)
     done = subprocess.run([sys.executable, SUMMARY, out], capture_output=True, text=True, check=False)
     return done.returncode, done.stdout
 
