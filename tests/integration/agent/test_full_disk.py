@@ -87,6 +87,7 @@ def last_line(agent: RealAgent) -> str:
     return agent.log.strip().splitlines()[-1]
 
 
+@pytest.mark.slow
 def test_it_fills_up_while_the_agent_runs(disk: Disk, agent: RealAgent) -> None:
     """The agent ends with code 1 and a line; with room again every job that was acknowledged is there."""
     agent.start()
@@ -104,6 +105,7 @@ def test_it_fills_up_while_the_agent_runs(disk: Disk, agent: RealAgent) -> None:
     assert len(agent.jobs()) <= len(acknowledged) + 1
 
 
+@pytest.mark.slow
 def test_it_is_full_at_a_start(disk: Disk, agent: RealAgent) -> None:
     """Refused in a line, whatever little is left; nothing that counts is overwritten by half."""
     agent.start()
@@ -123,6 +125,7 @@ def test_it_is_full_at_a_start(disk: Disk, agent: RealAgent) -> None:
 
 
 @pytest.mark.parametrize("disk", [size * BLOCK for size in (2, 4, 12, 36, 48, 60)], indirect=True)
+@pytest.mark.slow
 def test_it_is_too_small_for_a_first_start(disk: Disk, agent: RealAgent) -> None:
     """Whatever the step that fails: a line. With more room the same folder is made whole."""
     line = refusal(agent.folder)
@@ -134,6 +137,7 @@ def test_it_is_too_small_for_a_first_start(disk: Disk, agent: RealAgent) -> None
 
 
 @pytest.mark.parametrize("disk", [40 * MIB], indirect=True)
+@pytest.mark.slow
 def test_a_full_disk_is_told_everywhere(disk: Disk, agent: RealAgent) -> None:
     """A log file of somebody else fills the disk: the status, its warnings and /ready say so, until there is room."""
     agent.start()
@@ -148,6 +152,7 @@ def test_a_full_disk_is_told_everywhere(disk: Disk, agent: RealAgent) -> None:
 
 
 @pytest.mark.parametrize("disk", [40 * MIB], indirect=True)
+@pytest.mark.slow
 def test_the_reserve_goes_first(disk: Disk, agent: RealAgent) -> None:
     """On a full disk the agent goes on in what it had put by, and says so; it is put by anew once there is room."""
     agent.start()

@@ -61,6 +61,7 @@ def pause_for(agent: RealAgent, seconds: int) -> None:
         assert sorted(found) == list(range(min(found), max(found) + 1)), "a tick has no record"
 
 
+@pytest.mark.slow
 def test_a_pause_of_some_seconds(agent: RealAgent) -> None:
     pause_for(agent, 6)
 

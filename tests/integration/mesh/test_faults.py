@@ -256,6 +256,7 @@ def test_35_a_slow_subscriber(cluster: RealCluster, watch: Watch) -> None:
     watch.end()
 
 
+@pytest.mark.slow
 def test_36_random_bytes_on_every_port(cluster: RealCluster, watch: Watch) -> None:
     """Three seconds of noise, with and without a right beginning of the protocol: no agent ends, loses its lead, grows
     or fills its log, and no tick is disturbed."""

@@ -11,6 +11,8 @@ from meshcron.formats.ledger_messages import Append, LogHead
 from meshcron.formats.messages import Heartbeat, Run
 from tests.integration.net.net_stage import Station, heartbeat, run, sample, stations, subscribed, until
 
+pytestmark = pytest.mark.slow
+
 MESSAGES = 5000
 IN_FLIGHT = 100
 
