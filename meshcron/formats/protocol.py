@@ -93,7 +93,7 @@ def protocol_of(meta: Mapping[str, str]) -> int:
     return int(meta.get("protocol", FIRST))
 
 
-PROTOCOL = 3
+PROTOCOL = 4
 """The highest protocol that this build speaks."""
 
 KINDS: dict[type[Struct], int] = {
