@@ -17,24 +17,28 @@ from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Trac
 from meshcron.core.catalog.state.state import JobState, State, json_text
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.notices import Notice, Occasion, Receiver
+from meshcron.domain.reasons import Reason, prefix_reason_of, reason_of
 from meshcron.formats import entries
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 SINCE = 3
 """The protocol since which there are notifications."""
 
-NOBODY_WANTED = (
-    "agent down",
-    "no agent matches its tags",
-    "its agent is no member any more",
-    "missed: nobody could run it in time",
-    "recovered",
-    "late",
-    "lock ",
-    "it waited for lock ",
+UNINTENDED = frozenset(
+    {
+        Reason.AGENT_DOWN,
+        Reason.NO_MATCHING_AGENT,
+        Reason.NOT_A_MEMBER,
+        Reason.MISSED,
+        Reason.CLUSTER_RECOVERED,
+        Reason.LATE,
+        Reason.LOCK,
+    }
 )
-"""A tick that did not start is told if its reason begins with one of these. All other reasons follow from what somebody
-has set or asked for."""
+"""Skip reasons that cause a notification. All others follow from a setting or a request."""
+
+EXACT_REASONS = 4
+"""The first protocol in which the pause of a tag is never mistaken for another reason."""
 
 
 NUMBERS = 1 << 20
@@ -66,14 +70,14 @@ def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Subscri
             yield Subscription(name, receiver, receiver.on if rule is None or rule.on is None else rule.on, to)
 
 
-def trouble_of(final: Execution) -> Literal["failure", "missed", ""]:
+def trouble_of(final: Execution, protocol: int) -> Literal["failure", "missed", ""]:
     """What is wrong with an execution that has ended for good; "" = nothing, or somebody wanted it."""
     if final.status in {Status.FAILED, Status.TIMEOUT}:
         return "failure"
     if final.status is Status.LOST:
         return "failure" if final.started_wall_us else "missed"
-    is_made_up = final.reason.endswith("makes up for it")
-    if final.status is Status.SKIPPED and final.reason.startswith(NOBODY_WANTED) and not is_made_up:
+    classify = reason_of if protocol >= EXACT_REASONS else prefix_reason_of
+    if final.status is Status.SKIPPED and classify(final.reason) in UNINTENDED:
         return "failure" if final.trigger == "retry" else "missed"  # a retry follows a failure
     return ""
 
@@ -144,7 +148,7 @@ class Notifications:
             self._went_well(ended, track, told, now_us)
             return
         occasions: list[Occasion] = []
-        trouble, rule = trouble_of(final), ended.job.job.notify
+        trouble, rule = trouble_of(final, self._state.protocol), ended.job.job.notify
         if trouble == "missed":
             track = replace(track, missed=track.missed + max(1, final.count))
             occasions.append("missed")

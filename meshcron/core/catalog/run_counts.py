@@ -6,25 +6,27 @@ The numbers are in memory only. They begin with each start of the agent, as Prom
 from __future__ import annotations
 
 from meshcron.core.catalog.fold import Fold
-from meshcron.core.catalog.notifications import trouble_of
+from meshcron.core.catalog.notifications import EXACT_REASONS, trouble_of
 from meshcron.domain.commands import RunCounts
 from meshcron.domain.model import Status
+from meshcron.domain.reasons import Reason, reason_of
 from meshcron.formats import entries
 
-REASONS = {
-    "agent_down": ("agent down", "its agent"),
-    "no_agent": ("no agent",),
-    "lock": ("lock ", "it waited for lock "),
-    **{word: (word,) for word in ("blackout", "calendar", "overlap", "missed", "late", "stopped")},
+LABELS = {
+    **dict.fromkeys(
+        (Reason.AGENT_DOWN, Reason.AGENT_DOWN_SUPERSEDED, Reason.NOT_A_MEMBER, Reason.AGENT_GONE), "agent_down"
+    ),
+    Reason.NO_MATCHING_AGENT: "no_agent",
+    Reason.MISSED_SUPERSEDED: "missed",
+    Reason.CLUSTER_RECOVERED: "other",
 }
-"""Label -> how the reasons of skipped ticks begin. The reasons themselves hold names and times: too many labels."""
+"""The metric labels that differ from the name of their reason."""
 
 
 def reason_label(reason: str) -> str:
     """The reason of a skipped tick in one word."""
-    if "paused" in reason.split() and not reason.startswith("calendar "):
-        return "paused"
-    return next((label for label, starts in REASONS.items() if reason.startswith(starts)), "other")
+    code = reason_of(reason)
+    return LABELS.get(code, code.name.lower())
 
 
 def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -> None:
@@ -40,7 +42,7 @@ def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -
             own.skipped[label] = own.skipped.get(label, 0) + ticks
         else:
             own.ended[final.status] = own.ended.get(final.status, 0) + ticks
-        if trouble_of(final) == "missed":
+        if trouble_of(final, EXACT_REASONS) == "missed":
             own.missed_wall_us = max(final.scheduled_wall_us, final.until_wall_us, fold.state.clock[1])
         if final.started_wall_us and final.finished_wall_us:
             own.timed += 1

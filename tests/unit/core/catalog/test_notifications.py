@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from meshcron.domain.reasons import reason_of
 from typing import Any
 
 import msgspec
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog.notifications import NOBODY_WANTED
+from meshcron.core.catalog.notifications import UNINTENDED
 from meshcron.core.leader.scheduling.intents import NO_MATCH, NO_MEMBER
 from meshcron.domain.model import Execution, Resource
 from meshcron.domain.notices import Notice, NotifyRule, Receiver
@@ -102,7 +103,7 @@ def test_an_entry_with_a_success_and_a_failure_of_a_run_tells_no_recovery(book: 
 )
 def test_a_tick_that_did_not_start_is_missed(book: Book, reason: str) -> None:
     """Nobody wanted that. Several in a row are one notice."""
-    assert reason.startswith(NOBODY_WANTED)
+    assert reason_of(reason) in UNINTENDED
     add(book)
     book.put()
     for tick in (1, 2, 3):

@@ -1,0 +1,63 @@
+"""Stored reasons never change: these are the texts that released agents write, parse and compare."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.core.catalog import away
+from meshcron.core.catalog.notifications import trouble_of
+from meshcron.core.leader.scheduling import intents, overlap
+from meshcron.domain.model import AWAITS_AGENT, Status
+from meshcron.domain.pauses import Paused
+from meshcron.domain.reasons import Reason, reason_of
+from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE
+from tests.unit.api.api_fake import FakeCluster
+
+CODES = {
+    "agent down": (Reason.AGENT_DOWN, "missed"),
+    "agent down: it starts when the agent is back": (Reason.AGENT_DOWN, "missed"),
+    "agent down for longer than start_deadline (2 s)": (Reason.AGENT_DOWN, "missed"),
+    "agent down: a later run makes up for it": (Reason.AGENT_DOWN_SUPERSEDED, ""),
+    "its agent is no member any more": (Reason.NOT_A_MEMBER, "missed"),
+    "its agent was removed": (Reason.AGENT_GONE, ""),
+    "no agent matches its tags": (Reason.NO_MATCHING_AGENT, "missed"),
+    "missed: nobody could run it in time": (Reason.MISSED, "missed"),
+    "missed: a later tick makes up for it": (Reason.MISSED_SUPERSEDED, ""),
+    "recovered": (Reason.CLUSTER_RECOVERED, "missed"),
+    "late": (Reason.LATE, "missed"),
+    "late: the agent was away": (Reason.LATE, "missed"),
+    "lock db was held by backup on db1": (Reason.LOCK, "missed"),
+    "lock paused was held by paused on db1": (Reason.LOCK, "missed"),
+    "it waited for lock db until it was too late to start": (Reason.LOCK, "missed"),
+    "overlap: the last run is still open": (Reason.OVERLAP, ""),
+    "paused until 2030-01-31 14:00 UTC by anna": (Reason.PAUSED, ""),
+    "role=web is paused by anna": (Reason.PAUSED, ""),
+    "blackout Mon-Fri 08:00-18:00": (Reason.BLACKOUT, ""),
+    "calendar closed: site=a is paused": (Reason.CALENDAR, ""),
+    "stopped": (Reason.STOPPED, ""),
+    "": (Reason.OTHER, ""),
+}
+
+
+def skipped(reason):
+    cluster = FakeCluster()
+    cluster.add_job("job")
+    return replace(cluster.add_execution("job", Status.SKIPPED), reason=reason)
+
+
+def test_each_stored_text_has_its_code_and_notification():
+    for protocol in (3, 4):
+        assert {text: (reason_of(text), trouble_of(skipped(text), protocol)) for text in CODES} == CODES
+
+
+def test_the_product_writes_these_texts():
+    written = {AWAITS_AGENT, AGENT_WAS_AWAY, ORDER_TOO_LATE, away.REPLACED, overlap.OVERLAP}
+    assert written | {intents.NO_MATCH, intents.NO_MEMBER, Paused("role=web", by="anna").words} <= CODES.keys()
+
+
+@pytest.mark.parametrize("tag", ["latency=low", "latest=yes", "recovered=no"])
+def test_a_paused_tag_is_not_a_missed_run(tag):
+    """Before protocol 4 the catalog must compute what released agents do."""
+    final = skipped(Paused(tag).words)
+    assert (reason_of(final.reason), trouble_of(final, 4), trouble_of(final, 3)) == (Reason.PAUSED, "", "missed")
