@@ -26,6 +26,7 @@ from meshcron.api.runs import counts, day, executions, manual_runs, output, runs
 from meshcron.domain.notices import Message, Receiver, Trial
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.job_cache import JobCache
+from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
 
 ROUTES = (
@@ -165,6 +166,7 @@ def make_app(
     """
     changes = Changes(service, wall_clock_us)
     router = Router((*ROUTES, *more_routes))
+    last_runs = LastRuns(service)
     context = Context(
         service=service,
         settings=settings,
@@ -172,9 +174,9 @@ def make_app(
         refusal=refusal,
         wall_clock_us=wall_clock_us,
         monotonic=monotonic,
-        job_lists=JobLists(service, monotonic, wall_clock_us),
+        job_lists=JobLists(service, last_runs, monotonic, wall_clock_us),
         changes=changes,
-        job_cache=JobCache(service),
+        job_cache=JobCache(service, last_runs),
         shared=SharedAnswers(changes, monotonic),
         try_receiver=try_receiver,
         forwarder=forwarder,

@@ -15,11 +15,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job
+from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError
+from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import seen_of
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained, JobFacts
-from meshcron.service.timeline import BAD, CLOSE_US, RunSummary, runs_of
+from meshcron.service.timeline import CLOSE_US, RunSummary, runs_of
 
 RUNS_MAX = 200
 """How many executions of a job are read at once. By default a job keeps 100 runs."""
@@ -111,8 +113,9 @@ class Memory(Generic[Value]):
 class JobCache:
     """The jobs of one agent's cluster, as the pages and the API show them."""
 
-    def __init__(self, service: Service) -> None:
+    def __init__(self, service: Service, last_runs: LastRuns) -> None:
         self._service = service
+        self.last_runs = last_runs
         self._runs: Memory[list[RunSummary]] = Memory(JOBS_MAX)
         self._ahead: Memory[ComingTicks] = Memory(JOBS_MAX)
         self.older: Memory[Older] = Memory(LONG_PASTS_MAX)
@@ -120,7 +123,7 @@ class JobCache:
         """The rendered day chart of each job."""
         self._frequent: dict[tuple[str, str], bool] = {}
         self._quarters: dict[int, int] = {}
-        self._jobs: tuple[int, Sequence[JobFacts], Sequence[JobFacts]] | None = None
+        self._jobs: tuple[object, Sequence[JobFacts], Sequence[JobFacts]] | None = None
         """The log index of the last scan, all jobs, and the jobs that need attention."""
 
     def jobs(self) -> Sequence[JobFacts]:
@@ -133,10 +136,10 @@ class JobCache:
 
     def _looked(self) -> tuple[Sequence[JobFacts], Sequence[JobFacts]]:
         """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
-        index = self._service.index()
+        index = self._service.index(), self._service.index_on_disk()
         if self._jobs is None or self._jobs[0] != index:
             found = self._service.all_job_facts()
-            needing = [facts for facts in found if needs_somebody(facts)]
+            needing = [facts for facts in found if self.needs_attention(facts)]
             self._jobs = index, found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)
         return self._jobs[1:]
 
@@ -146,7 +149,23 @@ class JobCache:
             return "running"
         if facts.job.disabled:
             return "disabled"
-        return facts.last_status or "new"
+        return self.result(facts) or "new"
+
+    def result(self, facts: JobFacts) -> str:
+        """The result of a job's last run; "" before the first. A later skip shows unless that run failed."""
+        status = self.last_runs.of(facts).status
+        return facts.last_status if facts.last_status == "skipped" and status not in FAILURES else status
+
+    def needs_attention(self, facts: JobFacts) -> bool:
+        """Whether a job is enabled, its last run failed, and nobody has acknowledged the failure."""
+        return not facts.job.disabled and self.result(facts) in FAILURES and seen_of(facts) is None
+
+    async def load_results(self) -> None:
+        """Reads the results that `needing` will ask for, so that the loop can schedule in between."""
+        for facts in self._service.all_job_facts():
+            if not self.last_runs.is_known(facts) and self._service.job_facts(facts.job.name) is not None:
+                self.last_runs.of(facts)
+                await asyncio.sleep(0)
 
     def runs(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
@@ -241,9 +260,9 @@ class JobCache:
     def mended(self, run: RunSummary, name: str) -> RunSummary:
         """Marks a failed run as mended if a later run succeeded, or if a user marked the failure as seen."""
         facts = self._service.job_facts(name)
-        if facts is None or run.status not in BAD:
+        if facts is None or run.status not in FAILURES:
             return run
-        good = facts.last_success_wall_us > run.finished_us > 0
+        good = self.last_runs.succeeded_us(facts) > run.finished_us > 0
         return replace(run, mended=True) if good else _as_seen(run, facts)
 
     def knows_the_day(self, now_us: int) -> bool:
@@ -251,7 +270,8 @@ class JobCache:
         return (now_us - SETTLED_US) // QUARTER_US in self._quarters
 
     async def count_the_day(self, now_us: int) -> None:
-        """Fills the cache for `quarters` step by step, so that the loop can schedule in between."""
+        """Fills the caches for `quarters` and `needing` step by step, so that the loop can schedule in between."""
+        await self.load_results()
         for quarter in range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US):
             if quarter not in self._quarters:
                 self._quarters[quarter] = self._count(quarter)
@@ -273,10 +293,5 @@ class JobCache:
 
 def _as_seen(run: RunSummary, facts: JobFacts) -> RunSummary:
     """Marks a failed run as mended if a user marked it as seen."""
-    seen = seen_of(facts) if run.status in BAD else None
+    seen = seen_of(facts) if run.status in FAILURES else None
     return replace(run, mended=True) if seen and seen.run_id == run.run_id else run
-
-
-def needs_somebody(facts: JobFacts) -> bool:
-    """Whether a job needs attention: it is enabled, its last run failed, and nobody marked the failure as seen."""
-    return facts.last_status in BAD and not facts.job.disabled and seen_of(facts) is None

@@ -2,19 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
 from meshcron.domain.model import Execution, Status
+from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
 from meshcron.service.service import Service
 from meshcron.service.sources import JobFacts
-
-WORST_FIRST = (Status.FAILED, Status.TIMEOUT, Status.LOST, Status.KILLED, Status.SUCCESS)
-
-REPEATED = frozenset({Status.FAILED, Status.TIMEOUT, Status.LOST})
-"""Outcomes that another attempt may follow."""
 
 LOOKED_AT = 20
 """Executions read at once in search of the newest finished run."""
@@ -39,66 +35,77 @@ class LastRuns:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._known: dict[str, tuple[object, LastRun]] = {}
+        self._known: dict[int, tuple[object, LastRun, int]] = {}
 
     def of(self, facts: JobFacts) -> LastRun:
         """The last run of a job. The result is cached until the job's counters change, as they do after every run."""
-        if not facts.error_count:
-            return LastRun(facts.last_status)
-        name, ended_us = facts.job.name, max(facts.last_success_wall_us, facts.last_error_wall_us)
-        counters = (facts.success_count, facts.error_count, ended_us, facts.last_status)
-        known = self._known.get(name)
-        if known is not None and known[0] == counters:
-            return known[1]
-        executions = self._newest(facts)
+        return self._read(facts)[0]
+
+    def succeeded_us(self, facts: JobFacts) -> int:
+        """When a run of the job last succeeded; 0 = not known. The successes within a failed last run do not count."""
+        return self._read(facts)[1]
+
+    def is_known(self, facts: JobFacts) -> bool:
+        """Whether the other methods need no disk access for this job."""
+        known = self._known.get(facts.uid)
+        return not facts.error_count or (known is not None and known[0] == _counters(facts))
+
+    def _read(self, facts: JobFacts) -> tuple[LastRun, int]:
+        if facts.error_count and self.is_known(facts):
+            return self._known[facts.uid][1:]
+        runs = self._finished_runs(facts.uid) if facts.error_count else iter(())
+        executions = next(runs, None)
         if not executions:
-            return LastRun(facts.last_status)
-        found = summary(executions)
+            return LastRun(facts.last_status), facts.last_success_wall_us
+        found, succeeded_us = summary(executions), facts.last_success_wall_us
+        if found.status != Status.SUCCESS and any(each.status is Status.SUCCESS for each in executions):
+            successes = (run for run in runs if summary(run).status == Status.SUCCESS)
+            succeeded_us = max(map(_ended_us, next(successes, ())), default=0)
+        ended_us = max(facts.last_success_wall_us, facts.last_error_wall_us)
         if any(_ended_us(each) == ended_us for each in executions):  # else the disk is a write behind the counters
             if len(self._known) >= KNOWN_MAX:
                 self._known.clear()
-            self._known[name] = counters, found
-        return found
+            self._known[facts.uid] = _counters(facts), found, succeeded_us
+        return found, succeeded_us
 
-    def _newest(self, facts: JobFacts) -> list[Execution]:
-        """The executions of the newest run that has no open execution and no pending retry."""
-        uid, going_on = self._service.job(facts.job.name).uid, set[str]()
+    def _finished_runs(self, uid: int) -> Iterator[list[Execution]]:
+        """The executions of each run that has no open execution and no pending retry, newest run first."""
+        seen = set[str]()
         for page in range(PAGES_MAX):
             some = self._service.history(filters={"uid": uid}, offset=page * LOOKED_AT, limit=LOOKED_AT)
-            for execution in some:
-                run_id = execution.run_id
-                if not _ran(execution) or run_id in going_on:
-                    continue
-                if self._service.run_goes_on(run_id):
-                    going_on.add(run_id)
-                    continue
-                try:
-                    return self._service.run(run_id)
-                except UnknownExecution:  # it was just pruned
-                    return []
+            for run_id in dict.fromkeys(each.run_id for each in some if _ran(each) and each.run_id not in seen):
+                seen.add(run_id)
+                if not self._service.run_goes_on(run_id):
+                    try:
+                        yield self._service.run(run_id)
+                    except UnknownExecution:  # it was just pruned
+                        return
             if len(some) < LOOKED_AT:
-                break
-        return []
+                return
 
 
 def summary(executions: Iterable[Execution]) -> LastRun:
     """The worst outcome of a run. A failure that another attempt followed does not count."""
-    left: list[Execution] = []
-    for execution in sorted(filter(_ran, executions), key=lambda each: each.attempt):
-        before = [each for each in left if each.attempt == execution.attempt - 1 and each.status in REPEATED]
-        same = [each for each in before if each.node_id == execution.node_id]
-        for each in (same or before)[:1]:
-            left.remove(each)
-        left.append(execution)
+    left = decisive(filter(_ran, executions), lambda each: Attempt(each.attempt, each.node_id, each.status))
     if not left:
         return LastRun()
-    worst = min((each.status for each in left), key=WORST_FIRST.index)
-    agents = sorted({each.agent for each in left if each.status is worst})
-    return LastRun(str(worst), tuple(agents), len({each.agent for each in left} - set(agents)))
+    result = worst(each.status for each in left)
+    agents = sorted({each.agent for each in left if each.status == result})
+    return LastRun(str(result), tuple(agents), len({each.agent for each in left} - set(agents)))
 
 
 def _ran(execution: Execution) -> bool:
-    return execution.status in WORST_FIRST
+    return execution.status.final and execution.status is not Status.SKIPPED
+
+
+def _counters(facts: JobFacts) -> object:
+    return (
+        facts.success_count,
+        facts.error_count,
+        facts.last_success_wall_us,
+        facts.last_error_wall_us,
+        facts.last_status,
+    )
 
 
 def _ended_us(execution: Execution) -> int:

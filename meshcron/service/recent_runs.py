@@ -11,9 +11,10 @@ from collections.abc import Iterable, Iterator
 from msgspec.structs import replace
 
 from meshcron.domain.model import Execution
+from meshcron.domain.results import FAILURES
 from meshcron.service.job_cache import RUNS_MAX, JobCache, Older
 from meshcron.service.sources import JobFacts
-from meshcron.service.timeline import BAD, OPEN, RunSummary, runs_of
+from meshcron.service.timeline import OPEN, RunSummary, runs_of
 
 READ_MAX = 20_000
 """Executions looked at for one job: a run each minute on 18 agents, for 18 hours."""
@@ -33,7 +34,7 @@ async def runs_since(job_cache: JobCache, facts: JobFacts, since_us: int, now_us
             job_cache.older.put(facts.job.name, None, Older(found[begin:], since_us))
         return list(_mended(found))
     # A run that was retried much later is in both lists.
-    whole = {run.run_id for run in known.runs if run.status not in BAD}
+    whole = {run.run_id for run in known.runs if run.status not in FAILURES}
     return list(_mended([*(run for run in newest[:at] if run.run_id not in whole), *known.runs]))
 
 
@@ -70,5 +71,5 @@ def _mended(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
     """Marks each failed run as mended if a later run succeeded. `runs`: newest first."""
     good_since = False
     for run in runs:
-        yield replace(run, mended=True) if good_since and run.status in BAD else run
+        yield replace(run, mended=True) if good_since and run.status in FAILURES else run
         good_since = good_since or run.status == "success"

@@ -22,6 +22,8 @@ class Seen(msgspec.Struct, frozen=True):
     at_us: int
     failed_us: int
     """The time of the failure that was seen. A different time means a new failure."""
+    succeeded_us: int = 0
+    """The job's last success at that time. It is after `failed_us` if the run failed on only some machines."""
 
 
 class FailedJob(Protocol):
@@ -38,13 +40,14 @@ class FailedJob(Protocol):
 def seen_of(facts: FailedJob) -> Seen | None:
     """The mark for the last failure of a job; None if there is no mark, or the job has succeeded since."""
     text = (facts.job.metadata or {}).get(SEEN)
-    if text is None or facts.last_success_wall_us > facts.last_error_wall_us:
+    if text is None:
         return None
     try:
         found = msgspec.json.decode(text, type=Seen)
     except msgspec.MsgspecError:  # a user wrote this key through an older agent
         return None
-    return found if found.failed_us == facts.last_error_wall_us else None
+    has_succeeded = facts.last_success_wall_us > max(found.failed_us, found.succeeded_us)
+    return found if found.failed_us == facts.last_error_wall_us and not has_succeeded else None
 
 
 def with_seen(job: Job, seen: Seen) -> Job:

@@ -53,6 +53,10 @@ class JobFacts(Protocol):
     """The values by which job lists are filtered and sorted: the part of a JobView that needs no computing."""
 
     @property
+    def uid(self) -> int:
+        """The job's identity. A job that is deleted and created again gets a new one."""
+
+    @property
     def job(self) -> Job: ...
     @property
     def next_wall_us(self) -> int | None: ...
@@ -66,7 +70,7 @@ class JobFacts(Protocol):
     def last_error_wall_us(self) -> int: ...
     @property
     def last_status(self) -> str:
-        """How its last run ended."""
+        """The status of the execution that ended last. last_run.py has the result of the run."""
 
     @property
     def open_ids(self) -> Collection[str]:

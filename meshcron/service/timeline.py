@@ -12,6 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 
 PAST_US = 18 * HOUR_US
 AHEAD_US = 6 * HOUR_US
@@ -35,8 +36,6 @@ USUAL_RUNS = 30
 NAMED_MAX = 2
 """A sentence names at most this many agents. For more, it gives their number."""
 
-BAD = frozenset({"failed", "timeout", "lost"})
-"""The outcomes that count as failures."""
 
 CONTROL_SEQUENCE = re.compile(
     r"\x1b\[([\d;:]*)m"  # colours
@@ -115,7 +114,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     @property
     def failed_on(self) -> str:
         """Where it failed: `on db1`, `on web2, not on web1`, `on all 3 agents`."""
-        bad = list(dict.fromkeys(part.agent for part in self.parts if part.status in BAD and part.agent))
+        bad = list(dict.fromkeys(part.agent for part in self.parts if part.status in FAILURES and part.agent))
         good = [part.agent for part in self.parts if part.status == "success" and part.agent not in bad]
         if not bad:
             return ""
@@ -144,7 +143,7 @@ def runs_of(executions: Iterable[Execution], now_us: int) -> list[RunSummary]:
     runs, good_since = [], False
     for _, group in groupby(_together(executions), key=lambda one: one.run_id):
         run = run_of(group, now_us)
-        runs.append(replace(run, mended=True) if good_since and run.status in BAD else run)
+        runs.append(replace(run, mended=True) if good_since and run.status in FAILURES else run)
         good_since = good_since or run.status == "success"
     return runs
 
@@ -168,15 +167,8 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
 
 def run_status(parts: Sequence[Part]) -> str:
     """The state of a run. Retried attempts do not count. Machines that are down count only if there are no others."""
-    parts = [part for part in parts if not part.awaits_agent] or parts
-    states = [part.status for part in parts]
-    for state in ("running", "waiting", "armed"):
-        if state in states:
-            return state
-    failed = [part for part in parts if part.status in BAD and not _was_repeated(part, parts)]
-    if failed:
-        return failed[-1].status
-    return next((state for state in ("success", "killed") if state in states), states[-1])
+    left = decisive(parts, lambda part: Attempt(part.attempt, part.node_id, part.status))
+    return worst([part.status for part in left if not part.awaits_agent] or [part.status for part in left])
 
 
 def usual_us(runs: Iterable[RunSummary]) -> int:
@@ -302,10 +294,3 @@ def last_line(output: str) -> str:
 def overwritten(line: str) -> str:
     """The text after the last carriage return of a line. Progress bars overwrite their line this way."""
     return line.rstrip("\r").rpartition("\r")[2]
-
-
-def _was_repeated(part: Part, parts: Sequence[Part]) -> bool:
-    """Whether a failed attempt was retried, on the same agent or on an agent that had no part in that attempt."""
-    before = {other.node_id for other in parts if other.attempt == part.attempt}
-    later = [other for other in parts if other.attempt == part.attempt + 1]
-    return any(other.node_id == part.node_id or other.node_id not in before for other in later)

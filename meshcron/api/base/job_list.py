@@ -94,12 +94,14 @@ class JobLists:
     than one slice of jobs, equal queries at about the same time share one result.
     """
 
-    def __init__(self, service: Service, monotonic: Callable[[], float], wall_clock_us: Callable[[], int]) -> None:
+    def __init__(
+        self, service: Service, last_runs: LastRuns, monotonic: Callable[[], float], wall_clock_us: Callable[[], int]
+    ) -> None:
         self._service = service
         self._monotonic = monotonic
         self._wall_clock_us = wall_clock_us
         self._kept: dict[object, asyncio.Future[CachedNames]] = {}
-        self._last_runs = LastRuns(service)
+        self._last_runs = last_runs
         self._turn = asyncio.Lock()
 
     async def turn(self) -> None:

@@ -16,10 +16,10 @@ from meshcron.api.schema import forms
 from meshcron.api.schema.bodies import JsonObject, printable
 from meshcron.domain.commands import JobAnswer, JobView, PutJob
 from meshcron.domain.model import Job, has_tags, without_counts
+from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, PreconditionFailed, UnknownJob
 from meshcron.service.cluster_views import MemberView
 from meshcron.service.seen import Seen, with_seen
-from meshcron.service.timeline import BAD
 from meshcron.text.times import instant_text
 
 NO_JOB = 0
@@ -155,12 +155,12 @@ async def let_wait(handler: Handler, name: str, run_id: str = "") -> JobAnswer:
     if facts is None:
         raise UnknownJob(name)
     now_us = context.wall_clock_us()
-    failed = next((run for run in context.job_cache.runs(facts, now_us) if run.status in BAD), None)
-    if facts.last_status not in BAD or failed is None:
+    failed = next((run for run in context.job_cache.runs(facts, now_us) if run.status in FAILURES), None)
+    if context.job_cache.result(facts) not in FAILURES or failed is None:
         raise Conflict("name", f"the last run of {name!r} did not fail", "nothing has to wait")
     if run_id not in {"", failed.run_id}:
         raise Conflict("run_id", "another run has failed since", f"look at {failed.run_id}")
-    seen = Seen(failed.run_id, handler.actor, now_us, facts.last_error_wall_us)
+    seen = Seen(failed.run_id, handler.actor, now_us, facts.last_error_wall_us, facts.last_success_wall_us)
     return await edit(handler, name, lambda job: with_seen(job, seen))
 
 

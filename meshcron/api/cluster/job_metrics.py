@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from meshcron.api.base.job_list import JobLists
 from meshcron.domain.commands import JobView, RunCounts
 from meshcron.domain.model import SECOND_US, Status
-from meshcron.service.last_run import REPEATED
+from meshcron.domain.results import FAILURES
 from meshcron.service.service import Service
 
 SLICE = 50
@@ -42,7 +42,7 @@ async def job_metrics(service: Service, lists: JobLists) -> bytes:
     names = service.job_names()
     for at in range(0, len(names), SLICE):
         for view in service.jobs(names[at : at + SLICE]):
-            failed = not view.job.disabled and lists.last_status(view.job.name) in REPEATED
+            failed = not view.job.disabled and lists.last_status(view.job.name) in FAILURES
             for name, labels, value in _samples(view, service.run_counts(view.uid), failed=failed):
                 family = name.removesuffix("_sum").removesuffix("_count")
                 texts[family] += f'meshcron_{name}{{job_name="{view.job.name}"{labels}}} {value}\n'.encode()

@@ -12,9 +12,11 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
 from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US, HOUR_US, SECOND_US, Status
+from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
+from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
-from meshcron.service.timeline import BAD, Window
+from meshcron.service.timeline import Window
 from meshcron.text.times import duration_text, instant_text
 
 STEP_DEFAULT = "30m"
@@ -46,8 +48,9 @@ class Count(Struct, frozen=True, kw_only=True):
 class Counting:
     """Counts the executions that were due in a time window, in intervals of `step_us`."""
 
-    def __init__(self, service: Service, window: Window, step_us: int) -> None:
+    def __init__(self, service: Service, last_runs: LastRuns, window: Window, step_us: int) -> None:
         self._service = service
+        self._last_runs = last_runs
         self._window = window
         self._step_us = step_us
         self._good_since: dict[int, int] = {}
@@ -82,11 +85,11 @@ class Counting:
         await asyncio.sleep(0)
 
     def _word(self, status: Status, uid: int, finished_us: int) -> str:
-        if status not in BAD:
+        if status not in FAILURES:
             return str(status)
         if uid not in self._good_since:
             facts = self._service.job_facts(self._service.job_name(uid))
-            self._good_since[uid] = facts.last_success_wall_us if facts else 0
+            self._good_since[uid] = self._last_runs.succeeded_us(facts) if facts else 0
         return "mended" if self._good_since[uid] > finished_us > 0 else "failed"
 
 
@@ -98,7 +101,7 @@ class CountsHandler(Handler):
     async def get(self) -> None:
         """Answers with the counts, by default for the last day in half hours."""
         window, step_us = _asked(self.query, self.context.wall_clock_us())
-        found = await Counting(self.context.service, window, step_us).count()
+        found = await Counting(self.context.service, self.context.job_cache.last_runs, window, step_us).count()
         await self.show_list(
             [
                 {

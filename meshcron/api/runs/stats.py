@@ -24,6 +24,7 @@ class StatsHandler(Handler):
 
     async def get(self) -> None:
         """Answers with the current numbers."""
+        await self.context.job_cache.load_results()
         context, now_us = self.context, self.context.wall_clock_us()
         service, jobs, members = context.service, context.job_cache.jobs(), context.service.members()
         self.show(
@@ -47,7 +48,9 @@ class StatsHandler(Handler):
 
     async def _today(self, now_us: int) -> Shown:
         since_us = midnight_us(now_us)
-        found = await Counting(self.context.service, Window(since_us, now_us + 1), QUARTER_US).count()
+        found = await Counting(
+            self.context.service, self.context.job_cache.last_runs, Window(since_us, now_us + 1), QUARTER_US
+        ).count()
         return {
             "since": instant_text(since_us),
             "success": sum(one.success for one in found),

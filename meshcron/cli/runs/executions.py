@@ -16,6 +16,7 @@ from meshcron.cli.base.screen import NOTHING, Screen, write
 from meshcron.cli.base.times import duration, instant, read
 from meshcron.cli.jobs.jobs import find_job, get_job, with_nearest
 from meshcron.cli.runs.terminal import Cleaner
+from meshcron.domain import results
 
 Execution = dict[str, Any]
 """An execution as the API answers it."""
@@ -42,8 +43,6 @@ SHOWN = 20
 
 SHOWN_MAX = 1000
 
-REPEATED = frozenset({"failed", "timeout", "lost"})
-"""Endings that another attempt may follow."""
 
 EXECUTION_ID = re.compile(r"\d{10,21}-.+")
 """The form of an execution's id: its second, its number and its agent."""
@@ -229,15 +228,10 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
 
 
 def decisive(executions: list[Execution]) -> list[Execution]:
-    """The executions without a later attempt. They decide the result of the run."""
-    left: list[Execution] = []
-    for execution in sorted(executions, key=lambda each: int(each["attempt"])):
-        before = [each for each in left if each["attempt"] == execution["attempt"] - 1 and each["status"] in REPEATED]
-        same = [each for each in before if each["node_name"] == execution["node_name"]]
-        for each in (same or before)[:1]:
-            left.remove(each)
-        left.append(execution)
-    return left
+    """The executions that no retry has replaced. They decide the result of the run."""
+    return results.decisive(
+        executions, lambda each: results.Attempt(each["attempt"], each["node_name"], each["status"])
+    )
 
 
 def executions(client: Client, name: str, query: dict[str, str | int]) -> list[Execution]:

@@ -12,9 +12,10 @@ from msgspec import Struct
 
 from meshcron.domain.commands import RemoveMember
 from meshcron.domain.model import MINUTE_US, Execution, Status
+from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.service.cluster_views import ALIVE, MemberView
-from meshcron.service.timeline import BAD, PAST_US, RunSummary, run_of
+from meshcron.service.timeline import PAST_US, RunSummary, run_of
 from meshcron.web.page import Page
 from meshcron.web.widgets import day, links
 from meshcron.web.widgets.markup import Markup, join, tag
@@ -91,7 +92,7 @@ class AgentsPage(Page):
         since = {"agent": agent, "since_wall_us": now_us - PAST_US}
         newest = service.history(filters=since, limit=NEWEST_MAX)
         chosen = {one.id: one for one in newest if _is_long(one, now_us)}
-        for status in BAD:
+        for status in FAILURES:
             failed = service.history(filters=since | {"status": Status(status)}, limit=NEWEST_MAX)
             chosen |= {one.id: one for one in failed}
         ordered = sorted(chosen.values(), key=lambda one: (-one.scheduled_wall_us, one.run_id))

@@ -14,7 +14,8 @@ from msgspec import Struct
 from meshcron.api.runs.counts import Counting
 from meshcron.api.schema import fields
 from meshcron.domain.model import Execution, Status
-from meshcron.service.timeline import BAD, PAST_US, RunSummary, Window, run_of
+from meshcron.domain.results import FAILURES
+from meshcron.service.timeline import PAST_US, RunSummary, Window, run_of
 from meshcron.web.page import Page
 from meshcron.web.widgets import day
 
@@ -31,7 +32,7 @@ SLICE = 50
 GROUPS: MappingProxyType[str, tuple[str, frozenset[str]]] = MappingProxyType(
     {
         "": ("All", frozenset()),
-        "failed": ("Failed", BAD),
+        "failed": ("Failed", FAILURES),
         "skipped": ("Skipped", frozenset({"skipped"})),
         "killed": ("Killed", frozenset({"killed"})),
         "running": ("Running", frozenset({"running"})),
@@ -74,7 +75,9 @@ class HistoryPage(Page):
         at = query.whole("at") or 0
         listed = await self._listed(asked, at, times.now_us)
         first_us = ((times.now_us - PAST_US) // day.HALF_HOUR_US + 1) * day.HALF_HOUR_US
-        counting = Counting(self.context.service, Window(first_us, times.now_us), day.HALF_HOUR_US)
+        counting = Counting(
+            self.context.service, self.context.job_cache.last_runs, Window(first_us, times.now_us), day.HALF_HOUR_US
+        )
         self.show_page(
             "history.html",
             "History",

@@ -14,11 +14,12 @@ from meshcron.api.base.job_writes import edit, switched
 from meshcron.api.runs.day import last_end_us
 from meshcron.domain.commands import DeleteJob, RunJob
 from meshcron.domain.model import Status, without_counts
+from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, MeshcronError
-from meshcron.service.job_cache import JOBS_MAX, needs_somebody
+from meshcron.service.job_cache import JOBS_MAX
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import JobFacts
-from meshcron.service.timeline import BAD, RunSummary, is_late, usual_us
+from meshcron.service.timeline import RunSummary, is_late, usual_us
 from meshcron.web.page import Page
 from meshcron.web.widgets import charts, links, where
 from meshcron.web.widgets.markup import Markup
@@ -156,8 +157,8 @@ class JobsPage(Page):
 
     def _group(self, facts: JobFacts, late: set[str]) -> str:
         state = "late" if facts.job.name in late else self.job_cache.state(facts)
-        if state in BAD:
-            return "failed" if needs_somebody(facts) else "ok"
+        if state in FAILURES:
+            return "failed" if self.job_cache.needs_attention(facts) else "ok"
         return state if state in ORDER else "ok"
 
     def _row(self, facts: JobFacts, late: set[str], now_us: int) -> ListedJob:

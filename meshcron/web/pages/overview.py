@@ -14,11 +14,12 @@ from meshcron.api.runs.day import day_of, jobs_of_day
 from meshcron.domain.commands import SetPaused
 from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job, Status
 from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.job_cache import JobCache
 from meshcron.service.sources import JobFacts
-from meshcron.service.timeline import BAD, PAST_US, RunSummary, hours_around, is_late, usual_us
+from meshcron.service.timeline import PAST_US, RunSummary, hours_around, is_late, usual_us
 from meshcron.web.page import STATE_HEADER, Page, part
 from meshcron.web.widgets import day as pictures
 from meshcron.web.widgets import links
@@ -50,6 +51,8 @@ class Need(Struct, frozen=True):
 
     facts: JobFacts
     run: RunSummary | None
+    succeeded_us: int
+    """When a run last succeeded on all machines; 0 = not known."""
 
 
 class Running(Struct, frozen=True):
@@ -131,7 +134,10 @@ class OverviewPage(Page):
         await asyncio.sleep(0)
         day = await self._day(jobs, late.keys(), times)
         coming, frequent = await _next(job_cache, now_us)
-        needs = [Need(facts, self._failure(facts, now_us)) for facts in needing[:NEEDS_MAX]]
+        needs = [
+            Need(facts, self._failure(facts, now_us), job_cache.last_runs.succeeded_us(facts))
+            for facts in needing[:NEEDS_MAX]
+        ]
         await asyncio.sleep(0)
         mended = await self._mended(now_us)
         return JobsSummary(
@@ -176,7 +182,7 @@ class OverviewPage(Page):
 
     def _failure(self, facts: JobFacts, now_us: int) -> RunSummary | None:
         """The last run that failed; another one may have begun since."""
-        return next((run for run in self.job_cache.runs(facts, now_us) if run.status in BAD), None)
+        return next((run for run in self.job_cache.runs(facts, now_us) if run.status in FAILURES), None)
 
     def _running(self, one: Execution, now_us: int) -> Running:
         name = self.context.service.job_name(one.uid)
@@ -186,12 +192,12 @@ class OverviewPage(Page):
     async def _mended(self, now_us: int) -> list[str]:
         """The jobs that failed within PAST_US and have succeeded since."""
         service, names = self.context.service, set[str]()
-        for status in BAD:
+        for status in FAILURES:
             filters = {"status": Status(status), "since_wall_us": now_us - PAST_US}
             names |= {service.job_name(one.uid) for one in service.history(filters=filters, limit=MENDED_MAX)}
             await asyncio.sleep(0)
         found = (service.job_facts(name) for name in names)
-        return sorted(facts.job.name for facts in found if facts and facts.last_status == "success")
+        return sorted(facts.job.name for facts in found if facts and self.job_cache.result(facts) == "success")
 
     async def _day(self, jobs: Sequence[JobFacts], late: Collection[str], times: Times) -> Markup:
         """A row for each of the most important jobs, and the names of the others where they are few."""
@@ -220,7 +226,7 @@ class OverviewPage(Page):
         rows = []
         for facts in [*first[:ROWS_MAX], *sorted(chosen, key=lambda facts: facts.job.name)]:
             found = await day_of(job_cache, facts, window, now_us)
-            bad = sum(run.status in BAD for run in found.runs)
+            bad = sum(run.status in FAILURES for run in found.runs)
             made_of = now_us // MINUTE_US, found  # a minute is less than a pixel
             picture = job_cache.pictures.get(facts.job.name, made_of) or job_cache.pictures.put(
                 facts.job.name,

@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from meshcron.domain.model import SECOND_US
-from meshcron.service.timeline import BAD, RunSummary
+from meshcron.domain.results import FAILURES
+from meshcron.service.timeline import RunSummary
 from meshcron.web.widgets.links import run_url
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.pictures import boxes, label, line, rect, svg
@@ -49,7 +50,7 @@ def bars(runs: Sequence[RunSummary], now_us: int) -> Markup:
         kind = tone(run.status, mended=run.mended)
         height = 2 if kind == "off" else 4 + 13 * run.took_us(now_us) / top
         found.append((kind, (BARS - 1 - at) * 100 / BARS, BARS_HEIGHT - height, 2.7, height))
-    bad = sum(run.status in BAD for run in shown)
+    bad = sum(run.status in FAILURES for run in shown)
     return svg("bars", BARS_HEIGHT, boxes(BARS_HEIGHT, found), f"{plural(len(shown), 'run')}, {bad} failed")
 
 

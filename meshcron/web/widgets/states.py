@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from types import MappingProxyType
 
-from meshcron.service.timeline import BAD
+from meshcron.domain.results import FAILURES
 from meshcron.web.widgets.markup import Markup, join, tag
 
 WORDS = MappingProxyType(
@@ -56,7 +56,7 @@ _SHAPES = MappingProxyType(
 
 def tone(state: str, *, mended: bool = False) -> str:
     """The CSS class that gives a state its colour. `mended`: the failure no longer needs attention."""
-    if state in BAD:
+    if state in FAILURES:
         return "warn" if mended else "act"
     return _TONES.get(state, "ok")
 

@@ -71,6 +71,7 @@ class Facts:
     """The facts about a job from which the core builds a JobView."""
 
     def __init__(self, view: JobView) -> None:
+        self.uid = view.uid
         self.open_ids: tuple[str, ...] = ()
         self.job, self.last_status, self.next_wall_us = view.job, view.last_status, view.next_wall_us
         self.success_count, self.error_count = view.success_count, view.error_count

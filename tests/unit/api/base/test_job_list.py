@@ -16,6 +16,7 @@ from meshcron.api.base import job_list
 from meshcron.api.base.job_list import COLUMNS, JobLists
 from meshcron.api.schema.query import Query
 from meshcron.errors import InvalidRequest
+from meshcron.service.last_run import LastRuns
 from tests.unit.api.api_fake import FakeCluster
 
 
@@ -25,7 +26,11 @@ def chosen(cluster: FakeCluster, **query: str | list[str]) -> tuple[Sequence[str
         name: [each.encode() for each in ([value] if isinstance(value, str) else value)]
         for name, value in query.items()
     }
-    return asyncio.run(JobLists(cluster.service(), lambda: cluster.monotonic_seconds, int).choose(Query(arguments)))
+    return asyncio.run(
+        JobLists(cluster.service(), LastRuns(cluster.service()), lambda: cluster.monotonic_seconds, int).choose(
+            Query(arguments)
+        )
+    )
 
 
 @pytest.fixture
@@ -139,7 +144,9 @@ def test_many_jobs_leave_the_loop_free() -> None:
 
     async def both() -> None:
         counting = asyncio.get_running_loop().create_task(count())
-        await JobLists(cluster.service(), time.monotonic, int).choose(Query({"_sort": [b"retries"]}))
+        await JobLists(cluster.service(), LastRuns(cluster.service()), time.monotonic, int).choose(
+            Query({"_sort": [b"retries"]})
+        )
         counting.cancel()
 
     asyncio.run(both())
@@ -165,7 +172,7 @@ def test_readers_share_what_takes_long() -> None:
         return sorted(cluster.views)
 
     service.job_names = names  # type: ignore[method-assign]
-    lists = JobLists(service, monotonic, int)
+    lists = JobLists(service, LastRuns(service), monotonic, int)
 
     async def ask(readers: int, start: int = 0) -> tuple[list[tuple[Sequence[str], int]], int]:
         nonlocal looks
@@ -192,7 +199,7 @@ def test_readers_of_whole_lists_take_turns() -> None:
     slice, and each gets its share."""
 
     async def read() -> tuple[list[int], list[int]]:
-        lists = JobLists(FakeCluster().service(), lambda: 0.0, int)
+        lists = JobLists(FakeCluster().service(), LastRuns(FakeCluster().service()), lambda: 0.0, int)
         shown = [0] * 4
 
         async def reader(number: int) -> None:

@@ -1,0 +1,55 @@
+"""The result of a run: the worst outcome of its executions, not counting attempts that were retried.
+
+Statuses are plain strings here, so that the command line can use this module without loading the model.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Callable, Iterable
+from typing import NamedTuple, TypeVar
+
+FAILURES = frozenset({"failed", "timeout", "lost"})
+"""The outcomes that count as failures. A retry may follow them."""
+
+_WORST_FIRST = ("running", "waiting", "armed", "failed", "timeout", "lost", "killed", "success", "skipped")
+"""A run with an open execution has no result yet. A run is skipped only if it ran nowhere."""
+
+Item = TypeVar("Item")
+
+
+class Attempt(NamedTuple):
+    """The fields of an execution that decide the result."""
+
+    number: int
+    machine: str
+    status: str
+
+
+def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
+    """The executions of one run that no retry has replaced, ordered by attempt.
+
+    A retry replaces one failure of the previous attempt, preferably on its own machine. A skipped retry replaces none.
+    """
+    ordered = sorted(((attempt_of(one), one) for one in executions), key=lambda pair: pair[0].number)
+    failures: defaultdict[int, list[int]] = defaultdict(list)
+    for at, (attempt, _) in enumerate(ordered):
+        if attempt.status in FAILURES:
+            failures[attempt.number].append(at)
+    replaced: set[int] = set()
+    moved: list[Attempt] = []
+    for retry in (attempt for attempt, _ in ordered if attempt.status != "skipped"):
+        earlier = failures[retry.number - 1]
+        same = next((at for at in earlier if ordered[at][0].machine == retry.machine), None)
+        if same is None:
+            moved.append(retry)
+        else:
+            earlier.remove(same)
+            replaced.add(same)
+    replaced.update(failures[retry.number - 1].pop(0) for retry in moved if failures[retry.number - 1])
+    return [one for at, (_, one) in enumerate(ordered) if at not in replaced]
+
+
+def worst(statuses: Iterable[str]) -> str:
+    """The result of a run, from the statuses of its decisive executions. There must be at least one."""
+    return min(statuses, key=_WORST_FIRST.index)

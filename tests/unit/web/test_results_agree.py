@@ -1,0 +1,55 @@
+"""The API, the metrics and the pages give the same result for a run on several machines."""
+
+from __future__ import annotations
+
+import re
+from itertools import product
+
+import pytest
+
+from meshcron.domain.model import HOUR_US, Status
+from tests.unit.api.test_last_run import run
+from tests.unit.web.test_pages import page, words
+
+SHOWN = {"success": "ok", "failed": "failed", "timeout": "timed out", "lost": "lost", "killed": "killed"}
+WORST_FIRST = ("failed", "timeout", "lost", "killed", "success")
+
+
+def listed_state(admin):
+    return re.search(r'class="last"><span class="status \w+"><svg.*?</svg>([a-z ]+)<', page(admin, "/ui/jobs"))[1]
+
+
+@pytest.mark.parametrize(("first", "last"), [*product(WORST_FIRST, ["success", "killed"]), ("success", "failed")])
+def test_the_worst_execution_decides_everywhere(admin, cluster, first, last):
+    cluster.add_job("backup")
+    run(cluster, "backup", "r0", one=Status.SUCCESS, two=Status.SUCCESS)
+    run(cluster, "backup", "r1", one=Status(first), two=Status(last))
+    cluster.wall_us += HOUR_US // 10
+    result = min(first, last, key=WORST_FIRST.index)
+    has_failed = result in WORST_FIRST[:3]
+    stats = admin.get("/v1/stats").json
+    assert admin.get("/v1/jobs/backup").json["last_run"]["status"] == result
+    assert admin.get("/v1/jobs?recent=1").json[0]["recent"][0]["status"] == result
+    assert (stats["jobs"]["failed"], stats["today"]["failed"], stats["today"]["mended"]) == (has_failed, has_failed, 0)
+    assert f'meshcron_job_failed{{job_name="backup"}} {has_failed:d}' in admin.get("/metrics").body.decode()
+    assert listed_state(admin) == SHOWN[result]
+    assert ('class="need"' in page(admin, "/ui/")) == has_failed
+
+
+def test_a_job_that_always_fails_on_one_machine_never_recovers(admin, cluster):
+    cluster.add_job("backup")
+    for run_id in ("r1", "r2"):
+        run(cluster, "backup", run_id, one=Status.FAILED, two=Status.SUCCESS)
+    cluster.wall_us += HOUR_US // 10
+    assert admin.get("/v1/stats").json["today"]["failed"] == 2
+    assert "No recent run has succeeded on all machines." in words(page(admin, "/ui/"))
+
+
+def test_a_failure_on_one_machine_can_be_acknowledged(admin, cluster):
+    cluster.add_job("backup")
+    run(cluster, "backup", "r1", one=Status.FAILED, two=Status.SUCCESS)
+    assert admin.send("/ui/jobs/backup", do="wait").status == 303
+    assert admin.get("/v1/stats").json["jobs"]["failed"] == 0
+    assert admin.get("/v1/jobs/backup").json["seen"]["run_id"] == "r1"
+    run(cluster, "backup", "r2", one=Status.SUCCESS, two=Status.SUCCESS)
+    assert "seen" not in admin.get("/v1/jobs/backup").json
