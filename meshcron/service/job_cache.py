@@ -170,7 +170,7 @@ class JobCache:
     def runs(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
         name = facts.job.name
-        made_of = (facts.success_count, facts.error_count, facts.last_status, facts.next_wall_us, facts.job)
+        made_of = (facts.uid, facts.success_count, facts.error_count, facts.last_status, facts.next_wall_us, facts.job)
         known = None if facts.open_ids else self._runs.get(name, made_of)
         if known is not None:
             return known

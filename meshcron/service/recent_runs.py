@@ -25,13 +25,13 @@ async def runs_since(job_cache: JobCache, facts: JobFacts, since_us: int, now_us
     newest = job_cache.runs(facts, now_us)
     if sum(len(run.parts) for run in newest) < RUNS_MAX or newest[-1].due_us < since_us:
         return newest
-    known = job_cache.older.get(facts.job.name, None)
+    known = job_cache.older.get(facts.job.name, facts.uid)
     at = _place_of(known.runs[0], newest) if known and known.since_us <= since_us else None
     if known is None or at is None:
         found = await _read(job_cache, facts, since_us, now_us)
         begin = _place_of(newest[len(newest) // 2], found)
         if begin is not None and not any(run.status in OPEN for run in found[begin:]):
-            job_cache.older.put(facts.job.name, None, Older(found[begin:], since_us))
+            job_cache.older.put(facts.job.name, facts.uid, Older(found[begin:], since_us))
         return list(_mended(found))
     # A run that was retried much later is in both lists.
     whole = {run.run_id for run in known.runs if run.status not in FAILURES}

@@ -53,3 +53,15 @@ def test_a_failure_on_one_machine_can_be_acknowledged(admin, cluster):
     assert admin.get("/v1/jobs/backup").json["seen"]["run_id"] == "r1"
     run(cluster, "backup", "r2", one=Status.SUCCESS, two=Status.SUCCESS)
     assert "seen" not in admin.get("/v1/jobs/backup").json
+
+
+@pytest.mark.parametrize("path", ["/ui/jobs/backup", "/ui/", "/v1/jobs?recent=1"])
+def test_a_recreated_job_does_not_show_the_runs_of_the_deleted_one(admin, cluster, path):
+    """Definition and counters are equal, so only the job's identity tells the two apart."""
+    for run_id, other in (("old-run", "new-run"), ("new-run", "old-run")):
+        cluster.views.pop("backup", None)
+        cluster.add_job("backup")
+        run(cluster, "backup", run_id, one=Status.FAILED)
+        cluster.wall_us += HOUR_US // 10
+        shown = page(admin, path)
+        assert (run_id in shown, other in shown) == (True, False)
