@@ -192,19 +192,29 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
 
     If a requested run has not started yet, a remark says that the output is from an earlier run.
     """
-    awaited = ""
+    awaited = lost = ""
     start, found = 0, list[Execution]()
     while start == 0 or len(found) == LOOKED_AT:
         found = executions(client, name, {"_start": start, "_end": start + LOOKED_AT, "_order": "DESC"})
         for execution in found:
-            if execution["status"] not in NOT_STARTED:
+            if _lost_before_start(execution):
+                lost = lost or execution["id"]
+            elif execution["status"] not in NOT_STARTED:
+                if lost:
+                    screen.aside(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
                 if awaited:
                     screen.aside(f"{awaited} has not started yet; {execution['id']} wrote:")
                 return _of_run(client, screen, execution, follow=follow)
             if execution["trigger"] == "manual" and execution["status"] in OPEN:
                 awaited = awaited or execution["id"]
         start += LOOKED_AT
+    if lost:
+        raise Failure(f'"{name}" has no output: {lost} is lost. Try: meshcron history {name}', NOT_FOUND)
     raise Failure(f'"{name}" has not run yet; meshcron run {name}', NOT_FOUND)
+
+
+def _lost_before_start(execution: Execution) -> bool:
+    return execution["status"] == "lost" and read(execution["started_at"]) is None
 
 
 def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) -> str:
@@ -216,7 +226,7 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
         run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
     except ApiFailure:  # its record was just removed
         run = []
-    started = [each for each in decisive(run) if each["status"] not in NOT_STARTED]
+    started = [each for each in decisive(run) if each["status"] not in NOT_STARTED and not _lost_before_start(each)]
     if len(started) < 2:
         return str(newest["id"])
     wanted = OPEN if follow else PROBLEMS

@@ -318,3 +318,21 @@ def test_a_tick_that_is_skipped_before_its_time(cli: Any, agent: Any, now_us: in
     assert "(now)" in cli("history").stdout
     agent.executions[0]["status"] = "armed"
     assert "(in " in cli("history").stdout
+
+
+def test_output_skips_lost_records_that_never_started(cli, agent):
+    lost = execution("4-none", status="lost", started_at="0001-01-01T00:00:00Z", run_id="run-4")
+    agent.executions = [lost, execution("3-one", run_id="run-3")]
+    agent.outputs = {"3-one": b"saved\n", "4-none": b""}
+    result = cli("output", "hello")
+    assert (result.stdout, result.stderr) == ("saved\n", "4-none is lost, and has no recorded start; showing 3-one\n")
+    agent.executions = [lost]
+    result = cli("output", "hello")
+    assert (result.exit_code, result.stdout) == (3, "")
+    assert "4-none is lost" in result.stderr
+
+
+def test_output_of_a_run_that_was_lost_after_its_start(cli, agent):
+    agent.executions = [execution("4-one", status="lost", run_id="run-4"), execution("3-one", run_id="run-3")]
+    agent.outputs = {"4-one": b"copying\n", "3-one": b"saved\n"}
+    assert cli("output", "hello").stdout == "copying\n"
