@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import re
 import time
+from datetime import datetime, timedelta
 from http import HTTPStatus
 from typing import Any
 
 import click
 
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure
+from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import ID, NAME, RAW, filled, job_names, prints, talks
 from meshcron.cli.base.screen import NOTHING, Screen, write
 from meshcron.cli.base.times import duration, instant, read
@@ -272,19 +273,32 @@ def kill(client: Client, screen: Screen, name: str, execution_id: str | None) ->
         return
     for answer in answers:
         for target in answer["executions"]:
-            screen.line(f"sent TERM to {target}; KILL follows in 10 s if it still runs")
+            screen.line(f"sent TERM to {target} of job {name}; KILL follows in 10 s if it still runs")
         if not answer["executions"]:
             waited = f"gave up run {answer['run_id']}, which waited"
             screen.line(f"{execution_id} has ended; its retry was given up" if execution_id else waited)
 
 
 def _job_of(client: Client, execution_id: str) -> str:
-    """The name of the job whose execution runs under an id. Raises Failure where none does."""
+    """The name of the job whose execution runs under an id. Raises Failure unless exactly one job has it."""
     running: list[Execution] = client.get(url_path("busy"), {"output_size_limit": 0})
-    for each in running:
-        if each["id"] == execution_id:
-            return str(each["job_name"])
+    names = {str(each["job_name"]) for each in running if each["id"] == execution_id}
+    if names:  # jobs that were due together share the id, and the one that was meant may have ended
+        due = next(each["scheduled_at"] for each in running if each["id"] == execution_id)
+        query = {"since": due, "until": _second_after(due), "_end": SHOWN_MAX, "output_size_limit": 0}
+        names |= {
+            str(each["job_name"]) for each in client.get(url_path("history"), query) if each["id"] == execution_id
+        }
+    if len(names) > 1:
+        said = f"the jobs {', '.join(sorted(names))} each have an execution {execution_id}; nothing was killed"
+        raise Failure(f"{said}. Try: meshcron kill JOB {execution_id}", USAGE)
+    if names:
+        return names.pop()
     raise Failure(f'no execution {execution_id} is running; "meshcron history" shows what ran', NOT_FOUND)
+
+
+def _second_after(time_text: str) -> str:
+    return (datetime.fromisoformat(time_text) + timedelta(seconds=1)).isoformat()
 
 
 def _kill_one(client: Client, name: str, execution_id: str) -> Killed:

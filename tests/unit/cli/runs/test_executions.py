@@ -14,7 +14,7 @@ from meshcron.cli.runs.executions import LOOKED_AT, OPEN, STATUSES
 from meshcron.domain.model import Status
 
 NEVER = "0001-01-01T00:00:00Z"
-SENT = "sent TERM to {}; KILL follows in 10 s if it still runs\n"
+SENT = "sent TERM to {} of job hello; KILL follows in 10 s if it still runs\n"
 
 
 def execution(ident: str, **more: Any) -> dict[str, Any]:
@@ -287,7 +287,7 @@ def test_kill_by_an_id_alone(cli: Any, agent: Any) -> None:
     agent.executions = [execution(ident, status="running", job_name="stuck"), execution("4-two", status="running")]
     result = cli("kill", "stuck")
     assert (result.exit_code, result.stderr.partition("Try: ")[2]) == (3, f"meshcron kill {ident}\n")
-    assert cli("kill", ident).stdout == SENT.format(ident)
+    assert cli("kill", ident).stdout == SENT.format(ident).replace("hello", "stuck")
     assert [each["status"] for each in agent.executions] == ["killed", "running"]
     again = cli("kill", ident)
     assert (again.exit_code, again.stderr.partition(";")[0]) == (3, f"meshcron: no execution {ident} is running")

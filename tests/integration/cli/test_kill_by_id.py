@@ -1,0 +1,36 @@
+"""Jobs that are due at the same instant on one machine have executions with the same ID."""
+
+from __future__ import annotations
+
+from datetime import UTC, datetime, timedelta
+
+import pytest
+
+from tests.integration.agent.conftest import agent
+from tests.integration.agent.real_agent import meshcron, until_there, wait_for
+
+__all__ = ["agent"]
+
+
+@pytest.mark.slow
+def test_an_ambiguous_id_kills_nothing(agent, tmp_path):
+    """The ID is refused while both jobs run, and after one has ended. With its job it kills only that execution."""
+    due = datetime.now(UTC) + timedelta(seconds=8)
+    for name in ("first", "second"):
+        agent.add(name, until_there(tmp_path / "go"), f"@at {due:%Y-%m-%dT%H:%M:%SZ}")
+
+    def running():
+        return {one["job_name"]: one["id"] for one in agent.call("GET", "/v1/busy")}
+
+    def kill(*words):
+        return meshcron("kill", *words, "--data-dir", agent.folder)
+
+    wait_for(lambda: len(running()) == 2, "both jobs")
+    [shared] = set(running().values())
+    refused = kill(shared)
+    assert (refused.returncode, len(running())) == (2, 2)
+    assert f"the jobs first, second each have an execution {shared}" in refused.stderr
+    assert kill("second", shared).stdout.startswith(f"sent TERM to {shared} of job second;")
+    wait_for(lambda: list(running()) == ["first"], "the end of the second job")
+    assert (kill(shared).returncode, list(running())) == (2, ["first"])
+    (tmp_path / "go").touch()
