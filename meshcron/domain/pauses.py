@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from datetime import UTC, datetime, timedelta
 
 from msgspec import Struct
 
-from meshcron.domain.model import SECOND_US, Job
+from meshcron.domain.model import SECOND_US, Job, has_tags
 
 FOR_GOOD_US = 253_402_300_799 * SECOND_US
 """The end of the year 9999. A job's pause without an end lasts until then."""
@@ -27,6 +28,11 @@ class Paused(Struct, frozen=True, omit_defaults=True):
     def covers(self, wall_us: int) -> bool:
         """Whether a tick at this instant is skipped."""
         return self.since_wall_us <= wall_us and (not self.until_wall_us or wall_us < self.until_wall_us)
+
+    def selects(self, tags: Mapping[str, str], facts: Mapping[str, str]) -> bool:
+        """Whether this is the pause of a tag that a machine has. Built-in tags match as they do for jobs."""
+        key, _, value = self.tag.partition("=")
+        return bool(self.tag) and has_tags({key: value}, tags, facts)
 
     @property
     def words(self) -> str:

@@ -13,7 +13,7 @@ from meshcron.cli.base.client import PASSING_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.options import filled, may_talk, prints, talks
 from meshcron.cli.base.screen import Screen, pairs
-from meshcron.cli.jobs.pauses import paused_parts
+from meshcron.cli.jobs.pauses import paused_members, paused_parts
 
 Member = dict[str, Any]
 """A member as the API answers it."""
@@ -198,9 +198,13 @@ def _list(client: Client, screen: Screen) -> None:
     if screen.as_json:
         screen.data(found)
         return
+    paused = paused_members(client, found)
     screen.table(
         ("NAME", "STATE", "ROLE", "ADDRESS", "RUNNING", "CLOCK", "VERSION", "TAGS"),
-        [_row(member) for member in sorted(found, key=lambda member: str(member["Name"]))],
+        [
+            _row(member, paused=member["Name"] in paused)
+            for member in sorted(found, key=lambda member: str(member["Name"]))
+        ],
     )
     if len(found) == 1:
         screen.aside(
@@ -209,12 +213,12 @@ def _list(client: Client, screen: Screen) -> None:
     _hint_at_a_third(screen, found)
 
 
-def _row(member: Member) -> tuple[object, ...]:
+def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
     address = str(member["Addr"])
     place = f"[{address}]:{member['Port']}" if ":" in address else f"{address}:{member['Port']}"
     return (
         member["Name"],
-        _state(member),
+        _state(member) + (", paused" if paused else ""),
         _role(member),
         place if address else "",  # a member that was not heard since this agent's start
         str(member.get("running", "")),

@@ -14,7 +14,8 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import filled, job_names, pair, prints, talks
 from meshcron.cli.base.screen import Screen
-from meshcron.domain.model import has_tags
+from meshcron.domain.model import FACT_PREFIX
+from meshcron.domain.pauses import Paused
 
 FOR_GOOD = "9999-12-31T23:59:59Z"
 """The `paused_until` of a job whose pause has no end."""
@@ -24,25 +25,34 @@ NAMED_MAX = 3
 
 NAMES = click.argument("names", metavar="[JOB]...", nargs=-1, callback=filled, shell_complete=job_names)
 TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only machines with this tag.")
+AGENT = click.option("--agent", metavar="NAME", callback=filled, help="Only this machine.")
 
 
 @click.command()
 @NAMES
 @TAGS
+@AGENT
 @click.option("--for", "length", metavar="TIME", help="End the pause after this time, such as 2h.")
 @click.option("--until", metavar="TIME", help="End the pause then, such as 14:00, tomorrow, 2030-01-31.")
 @prints
 @talks
 def pause(
-    client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], length: str | None, until: str | None
+    client: Client,
+    screen: Screen,
+    names: tuple[str, ...],
+    tags: dict[str, str],
+    agent: str | None,
+    length: str | None,
+    until: str | None,
 ) -> None:
     """Pause the schedules of jobs for a while.
 
-    Without JOB and --tag no job of the cluster runs, and the cluster takes no new ones. What runs goes on, and
+    Without JOB, --tag or --agent no job of the cluster runs, and the cluster takes no new ones. What runs goes on, and
     "meshcron run" still runs a job. Ticks are recorded as skipped: "meshcron resume" does not make up for them.
     """
     if length and until:
         raise click.UsageError("give --for or --until, not both", click.get_current_context())
+    tags = _with_agent(tags, agent)
     end: dict[str, object] = {}
     if length:
         span_us = times.length_us(length)
@@ -59,18 +69,20 @@ def pause(
     for said in _said(screen, answer, names, tags):
         screen.line(f'{said}; "meshcron resume{which}" ends that')
     members = client.get(url_path("members")) if tags else []
-    for key, value in tags.items():
-        if not any(has_tags({key: value}, one["Tags"], one["facts"]) for one in members):
-            screen.warning(f"no agent has {key}={value}, so all jobs go on. Try: meshcron members")
+    for tag in _tag_words(tags):
+        if not any(Paused(tag).selects(one["Tags"], one["facts"]) for one in members):
+            screen.warning(f"no agent has {tag}, so all jobs go on. Try: meshcron members")
 
 
 @click.command()
 @NAMES
 @TAGS
+@AGENT
 @prints
 @talks
-def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str]) -> None:
+def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], agent: str | None) -> None:
     """Let jobs run on their schedules again, after "meshcron pause"."""
+    tags = _with_agent(tags, agent)
     answer = _change(client, "unpause", names, tags, {})
     if screen.as_json:
         screen.data(answer)
@@ -83,12 +95,19 @@ def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[st
         screen.aside(f"still paused: {'; '.join(rest)}")
 
 
+def _with_agent(tags: dict[str, str], agent: str | None) -> dict[str, str]:
+    """`--agent NAME` is short for `--tag meshcron.host=NAME`."""
+    if agent and tags:
+        raise click.UsageError("give --tag or --agent, not both", click.get_current_context())
+    return {f"{FACT_PREFIX}host": agent} if agent else tags
+
+
 def _change(
     client: Client, verb: str, names: tuple[str, ...], tags: dict[str, str], end: dict[str, object]
 ) -> dict[str, Any]:
     """Pause or resume, and return what is paused afterwards. Raises Failure if the agent is too old."""
     if names and tags:
-        raise click.UsageError("name jobs or give --tag, not both", click.get_current_context())
+        raise click.UsageError("name jobs or give --tag or --agent, not both", click.get_current_context())
     bodies: list[dict[str, object]] = [{"tag": tag} | end for tag in _tag_words(tags)]
     bodies = bodies or [({"jobs": names} if names else {}) | end]
     if any(bodies):  # an older agent would not read the body, and pause everything
@@ -126,12 +145,22 @@ def _tag_options(tags: dict[str, str]) -> list[str]:
     return [word for tag in _tag_words(tags) for word in ("--tag", tag)]
 
 
+def _active_pauses(client: Client) -> Any:
+    try:
+        return client.get(url_path("pause"), patient=False)
+    except Failure:  # an older agent, a token that may not see jobs, or no leader at the moment
+        return {}
+
+
+def paused_members(client: Client, members: list[dict[str, Any]]) -> set[str]:
+    """The names of the members that the pause of a tag applies to."""
+    pauses = [Paused(one["tag"]) for one in _active_pauses(client).get("tags", ())]
+    return {one["Name"] for one in members if any(each.selects(one["Tags"], one.get("facts", {})) for each in pauses)}
+
+
 def paused_parts(client: Client, screen: Screen, *, whole: bool) -> list[str]:
     """The paused parts, for `status`. `whole` means that the whole cluster is paused; every agent reports that."""
-    try:
-        answer = client.get(url_path("pause"), patient=False)
-    except Failure:  # an older agent, a token that may not see jobs, or no leader at the moment
-        answer = {}
+    answer = _active_pauses(client)
     if not isinstance(answer, dict) or answer.get("paused") is not whole:
         answer = {"paused": whole}
     return list(_parts(screen, answer))

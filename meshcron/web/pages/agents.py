@@ -53,6 +53,7 @@ class AgentsPage(Page):
         members = service.members()
         voters = [member for member in members if member.voter]
         votes, needed = sum(member.status == ALIVE for member in voters), len(voters) // 2 + 1
+        pauses = [one for one in service.pauses()[1] if one.covers(times.now_us)]
         busy = []
         for member in members:
             busy.append(Workload(member.name, day.row(self._runs(member.name, times.now_us), (), 0, times)))
@@ -61,6 +62,7 @@ class AgentsPage(Page):
             "agents.html",
             "Agents",
             members=members,
+            paused={one.name for one in members if any(pause.selects(one.tags, one.facts) for pause in pauses)},
             voters=voters,
             votes=votes,
             needed=needed,

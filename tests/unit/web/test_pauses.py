@@ -56,3 +56,13 @@ def test_what_a_job_leaves_out(admin: Browser, cluster: FakeCluster) -> None:
     cluster.add_job("backup", blackout=("Mon-Fri 08:00-18:00",), skip=("holidays",), weeks=2, jitter=600 * SECOND_US)
     said = words(page(admin, "/ui/jobs/backup"))
     assert "Never during Mon-Fri 08:00-18:00, holidays Weeks one in 2 Starts up to 10 min later" in said
+
+
+def test_a_paused_machine_is_marked(admin, cluster):
+    assert "paused" not in words(page(admin, "/ui/agents"))
+    member = cluster.member_views()[0]
+    tag = "=".join(next(iter(member.facts.items())))
+    cluster.paused_parts[tag] = Paused(tag, NOW_US, NOW_US + HOUR_US)
+    assert "paused" in words(page(admin, "/ui/agents"))
+    cluster.wall_us += HOUR_US
+    assert "paused" not in words(page(admin, "/ui/agents"))

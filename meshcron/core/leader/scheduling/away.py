@@ -181,7 +181,7 @@ class AwayRuns:
             self._look_at(row.key, until_us)
             return None
         wall_us = self._clock.wall_us(now)
-        quiet = self._intents.quiet.of_job(state, wall_us) or self._intents.quiet.of_machine(one.tags, wall_us)
+        quiet = self._intents.quiet.of_job(state, wall_us) or self._intents.quiet.of_machine(one, wall_us)
         if quiet or not is_free(self._state.locks, state.job, row.run_id):
             self._look_at(row.key, min(until_us, self._clock.cluster_us(now) + LOCK_LOOK_US))
             return None

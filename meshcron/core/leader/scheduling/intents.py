@@ -113,7 +113,7 @@ class IntentBuilder:
         """The members that run nothing on a schedule at this time, by number."""
         if not self._state.paused_parts:
             return {}
-        found = {one.number: self.quiet.of_machine(one.tags, wall_us) for one in self.candidates}
+        found = {one.number: self.quiet.of_machine(one, wall_us) for one in self.candidates}
         return {number: quiet for number, quiet in found.items() if quiet}
 
     def held_of(self, job: Job, wall_us: int) -> list[Quiet | None]:
@@ -125,7 +125,7 @@ class IntentBuilder:
     def held(self, node_id: str, wall_us: int) -> Quiet | None:
         """Why this machine runs nothing on a schedule at this time; None = it does, or no machine is named."""
         found = self._alone(node_id) if node_id else []
-        return self.quiet.of_machine(found[0].tags, wall_us) if found else None
+        return self.quiet.of_machine(found[0], wall_us) if found else None
 
     def _selected(
         self, state: JobState, trigger: Trigger, attempt: int, node_id: str, paused: Mapping[int, Quiet]

@@ -6,7 +6,7 @@ asks for starts at any time.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable
 
 from msgspec import Struct
 
@@ -77,11 +77,10 @@ class QuietTimes:
                 return _of_pause(part, wall_us) if part else Quiet("paused", FOR_GOOD_US)
         return None
 
-    def of_machine(self, tags: Mapping[str, str], wall_us: int) -> Quiet | None:
-        """Why a machine with these tags runs nothing on a schedule at this time; None = it does."""
-        for tag, part in self._state.paused_parts.items():
-            key, _, value = tag.partition("=")
-            if tag and tags.get(key) == value and (quiet := _of_pause(part, wall_us)):
+    def of_machine(self, machine: Candidate, wall_us: int) -> Quiet | None:
+        """Why a machine runs nothing on a schedule at this time; None = it does."""
+        for part in self._state.paused_parts.values():
+            if part.selects(machine.tags, machine.facts) and (quiet := _of_pause(part, wall_us)):
                 return quiet
         return None
 
@@ -151,7 +150,7 @@ class QuietTimes:
         if not self._changed:
             return []
         changed, self._changed = self._changed, set()
-        tags = {one.node_id: one.tags for one in candidates}
+        machines = {one.node_id: one for one in candidates}
         found: dict[str, list[str]] = {}
         for uid in sorted(changed):
             job = self._state.jobs.get(uid)
@@ -160,7 +159,8 @@ class QuietTimes:
                 if job is None or one.status is not Status.ARMED or one.stop or one.trigger == "manual":
                     continue
                 due_us = one.due_cluster_us + offset_us
-                if quiet := self.of_job(job, due_us) or self.of_machine(tags.get(one.node_id, {}), due_us):
+                machine = machines.get(one.node_id)
+                if quiet := self.of_job(job, due_us) or (self.of_machine(machine, due_us) if machine else None):
                     found.setdefault(quiet.reason, []).append(id_)
         return [
             entries.StopEntry(tuple(ids[at : at + STOPS_MAX]), (), kill=False, reason=reason)

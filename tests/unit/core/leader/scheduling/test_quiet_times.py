@@ -191,3 +191,18 @@ def test_ticks_come_later() -> None:
     assert len(due) in (9, 10, 11)
     assert len(set(due)) > 5
     assert not [one for one in lab.executions() if one.status is Status.SKIPPED]
+
+
+def test_a_pause_matches_built_in_tags():
+    """Ticks that were already armed are stopped, too."""
+    lab = Lab().start()
+    lab.advance_to(0.5)
+    lab.put()
+    pause(lab, tag="meshcron.os=plan9", until=100)
+    lab.advance_to(3.5)
+    assert len(lab.launches) == 3
+    pause(lab, tag="meshcron.os=linux", until=10)
+    lab.advance_to(9.5)
+    assert len(lab.launches) == 3
+    lab.advance_to(11.5)
+    assert len(lab.launches) == 5

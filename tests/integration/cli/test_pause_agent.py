@@ -1,0 +1,31 @@
+"""`meshcron pause --agent` on a real agent."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.integration.agent.conftest import agent
+from tests.integration.agent.real_agent import meshcron, wait_for
+
+__all__ = ["agent"]
+
+
+@pytest.mark.slow
+def test_a_paused_machine_runs_no_tick(agent):
+    def cli(*words):
+        done = meshcron(*words, "--data-dir", agent.folder)
+        assert done.returncode == 0, done
+        return done.stdout + done.stderr
+
+    def statuses():
+        return {one["status"] for one in agent.executions("tick")}
+
+    assert "no agent has meshcron.host=typo" in cli("pause", "--agent", "typo")
+    assert "paused" not in cli("members")
+    cli("pause", "--agent", "one", "--for", "10m")
+    assert "alive, paused" in cli("members")
+    agent.add("tick", schedule="* * * * * *")
+    assert wait_for(statuses, "a record") == {"skipped"}
+    cli("resume", "--agent", "one")
+    wait_for(lambda: "success" in statuses(), "a run")
+    assert "paused" not in cli("members")
