@@ -164,7 +164,7 @@ def execution(found: Execution, job_name: str, output: str | None = None, output
         "id": found.public_id,
         "job_name": job_name,
         "started_at": instant_text(started),
-        "finished_at": instant_text(finished),
+        "finished_at": instant_text(finished or _ended_without_process_us(found)),
         "success": found.status is Status.SUCCESS,
         "output": shown_output,
         "output_truncated": found.output_truncated or not whole or len(shown_output) < len(text),
@@ -183,6 +183,11 @@ def execution(found: Execution, job_name: str, output: str | None = None, output
         "lateness_ms": (started - found.scheduled_wall_us) // 1000 if started else 0,
         "duration_ms": (finished - started) // 1000 if started and finished else 0,
     }
+
+
+def _ended_without_process_us(found: Execution) -> int:
+    """The last known time of a final execution whose end no process reported. To clients, 0 means "still running"."""
+    return max(found.started_wall_us, found.scheduled_wall_us, found.until_wall_us) if found.status.final else 0
 
 
 def last_bytes(text: str, most: int) -> str:

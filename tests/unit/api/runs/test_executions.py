@@ -333,3 +333,22 @@ def test_busy(admin: Client, cluster: FakeCluster, history: list[str]) -> None:
     assert [each["id"] for each in newest.json] == [second.public_id]
     assert newest.headers["X-Total-Count"] == "2"
     assert admin("GET", "/v1/busy?_sort=nonsense").error["field"] == "_sort"
+
+
+@pytest.mark.parametrize(
+    ("status", "times", "finished_at"),
+    [
+        (Status.SKIPPED, {}, "2030-01-01T00:00:00Z"),
+        (Status.SKIPPED, {"until_wall_us": NOW_US + 9 * SECOND_US, "count": 10}, "2030-01-01T00:00:09Z"),
+        (Status.FAILED, {}, "2030-01-01T00:00:00Z"),
+        (Status.LOST, {"started_wall_us": NOW_US + SECOND_US}, "2030-01-01T00:00:01Z"),
+        (Status.RUNNING, {"started_wall_us": NOW_US + SECOND_US}, "0001-01-01T00:00:00Z"),
+    ],
+)
+def test_only_an_open_execution_has_no_end(admin, cluster, status, times, finished_at):
+    cluster.add_job("bk")
+    cluster.add_execution(
+        "bk", status, **{"scheduled_wall_us": NOW_US, "started_wall_us": 0, "finished_wall_us": 0} | times
+    )
+    [shown] = admin("GET", "/v1/executions/bk").json
+    assert (shown["finished_at"], shown["duration_ms"]) == (finished_at, 0)
