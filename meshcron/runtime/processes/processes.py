@@ -303,6 +303,8 @@ class Processes:
         """
         if not process.stopped:
             return False
+        if self._table is not None and process.pid in self._table:
+            self._lose_table()  # it may predate the trampoline's exit, and would then show no survivors
         try:
             return process.has_survivors(self._processes())
         except OSError:  # out of descriptors: the next check tries again

@@ -329,3 +329,22 @@ def test_a_signal_for_a_stranger_is_nothing(play: Play) -> None:
         assert len(stage.events) == 2
 
     play(story)
+
+
+def test_an_exit_in_the_turn_of_the_term_leaves_no_survivor_unseen(play, tmp_path):
+    """The trampoline ends before the loop turns, while the cached process table still lists it."""
+    pids = tmp_path / "pids"
+
+    async def story(stage):
+        started = await stage.started(f"cd / && sh -c 'trap \"\" TERM; echo $$ >> {pids}; exec sleep 60'; :")
+        [stubborn] = await written(stage, pids)
+        stage.processes.signal("a", force=False)
+        os.waitid(os.P_PID, started.pid, os.WEXITED | os.WNOWAIT)  # noqa: ASYNC222 - the loop must not turn
+        stage.processes._exited(stage.processes._running["a"])
+        try:
+            assert "a" in stage.still_open()
+        finally:
+            os.kill(stubborn, signal.SIGKILL)
+        await stage.ended()
+
+    play(story)

@@ -155,6 +155,9 @@ class Table:
         """Read the current process table."""
         return Table(stat for stat in map(process_stat, _pids()) if stat)
 
+    def __contains__(self, pid: int) -> bool:
+        return pid in self._by_pid
+
     def trampolines(self, prefix: str) -> dict[str, int]:
         """The pids of all trampolines whose folder begins with `prefix`, by folder.
 
