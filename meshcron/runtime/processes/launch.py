@@ -6,6 +6,7 @@ module starts no job and changes nothing. It reads the user database, and looks 
 
 from __future__ import annotations
 
+import dataclasses
 import errno
 import os
 import pwd
@@ -25,7 +26,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.agent_limits import lowering
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
-from meshcron.runtime.processes.secrets import NONE, Opened, open_secrets
+from meshcron.runtime.processes.secrets import NONE, Opened, folder_of, open_secrets
 from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script
 from meshcron.vault import Vault
 
@@ -153,6 +154,9 @@ class Planner:
         secrets = open_secrets(launch, self._vault)
         env = {**user.environment(), **launch.env, **secrets.env}
         _check_texts(launch, env)
+        if script_text := _script(launch):
+            files = {**secrets.files, _script_path(launch): _bytes("command", script_text)}
+            secrets = dataclasses.replace(secrets, files=files)
         folders = self._folders(launch.cwd, user.home)
         words = [*self._wrapping(launch, user), *self._words(launch, env, folders[0])]
         mark = f"{ENV_MARK}={env[ENV_MARK]}" if env.get(ENV_MARK) else ""
@@ -247,6 +251,11 @@ class Planner:
     def _words(self, launch: Launch, env: Mapping[str, str], folder: str) -> list[str]:
         if launch.executor == "http":
             return list(HTTP_REQUEST)
+        if script := _script(launch):
+            interpreter, *argument = script[2:].partition("\n")[0].strip().split(maxsplit=1) or [""]
+            if not interpreter:
+                raise InvalidRequest("command", "its first line names no interpreter", "such as #!/bin/bash")
+            return [self._program(interpreter, env.get("PATH", ""), folder), *argument, _script_path(launch)]
         if launch.shell:
             return [SHELL, "-c", launch.command]
         try:
@@ -284,6 +293,19 @@ class Planner:
         # A quarter of what the kernel takes is left for the trampoline's own words and the pointers.
         if sum(sizes) > self._vector_bytes_max * 3 // 4:
             raise InvalidRequest("command", "command and environment are too long together", "use the payload")
+
+
+def _script(launch: Launch) -> str:
+    """The command if it is a script with a `#!` line, else "". A script that was saved on Windows is converted."""
+    text = launch.command.removeprefix("\ufeff")
+    if not launch.shell or not text.startswith("#!"):
+        return ""
+    return text.replace("\r\n", "\n") if text.partition("\n")[0].endswith("\r") else text
+
+
+def _script_path(launch: Launch) -> str:
+    """The script's file, which is created and deleted with the secret files. No secret can have a dot in its name."""
+    return f"{folder_of(launch.execution_id)}/job.script"
 
 
 def _lowered(which: int, wanted: int) -> int:

@@ -1,0 +1,51 @@
+"""A command that starts with `#!` is run by the interpreter that it names."""
+
+from __future__ import annotations
+
+import os
+import sys
+from pathlib import Path
+from uuid import uuid4
+
+import pytest
+
+from meshcron.runtime.processes.launch import RunAsPolicy
+
+SCRIPTS = {
+    "env bash": "#!/usr/bin/env bash\nif [[ a == a* ]]; then cat; fi\n",
+    "python": f"#!{sys.executable}\nimport sys\nprint(sys.stdin.read(), end='')\n",
+    "an option": "#! /bin/sh -e\ncat\nfalse\necho went on\n",
+    "saved on Windows": "\ufeff#!/bin/bash\r\nif [[ a == a* ]]; then\r\n  cat\r\nfi\r\n",
+}
+
+
+@pytest.mark.parametrize("name", SCRIPTS)
+def test_the_named_interpreter_runs_it(play, name):
+    """Standard input stays free for the payload."""
+
+    async def story(stage):
+        ending = await stage.run(SCRIPTS[name], uuid4().hex, payload="payload")
+        assert ending.output_tail == "payload"
+
+    play(story)
+
+
+@pytest.mark.skipif(os.geteuid() != 0, reason="switching users needs root")
+def test_another_user_can_read_the_script_and_it_is_deleted(play):
+    async def story(stage):
+        ending = await stage.run('#!/bin/bash\necho "$USER $0"', uuid4().hex, run_as_user="nobody")
+        found.extend(ending.output_tail.split())
+
+    found = []
+    play(story, RunAsPolicy(("nobody",)))
+    assert (found[0], Path(found[1]).name, Path(found[1]).parent.exists()) == ("nobody", "job.script", False)
+
+
+@pytest.mark.parametrize(
+    ("script", "why"), [("#!/no/ruby\nputs 1", "no program '/no/ruby'"), ("#!\ntrue", "names no interpreter")]
+)
+def test_a_missing_interpreter_is_named(play, script, why):
+    async def story(stage):
+        assert why in await stage.refused(script, uuid4().hex)
+
+    play(story)
