@@ -17,6 +17,7 @@ from pathlib import Path
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import Launch
 from meshcron.runtime.processes.folder import Folders, Remains
+from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import go_before_jobs
 from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.host.memory import Excess, Limited, MemoryWatch
@@ -208,7 +209,7 @@ class Processes:
         """Find the running trampoline of an execution. Its pidfd guards against the reuse of its pid."""
         pid = pid or self._processes().trampolines(self._folders.prefix).get(folder, 0)
         try:
-            pidfd = os.pidfd_open(pid) if pid else -1
+            pidfd = syscalls.pidfd_open(pid) if pid else -1
         except OSError:
             return None
         stat = process_stat(pid) if pid else None

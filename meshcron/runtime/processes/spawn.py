@@ -17,6 +17,7 @@ from contextlib import suppress
 from typing import Self
 
 from meshcron.runtime.processes import mask_output
+from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.launch import Plan
 from meshcron.runtime.processes.mask_output import VALUES_FD
 from meshcron.runtime.processes.trampoline import JOB_SCRIPT_FD
@@ -181,7 +182,7 @@ _ATTRIBUTES = _attributes()
 
 def _memory_file(name: str, data: bytes) -> int:
     """Create an anonymous file in memory, positioned at its start. It may hold secrets, so no disk is used."""
-    fd = os.memfd_create(name, os.MFD_CLOEXEC)
+    fd = syscalls.memfd_create(name)
     try:
         with os.fdopen(fd, "wb", closefd=False) as file:
             file.write(data)

@@ -11,12 +11,14 @@ from contextlib import suppress
 from queue import SimpleQueue
 from threading import Thread
 
+import structlog
 from msgspec import Struct
 
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
 from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.folder import Folders
+from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import be_as_jobs
 from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import Plan, Planner, why_not
@@ -31,6 +33,8 @@ THREADS = 4
 A start mostly waits for the scheduler, from 0.3 ms to several ms. Parallel starts use no more CPU time than sequential
 ones.
 """
+
+_log = structlog.get_logger(__name__)
 
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 """The unit of a process's start time (proc(5), field 22)."""
@@ -52,7 +56,8 @@ class Spawned(Struct, frozen=True):
     """When it had been started."""
 
 
-Outcome = Spawned | OSError
+Outcome = Spawned | Exception
+"""An OSError means that nothing ran. Any other exception is a bug, and the process may be running."""
 
 
 class _Wanted(Struct, frozen=True):
@@ -100,7 +105,12 @@ class Spawner:
     def _run(self) -> None:
         be_as_jobs()
         while (wanted := self._wanted.get()) is not None:
-            self._outcomes.append((wanted.execution_id, self._start(wanted)))
+            try:
+                outcome = self._start(wanted)
+            except Exception as error:  # noqa: BLE001 - the execution would stay armed if this thread ended
+                _log.exception("a defect of meshcron, please report it", execution=wanted.execution_id)
+                outcome = error
+            self._outcomes.append((wanted.execution_id, outcome))
             if not self._coming:
                 self._coming = True
                 with suppress(RuntimeError):  # the loop is closed, so this spawner is closing too
@@ -115,7 +125,7 @@ class Spawner:
         after_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         wall_us, start, pidfd = self._wall_clock_us(), _start_ticks(pid, before_ns, after_ns), -1
         with suppress(OSError):  # no descriptor left: it runs all the same, and the watch will see its end
-            pidfd = os.pidfd_open(pid)
+            pidfd = syscalls.pidfd_open(pid)
         return Spawned(pid, start, pidfd, wall_us)
 
     def _deliver(self) -> None:
@@ -289,6 +299,10 @@ class Starts:
         if isinstance(outcome, OSError):
             asked.output.close()
             self._failed(execution_id, outcome)
+        elif isinstance(outcome, Exception):
+            asked.output.close()
+            remove_files(execution_id)
+            self._emit(ProcessLost(execution_id, f"internal error while starting it: {outcome!r}"))
         else:
             process = Process(execution_id, outcome.pid, outcome.start, outcome.pidfd, asked.output, child=True)
             process.uid, process.mark = asked.plan.uid, asked.plan.mark

@@ -7,13 +7,14 @@ arguments, which name the folder of its execution.
 from __future__ import annotations
 
 import os
-import signal
 from collections import defaultdict
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
+
+from meshcron.runtime.processes.host import syscalls
 
 PROC = Path("/proc")
 
@@ -82,13 +83,13 @@ def children() -> list[ProcessStat]:
 def signal_process(stat: ProcessStat, number: int) -> None:
     """Signal exactly this process, even if pids are reused. Does nothing if it is gone or we may not signal it."""
     try:
-        pidfd = os.pidfd_open(stat.pid)
+        pidfd = syscalls.pidfd_open(stat.pid)
     except OSError:
         return
     try:
         now = process_stat(stat.pid)
         if now and now.start == stat.start:
-            signal.pidfd_send_signal(pidfd, number)
+            syscalls.pidfd_send_signal(pidfd, number)
     except (ProcessLookupError, PermissionError):
         return
     finally:

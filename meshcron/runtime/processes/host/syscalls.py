@@ -1,0 +1,47 @@
+"""System calls that some builds of Python omit, such as those of conda-forge and uv, which target an old glibc."""
+
+from __future__ import annotations
+
+import ctypes
+import os
+import signal
+
+_PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+"""System calls since Linux 5.1 have the same number on all architectures except Alpha and MIPS."""
+
+_MFD_CLOEXEC = 1
+
+_libc = ctypes.CDLL(None, use_errno=True)
+
+
+def pidfd_open(pid: int) -> int:
+    """A close-on-exec descriptor of a process. Raises OSError."""
+    if hasattr(os, "pidfd_open"):
+        return os.pidfd_open(pid)
+    return _syscall(_PIDFD_OPEN, pid, 0)
+
+
+def pidfd_send_signal(pidfd: int, number: int) -> None:
+    """Signal the process of a descriptor. Raises OSError."""
+    if hasattr(signal, "pidfd_send_signal"):
+        signal.pidfd_send_signal(pidfd, number)
+    else:
+        _syscall(_PIDFD_SEND_SIGNAL, pidfd, number, 0, 0)
+
+
+def memfd_create(name: str) -> int:
+    """A close-on-exec descriptor of an anonymous file in memory. Raises OSError."""
+    if hasattr(os, "memfd_create"):
+        return os.memfd_create(name, _MFD_CLOEXEC)
+    return _checked(_libc.memfd_create(os.fsencode(name), _MFD_CLOEXEC))
+
+
+def _syscall(*arguments: int) -> int:
+    return _checked(_libc.syscall(*map(ctypes.c_long, arguments)))
+
+
+def _checked(result: int) -> int:
+    if result < 0:
+        code = ctypes.get_errno()
+        raise OSError(code, os.strerror(code))
+    return result
