@@ -27,9 +27,15 @@ class Attempt(NamedTuple):
 
 
 def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
+    """The executions that decide the result of one run. Skipped ones count only if there are no others."""
+    every = list(executions)
+    return last_attempts((one for one in every if attempt_of(one).status != "skipped"), attempt_of) or every
+
+
+def last_attempts(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
     """The executions of one run that no retry has replaced, ordered by attempt.
 
-    A retry replaces one failure of the previous attempt, preferably on its own machine. A skipped retry replaces none.
+    A retry replaces one failure of the previous attempt, preferably on its own machine.
     """
     ordered = sorted(((attempt_of(one), one) for one in executions), key=lambda pair: pair[0].number)
     failures: defaultdict[int, list[int]] = defaultdict(list)
@@ -38,7 +44,7 @@ def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) 
             failures[attempt.number].append(at)
     replaced: set[int] = set()
     moved: list[Attempt] = []
-    for retry in (attempt for attempt, _ in ordered if attempt.status != "skipped"):
+    for retry, _ in ordered:
         earlier = failures[retry.number - 1]
         same = next((at for at in earlier if ordered[at][0].machine == retry.machine), None)
         if same is None:

@@ -167,8 +167,8 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
 
 def run_status(parts: Sequence[Part]) -> str:
     """The state of a run. Retried attempts do not count. Machines that are down count only if there are no others."""
-    left = decisive(parts, lambda part: Attempt(part.attempt, part.node_id, part.status))
-    return worst([part.status for part in left if not part.awaits_agent] or [part.status for part in left])
+    parts = [part for part in parts if not part.awaits_agent] or parts
+    return worst(part.status for part in decisive(parts, lambda part: Attempt(part.attempt, part.node_id, part.status)))
 
 
 def usual_us(runs: Iterable[RunSummary]) -> int:

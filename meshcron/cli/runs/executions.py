@@ -227,7 +227,9 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
         run: list[Execution] = client.get(url_path("runs", newest["run_id"]), {"output_size_limit": 0})
     except ApiFailure:  # its record was just removed
         run = []
-    started = [each for each in decisive(run) if each["status"] not in NOT_STARTED and not _lost_before_start(each)]
+    started = [
+        each for each in last_attempts(run) if each["status"] not in NOT_STARTED and not _lost_before_start(each)
+    ]
     if len(started) < 2:
         return str(newest["id"])
     wanted = OPEN if follow else PROBLEMS
@@ -238,9 +240,9 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
     return str(chosen["id"])
 
 
-def decisive(executions: list[Execution]) -> list[Execution]:
+def last_attempts(executions: list[Execution]) -> list[Execution]:
     """The executions that no retry has replaced. They decide the result of the run."""
-    return results.decisive(
+    return results.last_attempts(
         executions, lambda each: results.Attempt(each["attempt"], each["node_name"], each["status"])
     )
 

@@ -12,7 +12,7 @@ from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, p
 from meshcron.cli.base.screen import Screen, write
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import Job, with_nearest
-from meshcron.cli.runs.executions import OPEN, SKIPPED, Execution, decisive
+from meshcron.cli.runs.executions import OPEN, SKIPPED, Execution, last_attempts
 from meshcron.cli.runs.terminal import Cleaner
 
 LOOK_SECONDS = 0.1
@@ -97,7 +97,7 @@ def _skipped(client: Client, run_id: str) -> str:
 def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, named: bool = False) -> list[Execution]:
     """Print the output of a run until the run is over, also across a restart of the agent.
 
-    Returns the decisive executions, oldest first. Returns none if the job was removed after its success. With `named`,
+    Returns the last attempts, oldest first. Returns none if the job was removed after its success. With `named`,
     each line begins with the agent's name, even if there is only one agent.
     """
     printer = _Printer(client, screen, job["name"], raw=raw, named=named)
@@ -113,7 +113,7 @@ def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, 
             give_up = _outlast(client, failure, give_up, job["name"])
             continue
         if over:
-            return decisive(executions)
+            return last_attempts(executions)
         time.sleep(LOOK_SECONDS)
 
 
