@@ -11,7 +11,7 @@ import pytest
 
 from meshcron.cli.base import client
 from meshcron.cli.runs import run
-from meshcron.cli.runs.executions import decisive
+from meshcron.cli.runs.executions import last_attempts
 from meshcron.cli.runs.run import exit_code
 
 NEVER = "0001-01-01T00:00:00Z"
@@ -320,6 +320,6 @@ def test_decisive_are_those_without_a_later_attempt() -> None:
     """On the same agent its own second attempt stands for the first; with retry_on other, another agent's does."""
     first = [execution("1-one", status="failed"), execution("1-two", node_name="two", status="failed")]
     again = execution("2-two", node_name="two", attempt=2)
-    assert [each["id"] for each in decisive([again, *first])] == ["1-one", "2-two"]
+    assert [each["id"] for each in last_attempts([again, *first])] == ["1-one", "2-two"]
     elsewhere = execution("2-three", node_name="three", attempt=2)
-    assert [each["id"] for each in decisive([*first, elsewhere])] == ["1-two", "2-three"]
+    assert [each["id"] for each in last_attempts([*first, elsewhere])] == ["1-two", "2-three"]
