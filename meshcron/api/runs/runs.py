@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 from typing import ClassVar
 
 from msgspec.structs import replace
@@ -104,19 +104,20 @@ async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> None:
     of the agents that run it, instead of those that its tags select."""
     env = forms.run_form(handler.optional_body())
     caller = handler.clearance.caller
-    warnings = [] if caller and caller.may("editor") else check_env(handler, fields.name(name, "name"), env or {})
+    if not (caller and caller.may("editor")):
+        check_env(handler, fields.name(name, "name"), env or {})
     if "If-Match" in handler.request.headers:
         check(handler.request.headers, handler.context.service.job(fields.name(name, "name")).revision)
-    await launch(handler, RunJob(name=fields.name(name, "name"), env=env, actor=handler.actor, on=on), warnings)
+    await launch(handler, RunJob(name=fields.name(name, "name"), env=env, actor=handler.actor, on=on))
 
 
-async def launch(handler: Handler, command: RunJob, warnings: Sequence[str] = ()) -> None:
+async def launch(handler: Handler, command: RunJob) -> None:
     """Starts a run and answers, see `start`."""
     wait_seconds = _wait_seconds(handler)
     answer = await handler.context.service.run_job(command, handler.key)
     if wait_seconds and await _wait(handler, answer.run_id, wait_seconds):
         answer = _as_it_now_is(handler, answer)
-    job_writes.show_answer(handler, answer, warnings=warnings)
+    job_writes.show_answer(handler, answer)
 
 
 def _as_it_now_is(handler: Handler, answer: JobAnswer) -> JobAnswer:
@@ -164,23 +165,17 @@ def _wait_seconds(handler: Handler) -> float:
     return min(wanted, VIA_WAIT_SECONDS) if handler.clearance.via else wanted
 
 
-def check_env(handler: Handler, name: str, env: Mapping[str, str]) -> list[str]:
+def check_env(handler: Handler, name: str, env: Mapping[str, str]) -> None:
     """Refuses variables that an operator may not set. An operator may run a job, but not change which code it runs.
-    Returns warnings. Raises Forbidden, UnknownJob."""
+    Raises Forbidden, UnknownJob."""
     if not env:
-        return []
+        return
     job = handler.context.service.job(name).job
+    parameters = job.parameters or ()
     mentioned = {variable for variable in MENTIONED.findall(job.command) if not INTERPRETED.match(variable)}
-    if job.parameters is not None:
-        unnamed = sorted(env.keys() - mentioned - set(job.parameters))
-        if unnamed:
-            raise Forbidden(
-                f"env.{unnamed[0]} is not one of the job's parameters: this needs a token with the role editor"
-            )
-        return []
-    if taken := next(filter(INTERPRETED.match, env), None):
-        raise Forbidden(f"env.{taken} can change which code runs: this needs a token with the role editor")
-    if unnamed := sorted(env.keys() - mentioned):
-        names = ", ".join(unnamed)
-        return [f"this job does not say which variables an operator may set ({names}): give it parameters"]
-    return []
+    if refused := sorted(env.keys() - mentioned - set(parameters)):
+        options = " ".join(f"--parameter {variable}" for variable in (*parameters, *refused))
+        raise Forbidden(
+            f"env.{refused[0]} is not a parameter of the job, so setting it needs the role editor. "
+            f"An editor can allow it: meshcron set {name} {options}"
+        )

@@ -73,7 +73,7 @@ def test_bad_parameters(admin: Client, cluster: FakeCluster, body: object, field
 )
 def test_operator_stays_an_operator(admin: Client, cluster: FakeCluster, name: str) -> None:
     """Variables that change which code runs are for editors, who could edit the command anyway."""
-    cluster.add_job("a")
+    cluster.add_job("a", command=f"echo $HARMLESS $MY_PATH ${name}")
     body = {"env": {"HARMLESS": "1", name: "/tmp/x"}}
     answer = Client(admin.port, SECRETS["operator"])("POST", "/v1/jobs/a", body)
     assert (answer.status, answer.error["code"]) == (403, "forbidden")
@@ -98,15 +98,31 @@ def test_an_operator_sets_what_the_job_names(admin: Client, cluster: FakeCluster
     assert operator("POST", "/v1/jobs/closed/run", {}).status == 200
 
 
-def test_a_job_that_names_no_parameters_warns(admin: Client, cluster: FakeCluster) -> None:
-    """It was stored before jobs could name them: what worked goes on, and the operator hears what is missing."""
+@pytest.mark.parametrize("name", ["CC", "http_proxy", "SSL_CERT_FILE", "PGHOST", "TARGETS"])
+@pytest.mark.parametrize("path", ["/v1/jobs/a", "/v1/jobs/a/run", "/v1/jobs/a/run-on"])
+def test_a_job_without_parameters_takes_only_what_it_mentions(
+    admin: Client, cluster: FakeCluster, name: str, path: str
+) -> None:
+    """Programs read variables that the command does not mention, and run them or send secrets where they point."""
     cluster.add_job("a", command="make $TARGET")
     operator = Client(admin.port, SECRETS["operator"])
-    answer = operator("POST", "/v1/jobs/a/run", {"env": {"CC": "gcc", "TARGET": "all"}})
-    assert answer.status == 200
-    assert ["(CC)" in text and "parameters" in text for text in answer.json["warnings"]] == [True]
-    assert "warnings" not in operator("POST", "/v1/jobs/a/run", {"env": {"TARGET": "all"}}).json
-    assert "warnings" not in admin("POST", "/v1/jobs/a/run", {"env": {"CC": "gcc"}}).json
+    refused = operator("POST", path, {"agents": ["agent1"], "env": {name: "x", "TARGET": "all"}})
+    assert (refused.status, cluster.commands) == (403, [])
+    assert refused.error["message"].endswith(f"meshcron set a --parameter {name}")
+    assert operator("POST", path, {"agents": ["agent1"], "env": {"TARGET": "all"}}).status == 200
+
+
+def test_the_remedy_keeps_the_existing_parameters(admin: Client, cluster: FakeCluster) -> None:
+    """`set --parameter` replaces the list."""
+    cluster.add_job("a", parameters=("VERSION",))
+    refused = Client(admin.port, SECRETS["operator"])("POST", "/v1/jobs/a", {"env": {"B": "1", "A": "1"}})
+    assert refused.error["message"].endswith("meshcron set a --parameter VERSION --parameter A --parameter B")
+
+
+def test_an_http_job_takes_only_its_parameters(admin: Client, cluster: FakeCluster) -> None:
+    """A variable in the URL decides who receives the job's secrets."""
+    cluster.add_job("a", command="", executor="http", executor_config={"url": "https://${HOST}/"}, parameters=None)
+    assert Client(admin.port, SECRETS["operator"])("POST", "/v1/jobs/a", {"env": {"HOST": "x"}}).status == 403
 
 
 @contextmanager
