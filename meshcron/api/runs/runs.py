@@ -14,6 +14,7 @@ from meshcron.api.base.job_writes import check
 from meshcron.api.runs import execution_list
 from meshcron.api.schema import fields, forms
 from meshcron.domain.commands import JobAnswer, RunJob, StopRun
+from meshcron.domain.model import Job
 from meshcron.errors import Forbidden, InvalidRequest, UnknownJob
 
 WAIT_SECONDS_MAX = 3600.0
@@ -103,9 +104,6 @@ async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> None:
     """Starts a run and answers with the job: at once, or with `?wait=SECONDS` when the run has ended. `on`: the names
     of the agents that run it, instead of those that its tags select."""
     env = forms.run_form(handler.optional_body())
-    caller = handler.clearance.caller
-    if not (caller and caller.may("editor")):
-        check_env(handler, fields.name(name, "name"), env or {})
     if "If-Match" in handler.request.headers:
         check(handler.request.headers, handler.context.service.job(fields.name(name, "name")).revision)
     await launch(handler, RunJob(name=fields.name(name, "name"), env=env, actor=handler.actor, on=on))
@@ -114,7 +112,7 @@ async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> None:
 async def launch(handler: Handler, command: RunJob) -> None:
     """Starts a run and answers, see `start`."""
     wait_seconds = _wait_seconds(handler)
-    answer = await handler.context.service.run_job(command, handler.key)
+    answer = await run_job(handler, command, handler.key)
     if wait_seconds and await _wait(handler, answer.run_id, wait_seconds):
         answer = _as_it_now_is(handler, answer)
     job_writes.show_answer(handler, answer)
@@ -165,17 +163,26 @@ def _wait_seconds(handler: Handler) -> float:
     return min(wanted, VIA_WAIT_SECONDS) if handler.clearance.via else wanted
 
 
-def check_env(handler: Handler, name: str, env: Mapping[str, str]) -> None:
-    """Refuses variables that an operator may not set. An operator may run a job, but not change which code it runs.
-    Raises Forbidden, UnknownJob."""
-    if not env:
-        return
-    job = handler.context.service.job(name).job
+async def run_job(handler: Handler, command: RunJob, key: str = "") -> JobAnswer:
+    """Starts a manual run if the caller may. An operator may run a job, but not choose which code runs. Raises
+    Forbidden, UnknownJob."""
+    service, caller = handler.context.service, handler.clearance.caller
+    if not (caller and caller.may("editor")):
+        facts = service.job_facts(command.name)  # a repeated request may name a job that is already deleted
+        if facts is not None and not facts.job.listed:
+            raise Forbidden(f"{command.name!r} is a one-off command; like exec, running it needs the role editor")
+        if command.env:
+            _check_env(service.job(command.name).job, command.env)
+    return await service.run_job(command, key)
+
+
+def _check_env(job: Job, env: Mapping[str, str]) -> None:
+    """Raises Forbidden for a variable that an operator may not set."""
     parameters = job.parameters or ()
     mentioned = {variable for variable in MENTIONED.findall(job.command) if not INTERPRETED.match(variable)}
     if refused := sorted(env.keys() - mentioned - set(parameters)):
         options = " ".join(f"--parameter {variable}" for variable in (*parameters, *refused))
         raise Forbidden(
             f"env.{refused[0]} is not a parameter of the job, so setting it needs the role editor. "
-            f"An editor can allow it: meshcron set {name} {options}"
+            f"An editor can allow it: meshcron set {job.name} {options}"
         )

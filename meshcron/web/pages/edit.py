@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from meshcron.api.base.job_writes import signed
 from meshcron.api.jobs.job_sets import as_stored
+from meshcron.api.runs.runs import run_job
 from meshcron.api.schema import fields, forms
 from meshcron.domain.commands import PutJob, RunJob
 from meshcron.domain.model import Job
@@ -133,7 +134,7 @@ class JobForm(Page):
             self.go(links.job_url(name))
             return
         try:
-            started = await service.run_job(RunJob(name=name, actor=self.actor))
+            started = await run_job(self, RunJob(name=name, actor=self.actor))
         except MeshcronError as error:
             raise Conflict("do", f"the job is saved, but it was not started: {error}") from None
         self.go(links.page_url("runs", started.run_id, job=name))

@@ -8,7 +8,7 @@ from meshcron.api.base.job_writes import edit, let_wait, switched
 from meshcron.api.cluster.notify import known
 from meshcron.api.jobs.pauses import paused_until
 from meshcron.api.runs.manual_runs import check_agents, may_run_on
-from meshcron.api.runs.runs import check_env
+from meshcron.api.runs.runs import run_job
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.notify_rule import told
 from meshcron.domain.commands import RunJob
@@ -67,10 +67,10 @@ class JobPage(Page):
         form, name = self.form(), self._facts(name).job.name
         match form.get("do"):
             case "run":
-                env = self._variables(name, form.get("env", ""))
+                env = forms.run_form({"env": variables(form.get("env", ""))})
                 on = (form["on"],) if form.get("on") else ()
                 check_agents(self, name, on)
-                answer = await self.context.service.run_job(RunJob(name=name, env=env, actor=self.actor, on=on))
+                answer = await run_job(self, RunJob(name=name, env=env, actor=self.actor, on=on))
                 self.go(links.page_url("runs", answer.run_id, job=name))
             case "enable" | "disable" as action:
                 await edit(self, name, switched(disabled=action == "disable"))
@@ -84,13 +84,6 @@ class JobPage(Page):
                 self.go(links.HOME)
             case _:
                 raise InvalidRequest("do", "is not a button of this page")
-
-    def _variables(self, name: str, text: str) -> dict[str, str] | None:
-        """Reads the extra variables for a run, one on each line. Raises InvalidRequest, Forbidden."""
-        env = forms.run_form({"env": variables(text)})
-        if env and not self.may("editor"):
-            check_env(self, name, env)
-        return env
 
     def _facts(self, name: str) -> JobFacts:
         """The facts of a job. Raises UnknownJob."""

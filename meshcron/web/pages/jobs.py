@@ -12,6 +12,7 @@ from msgspec import Struct
 
 from meshcron.api.base.job_writes import edit, switched
 from meshcron.api.runs.day import last_end_us
+from meshcron.api.runs.runs import run_job
 from meshcron.domain.commands import DeleteJob, RunJob
 from meshcron.domain.model import Status, without_counts
 from meshcron.domain.results import FAILURES
@@ -131,7 +132,7 @@ class JobsPage(Page):
     async def _do(self, action: str, name: str) -> None:
         match action:
             case "run":
-                await self.context.service.run_job(RunJob(name=name, actor=self.actor))
+                await run_job(self, RunJob(name=name, actor=self.actor))
             case "enable" | "disable":
                 await edit(self, name, switched(disabled=action == "disable"))
             case "delete":

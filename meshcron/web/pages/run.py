@@ -8,7 +8,7 @@ from typing import ClassVar
 from msgspec import Struct
 
 from meshcron.api.runs.output import piece
-from meshcron.api.runs.runs import is_over
+from meshcron.api.runs.runs import is_over, run_job
 from meshcron.domain.commands import RunJob, StopRun
 from meshcron.domain.model import Execution
 from meshcron.errors import Conflict, InvalidRequest, NoLeader
@@ -90,7 +90,7 @@ class RunPage(Page):
                 if not executions:
                     raise Conflict("run", "this run has not started yet", "wait until it has ended")
                 name = service.job_name(executions[0].uid)
-                answer = await service.run_job(RunJob(name=name, actor=self.actor))
+                answer = await run_job(self, RunJob(name=name, actor=self.actor))
                 self.go(links.page_url("runs", answer.run_id, job=name))
             case _:
                 raise InvalidRequest("do", "is not a button of this page")

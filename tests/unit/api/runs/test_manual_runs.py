@@ -109,3 +109,15 @@ def test_a_command_that_could_not_start_leaves_nothing(
     assert admin("POST", "/v1/exec", {"command": "ls", "agents": ["agent2"]}).status == 409
     assert [type(command) for command, _ in cluster.commands] == [PutJob, RunJob, DeleteJob]
     assert not cluster.views
+
+
+@pytest.mark.parametrize("route", ["", "/run", "/run-on"])
+def test_repeating_a_command_needs_the_role_of_exec(admin: Client, cluster: FakeCluster, route: str) -> None:
+    """The history shows the name of a one-off command to everybody."""
+    name = admin("POST", "/v1/exec", {"command": "reboot", "all": True}).json["name"]
+    cluster.commands.clear()
+    path, body = f"/v1/jobs/{name}{route}", {"agents": ["agent1"]}
+    refused = Client(admin.port, SECRETS["operator"])("POST", path, body)
+    assert (refused.status, cluster.commands) == (403, [])
+    assert "role editor" in refused.error["message"]
+    assert Client(admin.port, SECRETS["editor"])("POST", path, body).status == 200

@@ -1,0 +1,20 @@
+"""Every button that starts a run checks the same permissions as the API."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron.domain.model import Status
+from tests.unit.api.api_fake import FakeCluster
+from tests.unit.web.conftest import Visit
+
+
+@pytest.mark.parametrize("page", ["/ui/jobs/exec-reboot-1", "/ui/jobs", "/ui/runs/{run}"])
+def test_repeating_a_command_needs_the_role_of_exec(visit: Visit, cluster: FakeCluster, page: str) -> None:
+    """The pages of the job and of its run have a button, and the list of jobs takes any name."""
+    cluster.add_job("exec-reboot-1", listed=False)
+    path = page.format(run=cluster.add_execution("exec-reboot-1", Status.SUCCESS).run_id)
+    refused = visit().sign_in("operator").send(path, "/ui/", do="run", pick="exec-reboot-1")
+    assert cluster.commands == []
+    assert b"role editor" in refused.body
+    assert visit().sign_in("editor").send(path, "/ui/", do="run", pick="exec-reboot-1").status == 303
