@@ -202,7 +202,7 @@ class Config:
         repeatable=True,
     )
     public_url: str = _key(
-        values.web_address, "", "Address of the web page for links in notifications (found out).", "URL"
+        values.web_address, "", "Address that users open, as of a reverse proxy; links use it (detected).", "URL"
     )
     notify_local: tuple[str, ...] = _key(
         values.listed(values.network),

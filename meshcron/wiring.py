@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
+from urllib.parse import urlsplit
 
 from meshcron.api.access.settings import ApiSettings, ProxySettings, allowed_hosts
 from meshcron.config import Config, this_machine
@@ -17,6 +18,7 @@ from meshcron.runtime.peers.mesh import MeshSettings
 from meshcron.runtime.status import Facts, machine_facts
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.files.directory import Identity
+from meshcron.text.values import origin
 from meshcron.version import version
 
 
@@ -128,9 +130,11 @@ def api_settings(
     """
     names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, *config.api_names}
     names |= machine_names(config.name) | machine_names(this_machine().host_name)
+    names.add(urlsplit(origin(config.public_url)).hostname or "")
     return ApiSettings(
         agent=config.name,
         allowed_hosts=allowed_hosts(name for name in names if name),
+        public_url=config.public_url,
         node_id=node_id,
         auth_on=config.auth == "on",
         trust_lan=config.trust_lan,

@@ -15,6 +15,7 @@ from difflib import get_close_matches
 from ipaddress import ip_address, ip_network
 from pathlib import Path
 from typing import Any
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
@@ -218,13 +219,29 @@ def optional_host(place: str, value: object) -> str:
     return host(place, value) if text(place, value) else ""
 
 
+WEB_PORTS = {"http": 80, "https": 443}
+
+
 def web_address(place: str, value: object) -> str:
     """`https://HOST[:PORT]`, without a slash at its end; empty stays empty."""
     given = text(place, value).rstrip("/")
-    scheme, _, rest = given.partition("://")
-    if given and (scheme not in {"http", "https"} or not rest or re.search(r"[/?#@\s]", rest)):
+    if given and (not origin(given) or re.search(r"[/?#@\s]", given.partition("://")[2])):
         raise InvalidRequest(place, f"{given!r} is not the address of a web page", "https://cron.example.org")
     return given
+
+
+def origin(url: str) -> str:
+    """The origin of an http or https URL as browsers send it: in lower-case ASCII, without a default port. Returns ""
+    for any other text."""
+    try:
+        parts = urlsplit(url)
+        host, number = (parts.hostname or "").encode("idna").decode(), parts.port
+    except ValueError:
+        return ""
+    if parts.scheme not in WEB_PORTS or not host:
+        return ""
+    suffix = "" if number in {None, WEB_PORTS[parts.scheme]} else f":{number}"
+    return f"{parts.scheme}://{f'[{host}]' if ':' in host else host}{suffix}"
 
 
 def listen_address(place: str, value: object) -> Address:

@@ -15,6 +15,7 @@ from tornado.httputil import HTTPHeaders, HTTPServerRequest
 
 from meshcron.api.access.settings import ApiSettings
 from meshcron.errors import Forbidden, Unsupported
+from meshcron.text import values
 
 OWN_SITES = frozenset({"same-origin", "none"})
 """The values of `Sec-Fetch-Site` for requests from our own pages or from the address bar."""
@@ -31,8 +32,11 @@ def check_origin(request: HTTPServerRequest, settings: ApiSettings) -> None:
         raise Forbidden(f"{name!r} is not a name or address of this agent. Try: meshcron up --api-names {name}")
     headers = request.headers
     origin = headers.get("Origin")
-    if origin is not None and not _is_own(origin, request):
-        raise Forbidden("Origin is not this agent: pages of other sites may not call it")
+    if origin is not None and not _is_own(origin, request) and not _is_public(origin, settings):
+        raise Forbidden(
+            "Origin is not this agent: pages of other sites may not call it. "
+            "Behind a reverse proxy, set public_url to the address that users open"
+        )
     site = headers.get("Sec-Fetch-Site")
     if site is not None and site not in OWN_SITES and not _is_link(request):
         raise Forbidden("Sec-Fetch-Site says that another site's page made this request")
@@ -85,6 +89,11 @@ def _is_own(origin: str, request: HTTPServerRequest) -> bool:
     except ValueError:
         return False
     return parts.scheme == request.protocol and parts.netloc.lower() == request.host.lower()
+
+
+def _is_public(origin: str, settings: ApiSettings) -> bool:
+    """Whether this is the origin of `public_url`. A reverse proxy may have changed both the scheme and `Host`."""
+    return bool(settings.public_url) and origin == values.origin(settings.public_url)
 
 
 def _is_link(request: HTTPServerRequest) -> bool:

@@ -36,6 +36,8 @@ class ApiSettings(Struct, frozen=True, kw_only=True):
     """Name of this agent, sent as `X-Whom`."""
     allowed_hosts: frozenset[str]
     """What a `Host` header may say, lower case, with or without port (see `allowed_hosts`)."""
+    public_url: str = ""
+    """Where users open the web page through a reverse proxy; "" = not set. Its origin counts as our own."""
     node_id: str = ""
     """This agent's node id. A token with another node id is not valid here."""
     auth_on: bool = True

@@ -7,6 +7,7 @@ from http import HTTPStatus
 from typing import ClassVar
 
 from meshcron.api.access.auth import new_id, secret_of, token_hash
+from meshcron.api.access.proxy import scheme
 from meshcron.api.access.session import LINK_US, SESSION_US
 from meshcron.api.base.handler import Handler
 from meshcron.domain.model import SECOND_US
@@ -69,6 +70,11 @@ class Login(TokenKeeper, Page):
         self.set_status(HTTPStatus.UNAUTHORIZED)
         self.show_page("login.html", "Sign in", wrong=why)
 
+    def _uses_tls(self) -> bool:
+        """Whether the browser uses https, to this agent or to a proxy. A forged header only restricts the cookie."""
+        headers = self.request.headers
+        return "https" in {self.request.protocol, scheme(headers), headers.get("Origin", "").partition(":")[0]}
+
     def _sign_in(self, token_sha256: str) -> None:
         tickets, now_us = self.context.authenticator.tickets, self.context.wall_clock_us()
         self.set_cookie(
@@ -77,7 +83,7 @@ class Login(TokenKeeper, Page):
             max_age=SESSION_US // SECOND_US,
             httponly=True,
             samesite="Lax",
-            secure=self.request.protocol == "https",
+            secure=self._uses_tls(),
         )
         wanted = self.query.text("next") or ""
         self.go(wanted if wanted.startswith((links.HOME, "/docs")) else links.HOME)

@@ -1,0 +1,98 @@
+"""The web page and the API of a real agent behind the real nginx."""
+
+from __future__ import annotations
+
+import re
+from contextlib import contextmanager
+
+import pytest
+import requests
+
+from tests.integration.agent.real_agent import READY_SECONDS, ROOT, RealAgent
+from tests.integration.api.nginx import reserved
+
+pytestmark = pytest.mark.slow
+
+
+class Site:
+    """An agent whose `public_url` is the proxy, and a client that sends the headers of a browser."""
+
+    def __init__(self, agent, nginx, session, prefix):
+        self.agent, self.nginx, self.session, self.url = agent, nginx, session, nginx.url + prefix
+        session.verify, session.trust_env = nginx.certificate, False
+        session.headers["Accept"] = "text/html"
+
+    def serving(self, location):
+        self.session.cookies.clear()
+        self.session.close()
+        return self.nginx.serving(location.replace("AGENT", self.agent.url))
+
+    def get(self, path, **more):
+        return self.session.get(self.url + path, timeout=READY_SECONDS, **more)
+
+    def submit(self, page, origin="", **fields):
+        key = re.search(r'name="form_key" value="(\w+)"', page.text)[1]
+        headers = {"Origin": origin or self.nginx.url, "Sec-Fetch-Site": "same-origin"}
+        return self.session.post(page.url, {"form_key": key, **fields}, headers=headers, timeout=READY_SECONDS)
+
+    def sign_in(self, path):
+        page = self.submit(self.get(path), token=self.agent.token)
+        assert (page.status_code, page.url) == (200, self.url + path)
+        return page
+
+
+@contextmanager
+def running(directory, prefix):
+    with reserved(directory) as nginx, requests.Session() as session:
+        agent = RealAgent(directory / "data", "--public-url", nginx.url + prefix)
+        agent.start()
+        try:
+            agent.add("hello")
+            yield Site(agent, nginx, session, prefix)
+        finally:
+            agent.stop()
+
+
+@pytest.fixture(scope="module")
+def site(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("nginx"), "") as found:
+        yield found
+
+
+def documented(heading):
+    """The first nginx block of a section of the manual."""
+    section = (ROOT / "docs/operating.md").read_text().partition(f"# {heading}\n")[2]
+    block = re.search(r"```nginx\n(.*?)```", section, re.DOTALL)[1]
+    return re.sub(r"http://[\d.]+:8080", "AGENT", block)
+
+
+@pytest.mark.parametrize(
+    "more",
+    ["", "proxy_set_header Host $host;", "proxy_set_header Host $http_host; proxy_set_header X-Forwarded-Proto https;"],
+)
+def test_public_url_alone_allows_writes(site, more):
+    """nginx sends the agent's address as Host by default, and `$host` lacks the port. Other origins stay refused."""
+    with site.serving(f"location / {{ proxy_pass AGENT; {more} }}"):
+        page = site.sign_in("/ui/jobs/hello")
+        assert [cookie.secure for cookie in site.session.cookies] == [True]
+        assert "/ui/runs/" in site.submit(page, do="run").url
+        for origin in ("https://127.0.0.1:1", f"http://localhost:{site.nginx.port}", "null"):
+            assert site.submit(page, origin, do="run").status_code == 403
+
+
+def test_the_documented_proxy_that_terminates_tls(site):
+    with site.serving(documented("Serve the page through a reverse proxy")):
+        assert "/ui/runs/" in site.submit(site.sign_in("/ui/jobs/hello"), do="run").url
+
+
+def test_the_documented_proxy_that_signs_users_in(site, tmp_path):
+    """It works on a port other than 443, also without `public_url`."""
+    agent = RealAgent(tmp_path / "data", "--proxy", "127.0.0.1", "--proxy-role", "staff=operator")
+    agent.start()
+    block = documented("Sign in through a reverse proxy").replace("AGENT", agent.url)
+    try:
+        agent.add("hello")
+        with site.serving(f"set $user anna; set $groups staff; {block}"):
+            assert "/ui/runs/" in site.submit(site.get("/ui/jobs/hello"), do="run").url
+    finally:
+        agent.stop()

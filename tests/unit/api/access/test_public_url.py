@@ -1,0 +1,31 @@
+"""`public_url` names a host and an origin of the agent."""
+
+from __future__ import annotations
+
+import pytest
+
+from meshcron import config, wiring
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import NODE_ID, SECRETS
+from tests.unit.api.conftest import Serve
+
+
+@pytest.mark.parametrize(
+    ("public_url", "origin"),
+    [
+        ("https://cron.example.org", "https://cron.example.org"),
+        ("https://Cron.Example.org:443/", "https://cron.example.org"),
+        ("http://cron.example.org:8443", "http://cron.example.org:8443"),
+        ("https://bücher.example", "https://xn--bcher-kva.example"),
+        ("https://[2001:db8::1]:8443", "https://[2001:db8::1]:8443"),
+    ],
+)
+def test_the_origin_is_compared_as_browsers_write_it(start: Serve, public_url: str, origin: str) -> None:
+    """The proxy may pass Host on or replace it. Another port or host is another site."""
+    settings = wiring.api_settings(config.load({"public_url": public_url}, {}, ()), NODE_ID, "")
+    client = Client(start(settings), SECRETS["viewer"])
+    assert client("GET", "/v1/jobs", headers={"Origin": origin}).status == 200
+    assert client("GET", "/v1/jobs", headers={"Origin": origin, "Host": origin.partition("//")[2]}).status == 200
+    for other in (origin + "1", origin.replace("//", "//a."), "https://cron.example.org:444"):
+        refused = client("GET", "/v1/jobs", headers={"Origin": other})
+        assert (refused.status, "public_url" in refused.error["message"]) == (403, True)
