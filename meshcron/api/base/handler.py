@@ -286,6 +286,11 @@ class Handler(RequestHandler):
         chosen = self.query.page().of_rows(rows)
         await self.show_list((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))
 
+    def stream_as(self, media_type: str) -> None:
+        """Sets the headers of a response that is sent as it is produced. By default nginx waits for a full buffer."""
+        self.set_header("Content-Type", media_type)
+        self.set_header("X-Accel-Buffering", "no")
+
     async def sent(self) -> bool:
         """Flushes the output, as fast as the client reads. Returns False if the client is gone."""
         try:

@@ -37,7 +37,7 @@ class EventsHandler(Handler):
         if self.clearance.via:  # forwarding waits for the whole answer, so it cannot stream
             here = self.context.settings.agent
             raise NoEvents("the agent that you asked does not hold the log, and has no events", f"ask {here}")
-        self.set_header("Content-Type", EVENTS_HEADER)
+        self.stream_as(EVENTS_HEADER)
         if self.request.method == "HEAD":
             return
         self.context.changes.add(self)

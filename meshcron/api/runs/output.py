@@ -62,7 +62,7 @@ class OutputHandler(Handler):
         follow = bool(self.query.flag("follow"))
         # Read the first piece before any header is sent, so that an error can still get a proper answer.
         first = await self._piece(found, offset)
-        self.set_header("Content-Type", EVENTS_HEADER if as_events else TEXT_HEADER)
+        self.stream_as(EVENTS_HEADER if as_events else TEXT_HEADER)
         if self.request.method == "HEAD":
             return
         passed_on = bool(self.clearance.via)  # forwarding waits for the whole answer, so it cannot stream

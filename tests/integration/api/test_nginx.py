@@ -8,7 +8,7 @@ from contextlib import contextmanager
 import pytest
 import requests
 
-from tests.integration.agent.real_agent import READY_SECONDS, ROOT, RealAgent
+from tests.integration.agent.real_agent import READY_SECONDS, ROOT, RealAgent, until_there, wait_for
 from tests.integration.api.nginx import reserved
 
 pytestmark = pytest.mark.slow
@@ -96,3 +96,33 @@ def test_the_documented_proxy_that_signs_users_in(site, tmp_path):
             assert "/ui/runs/" in site.submit(site.get("/ui/jobs/hello"), do="run").url
     finally:
         agent.stop()
+
+
+def wait_for_line(response, text):
+    assert any(text in line for line in response.iter_lines(chunk_size=1))
+
+
+def test_events_pass_the_default_buffering(site):
+    with site.serving("location / { proxy_pass AGENT; }"):
+        site.sign_in("/ui/jobs")
+        with site.get("/v1/events", stream=True) as events:
+            site.agent.add("added")
+            wait_for_line(events, b"added")
+
+
+@pytest.mark.parametrize("accept", ["text/event-stream", "text/plain"])
+def test_live_output_passes_the_default_buffering(site, tmp_path, accept):
+    """The first line arrives while the job still runs."""
+    name = accept.partition("/")[2]
+    site.agent.add(name, f"echo first; {until_there(tmp_path / 'end')}")
+    site.agent.call("POST", f"/v1/jobs/{name}")
+    [execution] = wait_for(lambda: [one for one in site.agent.executions(name) if one["status"] == "running"])
+    path = f"/v1/jobs/{name}/executions/{execution['id']}/output?follow=true"
+    try:
+        with site.serving("location / { proxy_pass AGENT; }"):
+            site.sign_in("/ui/jobs")
+            with site.get(path, stream=True, headers={"Accept": accept}) as output:
+                wait_for_line(output, b"first")
+        assert site.agent.executions(name)[0]["status"] == "running"
+    finally:
+        (tmp_path / "end").touch()
