@@ -234,9 +234,9 @@ def _headers(error: errors.MeshcronError, asked: Mapping[str, str]) -> dict[str,
     match error:
         case errors.Unauthenticated():
             # wget and Python's urllib send a password only once Basic is offered. A browser would ask its user for a
-            # password, and then send it with every request that any page makes.
+            # password, and then send it with every request that any page makes. Ansible reads only the first scheme.
             browser = asked.get("User-Agent", "").startswith(BROWSER) or "Sec-Fetch-Mode" in asked
-            return {"WWW-Authenticate": BEARER if browser else f"{BEARER}, {BASIC}"}
+            return {"WWW-Authenticate": BEARER if browser else f"{BASIC}, {BEARER}"}
         case errors.TooManyAttempts():
             return {"Retry-After": str(error.retry_after_seconds)}
         case errors.NotLeader() | errors.NoLeader() | errors.OutcomeUnknown():

@@ -156,7 +156,7 @@ def test_every_method_and_role(route: Any, port: int, cluster: FakeCluster) -> N
                 assert answer.status == 200
             elif role is None:
                 assert answer.status == 401
-                assert answer.headers["WWW-Authenticate"].startswith("Bearer")
+                assert answer.headers["WWW-Authenticate"].startswith("Basic")
             elif RANKS.index(role) < RANKS.index(need):
                 assert answer.status == 403
             else:
@@ -268,10 +268,10 @@ def test_an_error_has_its_message_at_the_top_too(admin: Client) -> None:
 @pytest.mark.parametrize(
     ("client", "offers"),
     [
-        ({"User-Agent": "Wget/1.21"}, ["Bearer", "Basic"]),
-        ({"User-Agent": "Python-urllib/3.13"}, ["Bearer", "Basic"]),
-        ({"User-Agent": "Wget/1.21", "Expect": "100-continue"}, ["Bearer", "Basic"]),
-        ({}, ["Bearer", "Basic"]),
+        ({"User-Agent": "Wget/1.21"}, ["Basic", "Bearer"]),
+        ({"User-Agent": "Python-urllib/3.13"}, ["Basic", "Bearer"]),
+        ({"User-Agent": "Wget/1.21", "Expect": "100-continue"}, ["Basic", "Bearer"]),
+        ({}, ["Basic", "Bearer"]),
         ({"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)"}, ["Bearer"]),
         ({"User-Agent": "Mozilla/5.0 (X11; Linux x86_64)", "Expect": "100-continue"}, ["Bearer"]),
         ({"Sec-Fetch-Mode": "navigate", "Sec-Fetch-Site": "none"}, ["Bearer"]),
@@ -282,6 +282,16 @@ def test_who_is_offered_basic(stranger: Client, client: dict[str, str], offers: 
     answer = stranger("GET", "/v1/jobs", headers=client)
     assert answer.status == 401
     assert re.findall(r"(\w+) realm=", answer.headers["WWW-Authenticate"]) == offers
+
+
+def test_a_client_that_also_offers_digest_logs_in(port: int) -> None:
+    """Ansible's module `uri` installs both handlers of urllib. The Digest handler raises an error unless the first
+    scheme is Basic or Digest."""
+    url, passwords = f"http://127.0.0.1:{port}/v1/jobs", urllib.request.HTTPPasswordMgrWithDefaultRealm()
+    passwords.add_password(None, url, "anybody", SECRETS["viewer"])
+    handlers = urllib.request.HTTPBasicAuthHandler(passwords), urllib.request.HTTPDigestAuthHandler(passwords)
+    with urllib.request.build_opener(urllib.request.ProxyHandler({}), *handlers).open(url) as answer:
+        assert answer.status == 200
 
 
 def test_python_s_urllib_logs_in(port: int) -> None:
