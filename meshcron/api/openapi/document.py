@@ -56,6 +56,17 @@ def document(router: Router, version: str) -> Json:
     }
 
 
+def _add_items(part: object) -> None:
+    """Gives every array `items`. msgspec omits them for `list[Any]`, and client generators then drop the whole type."""
+    if isinstance(part, dict):
+        if part.get("type") == "array":
+            part.setdefault("items", {})
+        part = list(part.values())
+    if isinstance(part, list):
+        for inner in part:
+            _add_items(inner)
+
+
 class _Builder:
     """Makes parts of the document. Their schemas stay empty until `fill`, so that msgspec reads each type once."""
 
@@ -66,6 +77,7 @@ class _Builder:
         """Fills all schemas, and returns the named schemas that they refer to."""
         kinds = [kind for kind, _ in self._schemas]
         made, named = msgspec.json.schema_components(kinds, ref_template="#/components/schemas/{name}")
+        _add_items([*made, named])
         for (_, empty), schema in zip(self._schemas, made, strict=True):
             empty.update(schema)
         return named

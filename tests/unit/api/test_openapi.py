@@ -57,3 +57,12 @@ def test_a_start_does_not_load_it() -> None:
     """Most agents are never asked for the document."""
     program = "import sys, meshcron.main; print('meshcron.api.openapi.document' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"
+
+
+def test_every_array_has_items(viewer: Client) -> None:
+    """JSON Schema allows an array without `items`, but openapi-python-client drops each type that contains one."""
+    objects: list[dict[str, object]] = []
+    json.loads(viewer("GET", "/v1/openapi.json").body, object_hook=objects.append)
+    arrays = [schema for schema in objects if schema.get("type") == "array"]
+    assert arrays
+    assert [schema for schema in arrays if "items" not in schema] == []
