@@ -142,6 +142,12 @@ class Today(Outcomes):
     since: Time
 
 
+class DayCounts(TypedDict):
+    date: Annotated[Time, about("Midnight in UTC.")]
+    success_count: int
+    failed_count: int
+
+
 class Stats(TypedDict):
     jobs: JobCounts
     running: int
@@ -149,6 +155,7 @@ class Stats(TypedDict):
     next: JobTick | None
     members: MemberCounts
     paused: bool
+    stats: Annotated[list[DayCounts], about("The executions of each day, oldest first.")]
 
 
 class PauseTarget(TypedDict, total=False):

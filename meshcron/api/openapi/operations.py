@@ -154,7 +154,7 @@ SECTIONS: dict[str, dict[str, Operation]] = {
         "GET /v1/openapi.json": Operation("Describe this API", dict[str, Any]),
     },
     "Monitoring": {
-        "GET /v1/stats": Operation("Show the cluster in a few numbers", cluster.Stats),
+        "GET /v1/stats": Operation("Show the cluster in a few numbers", cluster.Stats, "days"),
         "GET /v1/events": Operation("Follow changes of jobs, runs, members and the leader", {EVENTS: Any}),
         "GET /v1/audit": Operation(
             "List who changed what", list[AuditEntry], "name:audit who action before count:audit"

@@ -10,7 +10,7 @@ from meshcron.api.base import handler, job_list
 from meshcron.api.cluster import audit, cluster
 from meshcron.api.jobs import jobs, upcoming
 from meshcron.api.openapi.job_types import Duration, ExecutionStatus, Name, Texts, Time, about, one_of
-from meshcron.api.runs import runs
+from meshcron.api.runs import counts, runs
 
 JobStatus = Annotated[str, one_of(*job_list.STATUSES)]
 
@@ -42,6 +42,7 @@ QUERY: dict[str, object] = {
     "from": Time,
     "to": Time,
     "step": Annotated[Duration, about("The time that one row covers.")],
+    "days": Annotated[int, about("How many days to count, including today.", 1, counts.DAYS_MAX)],
     "hours": Annotated[int, about("How far to look ahead.", 1, upcoming.HOURS_MAX)],
     "schedule": Annotated[str, Meta(examples=["0 3 * * *"])],
     "timezone": str,

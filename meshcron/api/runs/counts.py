@@ -73,8 +73,9 @@ class Counting:
 
     async def _add(self, sums: Counter[str], since_us: int, until_us: int) -> None:
         """Adds a time span to `sums`. An index gives the total; only unsuccessful executions are read one by one."""
-        sums["due"] += self._service.count_due(since_us, until_us)
-        for status in AMISS:
+        due = self._service.count_due(since_us, until_us)
+        sums["due"] += due
+        for status in AMISS if due else ():
             offset, ended = 0, [(0, 0)] * READ_SLICE
             while len(ended) == READ_SLICE:
                 ended = self._service.ended_amiss(status, since_us, until_us, offset, READ_SLICE)

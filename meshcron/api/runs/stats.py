@@ -6,15 +6,17 @@ from datetime import UTC, datetime
 from typing import ClassVar
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.runs.counts import Counting
+from meshcron.api.runs.counts import DAYS_MAX, Counting
 from meshcron.api.schema.views import Shown
-from meshcron.domain.model import MINUTE_US, SECOND_US, Status
+from meshcron.domain.model import DAY_US, MINUTE_US, SECOND_US, Status
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.timeline import Window
 from meshcron.text.times import instant_text
 
 QUARTER_US = 15 * MINUTE_US
 """Midnight falls on a full quarter hour in every time zone."""
+
+DAYS_DEFAULT = 30
 
 
 class StatsHandler(Handler):
@@ -25,6 +27,7 @@ class StatsHandler(Handler):
     async def get(self) -> None:
         """Answers with the current numbers."""
         await self.context.job_cache.load_results()
+        days = self.query.whole("days", 1, DAYS_MAX) or DAYS_DEFAULT
         context, now_us = self.context, self.context.wall_clock_us()
         service, jobs, members = context.service, context.job_cache.jobs(), context.service.members()
         self.show(
@@ -43,6 +46,7 @@ class StatsHandler(Handler):
                     "voters": sum(one.voter for one in members),
                 },
                 "paused": service.agent().paused,
+                "stats": await self._by_day(days, now_us),
             }
         )
 
@@ -58,6 +62,16 @@ class StatsHandler(Handler):
             "mended": sum(one.mended for one in found),
             "skipped": sum(one.skipped for one in found),
         }
+
+    async def _by_day(self, days: int, now_us: int) -> list[Shown]:
+        """The counts of the last days in UTC, in the format of Dkron."""
+        since_us = (now_us // DAY_US - days + 1) * DAY_US
+        window = Window(since_us, now_us + 1)
+        found = await Counting(self.context.service, self.context.job_cache.last_runs, window, DAY_US).count()
+        return [
+            {"date": instant_text(day.from_us), "success_count": day.success, "failed_count": day.failed + day.mended}
+            for day in found
+        ]
 
     def _next(self, now_us: int) -> Shown | None:
         """The job that is due next, None where none is."""

@@ -35,13 +35,14 @@ def test_numbers(admin: Client, cluster: FakeCluster) -> None:
         cluster.add_execution("a", Status.FAILED, scheduled_wall_us=at_us, finished_wall_us=at_us + SECOND_US)
         cluster.note_end("a", "failed", at_us + SECOND_US)
     cluster.add_execution("b", Status.RUNNING, scheduled_wall_us=NOW_US)
-    assert admin("GET", "/v1/stats").json == {
+    assert admin("GET", "/v1/stats?days=1").json == {
         "jobs": {"total": 3, "disabled": 1, "failed": 1},
         "running": 1,
         "today": {"since": "2029-12-31T18:15:00Z", "success": 0, "failed": 1, "mended": 0, "skipped": 0},
         "next": {"job": "b", "at": "2030-01-01T13:00:00Z"},
         "members": {"total": 2, "alive": 2, "voters": 2},
         "paused": False,
+        "stats": [{"date": "2030-01-01T00:00:00Z", "success_count": 0, "failed_count": 0}],
     }
 
 
@@ -56,3 +57,26 @@ def test_midnight_of_a_day_that_has_23_hours(monkeypatch: pytest.MonkeyPatch) ->
     time.tzset()
     noon_us = 1_774_778_400 * SECOND_US  # 2026-03-29T12:00+02:00
     assert noon_us - midnight_us(noon_us) == 11 * HOUR_US
+
+
+def test_counts_by_day_for_clients_of_dkron(admin: Client, cluster: FakeCluster) -> None:
+    """Days are in UTC, oldest first, and end with today. A failure counts even if the job has recovered."""
+    cluster.wall_us = NOW_US + 12 * HOUR_US
+    cluster.add_job("a")
+    ended = {-49: Status.FAILED, -48: Status.FAILED, -47: Status.TIMEOUT, -25: Status.SUCCESS, 0: Status.SUCCESS}
+    for hour, status in ended.items():
+        at_us = NOW_US + hour * HOUR_US
+        cluster.add_execution("a", status, scheduled_wall_us=at_us, finished_wall_us=at_us + SECOND_US)
+    cluster.note_end("a", "success", NOW_US + SECOND_US)
+    assert admin("GET", "/v1/stats?days=3").json["stats"] == [
+        {"date": "2029-12-30T00:00:00Z", "success_count": 1, "failed_count": 2},
+        {"date": "2029-12-31T00:00:00Z", "success_count": 0, "failed_count": 0},
+        {"date": "2030-01-01T00:00:00Z", "success_count": 1, "failed_count": 0},
+    ]
+    assert len(admin("GET", "/v1/stats").json["stats"]) == 30
+
+
+@pytest.mark.parametrize("days", ["0", "-1", "91", "week"])
+def test_days_out_of_range(admin: Client, days: str) -> None:
+    answer = admin("GET", f"/v1/stats?days={days}")
+    assert (answer.status, answer.error["field"]) == (400, "days")
