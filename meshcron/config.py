@@ -15,6 +15,7 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Literal
+from urllib.parse import urlsplit
 
 import platformdirs
 from msgspec import Struct
@@ -277,6 +278,11 @@ class Config:
                 why = f"port {number} is {taken[number]}'s already"
                 raise InvalidRequest(name, why, "choose another port, or 0 for any free one")
             taken[number] = name
+
+    @property
+    def public_host(self) -> str:
+        """The host of `public_url` in ASCII; "" = not set."""
+        return urlsplit(values.origin(self.public_url)).hostname or ""
 
     @property
     def page(self) -> str:

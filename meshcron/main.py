@@ -276,7 +276,8 @@ class AgentProcess:
 
         def prepared() -> Callable[[], None]:
             certificate = self._config.tls_cert
-            return prepare(self._folder, self._config.name, node_id, url, parts.endpoint, self._key, certificate)
+            names = wiring.api_names(self._config) | ({parts.endpoint.host} if self._config.page else set())
+            return prepare(self._folder, self._config.name, node_id, url, parts.endpoint, self._key, certificate, names)
 
         def reachable(show: Callable[[], None]) -> None:
             self._shutdown.listen()

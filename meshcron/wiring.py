@@ -4,9 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from contextlib import suppress
-from urllib.parse import urlsplit
 
-from meshcron.api.access.settings import ApiSettings, ProxySettings, allowed_hosts
+from meshcron.api.access.settings import EVERY_ADDRESS, ApiSettings, ProxySettings, allowed_hosts
 from meshcron.config import Config, this_machine
 from meshcron.core.settings import Settings
 from meshcron.core.timing import LAN, SLOW
@@ -18,7 +17,6 @@ from meshcron.runtime.peers.mesh import MeshSettings
 from meshcron.runtime.status import Facts, machine_facts
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.files.directory import Identity
-from meshcron.text.values import origin
 from meshcron.version import version
 
 
@@ -120,6 +118,12 @@ def machine_names(name: str) -> set[str]:
     return names
 
 
+def api_names(config: Config) -> set[str]:
+    """The names and addresses of this agent's API, without the host of `public_url`."""
+    names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, *config.api_names}
+    return (names | machine_names(config.name) | machine_names(this_machine().host_name)) - EVERY_ADDRESS
+
+
 def api_settings(
     config: Config, node_id: str, passing_secret: str, session_key: bytes = b"", secrets_key: bytes = b""
 ) -> ApiSettings:
@@ -128,9 +132,7 @@ def api_settings(
     `passing_secret` marks forwarded requests. `session_key` signs the cookies of the web page. `secrets_key` seals
     secrets.
     """
-    names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, *config.api_names}
-    names |= machine_names(config.name) | machine_names(this_machine().host_name)
-    names.add(urlsplit(origin(config.public_url)).hostname or "")
+    names = {*api_names(config), config.public_host}
     return ApiSettings(
         agent=config.name,
         allowed_hosts=allowed_hosts(name for name in names if name),

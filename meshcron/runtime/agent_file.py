@@ -6,7 +6,7 @@ import hashlib
 import json
 import os
 import ssl
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from pathlib import Path
 
 from meshcron.files import AGENT_FILE
@@ -23,11 +23,12 @@ def prepare(
     endpoint: Endpoint,
     key: FoundKey,
     tls_cert: Path | None = None,
+    api_names: Collection[str] = (),
 ) -> Callable[[], None]:
     """Write `agent.json` under a temporary name, and return a function that renames it into place.
 
-    The rename needs no more disk space. Both steps raise OSError. `url` and `tls_cert` belong to the agent's API. Only
-    the fingerprint and the source of `key` are written.
+    The rename needs no more disk space. Both steps raise OSError. `url`, `tls_cert` and `api_names` belong to the
+    agent's API. Only the fingerprint and the source of `key` are written.
     """
     record: dict[str, object] = {
         "pid": os.getpid(),
@@ -40,6 +41,8 @@ def prepare(
         "fingerprint": key.key.fingerprint,
         "key_from": VARIABLE if key.source == VARIABLE else str(Path(key.source).absolute()),
     }
+    if api_names:
+        record |= {"api_names": sorted(api_names)}
     if tls_cert is not None:
         record |= {"tls_sha256": certificate_sha256(tls_cert)}
     return prepare_private(folder / AGENT_FILE, json.dumps(record, indent=2) + "\n")

@@ -93,9 +93,16 @@ class Secured(http.client.HTTPConnection):
 class Client:
     """Speaks to one agent. Every method raises Failure with the exit code of what went wrong."""
 
-    def __init__(self, endpoint: ApiAccess, find_again: Callable[[ApiAccess], ApiAccess | None] | None = None) -> None:
-        """`find_again` finds the agent after a broken connection. It returns None while the agent is gone."""
+    def __init__(
+        self,
+        endpoint: ApiAccess,
+        find_again: Callable[[ApiAccess], ApiAccess | None] | None = None,
+        local_agent: Callable[[str], local.AgentRecord | None] = lambda _: None,
+    ) -> None:
+        """`find_again` finds the agent after a broken connection. It returns None while the agent is gone.
+        `local_agent` returns the record of the agent at a URL, if that agent is on this machine."""
         self.endpoint = endpoint
+        self.local_agent = local_agent
         self._find_again = find_again or (lambda before: before)
 
     def get(self, path: str, query: Query | None = None, *, patient: bool = True) -> Any:

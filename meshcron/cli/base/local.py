@@ -10,6 +10,7 @@ from typing import NamedTuple
 from urllib.parse import urlsplit
 
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, USAGE, Failure
+from meshcron.errors import MeshcronError
 from meshcron.files import AGENT_FILE, LOCAL_FILE, SAVE_AS_UTF_8, saved_text
 
 URL_DEFAULT = "http://127.0.0.1:8080"
@@ -51,6 +52,8 @@ class AgentRecord(NamedTuple):
     """Where it found that key: a path, or a variable's name."""
     tls_sha256: str = ""
     """Fingerprint of the certificate of its API."""
+    api_names: tuple[str, ...] = ()
+    """The names and addresses of its API; none = an older agent."""
 
     @property
     def runs(self) -> bool:
@@ -100,6 +103,15 @@ def _known(given: Given, endpoint: ApiAccess) -> ApiAccess:
         return endpoint
     record = recorded(data_dir(given))
     return endpoint._replace(tls_sha256=record.tls_sha256) if record.reached_by(endpoint.url) else endpoint
+
+
+def local_agent(given: Given, url: str) -> AgentRecord | None:
+    """The record of the agent on this machine, if `url` is its address."""
+    try:
+        record = recorded(data_dir(given))
+    except MeshcronError:  # a command that was given a URL and a token does not depend on the configuration file
+        return None
+    return record if record.reached_by(url) else None
 
 
 def _asked_url(given: Given) -> str:
@@ -157,13 +169,14 @@ def recorded(folder: Path) -> AgentRecord:
     try:
         record = json.loads((folder / AGENT_FILE).read_text(encoding="utf-8"))
         parts, pid = urlsplit(_checked_url(record["url"])), int(record["pid"])
+        api_names = tuple(map(str, record.get("api_names", ())))
     except (OSError, ValueError, KeyError, TypeError, Failure):
         return AgentRecord(folder)
     if parts.hostname in EVERY_INTERFACE:
         host = EVERY_INTERFACE[parts.hostname]
         parts = parts._replace(netloc=f"[{host}]:{parts.port}" if ":" in host else f"{host}:{parts.port}")
-    others = (str(record.get(name, "")) for name in ("fingerprint", "key_from", "tls_sha256"))
-    return AgentRecord(folder, parts.geturl(), pid, *others)
+    fingerprint, key_from, tls_sha256 = (str(record.get(key, "")) for key in ("fingerprint", "key_from", "tls_sha256"))
+    return AgentRecord(folder, parts.geturl(), pid, fingerprint, key_from, tls_sha256, api_names)
 
 
 def _checked_url(text: str) -> str:

@@ -6,7 +6,7 @@ import os
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from functools import wraps
+from functools import partial, wraps
 from pathlib import Path
 from typing import Any, Concatenate, ParamSpec
 
@@ -15,7 +15,7 @@ from click.shell_completion import CompletionItem
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
-from meshcron.cli.base.local import Given, find, find_again
+from meshcron.cli.base.local import Given, find, find_again, local_agent
 from meshcron.cli.base.screen import Screen
 from meshcron.errors import MeshcronError
 
@@ -47,7 +47,7 @@ def may_talk(command: Callable[Concatenate[Callable[[], Client], P], None]) -> C
             data_dir=_taken(kwargs, "data_dir"),
             environment=os.environ,
         )
-        command(lambda: Client(find(given), lambda before: find_again(given, before)), *args, **kwargs)
+        command(lambda: Client(find(given), partial(find_again, given), partial(local_agent, given)), *args, **kwargs)
 
     options = (
         click.option("--url", metavar="URL", help="The agent to talk to (MESHCRON_URL; the one on this machine)."),

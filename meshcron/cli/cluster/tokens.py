@@ -100,12 +100,18 @@ def _find(tokens: list[Token], wanted: str) -> Token | None:
 @prints
 @talks
 def netrc(client: Client, screen: Screen) -> None:
-    """Print the line for ~/.netrc that lets "curl -n" talk to this agent."""
+    """Print the lines for ~/.netrc that let "curl -n" talk to this agent.
+
+    On the agent's own machine there is one line for each of its names.
+    """
     endpoint = client.endpoint
     if not endpoint.token:
         raise local.no_token(endpoint)
-    entry = {"machine": urlsplit(endpoint.url).hostname, "login": "meshcron", "password": endpoint.token}
+    record = client.local_agent(endpoint.url)
+    names = [name.lower() for name in (record.api_names if record else ()) if len(name.split()) == 1]
+    hosts = list(dict.fromkeys([urlsplit(endpoint.url).hostname, *names]))
     if screen.as_json:
-        screen.data(entry)
-    else:
-        click.echo(" ".join(f"{key} {value}" for key, value in entry.items()))
+        screen.data({"machine": hosts[0], "login": "meshcron", "password": endpoint.token, "machines": hosts})
+        return
+    for host in hosts:
+        click.echo(f"machine {host} login meshcron password {endpoint.token}")

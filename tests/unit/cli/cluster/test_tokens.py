@@ -80,7 +80,12 @@ def test_netrc(cli: Any, url: str, host: str) -> None:
 def test_netrc_as_json(cli: Any) -> None:
     """The same three words for programs."""
     result = cli("token", "netrc", "--json", "--url", "http://127.0.0.1:8080", env={"MESHCRON_TOKEN": "s3cret"})
-    assert json.loads(result.stdout) == {"machine": "127.0.0.1", "login": "meshcron", "password": "s3cret"}
+    assert json.loads(result.stdout) == {
+        "machine": "127.0.0.1",
+        "login": "meshcron",
+        "password": "s3cret",
+        "machines": ["127.0.0.1"],
+    }
 
 
 def test_the_roles_are_the_models() -> None:
