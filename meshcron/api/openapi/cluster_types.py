@@ -295,3 +295,4 @@ class TokenInput(TypedDict):
 class LoginLink(TypedDict):
     path: str
     valid_seconds: int
+    page_url: Annotated[str, about("Where other machines open the web page. Empty if they cannot.")]

@@ -41,14 +41,16 @@ def ui(client: Client, screen: Screen, opens: bool | None) -> None:
             raise
         said = f"the agent at {client.endpoint.url} has no web page; upgrade meshcron on its machine"
         raise Failure(said, NOT_FOUND) from None
-    url = client.endpoint.url + answer["path"]
+    direct = client.endpoint.url + answer["path"]
+    page = answer.get("page_url") if client.local_agent(client.endpoint.url) else None
+    url = page + answer["path"] if page else direct
     if screen.as_json:
         screen.data({"url": url, "valid_seconds": answer["valid_seconds"]})
         return
     screen.line(url)
     if opens is None:
         opens = any(os.environ.get(name) for name in SCREEN_VARIABLES) and not os.environ.get("SSH_CONNECTION")
-    if opens and webbrowser.open(url):
+    if opens and webbrowser.open(direct):
         return
     place = urlsplit(url)
     if place.hostname in LOOPBACK_HOSTS:

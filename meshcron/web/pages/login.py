@@ -16,7 +16,7 @@ from meshcron.web.page import Page
 from meshcron.web.widgets import links
 
 NOT_VALID = "This token is not valid here."
-OLD_LINK = "This link was used already, or is too old. Type meshcron ui again."
+OLD_LINK = "This link was used already, is too old, or is for another machine. Run meshcron ui on this page's machine."
 
 
 class TokenKeeper(Handler):
@@ -111,12 +111,16 @@ class LoginLinks(TokenKeeper):
         """Answers with a path that signs in its first visitor with the token of this request."""
         now_us, authorization = self.context.wall_clock_us(), self.request.headers.get("Authorization", "")
         if not self.context.settings.auth_on:
-            self.show({"path": links.HOME, "valid_seconds": 0}, HTTPStatus.CREATED)
+            self._show_link(links.HOME, 0)
             return
         secret = secret_of(authorization)
         if not secret:
             raise Forbidden("a link is made with a token, not with a cookie")
         node_id, nonce = self.context.settings.node_id, bytes.fromhex(new_id())
         ticket = self.context.authenticator.tickets.link(token_hash(secret), node_id, nonce, now_us)
-        path = links.page_url("login", link=ticket)
-        self.show({"path": path, "valid_seconds": LINK_US // SECOND_US}, HTTPStatus.CREATED)
+        self._show_link(links.page_url("login", link=ticket), LINK_US // SECOND_US)
+
+    def _show_link(self, path: str, valid_seconds: int) -> None:
+        settings, members = self.context.settings, self.context.service.members()
+        page_url = settings.public_url or next((one.url for one in members if one.node_id == settings.node_id), "")
+        self.show({"path": path, "valid_seconds": valid_seconds, "page_url": page_url}, HTTPStatus.CREATED)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import webbrowser
+from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -58,3 +60,16 @@ def test_older_agent(cli: Any, agent: Any) -> None:
     result = cli("ui")
     assert result.exit_code != 0
     assert "has no web page; upgrade meshcron" in result.stderr
+
+
+@pytest.mark.parametrize("page", ["http://192.0.2.7:8080", "https://cron.example.org"])
+@pytest.mark.parametrize("is_local", [True, False])
+def test_a_page_that_other_machines_reach(cli: Any, agent: Any, tmp_path: Path, page: str, is_local: bool) -> None:
+    """The link has the address that notifications use. An address that the user chose, such as a tunnel, stays."""
+    made = {"path": PATH, "valid_seconds": 60, "page_url": page}
+    agent.will_answer("POST", "/v1/login-links", SimpleNamespace(status=201, value=made, headers={}))
+    url = agent.url.replace("127.0.0.1", "0.0.0.0") if is_local else "http://127.0.0.1:1"
+    (tmp_path / "agent.json").write_text(json.dumps({"url": url, "pid": 1}))
+    result = cli("ui", "--no-open", "--data-dir", str(tmp_path))
+    assert result.stdout == f"{page if is_local else agent.url}{PATH}\n"
+    assert ("this machine only" in result.stderr) is not is_local

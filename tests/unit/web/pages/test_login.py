@@ -140,3 +140,13 @@ def test_api_takes_the_cookie(admin: Browser, cluster: FakeCluster) -> None:
     assert client("POST", "/v1/jobs/a/run", headers=cookie).status == 403
     assert client("POST", "/v1/jobs/a/run", headers=cookie | {"Origin": "http://127.0.0.1:9"}).status == 403
     assert client("POST", "/v1/jobs/a/run", headers=cookie | own).status == 200
+
+
+@pytest.mark.parametrize("auth_on", [True, False])
+@pytest.mark.parametrize(
+    ("public_url", "page_url"), [("", "http://10.0.0.1:8080"), ("https://example.org", "https://example.org")]
+)
+def test_a_link_comes_with_the_address_of_the_page(visit: Visit, public_url: str, page_url: str, auth_on: bool) -> None:
+    """`public_url`, or else the address at which other machines reach this agent."""
+    client = Client(visit(public_url=public_url, auth_on=auth_on)._client.port, SECRETS["viewer"])
+    assert client("POST", "/v1/login-links").json["page_url"] == page_url
