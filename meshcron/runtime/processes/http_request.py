@@ -29,6 +29,12 @@ REDIRECTS_MAX = 10
 SEARCHED_BYTES = 1024 * 1024
 """How much of an answer is searched for `expectBody`."""
 
+CERTIFICATE_REMEDIES = {
+    **dict.fromkeys((9, 10), "Renew the certificate, or check the clock of this machine"),
+    **dict.fromkeys((62, 64), "Use a host name that the certificate lists"),
+}
+"""By OpenSSL's verification error: not yet valid, expired; wrong host name, wrong IP address."""
+
 VARIABLE = re.compile(r"\$\{(\w+)\}")
 
 
@@ -39,11 +45,21 @@ def filled(text: str) -> str:
     return VARIABLE.sub(lambda found: os.environ.get(found[1], found[0]), text)
 
 
+def is_json(text: str | bytes) -> bool:
+    """Whether this is a JSON object or array."""
+    try:
+        return isinstance(json.loads(text), dict | list)
+    except (ValueError, RecursionError):
+        return False
+
+
 def request_of(method: str, url: str, headers: Mapping[str, str], body: bytes | None) -> Request:
     """A request as urllib takes it: the path in ASCII, and the user and password of the URL as a header."""
     parts = urlsplit(url)
     account, _, host = parts.netloc.rpartition("@")
     own = {"User-Agent": "meshcron"}
+    if body and is_json(body):
+        own["Content-Type"] = "application/json"
     if account:
         own["Authorization"] = "Basic " + base64.b64encode(unquote(account).encode()).decode()
     path, query = (quote(text, safe=string.punctuation) for text in (parts.path, parts.query))
@@ -54,6 +70,8 @@ def request_of(method: str, url: str, headers: Mapping[str, str], body: bytes | 
 def opener_of(config: Mapping[str, str]) -> OpenerDirector:
     """Build the urllib opener. It obeys `https_proxy` in the job's environment, and follows no redirect."""
     tls = ssl.create_default_context(cafile=filled(config.get("tlsRootCAsFile", "")) or None)
+    # The same rules on every Python. The strict mode of 3.13 refuses a CA that plain `openssl req -x509` makes.
+    tls.verify_flags = tls.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     if config.get("tlsNoVerifyPeer", "").lower() in {"true", "1", "t"}:
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
     if certificate := config.get("tlsCertificateFile"):
@@ -116,7 +134,7 @@ def why_failed(config: Mapping[str, str]) -> str | None:
         with send(opener, config, codes) as answer:
             text = show(answer)
     except (OSError, HTTPException, ValueError) as error:
-        return f"The request to {host} failed: {cause(getattr(error, 'reason', error))}"
+        return f"The request to {host} failed: {cause(getattr(error, 'reason', error), config)}"
     if answer.status not in (codes or range(200, 300)):
         return f"{host} answered {answer.status}, and the job expects {config.get('expectCode') or '200 to 299'}"
     expected = config.get("expectBody", "")
@@ -125,10 +143,14 @@ def why_failed(config: Mapping[str, str]) -> str | None:
     return None
 
 
-def cause(error: object) -> str:
+def cause(error: object, config: Mapping[str, str]) -> str:
     """An error of the connection in words, with the remedy where there is one."""
     if isinstance(error, ssl.SSLCertVerificationError):
-        return f"its certificate is not trusted ({error.verify_message}). Try: tlsRootCAsFile"
+        unknown_ca = "Try: tlsRootCAsFile"
+        if config.get("tlsRootCAsFile"):
+            unknown_ca = "Check that tlsRootCAsFile contains the CA that issued it"
+        remedy = CERTIFICATE_REMEDIES.get(error.verify_code, unknown_ca)
+        return f"its certificate is not trusted ({error.verify_message.rstrip('.')}). {remedy}"
     if isinstance(error, TimeoutError):
         return "the server did not answer in time. Try: give the job a timeout"
     if isinstance(error, ValueError | InvalidURL):
