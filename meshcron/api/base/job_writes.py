@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from tornado.httputil import HTTPHeaders
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.schema import forms
+from meshcron.api.schema import forms, http_jobs
 from meshcron.api.schema.bodies import JsonObject, printable
 from meshcron.domain.commands import JobAnswer, JobView, PutJob
 from meshcron.domain.model import Job, has_tags, without_counts
@@ -175,7 +175,7 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> None:
 
 def warnings(handler: Handler, body: JsonObject, job: Job) -> list[str]:
     """Warnings for input that is accepted but is probably a mistake."""
-    told = forms.unknown_keys(body) + forms.without_effect(job)
+    told = forms.unknown_keys(body) + forms.without_effect(job) + http_jobs.literal_credentials(job)
     return told + (no_agent(job, handler.context.service.members()) if job.tags else [])
 
 

@@ -31,6 +31,12 @@ _HEADER = re.compile(r"[\w!#$%&'*+.^`|~-]+ *:[^\x00-\x08\x0a-\x1f]*", re.ASCII)
 _CODES = re.compile(r" *[1-5][0-9]{2}( *, *[1-5][0-9]{2})* *")
 _METHOD = re.compile(r"[A-Za-z]{0,32}")
 _VARIABLE = re.compile(r"\$\{\w+\}")
+_CREDENTIAL = r"(?:password|passwd|secret|token|api[_-]?key|authorization)"
+_CREDENTIALS = re.compile(
+    rf"""^https?://[^/?#:]*:([^/?#]+)@  # the login of a URL
+    | {_CREDENTIAL}(?: =([^&\s"]+) | "\s*:\s*"([^"]+) | \ *:([^"\n]+) )  # a parameter, a JSON member, a header""",
+    re.IGNORECASE | re.VERBOSE,
+)
 
 
 def as_text(key: str, value: object) -> object:
@@ -59,6 +65,17 @@ def checked(job: Job) -> Job:
     if not config.get("headers"):
         return job
     return replace(job, executor_config=config | {"headers": _headers(config["headers"])})
+
+
+def literal_credentials(job: Job) -> list[str]:
+    """A warning for each part of an http job that seems to contain a password or token instead of a variable."""
+    config = (job.executor_config or {}) if job.executor == "http" else {}
+    return [
+        f"executor_config.{key} seems to contain a password or token, which every viewer can read; "
+        "store it with meshcron secret set NAME, add NAME to the job's secrets, and write ${NAME} in its place"
+        for key in ("url", "headers", "body")
+        if any(not _VARIABLE.search("".join(found)) for found in _CREDENTIALS.findall(config.get(key, "")))
+    ]
 
 
 def _check_url(url: str, path: str) -> None:

@@ -26,7 +26,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.agent_limits import lowering
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
-from meshcron.runtime.processes.secrets import NONE, Opened, folder_of, open_secrets
+from meshcron.runtime.processes.secrets import NONE, Opened, folder_of, open_secrets, with_encoded_forms
 from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script
 from meshcron.vault import Vault
 
@@ -157,6 +157,8 @@ class Planner:
         if script_text := _script(launch):
             files = {**secrets.files, _script_path(launch): _bytes("command", script_text)}
             secrets = dataclasses.replace(secrets, files=files)
+        if launch.executor == "http" and launch.secrets:
+            secrets = with_encoded_forms(secrets, launch.payload, env)
         folders = self._folders(launch.cwd, user.home)
         words = [*self._wrapping(launch, user), *self._words(launch, env, folders[0])]
         mark = f"{ENV_MARK}={env[ENV_MARK]}" if env.get(ENV_MARK) else ""

@@ -6,11 +6,12 @@ Only this module decrypts them. A variable goes into the environment of the proc
 
 from __future__ import annotations
 
+import json
 import os
 import shutil
 from collections.abc import Mapping
 from contextlib import suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
@@ -59,6 +60,14 @@ def open_secrets(launch: Launch, vault: Vault) -> Opened:
         else:
             env[secret.name] = value
     return Opened(env, files, frozenset(masked))
+
+
+def with_encoded_forms(secrets: Opened, request: str, env: Mapping[str, str]) -> Opened:
+    """Also mask the forms in which an http job sends its secrets, because a response may repeat the request."""
+    from meshcron.runtime.processes.http_request import encoded_forms  # noqa: PLC0415 - loads urllib.request
+
+    forms = encoded_forms(json.loads(request).get("url", ""), env, secrets.env)
+    return replace(secrets, masked=secrets.masked | {form.encode() for form in forms})
 
 
 def _masked(value: bytes) -> set[bytes]:

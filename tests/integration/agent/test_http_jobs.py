@@ -16,7 +16,7 @@ from tests.integration.agent.real_agent import ROOT, RealAgent, meshcron, wait_f
 
 
 class Site(BaseHTTPRequestHandler):
-    """`/STATUS?LOCATION` answers so, `/hang` never, `/short` in part, and all else with 200."""
+    """`/STATUS?LOCATION` answers so, `/hang` never, `/short` in part, `/echo` with the request, all else with 200."""
 
     def do_GET(self):
         body = self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -27,9 +27,10 @@ class Site(BaseHTTPRequestHandler):
             return
         self.send_response(int(path) if path.isdigit() else 200)
         self.send_header("Location", location or self.path)
-        self.send_header("Content-Length", "9" if path == "short" else "4")
+        content = " ".join(self.server.asked[-1]).encode() if path.startswith("echo") else b"done"
+        self.send_header("Content-Length", "9" if path == "short" else str(len(content)))
         self.end_headers()
-        self.wfile.write(b"done")
+        self.wfile.write(content)
 
     def do_POST(self):
         self.do_GET()
@@ -145,3 +146,14 @@ def test_a_forgotten_secret_is_named(agent, site):
     """The server's 401 alone would not say why."""
     outcome(agent, url=f"{site.url}/401", headers={"Authorization": "${TOKEN}"})
     assert agent.executions("call")[-1]["output"].startswith("${TOKEN} is sent as it is")
+
+
+@pytest.mark.parametrize("value", ['se/s"a&m#e', "open sésame", "ses%40me"])
+def test_the_encoded_forms_of_a_secret_are_masked(agent, site, value):
+    """The server repeats the request in its response, as many error pages do."""
+    agent.call("PUT", "/v1/secrets/PW", {"value": value})
+    url = site.url.replace("//", "//${USER}:${PW}@") + "/echo/${PW}?pw=${PW}"
+    config = {"method": "POST", "url": url, "body": '{"pw": "${PW}"}'}
+    agent.add("echo", "", executor="http", executor_config=config, secrets=["PW"])
+    agent.call("POST", "/v1/jobs/echo?wait=20")
+    assert agent.executions("echo")[-1]["output"] == 'HTTP 200 OK\nPOST /echo/***?pw=*** Basic *** {"pw": "***"}\n'

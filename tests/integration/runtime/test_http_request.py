@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import base64
 import json
 import ssl
 import subprocess
 import threading
 from contextlib import contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
+from urllib.parse import parse_qsl, unquote, urlsplit
 
 import pytest
 
@@ -109,3 +111,50 @@ def test_a_private_ca_without_key_usage(tmp_path, monkeypatch):
         assert error("").endswith("Try: tlsRootCAsFile")
         monkeypatch.setenv("SSL_CERT_FILE", str(tmp_path / "ca.pem"))
         assert error("") is None
+
+
+@pytest.mark.parametrize("value", ["a&b=c", "a#b", 'a"b', "a/b", "a?b", "a+b/c==", "a\\z", "100%", "[ä] @:", '%41&#/"'])
+def test_a_value_arrives_unchanged_in_every_place(send, monkeypatch, value):
+    monkeypatch.setenv("V", value)
+    seen = send("http://me:${V}@HOST/x/${V}/y?v=${V}&last=1", ["X-V: ${V}"], '{"a\\"": "<${V}>", "last": 1}')
+    url = urlsplit(seen.path)
+    assert base64.b64decode(seen.headers["Authorization"].split()[1]).decode() == f"me:{value}"
+    assert parse_qsl(url.query) == [("v", value), ("last", "1")]
+    assert unquote(url.path) == f"/x/{value}/y"
+    assert seen.headers["X-V"].encode("latin-1").decode() == value
+    assert json.loads(seen.body) == {'a"': f"<{value}>", "last": 1}
+    assert parse_qsl(send(body="v=${V}&last=1").body) == [("v", value), ("last", "1")]
+
+
+@pytest.mark.parametrize(
+    ("url", "value", "path"),
+    [
+        ("${V}", "http://HOST/a/b?c=1&d=2", "/a/b?c=1&d=2"),
+        ("${V}/c", "http://HOST/a", "/a/c"),
+        ("http://${V}/c", "HOST/a", "/a/c"),
+        ("http://HOST/services/${V}", "T0/B0/x:y", "/services/T0/B0/x:y"),
+        ("http://HOST/${V}", "hook?token=1&a=2", "/hook?token=1&a=2"),
+        ("http://HOST/?${V}", "a=1&b=2", "/?a=1&b=2"),
+        ("http://HOST/?a=${V}", "x%26y+z", "/?a=x%26y+z"),
+        ("http://HOST/?a=${V}", "12:00/x=\n", "/?a=12:00/x="),
+    ],
+)
+def test_a_part_of_a_url_stays_as_it_is(send, monkeypatch, url, value, path):
+    """A value may be several parts of the URL, or already encoded."""
+    monkeypatch.setenv("V", value.replace("HOST", send.host))
+    assert send(url).path == path
+
+
+@pytest.mark.parametrize(
+    ("body", "headers", "value", "sent"),
+    [
+        ('{"a": ${V}}', [], '{"b": "c"}', '{"a": {"b": "c"}}'),
+        ("${V}", [f"Content-Type: {JSON}"], '{"b": "c"}', '{"b": "c"}'),
+        ('{"a": "${V}"}', [], 'x\\"y\\n', '{"a": "x\\"y\\n"}'),
+        ('say "${V}"', [], 'a"&', 'say "a"&"'),
+        ("a=${V}", ["Content-Type: text/plain"], "b&c", "a=b&c"),
+    ],
+)
+def test_a_part_of_a_body_stays_as_it_is(send, monkeypatch, body, headers, value, sent):
+    monkeypatch.setenv("V", value)
+    assert send(body=body, headers=headers).body == sent

@@ -12,6 +12,7 @@ from meshcron.api.schema import forms, http_jobs, views
 from meshcron.errors import InvalidRequest
 from meshcron.formats.entries import JobPut
 from meshcron.formats.protocol import VOCABULARY
+from tests.unit.api.api_client import Client
 
 
 def job(**config):
@@ -60,3 +61,24 @@ def test_an_older_agent_gets_no_such_job():
     """It would run the empty command and record a success."""
     put = JobPut(job=job(), seen_revision=0, seen_cursor_wall_us=0, wall_us=0, cursor_wall_us=0, next_wall_us=0)
     assert VOCABULARY.needs(put) == 3
+
+
+@pytest.mark.parametrize(
+    ("config", "fields"),
+    [
+        ({"url": "https://me:sesame@example.org/"}, ["url"]),
+        ({"url": "https://example.org/?a=1&api_key=sesame"}, ["url"]),
+        ({"headers": {"Authorization": "Bearer sesame"}}, ["headers"]),
+        ({"headers": {"X-Api-Key": "sesame"}, "body": '{"password": "sesame"}'}, ["headers", "body"]),
+        ({"body": "user=me&password=sesame"}, ["body"]),
+        ({"url": "https://me:${PW}@example.org:8443/a@b?token=${T}&tokens=5"}, []),
+        ({"headers": {"Authorization": "Bearer ${T}"}, "body": '{"password": "${PW}", "token": ""}'}, []),
+    ],
+)
+def test_a_literal_password_in_an_http_job(admin: Client, config: dict[str, object], fields: list[str]) -> None:
+    """Every viewer can read the job. The warning names the field and does not repeat the value."""
+    job = {"name": "a", "schedule": "@daily", "executor": "http"}
+    answer = admin("POST", "/v1/jobs", job | {"executor_config": {"url": "https://example.org"} | config})
+    warnings = answer.json.get("warnings", [])
+    assert [text.split()[0] for text in warnings] == [f"executor_config.{field}" for field in fields]
+    assert all("meshcron secret set" in text and "sesame" not in text for text in warnings)
