@@ -10,8 +10,10 @@ from __future__ import annotations
 import logging
 import re
 from collections.abc import Mapping
+from functools import partial
 from http import HTTPStatus
 from types import MappingProxyType
+from typing import cast
 
 from tornado.http1connection import HTTP1Connection
 from tornado.httputil import (
@@ -34,6 +36,7 @@ from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Clearance, Handler, NoSuchPathHandler
 from meshcron.api.base.local import HOST, LocalConnection
+from meshcron.api.base.prefix import AddPrefix, without_prefix
 from meshcron.api.base.router import RouteMatch, Router
 from meshcron.api.schema.bodies import printable
 from meshcron.api.schema.views import encode
@@ -72,6 +75,8 @@ class RequestGuard(HTTPMessageDelegate):
         self._head = start_line.method == "HEAD"
         self._headers = headers
         start_line = _without_host(start_line, headers)
+        if self._api.prefix:
+            start_line = start_line._replace(path=without_prefix(start_line.path, self._api.prefix))
         try:
             request = HTTPServerRequest(
                 connection=self._connection,
@@ -230,6 +235,9 @@ class Api(Application):
         super().__init__(default_headers=context.headers, router=router)
         self.context = context
         self.router = router
+        self.prefix = context.settings.prefix
+        if self.prefix:
+            self.add_transform(cast("type[AddPrefix]", partial(AddPrefix, prefix=self.prefix)))
 
     def start_request(self, server_conn: object, request_conn: HTTPConnection) -> HTTPMessageDelegate:
         """Every request comes in here."""

@@ -221,12 +221,20 @@ def optional_host(place: str, value: object) -> str:
 
 WEB_PORTS = {"http": 80, "https": 443}
 
+OWN_PATHS = frozenset({"ui", "v1", "docs", "metrics", "debug", "health", "ready"})
+"""The first segments of the agent's routes."""
+
+_WEB_ADDRESS = re.compile(r"https?://[^/?#@\s]+(?:/(?!\.+(?:/|$))[A-Za-z0-9._~-]+)*")
+
 
 def web_address(place: str, value: object) -> str:
-    """`https://HOST[:PORT]`, without a slash at its end; empty stays empty."""
+    """`https://HOST[:PORT][/PATH]`, without a slash at its end; empty stays empty."""
     given = text(place, value).rstrip("/")
-    if given and (not origin(given) or re.search(r"[/?#@\s]", given.partition("://")[2])):
+    if given and not (origin(given) and _WEB_ADDRESS.fullmatch(given)):
         raise InvalidRequest(place, f"{given!r} is not the address of a web page", "https://cron.example.org")
+    first = urlsplit(given).path.removeprefix("/").partition("/")[0]
+    if first in OWN_PATHS:
+        raise InvalidRequest(place, f"/{first} is a path of meshcron itself, so it cannot be the prefix", origin(given))
     return given
 
 

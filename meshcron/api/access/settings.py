@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
+from urllib.parse import urlsplit
 
 from msgspec import Struct
 
@@ -60,6 +61,11 @@ class ApiSettings(Struct, frozen=True, kw_only=True):
     proxy: ProxySettings = ProxySettings()
     access_log: bool = False
     """True: one log line a request. Formatting it costs about 10 % of the request rate."""
+
+    @property
+    def prefix(self) -> str:
+        """The path of `public_url`, such as `/cron`; "" = none."""
+        return urlsplit(self.public_url).path
 
 
 def allowed_hosts(names: Iterable[str], port: int = 0) -> frozenset[str]:

@@ -16,4 +16,6 @@ class OpenApiHandler(Handler):
     def get(self) -> None:
         from meshcron.api.openapi.document import document  # noqa: PLC0415 - only an agent that is asked pays for it
 
-        self.show(document(self.settings["router"], self.context.service.agent().version))
+        described = document(self.settings["router"], self.context.service.agent().version)
+        prefix = self.context.settings.prefix
+        self.show(described | {"servers": [{"url": prefix}]} if prefix else described)

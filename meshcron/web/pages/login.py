@@ -19,6 +19,11 @@ NOT_VALID = "This token is not valid here."
 OLD_LINK = "This link was used already, is too old, or is for another machine. Run meshcron ui on this page's machine."
 
 
+def _cookie_path(handler: Handler) -> str:
+    """The prefix, so that other services on the host do not get the session. A forwarding agent puts in its own."""
+    return "/" if handler.clearance.via else handler.context.settings.prefix or "/"
+
+
 class TokenKeeper(Handler):
     """A handler that needs the tokens. This agent answers, even without a leader. An agent without the log knows no
     tokens, so it forwards the request to the leader."""
@@ -81,6 +86,7 @@ class Login(TokenKeeper, Page):
             tickets.cookie,
             tickets.session(token_sha256, now_us),
             max_age=SESSION_US // SECOND_US,
+            path=_cookie_path(self),
             httponly=True,
             samesite="Lax",
             secure=self._uses_tls(),
@@ -98,7 +104,7 @@ class LogoutPage(Page):
     def post(self) -> None:
         """Forgets the cookie."""
         self.form()
-        self.clear_cookie(self.context.authenticator.tickets.cookie)
+        self.clear_cookie(self.context.authenticator.tickets.cookie, path=_cookie_path(self))
         self.go(links.page_url("login"))
 
 

@@ -57,7 +57,7 @@ if ($('[data-live]')) {
     events?.close();
     events = null;
     if (document.hidden || !('events' in document.body.dataset)) return;
-    events = new EventSource('/v1/events');
+    events = new EventSource(new URL('../../../v1/events', import.meta.url)); // keeps a path prefix
     for (const kind of ['job', 'run', 'leader']) events.addEventListener(kind, () => soon(false));
     events.addEventListener('member', () => soon(true)); // the log, which the state of a page names, does not tell this
     events.addEventListener('open', () => soon(false)); // what happened before

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import json
 import re
 from contextlib import contextmanager
+from html import unescape
+from urllib.parse import urljoin
 
 import pytest
 import requests
 
-from tests.integration.agent.real_agent import READY_SECONDS, ROOT, RealAgent, until_there, wait_for
+from tests.integration.agent.real_agent import READY_SECONDS, ROOT, RealAgent, meshcron, until_there, wait_for
 from tests.integration.api.nginx import reserved
 
 pytestmark = pytest.mark.slow
@@ -126,3 +129,44 @@ def test_live_output_passes_the_default_buffering(site, tmp_path, accept):
         assert site.agent.executions(name)[0]["status"] == "running"
     finally:
         (tmp_path / "end").touch()
+
+
+@pytest.fixture(scope="module")
+def prefixed(tmp_path_factory):
+    with running(tmp_path_factory.mktemp("prefix"), "/tools/cron") as found:
+        yield found
+
+
+@pytest.mark.parametrize("target", ["AGENT", "AGENT/"], ids=["prefix kept", "prefix removed"])
+def test_the_page_under_a_path_prefix(prefixed, target):
+    """No link, form, file, redirect or cookie leaves the prefix. A path in a job's text is not a link."""
+    site = prefixed
+    site.agent.add("hello", """echo ' href="/ui/x"'""", cwd="/tmp")
+    with site.serving(f"location /tools/cron/ {{ proxy_pass {target}; }} location / {{ return 418; }}"):
+        run = site.submit(site.sign_in("/ui/jobs/hello"), do="run")
+        assert run.url.startswith(f"{site.url}/ui/runs/")
+        assert [cookie.path for cookie in site.session.cookies] == ["/tools/cron"]
+        assert site.get("/").url == f"{site.url}/ui/"
+        paths = ("/ui/", "/ui/jobs", "/ui/jobs/hello", "/ui/history", "/ui/agents", "/ui/settings", "/ui/new", "/docs")
+        html = run.text + "".join(site.get(path).text for path in paths)
+        links = {unescape(link) for link in re.findall(r'="(/(?:tools|ui|v1|docs)[^"]*)"', html)}
+        assert {link for link in links if not link.startswith("/tools/cron/")} == set()
+        for link in links - {"/tools/cron/ui/logout"}:
+            assert site.session.head(urljoin(site.url, link), timeout=READY_SECONDS).status_code == 200, link
+        edit = site.get("/ui/jobs/hello/edit").text
+        assert ('value="/tmp"' in edit, "href=&quot;/ui/x" in edit) == (True, True)
+        assert site.get("/v1/openapi.json").json()["servers"] == [{"url": "/tools/cron"}]
+        run.url = f"{site.url}/ui/logout"
+        assert (site.submit(run).url, len(site.session.cookies)) == (f"{site.url}/ui/login", 0)
+
+
+def test_the_command_line_with_a_path_prefix(prefixed):
+    """It works at the agent's own address and through the proxy, and the link of `ui` signs in."""
+    site = prefixed
+    with site.serving("location /tools/cron/ { proxy_pass AGENT; }"):
+        link = json.loads(meshcron("ui", "--json", "--data-dir", site.agent.folder).stdout)["url"]
+        assert site.session.get(link, timeout=READY_SECONDS).url == f"{site.url}/ui/"
+        listed = meshcron(
+            "ls", "--url", site.url, MESHCRON_TOKEN=site.agent.token, SSL_CERT_FILE=site.nginx.certificate
+        )
+        assert "hello" in listed.stdout, listed.stderr

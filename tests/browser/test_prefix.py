@@ -1,0 +1,35 @@
+"""The scripts of the page under a path prefix."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+from playwright.sync_api import Browser, expect
+
+from tests.integration.agent.real_agent import RealAgent, until_there
+
+pytestmark = pytest.mark.browser
+
+
+def test_every_request_stays_under_the_prefix(chromium: Browser, tmp_path: Path) -> None:
+    """This includes the event stream and live output, which scripts request."""
+    agent = RealAgent(tmp_path / "data", "--public-url", "https://127.0.0.1:1/cron")
+    agent.start()
+    try:
+        agent.add("live", f"{until_there(tmp_path / 'go')}; echo step $((6 * 7)); {until_there(tmp_path / 'end')}")
+        with chromium.new_context() as context:
+            page, urls = context.new_page(), list[str]()
+            page.on("request", lambda request: urls.append(request.url))
+            with page.expect_response("**/v1/events") as events:
+                page.goto(f"{agent.url}/cron{agent.call('POST', '/v1/login-links')['path']}")
+            assert events.value.ok
+            page.goto(f"{agent.url}/cron/ui/jobs/live")
+            with page.expect_request("**/output?*"):
+                page.get_by_role("button", name="Run now").click()
+            (tmp_path / "go").touch()
+            expect(page.locator(".log")).to_contain_text("step 42")
+        assert [url for url in urls if not url.startswith(f"{agent.url}/cron/")] == []
+    finally:
+        (tmp_path / "end").touch()
+        agent.stop()

@@ -1,0 +1,46 @@
+"""The path of `public_url`. tests/integration/api/test_nginx.py tests the whole page under it."""
+
+from __future__ import annotations
+
+from types import SimpleNamespace
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.errors import InvalidRequest
+from meshcron.service.forwarder import ForwardedAnswer
+from meshcron.text import values
+from tests.unit.api.api_client import Client
+from tests.unit.api.api_fake import SECRETS
+from tests.unit.api.conftest import SETTINGS, Serve
+from tests.unit.api.described import ROUTES
+
+
+def test_a_prefix_cannot_hide_a_route() -> None:
+    """The agent answers with and without the prefix, so the two must differ."""
+    for first in {path.split("/")[1] for path, _ in ROUTES} - {""} | {"ui", "docs"}:
+        with pytest.raises(InvalidRequest, match=f"/{first} is a path of meshcron"):
+            values.web_address("public_url", f"https://example.org/{first}/cron")
+
+
+def test_only_whole_segments_are_a_prefix(start: Serve) -> None:
+    client = Client(start(replace(SETTINGS, public_url="https://example.org/v")), SECRETS["viewer"])
+    request = "GET {} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+    paths = {"/health": b"200", "/v/health": b"200", "/v/health?pretty": b"200", "/vhealth": b"404", "/v1": b"401"}
+    assert {path: client.bytes(request.format(path).encode()).split()[1] for path in paths} == paths
+
+
+def test_a_forwarded_response_gets_the_prefix_of_this_agent(start: Serve) -> None:
+    """The leader knows nothing of the prefix."""
+
+    async def ask(_to: str, _method: str, uri: str, *_: object) -> ForwardedAnswer:
+        headers = {"Content-Type": "text/html", "Location": uri, "Set-Cookie": "a=b; Path=/; SameSite=Lax"}
+        return ForwardedAnswer(303, headers, b'<a href="/ui/">')
+
+    leader = SimpleNamespace(knows_tokens=lambda: False, where=lambda: "leader", ask=ask)
+    client = Client(start(replace(SETTINGS, public_url="https://example.org/cron"), leader))
+    response = client.bytes(b"GET /cron/v1/jobs HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n")
+    assert b"Location: /cron/v1/jobs\r\n" in response
+    assert b"Set-Cookie: a=b; Path=/cron; SameSite=Lax\r\n" in response
+    assert b"Content-Length: 20\r\n" in response
+    assert response.endswith(b'<a href="/cron/ui/">')
