@@ -32,14 +32,16 @@ ROOMS: dict[str, set[str]] = {
     "runtime": INNER
     | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}
     | {"text.receivers", "text.values"},
-    "api": INNER | {"api", "service", "files", "vault", "text.crontab", "text.receivers", "text.times", "text.values"},
+    "api": INNER
+    | {"api", "service", "files", "vault"}
+    | {"text.crontab", "text.dkron", "text.receivers", "text.times", "text.values"},
     "web": INNER | {"web", "api", "service", "text.receivers", "text.times", "text.yaml_text"},
     "wiring": INNER
     | {"api.access.settings", "core.settings", "core.timing", "store.files.directory", "config", "version"}
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
-    | {"text.values", "text.yaml_text"},
+    | {"text.dkron", "text.values", "text.yaml_text"},
     "__main__": {"cli"},
 }
 """What the modules of a room may import of ours. `main` is not here: it alone sees all."""

@@ -17,6 +17,7 @@ from meshcron.api.schema.views import encode
 from meshcron.domain.commands import PutJob
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
+from meshcron.text import dkron
 
 JOBS_MAX = 1000
 """Jobs of one file. The largest body holds about 800 as `GET /v1/jobs` shows them."""
@@ -92,15 +93,11 @@ def _items(file: bytes) -> list[msgspec.Raw]:
 
 
 def _body(at: int, item: msgspec.Raw) -> JsonObject:
-    """One job of the file. A command that comes from Dkron runs without a shell unless it asks for one."""
+    """One job of the file, with the meaning that it had where it was saved."""
     try:
-        body = parse_object(bytes(item))
+        return dkron.converted(parse_object(bytes(item)))
     except InvalidRequest as error:
         raise _wrong(str(at), "", error.field, error.why, error.hint) from None
-    config = body.get("executor_config")
-    if "command" not in body and isinstance(config, dict) and "command" in config and "shell" not in config:
-        body.setdefault("shell", False)
-    return body
 
 
 def _wrong(at: str, name: str, field: str, why: str, hint: str) -> InvalidRequest:

@@ -235,6 +235,8 @@ def job_form(body: JsonObject, stored: Job | None = None, name: str | None = Non
     `stored` is the job it replaces, `name` the name in the path. Raises InvalidRequest, TooLarge.
     """
     given = {key: value for key, value in body.items() if value is not None}
+    if not (stored and _is_whole_answer(body, stored)):
+        given = _without_zero_values(given)
     changes = _changes(given | (_emptied(body, stored) if stored else {}), stored)
     changes.setdefault("name", name)
     if stored and changes.get("paused_until", 0) == stored.paused_until:
@@ -267,8 +269,8 @@ def without_effect(job: Job) -> list[str]:
     config = job.executor_config or {}
     told = [
         f"executor_config.{printable(key)} has no effect; known keys: {', '.join(known)}"
-        for key in config
-        if key not in known
+        for key, value in config.items()
+        if value and key not in known
     ]
     written = config.get(MEM_LIMIT, "").strip()
     if written not in {"", "0"} and not size_bytes(written):
@@ -293,7 +295,8 @@ def unknown_keys(body: JsonObject) -> list[str]:
     """Warnings for keys of a body that no job has. They stay allowed: clients send some of their own."""
     known = [*_JOB, "parent_job", "executor_config"]
     passing = READ_ONLY | {*known, "warnings"}
-    unknown = [(key, key, known) for key, value in body.items() if value is not None and key not in passing]
+    given = [key for key, value in body.items() if value not in (None, "", [], {})]
+    unknown = [(key, key, known) for key in given if key not in passing]
     for outer, inner in _INNER.items():
         held = body.get(outer)
         if isinstance(held, dict):
@@ -376,10 +379,12 @@ def _read_config(changes: Changes, config: JsonObject, stored: Job | None) -> No
         if key not in _CONFIG:
             own[key] = fields.scalar(http_jobs.as_text(key, value), path)
             continue
+        if key == "shell" and value == "":
+            continue
         field, check = _CONFIG[key]
         word = value if isinstance(value, dict) else fields.scalar(value, path)
         found = _absent_if_empty(check(word, path))
-        _settle(changes, field, found, stored, path, "run_as_user" if key == "su" else key)
+        _settle(changes, field, found, stored, path, _other_name(key))
     changes["executor_config"] = own or None
 
 
@@ -404,6 +409,33 @@ def _settle(changes: Changes, field: str, value: object, stored: Job | None, pat
     raise InvalidRequest(path, f"differs from {other}", "send one of the two, or the same in both")
 
 
+def _is_whole_answer(body: JsonObject, stored: Job) -> bool:
+    """Whether a client sends back all keys that it has read, so that an empty value is an edit."""
+    return views.definition(stored).keys() <= body.keys()
+
+
+def _without_zero_values(given: JsonObject) -> JsonObject:
+    """Drops the empty name of a field whose other name has a value: Go clients also send the fields nobody set."""
+    config = given.get("executor_config")
+    found, own = dict(given), dict(config) if isinstance(config, dict) else {}
+    for key in _CONFIG.keys() & own.keys():
+        name = _other_name(key)
+        if own[key] in (None, ""):
+            del own[key]
+        elif name in found and found[name] in ("", 0, {}):
+            del found[name]
+    if found.get("parent_job") == "":
+        del found["parent_job"]
+    elif found.get("parent_jobs") == []:
+        del found["parent_jobs"]
+    return found | ({"executor_config": own} if isinstance(config, dict) else {})
+
+
+def _other_name(key: str) -> str:
+    """The key of a job that a member of `executor_config` stands for."""
+    return "run_as_user" if key == "su" else key
+
+
 def _emptied(body: JsonObject, stored: Job) -> JsonObject:
     """The fields that a client cleared with null, while the body still has the old value under their other name.
 
@@ -414,8 +446,7 @@ def _emptied(body: JsonObject, stored: Job) -> JsonObject:
     emptied: JsonObject = {}
     if body.get("parent_job", "") is None and body.get("parent_jobs") == list(stored.parent_jobs):
         emptied["parent_job"] = ""
-    shown = views.definition(stored)
-    if not shown.keys() <= body.keys():
+    if not _is_whole_answer(body, stored):
         return emptied
     emptied |= {key: empty for key, empty in _EMPTY.items() if body[key] is None}
     config = body["executor_config"]

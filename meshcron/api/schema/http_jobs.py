@@ -101,14 +101,23 @@ def _check_pattern(pattern: str, path: str) -> None:
 
 
 def _headers(text: str) -> str:
-    """The headers as a JSON array. `text` is such an array, or has one header on each line."""
+    """The headers as a JSON array. `text` is such an array, or has one header on each line.
+
+    Empty headers are dropped, and `null` is how Go encodes an empty list.
+    """
+    if text == "null":
+        return "[]"
     if not text.lstrip().startswith("["):
         text = json.dumps([line.strip() for line in text.splitlines() if line.strip()], ensure_ascii=False)
     try:
         lines = json.loads(text)
     except (ValueError, RecursionError):
         raise InvalidRequest(HEADERS, "is not a JSON array", HEADERS_HINT) from None
+    kept = []
     for number, line in enumerate(lines, 1):
+        if line is None or (isinstance(line, str) and not line.strip()):
+            continue
+        kept.append(line)
         if not isinstance(line, str) or not _HEADER.fullmatch(line):
             raise InvalidRequest(HEADERS, f'header {number} is not of the form "Name: value"', HEADERS_HINT)
-    return text
+    return text if kept == lines else json.dumps(kept, ensure_ascii=False)

@@ -22,6 +22,7 @@ from meshcron.cli.files.apply import parents_first, planned, show, store, summar
 from meshcron.cli.files.crontabs import Crontab, is_crons, on_all_machines, on_this_machine, warn, write_back
 from meshcron.cli.files.job_files import FileJob, decoded
 from meshcron.cli.jobs.jobs import UNDO_MAX
+from meshcron.text.dkron import converted
 
 TAKEN_OVER = "# taken over by meshcron: "
 """What a line of a crontab begins with once meshcron runs it."""
@@ -241,10 +242,7 @@ def dkron(client: Client, screen: Screen, /, source: str, dry_run: bool) -> None
 def _from_dkron(job: dict[str, Any]) -> dict[str, Any]:
     """Convert a job of Dkron into a body that means the same in meshcron."""
     body = {key: value for key, value in job.items() if key in DKRON_KEYS and value is not None}
-    config = body.get("executor_config")
-    if isinstance(config, dict) and "shell" not in config and body.get("executor") in (None, "", "shell"):
-        body["executor_config"] = config | {"shell": "false"}  # as Dkron runs it
-    return body | {"disabled": True}
+    return converted(body) | {"disabled": True}
 
 
 def _dkron_jobs(source: str) -> list[dict[str, Any]]:

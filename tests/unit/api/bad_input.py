@@ -39,7 +39,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("executor", bad) for bad in (1, "Shell", "kafka", [])],
     *[("executor_config", bad) for bad in (1, "command", [])],
     *[("executor_config.command", {"command": bad}) for bad in ([], {}, "\x00")],
-    *[("executor_config.shell", {"shell": bad}) for bad in ("yes", "", 2, [])],
+    *[("executor_config.shell", {"shell": bad}) for bad in ("yes", 2, [])],
     *[("executor_config.env", {"env": bad}) for bad in ("A", "A=1,B", [])],
     ("executor_config.env.1A", {"env": "1A=x"}),
     *[("executor_config.timeout", {"timeout": bad}) for bad in ("ten", "-1s", True)],

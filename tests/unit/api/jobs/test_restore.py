@@ -92,3 +92,12 @@ def test_what_is_not_a_list_of_jobs(admin: Client) -> None:
     assert restore(admin, [], part="backup").error["message"] == "file: is missing"
     assert restore(admin, [{}] * 1001).status == 413
     assert admin("POST", "/v1/restore", raw=b"--cut\r\nContent-Dis").error["field"] == "body"
+
+
+def test_zero_values_of_go(admin: Client, cluster: FakeCluster) -> None:
+    """The file can be restored twice, and an empty `shell` means no shell, as in Dkron."""
+    config = {"command": "a; b", "shell": "", "env": ""}
+    file = [{"name": "a", "schedule": "@daily", "command": "", "environment_variables": [], "executor_config": config}]
+    for _ in range(2):
+        assert restore(admin, file).status == 200
+        assert (cluster.views["a"].job.command, cluster.views["a"].job.shell) == ("a; b", False)

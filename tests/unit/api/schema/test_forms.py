@@ -488,3 +488,36 @@ def test_a_payload_outside_ascii_is_not_base64() -> None:
     """The library raises another error for it than for other wrong text."""
     with pytest.raises(InvalidRequest, match="is not text in base64"):
         forms.job_form({"name": "a", "schedule": "@daily", "command": "cat", "executor_config": {"payload": "ä"}})
+
+
+@pytest.mark.parametrize(
+    ("zero", "config"),
+    [
+        ({"command": ""}, {}),
+        ({"run_as_user": "", "cwd": "", "env": {}, "timeout": 0}, {"cwd": "/srv", "env": "A=1", "timeout": "5s"}),
+        ({"shell": False, "payload": ""}, {"payload": "eA=="}),
+    ],
+)
+def test_a_zero_value_yields_to_the_other_name(zero: dict[str, Any], config: dict[str, Any]) -> None:
+    """Go clients send every field. Sending the same body again must not clear anything, least of all the user."""
+    body: dict[str, Any] = LATER | {"executor_config": LATER["executor_config"] | config}
+    expected = forms.job_form(body)
+    assert forms.job_form(body | zero) == expected
+    assert forms.job_form(body | zero, stored=expected) == expected
+
+
+def test_empty_members_of_executor_config_are_not_given() -> None:
+    config = dict.fromkeys(("command", "shell", "su", "cwd", "env", "timeout", "payload"), "")
+    body = SEED | {"executor_config": config}
+    assert forms.job_form(body) == forms.job_form(body, stored=REFERENCE_JOB) == REFERENCE_JOB
+    assert forms.job_patch({"executor_config": {"shell": ""}}, FULL_JOB) == FULL_JOB
+
+
+def test_an_empty_parent_yields_to_the_other_name() -> None:
+    for names in ({"parent_job": "", "parent_jobs": ["a"]}, {"parent_job": "a", "parent_jobs": []}):
+        job = forms.job_form(SEED | names)
+        assert job.parent_jobs == forms.job_form(SEED | names, stored=job).parent_jobs == ("a",)
+
+
+def test_an_empty_value_in_a_whole_answer_clears_the_field() -> None:
+    assert forms.job_form(shown(FULL_JOB) | {"run_as_user": ""}, stored=FULL_JOB).run_as_user == ""

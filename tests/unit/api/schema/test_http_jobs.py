@@ -82,3 +82,14 @@ def test_a_literal_password_in_an_http_job(admin: Client, config: dict[str, obje
     warnings = answer.json.get("warnings", [])
     assert [text.split()[0] for text in warnings] == [f"executor_config.{field}" for field in fields]
     assert all("meshcron secret set" in text and "sesame" not in text for text in warnings)
+
+
+@pytest.mark.parametrize("headers", ['["", "A: 1"]', ["A: 1", " "], '["A: 1", null]'])
+def test_an_empty_header_is_dropped(headers):
+    assert job(headers=headers).executor_config["headers"] == '["A: 1"]'
+
+
+@pytest.mark.parametrize("headers", ['[""]', "null"])
+def test_only_empty_headers(headers):
+    """Go encodes a nil slice as null."""
+    assert job(headers=headers).executor_config["headers"] == "[]"

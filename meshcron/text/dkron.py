@@ -1,0 +1,15 @@
+"""Converts a job as Dkron stores it into a job body with the same meaning. Used by restore and by `import dkron`."""
+
+from __future__ import annotations
+
+from typing import Any
+
+
+def converted(job: dict[str, Any]) -> dict[str, Any]:
+    """The job with Dkron's defaults spelled out. A job that meshcron saved is returned unchanged."""
+    config = job.get("executor_config")
+    if job.get("command") or not isinstance(config, dict) or not config.get("command"):
+        return job
+    if job.get("shell") is None and config.get("shell") in (None, ""):
+        return job | {"shell": False}
+    return job
