@@ -7,9 +7,16 @@ from typing import Any
 
 def converted(job: dict[str, Any]) -> dict[str, Any]:
     """The job with Dkron's defaults spelled out. A job that meshcron saved is returned unchanged."""
+    if job.get("parent_job") and "parent_jobs" not in job:
+        job = as_child(job)
     config = job.get("executor_config")
     if job.get("command") or not isinstance(config, dict) or not config.get("command"):
         return job
     if job.get("shell") is None and config.get("shell") in (None, ""):
         return job | {"shell": False}
     return job
+
+
+def as_child(job: dict[str, Any]) -> dict[str, Any]:
+    """Dkron ignores the schedule of a job that has a parent, while meshcron obeys both."""
+    return job | {"schedule": ""}

@@ -101,3 +101,10 @@ def test_zero_values_of_go(admin: Client, cluster: FakeCluster) -> None:
     for _ in range(2):
         assert restore(admin, file).status == 200
         assert (cluster.views["a"].job.command, cluster.views["a"].job.shell) == ("a; b", False)
+
+
+def test_a_child_of_dkron_loses_its_schedule(admin: Client, cluster: FakeCluster) -> None:
+    """Dkron never schedules a child. A child that meshcron saved has `parent_jobs`, and keeps its schedule."""
+    child = GOOD | {"parent_job": "good"}
+    restore(admin, [GOOD, child | {"name": "theirs"}, child | {"name": "ours", "parent_jobs": ["good"]}])
+    assert [cluster.views[name].job.schedule for name in ("theirs", "ours")] == ["@manually", "@daily"]

@@ -9,7 +9,8 @@ import pytest
 
 from meshcron.cli.base.failures import NO_AGENT, Failure
 from meshcron.cli.files.crontabs import Crontab, on_this_machine
-from meshcron.cli.files.import_jobs import TAKEN_OVER, _from_dkron, _take_over
+from meshcron.cli.files.import_dkron import _from_dkron
+from meshcron.cli.files.import_jobs import TAKEN_OVER, _take_over
 
 PLAN = [{"line": number, "kind": "job", "job": {"name": f"job{number}"}} for number in (1, 2)]
 

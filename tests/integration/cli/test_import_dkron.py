@@ -1,0 +1,84 @@
+"""`meshcron import dkron` against the real API.
+
+Dkron's behaviour is taken from its source: dkron/scheduler.go (children and disabled jobs are not scheduled),
+dkron/agent.go (built-in tags) and builtin/bins/dkron-executor-http/http.go.
+"""
+
+from __future__ import annotations
+
+import json
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from tests.integration.cli.test_real_api import Cli, api, cli, data  # noqa: F401
+
+
+def job(name: str, **more: Any) -> dict[str, Any]:
+    """A job as Dkron 3 lists it."""
+    unset = {"timezone": "", "disabled": False, "tags": None, "parent_job": "", "processors": {}, "expires_at": None}
+    usual = {"schedule": "@every 1h", "executor": "shell", "executor_config": {"command": "true"}}
+    return {"id": name, "name": name, "dependent_jobs": None, "status": "success"} | unset | usual | more
+
+
+class Cluster:
+    def __init__(self, run: Cli, file: Path) -> None:
+        self.run = run
+        self.file = file
+
+    def import_(self, jobs: object, *options: str, code: int = 0) -> str:
+        self.file.write_text(json.dumps(jobs))
+        return self.run("import", "dkron", str(self.file), *options, code=code).output
+
+    def jobs(self) -> dict[str, dict[str, Any]]:
+        """All jobs but the one that the API starts with."""
+        exported = data(self.run("export", "--json"))["jobs"]
+        return {each["name"]: each for each in exported if each["name"] != "bench_job"}
+
+    def enabled_by(self, output: str) -> set[str]:
+        """Runs the printed command."""
+        [command] = [line.partition("then: meshcron ")[2] for line in output.splitlines() if "then: " in line]
+        self.run(*shlex.split(command))
+        return {name for name, each in self.jobs().items() if not each.get("disabled")}
+
+
+@pytest.fixture
+def cluster(cli: Cli, tmp_path: Path) -> Iterator[Cluster]:  # noqa: F811
+    yield Cluster(cli, tmp_path / "jobs.json")
+    (tmp_path / "none.yaml").write_text("")
+    for source in ("dkron", "files"):
+        cli("apply", str(tmp_path / "none.yaml"), "--prune", "--yes", "--source", source)
+
+
+def add_own(cluster: Cluster, name: str) -> None:
+    cluster.file.write_text(json.dumps({"name": name, "schedule": "@daily", "command": "own", "disabled": True}))
+    cluster.run("apply", str(cluster.file))
+
+
+@pytest.mark.parametrize("parent", [{"parent_job": "a"}, {"parent_jobs": ["a"]}])
+def test_a_child_runs_only_after_its_parent(cluster: Cluster, parent: dict[str, Any]) -> None:
+    cluster.import_([job("b", **parent), job("a")])
+    child = cluster.jobs()["b"]
+    assert (child["parent_jobs"], child.get("schedule")) == (["a"], None)
+
+
+@pytest.mark.parametrize("count", [2, 25])
+def test_the_printed_command_enables_what_dkron_ran(cluster: Cluster, count: int) -> None:
+    """Neither a job that was disabled in Dkron nor one of the cluster's own."""
+    add_own(cluster, "own")
+    names = {"-dash", *(f"job{number}" for number in range(count))}
+    output = cluster.import_([job("off", disabled=True), job("own"), *map(job, names)])
+    assert cluster.enabled_by(output) == names
+
+
+def test_a_second_import_prints_the_command_again(cluster: Cluster) -> None:
+    """The first import was interrupted, or its output is gone."""
+    cluster.import_([job("a")])
+    assert cluster.enabled_by(cluster.import_([job("a"), job("b")])) == {"a", "b"}
+
+
+def test_nothing_to_enable(cluster: Cluster) -> None:
+    assert "meshcron enable" not in cluster.import_([job("off", disabled=True)])
