@@ -149,9 +149,9 @@ def _in_order(client: Client, known: Mapping[str, FileJob], gone: set[str]) -> l
 
     Raises Failure for a cycle or a missing parent. The agent cannot check this, because no single request has all jobs.
     """
-    parents = {name: _parents(job.body) for name, job in known.items()}
+    parents = {name: parent_names(job.body) for name, job in known.items()}
     if gone or any(parents.values()):
-        parents = {job["name"]: _parents(job) for job in client.get(url_path("export"))} | parents
+        parents = {job["name"]: parent_names(job) for job in client.get(url_path("export"))} | parents
     for name, above in parents.items():
         if name not in gone and above & gone:
             place = f"{known[name].place('parent_jobs')}: " if name in known else ""
@@ -169,7 +169,7 @@ def _in_order(client: Client, known: Mapping[str, FileJob], gone: set[str]) -> l
 
 def parents_first(bodies: Mapping[str, Job]) -> list[str]:
     """The names of jobs in an order in which each finds its parents."""
-    left = {name: _parents(body) for name, body in bodies.items()}
+    left = {name: parent_names(body) for name, body in bodies.items()}
     ordered: list[str] = []
     while left:
         ready = [name for name, parents in left.items() if not parents & left.keys()]
@@ -180,9 +180,10 @@ def parents_first(bodies: Mapping[str, Job]) -> list[str]:
     return ordered
 
 
-def _parents(body: Job) -> set[str]:
+def parent_names(body: Job) -> set[str]:
+    """The parents that a body names, in either dialect."""
     several, one = body.get("parent_jobs"), body.get("parent_job")
-    return {name for name in [*(several if isinstance(several, list) else []), one] if isinstance(name, str)}
+    return {name for name in [*(several if isinstance(several, list) else []), one] if name and isinstance(name, str)}
 
 
 def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
@@ -191,7 +192,7 @@ def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
     size = 0
     for job in jobs:
         text = json.dumps(job.body, default=str)
-        own = len(text) + VALUE_BYTES * text.count(",") + PARENT_BYTES * len(_parents(job.body))
+        own = len(text) + VALUE_BYTES * text.count(",") + PARENT_BYTES * len(parent_names(job.body))
         if chunk and (size + own > SENT_BYTES_MAX or len(chunk) == SENT_JOBS_MAX):
             yield chunk
             chunk, size = [], 0
@@ -203,19 +204,26 @@ def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
 
 def _sent(chunk: Sequence[FileJob], jobs: Sequence[FileJob], source: str) -> Job:
     """The body of one request. `known`: parents that another request brings."""
-    wanted = set[str]().union(*(_parents(job.body) for job in chunk))
+    wanted = set[str]().union(*(parent_names(job.body) for job in chunk))
     known = sorted(wanted & {job.body["name"] for job in jobs})
     return {"jobs": [job.body for job in chunk], "source": source, "known": known}
 
 
-def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
-    """The changes that would be made. If jobs are wrong, prints a line for each and raises Failure."""
+def checked(client: Client, jobs: Sequence[FileJob], source: str) -> tuple[list[Job], list[tuple[str, str]]]:
+    """The changes that would be made, and the name and error message of each invalid job."""
     changes: list[Job] = []
-    errors: list[str] = []
+    errors: list[tuple[str, str]] = []
     for chunk in _chunks(jobs):
         answer = client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source) | {"dry_run": True}).value
         changes += answer["changes"]
-        errors += [_said(chunk[error["index"]], error) for error in answer["errors"]]
+        errors += [(error["name"], _said(chunk[error["index"]], error)) for error in answer["errors"]]
+    return changes, errors
+
+
+def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
+    """The changes that would be made. If jobs are wrong, prints a line for each and raises Failure."""
+    changes, invalid = checked(client, jobs, source)
+    errors = [message for _, message in invalid]
     if not errors:
         return changes
     for error in errors[: ERRORS_MAX - 1] if len(errors) > ERRORS_MAX else errors[:-1]:

@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import http.client
 import json
+import os
+import re
 import shlex
 import urllib.request
-from collections.abc import Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +18,13 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.options import prints, talks
 from meshcron.cli.base.screen import Screen
-from meshcron.cli.files.apply import parents_first, planned, show, store, summary
+from meshcron.cli.files.apply import checked, parent_names, parents_first, show, store, summary
 from meshcron.cli.files.job_files import FileJob, decoded
+from meshcron.cli.jobs.job_options import named_zone
+from meshcron.cli.jobs.jobs import LEFT, Job
+from meshcron.core.schedule.schedule import parse
+from meshcron.domain.model import has_tags, without_counts
+from meshcron.errors import InvalidSchedule
 from meshcron.text.dkron import as_child, converted
 
 DKRON = "dkron"
@@ -25,9 +32,18 @@ DKRON = "dkron"
 
 DKRON_KEYS = frozenset(
     "name displayname schedule timezone owner owner_email tags metadata retries parent_job parent_jobs processors "
-    "concurrency executor executor_config starts_at expires_at ephemeral".split()
+    "concurrency command shell run_as_user executor executor_config starts_at expires_at ephemeral".split()
 )
 """Keys of a job that Dkron stores. Its answers have others, which it computes."""
+
+BUILT_IN_TAGS = re.compile(r"(dc|region|server|version|rpc_addr|dkron_server|dkron_version)=.*|role=dkron")
+"""Tags that Dkron gives its nodes without any configuration."""
+
+WITHOUT_LOCAL_TIME = ("@every", "@at", "@manually", "@minutely", "TZ=", "CRON_TZ=")
+"""The beginnings of schedules that do not depend on the time zone of Dkron's server."""
+
+NAMES_SHOWN_MAX = 10
+"""How many jobs a warning names."""
 
 DOWNLOAD_SECONDS = 30.0
 DOWNLOAD_BYTES_MAX = 64 * 1024 * 1024
@@ -35,30 +51,101 @@ DOWNLOAD_BYTES_MAX = 64 * 1024 * 1024
 
 @click.command()
 @click.argument("source", metavar="URL|FILE")
+@click.option("--tz", metavar="ZONE", help="The time zone of Dkron's server, for jobs that name none (UTC).")
 @click.option("--dry-run", is_flag=True, help="Only show what would be added.")
 @prints
 @talks
-def dkron(client: Client, screen: Screen, /, source: str, dry_run: bool) -> None:
+def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_run: bool) -> None:
     """Take over the jobs of Dkron, from its address or from a file.
 
     The file is what "curl http://DKRON:8080/v1/jobs" prints. The jobs are added disabled; jobs whose names are taken
-    stay as they are.
+    stay as they are. Jobs that meshcron cannot run are skipped, and the exit code is then 2.
     """
-    there = {job["name"] for job in client.get(url_path("export"))}
+    zone = _zone(tz or "")
     found = _dkron_jobs(source)
-    bodies = {job["name"]: _from_dkron(job) for job in found if job["name"] not in there}
-    jobs = [FileJob(source, bodies[name], "", {}) for name in parents_first(bodies)]
-    plan = planned(client, jobs, DKRON)
+    existing = {job["name"] for job in client.get(url_path("export"))}
+    imported = {job["name"] for job in client.get(url_path("export"), {"source": DKRON})}
+    bodies = {job["name"]: _from_dkron(job, zone) for job in found if job["name"] not in existing}
+    conflicts = {job["name"] for job in found} & (existing - imported)
+    for name in sorted(conflicts):
+        screen.warning(f"{name}: skipped, because the cluster has another job with this name")
+    ordered = [FileJob(source, bodies[name], "", {}) for name in parents_first(bodies)]
+    jobs, plan = _importable(client, screen, ordered, conflicts)
     if screen.as_json:
         screen.data(plan)
     else:
         show(screen, plan)
-    if dry_run:
-        return
-    store(client, jobs, plan, DKRON)
-    if not screen.as_json:
-        screen.line(summary(plan))
-    _print_enable_command(client, screen, found)
+    _warn_of_differences(client, screen, [job.body for job in jobs])
+    if not dry_run:
+        store(client, jobs, plan, DKRON)
+        if not screen.as_json:
+            screen.line(summary(plan))
+        _print_enable_command(client, screen, found)
+    if skipped := sorted(bodies.keys() - {job.body["name"] for job in jobs}):
+        raise Failure(f"not imported: {_listed(skipped)}. Correct these jobs, and repeat the import", USAGE)
+
+
+def _zone(option: str) -> str:
+    """The time zone that --tz names. Raises Failure."""
+    zone = named_zone(option, os.environ)
+    try:
+        parse("@daily", timezone=zone)
+    except InvalidSchedule as error:
+        raise Failure(f"--tz: {error.why}. Try: --tz Europe/Berlin", USAGE) from None
+    return zone
+
+
+def _importable(
+    client: Client, screen: Screen, jobs: Sequence[FileJob], conflicts: set[str]
+) -> tuple[list[FileJob], list[Job]]:
+    """The jobs that can be stored, and their changes. Warns of each other job. Parents must come first in `jobs`."""
+    changes, errors = checked(client, jobs, DKRON)
+    skipped = set(conflicts)
+    for name, message in errors:
+        screen.warning(message)
+        skipped.add(name)
+    for job in jobs:
+        if parents := parent_names(job.body) & skipped:
+            screen.warning(f"{job.body['name']}: skipped, because its parent {min(parents)} is not imported")
+            skipped.add(job.body["name"])
+    kept = [job for job in jobs if job.body["name"] not in skipped]
+    return kept, [change for change in changes if change["name"] not in skipped]
+
+
+def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job]) -> None:
+    """Print each difference once, with the jobs that it affects."""
+    members = [member for member in client.get(url_path("members")) if member["Status"] != LEFT]
+    affected: dict[str, list[str]] = {}
+    for body in bodies:
+        for difference in _differences(body, members):
+            affected.setdefault(difference, []).append(body["name"])
+    for difference, names in affected.items():
+        screen.warning(f"{_listed(names)}: {difference}")
+    if bodies:
+        screen.aside("unlike Dkron, meshcron catches up on a missed run. To skip it: meshcron set JOB --catch-up skip")
+
+
+def _differences(body: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[str]:
+    """How a valid job behaves differently than in Dkron, each with a remedy."""
+    schedule = (body.get("schedule") or "").strip()
+    if schedule and not body.get("timezone") and not schedule.startswith(WITHOUT_LOCAL_TIME):
+        yield "Dkron uses the time zone of its server, and meshcron uses UTC. Import with --tz ZONE, or set it later"
+    if "~" in schedule:
+        yield "meshcron picks another value for ~ in the schedule. Write the number to keep the time"
+    if body.get("executor") == "http" and not body["executor_config"].get("expectCode"):
+        yield "Dkron accepts any HTTP status, and meshcron only 200 to 299. Set expectCode to accept others"
+    if body.get("processors"):
+        yield 'processors have no effect. "meshcron output" shows the output of a run'
+    tags = {key: str(value) for key, value in (body.get("tags") or {}).items()}
+    for key, value in without_counts(tags).items():
+        matched = any(has_tags({key: value}, member["Tags"], member["facts"]) for member in members)
+        if not matched and BUILT_IN_TAGS.fullmatch(tag := f"{key}={value}"):
+            yield f"will not run: Dkron sets the tag {key} itself. Start the agents that should run it with --tag {tag}"
+
+
+def _listed(names: Sequence[str]) -> str:
+    more = len(names) - NAMES_SHOWN_MAX
+    return ", ".join(names[:NAMES_SHOWN_MAX]) + (f" and {more} more" if more > 0 else "")
 
 
 def _print_enable_command(client: Client, screen: Screen, found: Sequence[dict[str, Any]]) -> None:
@@ -69,16 +156,18 @@ def _print_enable_command(client: Client, screen: Screen, found: Sequence[dict[s
         screen.aside(f"the jobs are disabled. Stop Dkron, then: meshcron enable {shlex.join([*dashes, *names])}")
 
 
-def _from_dkron(job: dict[str, Any]) -> dict[str, Any]:
+def _from_dkron(job: dict[str, Any], zone: str = "") -> dict[str, Any]:
     """Convert a job of Dkron into a body that means the same in meshcron."""
     body = {key: value for key, value in job.items() if key in DKRON_KEYS and value is not None}
+    if zone and not body.get("timezone") and "TZ=" not in str(body.get("schedule")):
+        body["timezone"] = zone
     return converted(as_child(body) if body.get("parent_jobs") else body) | {"disabled": True}
 
 
 def _dkron_jobs(source: str) -> list[dict[str, Any]]:
     """The jobs at an address or in a file. Raises Failure."""
     if source.startswith(("http://", "https://")):
-        url = source.rstrip("/") + ("" if source.rstrip("/").endswith("/jobs") else "/v1/jobs")
+        url = source.rstrip("/") + ("" if re.search(r"/jobs/?$|/v1/jobs[/?]", source) else "/v1/jobs")
         try:
             with urllib.request.urlopen(url, timeout=DOWNLOAD_SECONDS) as answer:  # noqa: S310 - http, as checked
                 text = answer.read(DOWNLOAD_BYTES_MAX).decode("utf-8", "replace")
@@ -93,6 +182,7 @@ def _dkron_jobs(source: str) -> list[dict[str, Any]]:
         jobs = json.loads(text)
     except ValueError as error:
         raise Failure(f"{source} holds no jobs of Dkron: {error}", USAGE) from None
+    jobs = [jobs] if isinstance(jobs, dict) else jobs
     if not isinstance(jobs, list) or any(
         not isinstance(job, dict) or not isinstance(job.get("name"), str) for job in jobs
     ):

@@ -82,3 +82,60 @@ def test_a_second_import_prints_the_command_again(cluster: Cluster) -> None:
 
 def test_nothing_to_enable(cluster: Cluster) -> None:
     assert "meshcron enable" not in cluster.import_([job("off", disabled=True)])
+
+
+NIGHTLY = "0 0 3 * * *"
+REQUEST = {"url": "http://127.0.0.1:9/", "method": "GET"}
+
+
+@pytest.mark.parametrize(
+    ("fields", "warning"),
+    [
+        ({"schedule": NIGHTLY}, "--tz"),
+        ({"schedule": "@daily"}, "--tz"),
+        ({"executor": "http", "executor_config": REQUEST | {"expectCode": ""}}, "any HTTP status"),
+        ({"tags": {"dc": "dc1"}}, "--tag dc=dc1"),
+        ({"tags": {"region": "global"}}, "--tag region=global"),
+        ({"tags": {"server": "true:1"}}, "--tag server=true"),
+        ({"tags": {"role": "dkron:1"}}, "--tag role=dkron"),
+        ({"schedule": "0 ~ * * * *", "timezone": "UTC"}, "another value for ~"),
+        ({"processors": {"files": {"log_dir": "/var/log"}}}, "processors"),
+    ],
+)
+def test_the_plan_names_each_difference(cluster: Cluster, fields: dict[str, Any], warning: str) -> None:
+    output = cluster.import_([job("differs", **fields), job("same")], "--dry-run")
+    [line] = [line for line in output.splitlines() if warning in line]
+    assert line.startswith("warning: differs: ")
+    assert cluster.jobs() == {}
+
+
+def test_tz_is_for_jobs_without_a_time_zone(cluster: Cluster) -> None:
+    jobs = [job("a", schedule=NIGHTLY), job("b", schedule=NIGHTLY, timezone="Asia/Tokyo")]
+    jobs.append(job("c", schedule=f"CRON_TZ=Asia/Tokyo {NIGHTLY}"))
+    assert "--tz: " in cluster.import_(jobs, "--tz", "Europe/Nowhere", code=2)
+    assert "warning" not in cluster.import_(jobs, "--tz", "Europe/Berlin")
+    assert [each.get("timezone") for each in cluster.jobs().values()] == ["Europe/Berlin", "Asia/Tokyo", None]
+
+
+def test_an_unsupported_job_is_skipped_with_its_descendants(cluster: Cluster) -> None:
+    jobs = [job("queue", executor="kafka"), job("child", parent_job="queue"), job("last", parent_job="child")]
+    output = cluster.import_([*jobs, job("good")], code=2)
+    assert cluster.enabled_by(output) == cluster.jobs().keys() == {"good"}
+    assert "queue: executor: 'kafka' is not known" in output
+    assert "not imported: child, last, queue" in output
+
+
+def test_a_child_is_not_attached_to_an_unrelated_job_of_the_same_name(cluster: Cluster) -> None:
+    add_own(cluster, "own")
+    output = cluster.import_([job("own"), job("child", parent_job="own")], code=2)
+    assert "own: skipped" in output
+    assert cluster.jobs().keys() == {"own"}
+
+
+def test_a_single_job(cluster: Cluster) -> None:
+    assert cluster.enabled_by(cluster.import_(job("a"))) == {"a"}
+
+
+def test_a_job_of_early_dkron(cluster: Cluster) -> None:
+    cluster.import_([{"name": "a", "schedule": "@every 1h", "command": "a; b", "shell": False}])
+    assert [(each["command"], each["shell"]) for each in cluster.jobs().values()] == [("a; b", False)]
