@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from datetime import UTC, datetime, timedelta
 from functools import lru_cache
+from zoneinfo import ZoneInfo, ZoneInfoNotFoundError
 
 from meshcron.domain.model import SECOND_US
 
@@ -53,6 +54,16 @@ def instant_us(text: str) -> int:
     if not 0 <= wall_us <= WALL_US_MAX:
         raise ValueError("lies before 1970 or after 9999")
     return wall_us
+
+
+def with_midnight(text: str, zone: str) -> str:
+    """A date as the first instant of that day in a time zone. Any other text is returned unchanged."""
+    if not re.fullmatch(r"\d{4}-\d\d-\d\d", text, re.ASCII):
+        return text
+    try:
+        return datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(zone or "UTC")).isoformat()
+    except (ValueError, OSError, ZoneInfoNotFoundError):  # reported when the instant or the zone is checked
+        return f"{text}T00:00:00Z"
 
 
 @lru_cache(maxsize=256)  # most jobs keep the defaults

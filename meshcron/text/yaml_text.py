@@ -7,6 +7,7 @@ module decides what an unquoted value means.
 from __future__ import annotations
 
 import re
+from collections.abc import Callable
 from typing import Any
 
 import yaml
@@ -42,6 +43,9 @@ _NULL = re.compile(r"~|null|Null|NULL|")
 _BOOL = {"true": True, "True": True, "TRUE": True, "false": False, "False": False, "FALSE": False}
 _INT = re.compile(r"[-+]?[0-9]{1,30}")
 _FLOAT = re.compile(r"[-+]?(\.[0-9]{1,30}|[0-9]{1,30}(\.[0-9]{0,30})?)([eE][-+]?[0-9]{1,3})?")
+_LINE_BREAK = re.compile(r"\r\n|[\r\n\x85\u2028\u2029]")
+_GLUED_COMMENT = re.compile(r"[ \t]+(#[^\s#].*)")
+_SYNTAX_AS_VALUE = re.compile(r"[ -]*[\w.]+: +([\[{\"'>|])")
 _STRING = "tag:yaml.org,2002:str"
 
 _Loader: Any = getattr(yaml, "CSafeLoader", yaml.SafeLoader)
@@ -60,8 +64,13 @@ class YamlError(Exception):
         self.remedy = remedy
 
 
-def read(text: str, values_max: int = VALUES_MAX) -> list[tuple[Any, Lines]]:
-    """Each document of a text, with the line of each key by its dotted path. Raises YamlError."""
+def read(
+    text: str, values_max: int = VALUES_MAX, warn: Callable[[int, str], None] | None = None
+) -> list[tuple[Any, Lines]]:
+    """Each document of a text, with the line of each key by its dotted path. Raises YamlError.
+
+    `warn` gets the line and a message for each value that a comment seems to cut short.
+    """
     try:
         _look_ahead(text, values_max)
         nodes = list(yaml.compose_all(text, Loader=_Loader))
@@ -72,10 +81,22 @@ def read(text: str, values_max: int = VALUES_MAX) -> list[tuple[Any, Lines]]:
         line = text.count("\n", 0, found_at.start() if found_at else 0) + 1
         raise YamlError(line, f"is not YAML: {str(error).splitlines()[0]}", "Remove the invisible character") from None
     found = []
+    text_ends: dict[int, int] = {}
     for node in nodes:
-        reader = _Reader(min(values_max, VALUES_PER_CHAR * len(text)))
+        reader = _Reader(min(values_max, VALUES_PER_CHAR * len(text)), text_ends)
         found.append((reader.value(node, "", 0), reader.lines))
+    if warn:
+        _warn_of_comments(text, text_ends, warn)
     return found
+
+
+def _warn_of_comments(text: str, text_ends: dict[int, int], warn: Callable[[int, str], None]) -> None:
+    """Warn of `--channel #ops`. People put a space after the # of a real comment."""
+    lines = _LINE_BREAK.split(text)
+    for line, column in sorted(text_ends.items()):
+        if line < len(lines) and (comment := _GLUED_COMMENT.match(lines[line], column)):
+            why = f"{comment[1][:40]!r} is a comment, and not part of the value"
+            warn(line + 1, f"{why}. Put the value in quotes, or a space after the # of a comment")
 
 
 def _look_ahead(text: str, values_max: int) -> None:
@@ -102,6 +123,12 @@ def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
         rest = "".join(text.splitlines()[line : line + 1])[mark.column :] if mark else ""
         remedy = "Indent with spaces, not with tabs" if rest.startswith("\t") else QUOTE_IT
         return YamlError(line + 1, f"is not YAML: no word can begin with {rest[:1]!r}", remedy)
+    lines = _LINE_BREAK.split(text)
+    for each in filter(None, (mark, error.context_mark)):
+        value = _SYNTAX_AS_VALUE.match("".join(lines[each.line : each.line + 1]))
+        if value and each.column >= value.start(1) and "unknown escape" not in said:
+            why = f"is not YAML: a value that begins with {value[1]} has a special meaning"
+            return YamlError(each.line + 1, why, "Put the whole value in single quotes, or close its bracket or quote")
     remedy = next((remedy for pattern, remedy in _HINTS if re.search(pattern, said)), "Check quotes and indentation")
     return YamlError(line + 1, f"is not YAML: {error.problem or said}", remedy)
 
@@ -117,8 +144,10 @@ def json_lines(text: str) -> Lines:
 class _Reader:
     """Turns the nodes of one document into values."""
 
-    def __init__(self, values_max: int) -> None:
+    def __init__(self, values_max: int, text_ends: dict[int, int]) -> None:
+        """`text_ends` collects, for each line, the column at which its last unquoted text ends."""
         self.lines: Lines = {}
+        self._text_ends = text_ends
         self._left = values_max
 
     def value(self, node: yaml.Node | None, path: str, depth: int, *, as_text: bool = False) -> Any:
@@ -136,7 +165,10 @@ class _Reader:
                 self.value(item, f"{path}.{at}".lstrip("."), depth + 1, as_text=as_text)
                 for at, item in enumerate(node.value)
             ]
-        return _scalar(node, as_text=as_text)
+        value = _scalar(node, as_text=as_text)
+        if isinstance(node, yaml.ScalarNode) and not node.style and (as_text or isinstance(value, str)):
+            self._text_ends[node.end_mark.line] = node.end_mark.column
+        return value
 
     def _mapping(self, node: yaml.MappingNode, path: str, depth: int) -> dict[str, Any]:
         found: dict[str, Any] = {}

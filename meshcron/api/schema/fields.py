@@ -53,6 +53,11 @@ _NOT_ON_A_LINE = re.compile(r"[\x00-\x1f\x7f-\x9f\u2028\u2029]")
 _NUMBER = re.compile(r"[0-9]{1,9}(\.[0-9]{1,6})?")
 _go_duration = values.duration(0, DURATION_US_MAX)
 _OWN_VARIABLES = "MESHCRON_"
+_FLAG_HINTS = {
+    **dict.fromkeys(("true", "false"), "write it without quotes"),
+    **dict.fromkeys(("yes", "y", "on", "1"), "write true"),
+    **dict.fromkeys(("no", "n", "off", "0"), "write false"),
+}
 
 
 def line(most: int = LINE_CHARS_MAX) -> Check[str]:
@@ -98,7 +103,8 @@ def name(value: object, path: str) -> str:
 def flag(value: object, path: str) -> bool:
     """true or false."""
     if not isinstance(value, bool):
-        raise InvalidRequest(path, f"must be true or false, not {kind(value)}", "write it without quotes")
+        hint = _FLAG_HINTS.get(str(value).lower() if isinstance(value, str | int) else "", "write true or false")
+        raise InvalidRequest(path, f"must be true or false, not {kind(value)}", hint)
     return value
 
 

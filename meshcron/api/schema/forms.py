@@ -21,6 +21,7 @@ from meshcron.domain.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Ro
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.service.job_metadata import keep_marks
 from meshcron.text import values
+from meshcron.text.times import with_midnight
 
 RETRIES_MAX = 1000
 """More attempts than this are a schedule, not a retry."""
@@ -251,7 +252,7 @@ def job_patch(body: JsonObject, stored: Job) -> Job:
     for key, value in body.items():
         if value is not None:
             given[key] = merge_patch(shown[key], value) if key in _MAPS and isinstance(value, dict) else value
-    changes = _changes(given, stored)
+    changes = _changes(given, stored, "" if "timezone" in body else stored.timezone)
     for field, default in _resets(body).items():
         if changes.get(field, getattr(stored, field)) == getattr(stored, field):  # else its other name was edited
             changes[field] = default
@@ -356,12 +357,15 @@ def token_form(body: JsonObject) -> TokenForm:
     )
 
 
-def _changes(given: JsonObject, stored: Job | None) -> Changes:
-    """The fields of a job that a body sets, in either dialect."""
+def _changes(given: JsonObject, stored: Job | None, zone: str = "") -> Changes:
+    """The fields of a job that a body sets, in either dialect. `zone` applies to dates unless the body names one."""
     changes: Changes = {}
     for key, (field, check) in _JOB.items():
         if key in given:
-            changes[field] = _absent_if_empty(check(given[key], key))
+            value = given[key]
+            if check is fields.instant and isinstance(value, str):
+                value = with_midnight(value, changes.get("timezone", zone))
+            changes[field] = _absent_if_empty(check(value, key))
     if "parent_job" in given:
         parent = _parent(given["parent_job"], "parent_job")
         # An answer shows the first parent as `parent_job`. Sending it back unchanged must not drop the other parents.

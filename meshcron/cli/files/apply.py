@@ -96,7 +96,7 @@ def apply(
     """
     if not (paths := (*files, *more)):
         raise click.UsageError("name a file or a folder, such as -f jobs.yaml")
-    known = _named_once(read_jobs(paths))
+    known = _named_once(read_jobs(paths, screen.warning))
     if not source:
         raise click.UsageError("--source needs a name")
     gone = _gone(client, list(known.values()), source) if prune else []
@@ -317,7 +317,7 @@ def edit(client: Client, screen: Screen, name: str) -> None:
         if text == first:
             raise Failure("nothing was changed", INTERRUPTED)
         try:
-            answer = _stored(client, name, text, etag)
+            answer = _stored(client, screen, name, text, etag)
         except Failure as failure:
             _try_again(failure, name, text)
             continue
@@ -325,8 +325,8 @@ def edit(client: Client, screen: Screen, name: str) -> None:
         return
 
 
-def _stored(client: Client, name: str, text: str, etag: str) -> Any:
-    jobs = parse("your text", text.encode())
+def _stored(client: Client, screen: Screen, name: str, text: str, etag: str) -> Any:
+    jobs = parse("your text", text.encode(), screen.warning)
     if len(jobs) != 1 or jobs[0].body["name"] != name:
         raise Failure(f"the text must hold the job {name} and no other; a job cannot be renamed", USAGE)
     planned(client, jobs, "")

@@ -27,6 +27,7 @@ _TOML_TABLE = re.compile(r"\s*\[\[?\s*(?:\"?jobs\"?\s*(?:\.\s*(.+?))?)\s*\]\]?\s
 _TOML_KEY = re.compile(r"\s*([A-Za-z0-9_-]+)\s*[.=]")
 
 Body = dict[str, Any]
+Warn = Callable[[str], None]
 
 
 class FileJob(NamedTuple):
@@ -54,9 +55,9 @@ class Wrong(Failure):
         super().__init__(f"{place}: {why}" + (f". {remedy}" if remedy else ""), USAGE)
 
 
-def read_jobs(paths: Iterable[str]) -> list[FileJob]:
+def read_jobs(paths: Iterable[str], warn: Warn | None = None) -> list[FileJob]:
     """The jobs of files, of all such files in folders, and of standard input (`-`). Raises Wrong."""
-    return [job for path in paths for name, data in _files(path) for job in parse(name, data)]
+    return [job for path in paths for name, data in _files(path) for job in parse(name, data, warn)]
 
 
 def _files(path: str) -> Iterator[tuple[str, bytes]]:
@@ -92,20 +93,20 @@ def decoded(file: str, data: bytes) -> str:
         raise Wrong(f"{file}:{line}", why, f"{SAVE_AS_UTF_8[0].upper()}{SAVE_AS_UTF_8[1:]}") from None
 
 
-def parse(file: str, data: bytes) -> list[FileJob]:
+def parse(file: str, data: bytes, warn: Warn | None = None) -> list[FileJob]:
     """The jobs in the bytes of a file. The suffix decides the format; the default is YAML. Raises Wrong."""
     text = re.sub(r"\r\n?", "\n", decoded(file, data))
-    read: Callable[[str, str], list[FileJob]] = {".json": _json, ".toml": _toml}.get(Path(file).suffix.lower(), _yaml)
-    jobs = read(file, text)
+    read = {".json": _json, ".toml": _toml}.get(Path(file).suffix.lower())
+    jobs = read(file, text) if read else _yaml(file, text, warn)
     for job in jobs:
         if not isinstance(job.body.get("name"), str):
             raise Wrong(job.place("name"), "a job has no name", "Add a line such as name: backup")
     return jobs
 
 
-def _yaml(file: str, text: str) -> list[FileJob]:
+def _yaml(file: str, text: str, warn: Warn | None) -> list[FileJob]:
     try:
-        documents = yaml_text.read(text)
+        documents = yaml_text.read(text, warn=(lambda line, why: warn(f"{file}:{line}: {why}")) if warn else None)
     except yaml_text.YamlError as error:
         raise Wrong(f"{file}:{error.line}", error.why, error.remedy) from None
     return [job for value, lines in documents if value is not None for job in _jobs(file, value, lines)]

@@ -73,7 +73,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("parent_jobs", bad) for bad in (1, "a", {}, ["p"] * 257)],
     *[("parent_jobs.0", [bad]) for bad in (1, "", "a/b", None)],
     *[("when", bad) for bad in (1, "never")],
-    *[("starts_at", bad) for bad in (1, "tomorrow", "2030-01-01", "1969-12-31T00:00:00Z", [])],
+    *[("starts_at", bad) for bad in (1, "tomorrow", "2030-02-30", "1969-12-31", "1969-12-31T00:00:00Z", [])],
     *[("expires_at", bad) for bad in (1, "tomorrow", [])],
     *[("blackout", bad) for bad in (1, ["Fri"] * 257)],
     *[("blackout.0", [bad]) for bad in (1, "a\nb", None)],

@@ -521,3 +521,21 @@ def test_an_empty_parent_yields_to_the_other_name() -> None:
 
 def test_an_empty_value_in_a_whole_answer_clears_the_field() -> None:
     assert forms.job_form(shown(FULL_JOB) | {"run_as_user": ""}, stored=FULL_JOB).run_as_user == ""
+
+
+@pytest.mark.parametrize(
+    ("value", "hint"), [("yes", "write true"), ("Off", "write false"), (1, "write true"), ("true", "without quotes")]
+)
+def test_the_hint_for_a_flag_fits_the_value(value: object, hint: str) -> None:
+    with pytest.raises(InvalidRequest) as refused:
+        forms.job_form(SEED | {"disabled": value})
+    assert refused.value.hint.endswith(hint)
+
+
+@pytest.mark.parametrize("key", ["starts_at", "expires_at", "paused_until"])
+@pytest.mark.parametrize(("zone", "instant"), [("", "2031-01-31T00:00:00Z"), ("Asia/Tokyo", "2031-01-30T15:00:00Z")])
+def test_a_date_is_midnight_in_the_time_zone_of_the_job(key: str, zone: str, instant: str) -> None:
+    body = SEED | {"timezone": zone}
+    expected = forms.job_form(body | {key: instant})
+    assert forms.job_form(body | {key: "2031-01-31"}) == expected
+    assert forms.job_patch({key: "2031-01-31"}, forms.job_form(body)) == expected

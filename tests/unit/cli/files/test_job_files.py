@@ -180,3 +180,16 @@ def test_an_export_of_several_jobs_is_read_again(commands: list[str]) -> None:
     """The empty line between two jobs does not become a part of a command that ends with empty lines."""
     jobs = [{"name": "a", "command": command} for command in ("a\n\n", *commands)]
     assert bodies("f.yaml", _yaml(jobs)) == jobs
+
+
+@pytest.mark.parametrize(
+    "command", ["[ -f x ] && y", "{ a; b; } > log", '"$HOME/bin/x" --now', "'/opt/a b' c", "> /tmp/log", "[ -f x"]
+)
+def test_a_command_that_begins_like_yaml_syntax(command: str) -> None:
+    with pytest.raises(Wrong, match=r"f\.yaml:3: .*Put the whole value in single quotes"):
+        parse("f.yaml", f"jobs:\n- name: a\n  command: {command}\n  owner: me\n".encode())
+
+
+def test_wrong_indentation_after_a_quoted_value_keeps_its_hint() -> None:
+    with pytest.raises(Wrong, match="Indent all keys"):
+        parse("f.yaml", b"- name: 'a'\n owner: [me]\n")
