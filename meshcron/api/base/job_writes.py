@@ -19,6 +19,7 @@ from meshcron.domain.model import Job, has_tags, without_counts
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, PreconditionFailed, UnknownJob
 from meshcron.service.cluster_views import MemberView
+from meshcron.service.job_metadata import source_of
 from meshcron.service.seen import Seen, with_seen
 from meshcron.text.times import instant_text
 
@@ -100,6 +101,9 @@ def _revisions(headers: HTTPHeaders, header: str, *, weak: bool) -> set[int]:
 LEFT = 3
 """Status of a member that is gone for good (serf's number)."""
 
+IMPORT_SOURCES = ("crontab", "dkron")
+"""The sources of jobs that were imported once. Any other source is a set of files that is applied repeatedly."""
+
 TAGS_CHARS_MAX = 500
 """The most characters of a list of tags in a warning."""
 
@@ -175,8 +179,21 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> None:
 
 def warnings(handler: Handler, body: JsonObject, job: Job) -> list[str]:
     """Warnings for input that is accepted but is probably a mistake."""
-    told = forms.unknown_keys(body) + forms.without_effect(job) + http_jobs.literal_credentials(job)
-    return told + (no_agent(job, handler.context.service.members()) if job.tags else [])
+    told = forms.unknown_keys(body)
+    told += managed_by_apply(job) if body.keys() - {"paused_until"} else []  # apply keeps a pause
+    return told + likely_mistakes(job, handler.context.service.members() if job.tags else ())
+
+
+def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:
+    """The warnings about a job's definition, however it was written."""
+    return forms.without_effect(job) + http_jobs.literal_credentials(job) + (no_agent(job, members) if job.tags else [])
+
+
+def managed_by_apply(job: Job) -> list[str]:
+    """A warning for a direct change to a job that `meshcron apply` created."""
+    if source_of(job) in {"", *IMPORT_SOURCES}:
+        return []
+    return [f'"{job.name}" comes from a file: the next "meshcron apply" resets it. Change the file too']
 
 
 def no_agent(job: Job, members: Sequence[MemberView]) -> list[str]:

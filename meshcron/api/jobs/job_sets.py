@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.base.job_writes import NO_JOB, signed
+from meshcron.api.base.job_writes import NO_JOB, likely_mistakes, signed
 from meshcron.api.schema import fields, forms, views
 from meshcron.api.schema.bodies import JsonObject, kind
 from meshcron.api.schema.views import Shown
@@ -151,7 +151,11 @@ class ApplyHandler(Handler):
             for several in jobs.changed():
                 await asyncio.gather(*map(self._store, several))
             await self._prune(gone)
-        changes = [{"name": one.name, "action": one.action, "fields": one.fields} for one in jobs.changes]
+        changes = [
+            {"name": one.name, "action": one.action, "fields": one.fields}
+            | ({"warnings": warnings} if (warnings := jobs.warnings[one.name]) else {})
+            for one in jobs.changes
+        ]
         self.show({"changes": changes, "errors": jobs.errors})
 
     async def _store(self, wanted: Wanted) -> None:
@@ -179,6 +183,8 @@ class JobSet:
         self._jobs: dict[str, Wanted] = {}
         self.changes: list[Change] = []
         self.errors: list[Shown] = []
+        self.warnings: dict[str, list[str]] = {}
+        self._members = service.members()
 
     def add(self, at: int, body: JsonObject) -> None:
         """Read the job at this place of the set, and note what it changes, or what is wrong with it."""
@@ -190,6 +196,7 @@ class JobSet:
             return
         change = difference(view.job if view else None, job)
         self.changes.append(change)
+        self.warnings[job.name] = likely_mistakes(job, self._members)
         self._jobs[job.name] = Wanted(at, job, view.revision if view else NO_JOB)
 
     def _checked(self, body: JsonObject, view: JobView | None) -> Job:

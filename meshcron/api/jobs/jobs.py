@@ -14,6 +14,7 @@ from meshcron.api.base.job_writes import (
     etag,
     if_revision,
     let_wait,
+    managed_by_apply,
     not_modified,
     put,
     show,
@@ -130,7 +131,8 @@ class ToggleHandler(Handler):
 
     async def post(self, name: str) -> None:
         """Answers with the job as it now is."""
-        show_answer(self, await edit(self, fields.name(name, "name"), toggled))
+        answer = await edit(self, fields.name(name, "name"), toggled)
+        show_answer(self, answer, warnings=managed_by_apply(answer.view.job))
 
 
 class SeenHandler(Handler):

@@ -281,6 +281,7 @@ class Change(TypedDict):
     name: str
     action: Literal["create", "change", "same"]
     fields: Annotated[dict[str, list[Any]], about("The old and the new value of each changed key.")]
+    warnings: NotRequired[Annotated[list[str], about("Likely mistakes in the job.")]]
 
 
 class Mistake(TypedDict):

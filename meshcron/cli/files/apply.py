@@ -18,6 +18,7 @@ from meshcron.cli.base.options import NAME, job_names, prints, talks
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import NEVER
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
+from meshcron.cli.jobs import advice
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
 from meshcron.text import yaml_text
 
@@ -110,6 +111,7 @@ def apply(
         screen.data(plan)
     else:
         show(screen, plan)
+    _warn_of_mistakes(client, screen, known, changes)
     if dry_run:
         screen.aside(f"nothing was changed. Without --dry-run: {summary(plan)}")
         return
@@ -122,6 +124,34 @@ def apply(
     if not screen.as_json:
         screen.line(summary(plan))
     _warn_of_past_times(client, screen, [known[one["name"]] for one in changes if one["action"] == "create"])
+
+
+def _warn_of_mistakes(client: Client, screen: Screen, known: Mapping[str, FileJob], changes: Sequence[Job]) -> None:
+    """Print the warnings of `add`, each with its place. An unchanged job gets one only if no agent can run it."""
+    members = client.get(url_path("members"))
+    for change in changes:
+        file = known[change["name"]]
+        job = _for_advice(file.body)
+        found = list(advice.unmatched_tags(job, members))
+        if change["action"] != "same":
+            found += [advice.Advice("", f"{job['name']}: {text}") for text in advice.agent_warnings(change)]
+            found += advice.likely_mistakes(job, job, members)
+            if user := job.get("run_as_user"):
+                screen.aside(f"{file.place('run_as_user')}: {advice.run_as_note(user)}")
+        for each in found:
+            screen.warning(
+                f"{file.place(each.field)}: {each.text}" + (f"; did you mean {each.meant}?" if each.meant else "")
+            )
+
+
+def _for_advice(body: Job) -> Job:
+    """A valid body with its command, tags and parents in the form that the API returns."""
+    tags = {key: value for key, value in (body.get("tags") or {}).items() if value is not None}
+    return body | {
+        "command": str(body.get("command") or (body.get("executor_config") or {}).get("command") or ""),
+        "tags": {key: value if isinstance(value, str) else json.dumps(value) for key, value in tags.items()},
+        "parent_jobs": sorted(parent_names(body)),
+    }
 
 
 def _warn_of_past_times(client: Client, screen: Screen, created: Sequence[FileJob]) -> None:
@@ -322,6 +352,7 @@ def edit(client: Client, screen: Screen, name: str) -> None:
             _try_again(failure, name, text)
             continue
         screen.data(answer) if screen.as_json else screen.line(f'changed "{name}"')
+        advice.warn(client, screen, answer, {}, ())
         return
 
 

@@ -75,7 +75,7 @@ def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_ru
         screen.data(plan)
     else:
         show(screen, plan)
-    _warn_of_differences(client, screen, [job.body for job in jobs])
+    _warn_of_differences(client, screen, [job.body for job in jobs], plan)
     if not dry_run:
         store(client, jobs, plan, DKRON)
         if not screen.as_json:
@@ -112,12 +112,13 @@ def _importable(
     return kept, [change for change in changes if change["name"] not in skipped]
 
 
-def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job]) -> None:
+def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job], plan: Sequence[Job]) -> None:
     """Print each difference once, with the jobs that it affects."""
     members = [member for member in client.get(url_path("members")) if member["Status"] != LEFT]
     affected: dict[str, list[str]] = {}
+    warnings = {change["name"]: change.get("warnings", ()) for change in plan}
     for body in bodies:
-        for difference in _differences(body, members):
+        for difference in (*warnings[body["name"]], *_differences(body, members)):
             affected.setdefault(difference, []).append(body["name"])
     for difference, names in affected.items():
         screen.warning(f"{_listed(names)}: {difference}")

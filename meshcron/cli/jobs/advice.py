@@ -1,11 +1,11 @@
-"""What `add` and `set` print about a stored job: when and where it runs, and warnings of likely mistakes."""
+"""When and where a stored job runs, and the warnings of likely mistakes that `add`, `set` and `apply` print."""
 
 from __future__ import annotations
 
 import os
 import shlex
-from collections.abc import Mapping, Sequence
-from typing import Any
+from collections.abc import Iterator, Mapping, Sequence
+from typing import Any, NamedTuple
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import nearest
@@ -33,6 +33,17 @@ OPERATORS = frozenset({"&&", "||", "|", "|&", ";", "&", ">", ">>", "<", "<<", "2
 
 TOLD_BY_AGENT = "no agent has "
 """The start of an agent's warning that the command line replaces with its own, which has a remedy."""
+
+
+class Advice(NamedTuple):
+    """A likely mistake in a job."""
+
+    field: str
+    text: str
+    command: str = ""
+    """A command that corrects the stored job."""
+    meant: str = ""
+    """The value that was probably meant, for a job that is corrected in a file."""
 
 
 def say_stored(screen: Screen, verb: str, job: Job, holds_from: str = "") -> None:
@@ -67,23 +78,40 @@ def _when(screen: Screen, job: Job) -> str:
 
 def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence[str]) -> None:
     """Warn of likely mistakes in a stored job. `typed` has the given fields, `command` the typed words."""
-    env: Mapping[str, str] = typed.get("env") or {}
-    for text in job.get("warnings", ()):
-        if not text.startswith(TOLD_BY_AGENT):
-            screen.warning(text)
+    for text in agent_warnings(job):
+        screen.warning(text)
     _warn_of_operators(screen, job, command)
     if user := typed.get("run_as_user"):
-        allow = f'run_as = ["{user}"] in their configuration'
-        screen.aside(f'only agents with {allow} run it as "{user}"; on all others it fails')
+        screen.aside(run_as_note(user))
+    members = client.get(url_path("members")) if job["tags"] or typed.get("parent_jobs") else []
+    for advice in (*likely_mistakes(job, typed, members), *unmatched_tags(job, members)):
+        screen.warning(advice.text + (f". Try: {advice.command}" if advice.command else ""))
+
+
+def agent_warnings(response: Mapping[str, Any]) -> list[str]:
+    """The warnings in a response of the agent, without the one that `unmatched_tags` replaces."""
+    return [text for text in response.get("warnings", ()) if not text.startswith(TOLD_BY_AGENT)]
+
+
+def run_as_note(user: str) -> str:
+    """What a job needs in order to run as another user."""
+    return f'only agents with run_as = ["{user}"] in their configuration run it as "{user}"; on all others it fails'
+
+
+def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[Advice]:
+    """Valid settings that are rarely meant. `job` needs a name, a command and tags; `typed` has the given fields."""
+    env: Mapping[str, str] = typed.get("env") or {}
     for name in sorted(CRONTAB_VARIABLES.keys() & env.keys()):
         effect, remedy = CRONTAB_VARIABLES[name]
-        quoted = [shlex.quote(text) for text in (job["name"], env[name], job["command"])]
+        quoted = [shlex.quote(str(text)) for text in (job["name"], env[name], job["command"])]
         try_this = remedy.format(job=quoted[0], value=quoted[1], command=quoted[2])
-        screen.warning(f"{name} is a plain variable here: {effect}. Try: {try_this}")
+        yield Advice(f"env.{name}", f"{name} is a plain variable here: {effect}", try_this)
     if r"\%" in job["command"]:
-        screen.warning(r"\% is how a crontab writes %. Here the command gets both characters; write % alone")
-    if job["tags"]:
-        _warn_of_tags(screen, job, client.get(url_path("members")))
+        yield Advice("command", r"\% is how a crontab writes %. Here the command gets both characters; write % alone")
+    count = sum(member["Status"] != LEFT for member in members)
+    if typed.get("parent_jobs") and not job["tags"] and count > 1:
+        text = f'"{job["name"]}" has no tags, so it runs on all {count} machines, wherever its parent ran'
+        yield Advice("parent_jobs", text, f"meshcron set {shlex.quote(job['name'])} --one")
 
 
 def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None:
@@ -97,10 +125,11 @@ def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None
         screen.warning(f'"{found[0]}" is a plain word here; quote the whole command. Try: {try_this}')
 
 
-def _warn_of_tags(screen: Screen, job: Job, members: list[dict[str, Any]]) -> None:
+def unmatched_tags(job: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[Advice]:
+    """A warning if the job has tags and no agent has them all."""
     wanted = without_counts(job["tags"])
     present = [member for member in members if member["Status"] != LEFT]
-    if any(has_tags(wanted, member["Tags"], member["facts"]) for member in present):
+    if not wanted or any(has_tags(wanted, member["Tags"], member["facts"]) for member in present):
         return
     known = [
         member["Tags"] | {key: member["facts"].get(key) for key in wanted if key in member["facts"]}
@@ -117,6 +146,8 @@ def _warn_of_tags(screen: Screen, job: Job, members: list[dict[str, Any]]) -> No
     asked = ", ".join(missing) if missing else f"all of {', '.join(f'{key}={value}' for key, value in wanted.items())}"
     said = f'no agent has {asked}, so "{job["name"]}" will not run; '
     said += f"the agents have {', '.join(there)}" if there else "no agent has any tag"
-    screen.warning(
-        said + (f". Try: {remedy} --tag {shlex.quote(close)}{f':{count}' if count else ''}" if close else "")
-    )
+    suffix = f":{count}" if count else ""
+    if close:
+        yield Advice("tags", said, f"{remedy} --tag {shlex.quote(close)}{suffix}", close + suffix)
+    else:
+        yield Advice("tags", said)

@@ -379,6 +379,8 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
             missing[name] = refusal
             continue
         jobs.append(job)
+        for text in job.get("warnings", ()):
+            screen.warning(text)
         if screen.as_json:
             continue
         if job["disabled"]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -45,3 +46,34 @@ def test_real_comments_get_no_warning(apply: Apply) -> None:
     text = "#top\ncommand: echo a#b # why\nowner: 'a #b' #c\nretries: 3 #few\n"
     text += "env: #ours\n  A: b\npayload: |\n  a #b\n#end\n"
     assert apply(HEAD + text) == []
+
+
+@pytest.mark.parametrize(
+    ("text", "expected"),
+    [
+        ("command: x\ntags:\n  role: wbe:2\n", "f.yaml:4: no agent has role=wbe, .*did you mean role=web:2"),
+        ("command: x\nenv:\n  CRON_TZ: UTC\n", "f.yaml:5: CRON_TZ is a plain variable"),
+        ("command: date +\\%F\n", "f.yaml:3: .*is how a crontab writes %"),
+        ("executor_config:\n  command: x\n  comand: y\n", "f.yaml:1: a: executor_config.comand has no effect"),
+    ],
+)
+def test_apply_warns_as_add_does(apply: Apply, text: str, expected: str) -> None:
+    for options in (["--dry-run"], []):
+        [warning] = apply(HEAD + text, *options)
+        assert re.match(expected, warning), warning
+
+
+def test_an_unchanged_job_gets_a_warning_only_if_it_cannot_run(apply: Apply) -> None:
+    text = HEAD + "command: date +\\%F\ntags: {version: 2}\n"
+    assert len(apply(text)) == 2
+    [warning] = apply(text)
+    assert "no agent has version=2" in warning
+
+
+def test_a_change_to_a_job_from_a_file(apply: Apply, cli: Cli, monkeypatch: pytest.MonkeyPatch) -> None:  # noqa: F811
+    """The next apply would undo it. A pause survives that, and other jobs are not affected."""
+    apply(HEAD + "command: x\n")
+    monkeypatch.setenv("EDITOR", "sed -i s/daily/hourly/")
+    for command in (("disable", "a"), ("set", "a", "--retries", "2"), ("edit", "a")):
+        assert 'the next "meshcron apply" resets' in cli(*command).stderr
+    assert "warning" not in cli("pause", "a").stderr + cli("toggle", "bench_job").stderr

@@ -99,6 +99,8 @@ REQUEST = {"url": "http://127.0.0.1:9/", "method": "GET"}
         ({"tags": {"server": "true:1"}}, "--tag server=true"),
         ({"tags": {"role": "dkron:1"}}, "--tag role=dkron"),
         ({"schedule": "0 ~ * * * *", "timezone": "UTC"}, "another value for ~"),
+        ({"tags": {"team": "none"}}, "no agent has team=none"),
+        ({"executor_config": {"command": "true", "allowed_exitcodes": "1"}}, "allowed_exitcodes has no effect"),
         ({"processors": {"files": {"log_dir": "/var/log"}}}, "processors"),
     ],
 )
