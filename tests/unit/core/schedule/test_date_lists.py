@@ -1,0 +1,64 @@
+"""Lists of dates as spreadsheets export them."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from meshcron.core.schedule.calendars import calendar_body
+from meshcron.errors import InvalidRequest
+
+DAYS = [["2026-12-25", "2026-12-25", "Christmas"], ["2027-01-01", "2027-01-01", "New Year"]]
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "sep=,\r\ndate,name\r\n2026-12-25,Christmas\r\n2027-01-01,New Year\r\n",
+        '"sep=|"\n2026-12-25|Christmas\n2027-01-01|New Year',
+        "Holidays 2026/27\n\n2026-12-25 Christmas\n2027-01-01 New Year",
+        "Q4 plan;\nExported 2026-10-01;\n;\nDatum;Name\n25.12.2026;Christmas\n1.1.2027;New Year",
+        "# ours\nname,date\nChristmas,2026-12-25\nNew Year,2027-01-01",
+        '"Christmas","2026-12-25"\n"",""\n"New Year", "2027-01-01"',
+        "Christmas\t2026-12-25\nNew Year\t2027-01-01",
+        "Christmas 2026-12-25\nNew Year: 2027-01-01",
+        ",date,name\n0,2026-12-25 00:00:00,Christmas\n1,2027-01-01T00:00:00,New Year",
+        "date,observed,name\n2026-12-25,2026-12-25,Christmas\n2027-01-01,,New Year",
+    ],
+)
+def test_layouts(text: str) -> None:
+    assert json.loads(calendar_body(text)) == DAYS
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        "Name,Start date,End date\nClosed,2026-12-24,2027-01-02",
+        "von;bis;Name\n24.12.2026;2.1.2027;Closed",
+        "Closed,2026-12-24..2027-01-02",
+        "Closed 2026-12-24 - 2027-01-02",
+    ],
+)
+def test_ranges(text: str) -> None:
+    assert json.loads(calendar_body(text)) == [["2026-12-24", "2027-01-02", "Closed"]]
+
+
+def test_a_date_in_a_name_is_not_the_day() -> None:
+    assert json.loads(calendar_body("2026-12-28 for Christmas, 2026-12-26"))[0][:2] == ["2026-12-28", "2026-12-28"]
+
+
+@pytest.mark.parametrize(
+    ("text", "error"),
+    [
+        ("2026-12-24,2027-01-02,Closed", "line 1: .* has two dates"),
+        ("25 Dec 2026\n2027-01-01", "line 1: .* is not a date"),
+        ("date,name\n25 Dec 2026,Christmas\n2027-01-01,New Year", "line 2: .* is not a date"),
+        ("Christmas,12/25/2026", "line 1: .* may mean two days"),
+        ("Christmas,2026-12-25\nEaster,soon", "line 2: .* is not a date"),
+        ("Holidays as of 2026-10-01\n2026-12-25", "line 1: .* may be a title"),
+    ],
+)
+def test_nothing_is_guessed(text: str, error: str) -> None:
+    with pytest.raises(InvalidRequest, match=error):
+        calendar_body(text)
