@@ -18,6 +18,9 @@ VALUES_MAX = 2_000_000
 VALUES_PER_CHAR = 50
 """Stops a small file with too many aliases quickly. Jobs that share their keys stay far below this limit."""
 
+ENTRIES_MAX = 100_000
+"""The most entries of one list or map, and the most documents. It stops a file that is no job file early."""
+
 DEPTH_MAX = 32
 
 TEXT_KEYS = frozenset({"env", "tags", "metadata", "executor_config", "headers"})
@@ -101,11 +104,17 @@ def _warn_of_comments(text: str, text_ends: dict[int, int], warn: Callable[[int,
 
 def _look_ahead(text: str, values_max: int) -> None:
     """Refuse what PyYAML mishandles: deep nesting overflows its stack, and it drops the `!` before a command."""
-    depth = 0
+    room = [ENTRIES_MAX]  # how many more nodes the stream and each open collection may hold
     for count, event in enumerate(yaml.parse(text, Loader=_Loader)):
-        depth += isinstance(event, yaml.CollectionStartEvent) - isinstance(event, yaml.CollectionEndEvent)
         line = event.start_mark.line + 1 if event.start_mark else 1
-        if depth > DEPTH_MAX or count > values_max:
+        room[-1] -= isinstance(event, yaml.NodeEvent)
+        if room[-1] < 0:
+            raise YamlError(line, f"a list, map or file has more than {ENTRIES_MAX} entries", "Split the file")
+        if isinstance(event, yaml.CollectionStartEvent):
+            room.append(ENTRIES_MAX * (2 if isinstance(event, yaml.MappingStartEvent) else 1))
+        elif isinstance(event, yaml.CollectionEndEvent):
+            room.pop()
+        if len(room) > DEPTH_MAX + 1 or count > values_max:
             raise YamlError(line, "there are too many values, or they are nested too deeply", "Write less")
         if (getattr(event, "tag", None) or "").startswith("!"):
             raise YamlError(line, "no word can begin with '!'", QUOTE_IT)

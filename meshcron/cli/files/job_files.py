@@ -6,20 +6,23 @@ import datetime as dt
 import json
 import re
 import sys
-import tomllib
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.files import SAVE_AS_UTF_8, saved_text
-from meshcron.text import yaml_text
+from meshcron.text import toml_text, yaml_text
 
 SUFFIXES = (".yaml", ".yml", ".json", ".toml")
 """The suffixes of the files that are read from a folder."""
 
 FILE_BYTES_MAX = 64 * 1024 * 1024
 """The largest file that is read: 5,000 jobs have some 2 MB."""
+
+TOML_HEADER_CHARS_MAX = 300
+"""How much of a line is searched for a table header, because the search takes more than linear time."""
 
 SHAPE = "a file holds one job, a list of jobs, or both under the key jobs"
 
@@ -97,11 +100,7 @@ def parse(file: str, data: bytes, warn: Warn | None = None) -> list[FileJob]:
     """The jobs in the bytes of a file. The suffix decides the format; the default is YAML. Raises Wrong."""
     text = re.sub(r"\r\n?", "\n", decoded(file, data))
     read = {".json": _json, ".toml": _toml}.get(Path(file).suffix.lower())
-    jobs = read(file, text) if read else _yaml(file, text, warn)
-    for job in jobs:
-        if not isinstance(job.body.get("name"), str):
-            raise Wrong(job.place("name"), "a job has no name", "Add a line such as name: backup")
-    return jobs
+    return read(file, text) if read else _yaml(file, text, warn)
 
 
 def _yaml(file: str, text: str, warn: Warn | None) -> list[FileJob]:
@@ -132,14 +131,14 @@ def _json(file: str, text: str) -> list[FileJob]:
 def _unique(pairs: list[tuple[str, Any]]) -> Body:
     found = dict(pairs)
     if len(found) != len(pairs):
-        keys = [key for key, _ in pairs]
-        raise ValueError(f"the key {next(key for key in keys if keys.count(key) > 1)!r} appears twice")
+        [(key, _)] = Counter(key for key, _ in pairs).most_common(1)
+        raise ValueError(f"the key {key!r} appears twice")
     return found
 
 
 def _toml(file: str, text: str) -> list[FileJob]:
     try:
-        value = tomllib.loads(text)
+        value = toml_text.read(text)
     except (ValueError, RecursionError) as error:
         line = re.search(r"line (\d+)", str(error))
         raise Wrong(
@@ -162,7 +161,7 @@ def _toml_lines(text: str) -> dict[str, int]:
     lines: dict[str, int] = {}
     table, count = "", 0
     for number, line in enumerate(text.split("\n"), 1):
-        if found := _TOML_TABLE.fullmatch(line):
+        if found := _TOML_TABLE.fullmatch(line[:TOML_HEADER_CHARS_MAX]):
             name = (found[1] or "").strip("\"'")
             if name and line.lstrip().startswith("[["):
                 continue
@@ -204,4 +203,7 @@ def _jobs(file: str, value: Any, lines: dict[str, int]) -> list[FileJob]:
 def _job(file: str, body: Any, at: str, lines: dict[str, int]) -> FileJob:
     if not isinstance(body, dict):
         raise Wrong(f"{file}:{lines.get(at, 1)}", "this is not a job", "A job has a name, a schedule and a command")
-    return FileJob(file, body, at, lines)
+    job = FileJob(file, body, at, lines)
+    if not isinstance(body.get("name"), str):
+        raise Wrong(job.place("name"), "a job has no name", "Add a line such as name: backup")
+    return job
