@@ -10,7 +10,6 @@ from __future__ import annotations
 import dataclasses
 import os
 import socket
-import tomllib
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -21,9 +20,12 @@ import platformdirs
 from msgspec import Struct
 
 from meshcron.errors import InvalidRequest, StartRefused
-from meshcron.files import SAVE_AS_UTF_8, saved_text
-from meshcron.text import values
+from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
+from meshcron.text import toml_text, values
 from meshcron.text.values import Address, Reader
+
+FILE_BYTES_MAX = 1024 * 1024
+"""The largest configuration file. The shipped one has a few KiB."""
 
 DEFAULT_FILE = Path("/etc/meshcron/meshcron.toml")
 """This file is read if it exists. Then `conf.d/*.toml` beside it are read in the order of their names."""
@@ -388,13 +390,17 @@ def _from_file(file: Path) -> Iterator[tuple[str, tuple[str, object]]]:
 
 def _toml(file: Path) -> dict[str, object]:
     try:
-        return tomllib.loads(saved_text(file.read_bytes()))
+        text = saved_text(read_file(file, FILE_BYTES_MAX))
     except OSError as error:
         raise StartRefused(f"{file} cannot be read ({error.strerror}): make it readable or name another") from error
-    except tomllib.TOMLDecodeError as error:
-        raise StartRefused(f"{file} is not TOML ({error}): correct it") from error
+    except FileTooLarge as error:
+        raise StartRefused(f"{file} {error}: shorten it or name another") from error
     except ValueError as error:
         raise StartRefused(f"{file} {error}: {SAVE_AS_UTF_8}") from error
+    try:
+        return toml_text.read(text)
+    except ValueError as error:
+        raise StartRefused(f"{file} is not TOML ({error}): correct it") from error
 
 
 def _from_env(env: Mapping[str, str]) -> Iterator[tuple[str, tuple[str, object]]]:

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import IO
 
 AGENT_FILE = "agent.json"
 """Holds the address of the running agent."""
@@ -18,6 +19,27 @@ SAVE_AS_UTF_8 = "save it as UTF-8"
 
 PRIVATE_FILE_MODE = 0o600
 PRIVATE_FOLDER_MODE = 0o700
+
+
+class FileTooLarge(Exception):
+    """A file exceeds its limit. The text says so, without the name of the file."""
+
+    def __init__(self, most: int) -> None:
+        super().__init__(f"is larger than {most >> 20} MiB" if most >> 20 else f"is larger than {most >> 10} KiB")
+
+
+def read_at_most(stream: IO[bytes], most: int) -> bytes:
+    """The rest of a stream, which may be endless. Raises FileTooLarge after `most` bytes, and OSError."""
+    data = stream.read(most + 1)
+    if len(data) > most:
+        raise FileTooLarge(most)
+    return data
+
+
+def read_file(path: Path, most: int) -> bytes:
+    """The content of a file, pipe or device. Raises FileTooLarge after `most` bytes, and OSError."""
+    with path.open("rb") as stream:
+        return read_at_most(stream, most)
 
 
 def saved_text(data: bytes) -> str:

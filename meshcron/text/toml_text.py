@@ -2,15 +2,38 @@
 
 from __future__ import annotations
 
+import re
 import tomllib
 from typing import Any
 
 VALUES_MAX = 1_000_000
 """The most lines and commas in one file. tomllib takes a few seconds for that many."""
 
+DEPTH_MAX = 32
+"""The deepest nesting of tables and arrays. A job needs five levels."""
+
+TOO_DEEP = "the values are nested too deeply"
+
+_PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
+_LONG_KEY = re.compile(rf"(?:^|[\[{{,])(?:{_PART}\.){{{DEPTH_MAX},}}+{_PART}[=\]]", re.MULTILINE)
+"""Found before parsing, because tomllib needs quadratic memory for the parts of a key."""
+
 
 def read(text: str) -> dict[str, Any]:
     """The table that a text holds. Raises ValueError, which names the line where it is known."""
     if text.count(",") + text.count("\n") > VALUES_MAX:
         raise ValueError("there are too many values")
-    return tomllib.loads(text)
+    if key := _LONG_KEY.search(text):
+        line = text.count("\n", 0, key.end()) + 1
+        raise ValueError(f"{TOO_DEEP} at line {line}")
+    try:
+        table = tomllib.loads(text)
+    except RecursionError:
+        raise ValueError(TOO_DEEP) from None
+    level: list[Any] = [table]
+    for _ in range(DEPTH_MAX):
+        items = (item for each in level for item in (each.values() if isinstance(each, dict) else each))
+        level = [item for item in items if isinstance(item, dict | list)]
+    if level:
+        raise ValueError(TOO_DEEP)
+    return table

@@ -18,6 +18,9 @@ VALUES_MAX = 2_000_000
 VALUES_PER_CHAR = 50
 """Stops a small file with too many aliases quickly. Jobs that share their keys stay far below this limit."""
 
+CHARS_PER_VALUE = 32
+"""Limits how much text aliases may add: this many characters for each allowed value, 64 MB for a file."""
+
 ENTRIES_MAX = 100_000
 """The most entries of one list or map, and the most documents. It stops a file that is no job file early."""
 
@@ -85,8 +88,9 @@ def read(
         raise YamlError(line, f"is not YAML: {str(error).splitlines()[0]}", "Remove the invisible character") from None
     found = []
     text_ends: dict[int, int] = {}
+    reader = _Reader(min(values_max, VALUES_PER_CHAR * len(text)), len(text) + CHARS_PER_VALUE * values_max, text_ends)
     for node in nodes:
-        reader = _Reader(min(values_max, VALUES_PER_CHAR * len(text)), text_ends)
+        reader.lines = {}
         found.append((reader.value(node, "", 0), reader.lines))
     if warn:
         _warn_of_comments(text, text_ends, warn)
@@ -151,13 +155,14 @@ def json_lines(text: str) -> Lines:
 
 
 class _Reader:
-    """Turns the nodes of one document into values."""
+    """Turns the nodes of a text into values. All its documents share the limits."""
 
-    def __init__(self, values_max: int, text_ends: dict[int, int]) -> None:
+    def __init__(self, values_max: int, chars_max: int, text_ends: dict[int, int]) -> None:
         """`text_ends` collects, for each line, the column at which its last unquoted text ends."""
         self.lines: Lines = {}
         self._text_ends = text_ends
         self._left = values_max
+        self._chars_left = chars_max
 
     def value(self, node: yaml.Node | None, path: str, depth: int, *, as_text: bool = False) -> Any:
         if node is None:
@@ -165,6 +170,9 @@ class _Reader:
         line = node.start_mark.line + 1
         self.lines.setdefault(path, line)
         self._left -= 1
+        self._chars_left -= len(path) + (len(node.value) if isinstance(node, yaml.ScalarNode) else 0)
+        if self._chars_left < 0:
+            raise YamlError(line, "the text is too large once its aliases are expanded", "Use fewer aliases")
         if self._left < 0 or depth > DEPTH_MAX:
             raise YamlError(line, "there are too many values, or they are nested too deeply", "Use fewer aliases")
         if isinstance(node, yaml.MappingNode):

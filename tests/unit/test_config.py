@@ -328,3 +328,17 @@ def test_wrong_settings_of_a_proxy(given: dict[str, object], field: str) -> None
     with pytest.raises(InvalidRequest) as caught:
         load(given, {}, [], MACHINE)
     assert caught.value.field == field
+
+
+@pytest.mark.parametrize(
+    ("toml", "error"),
+    [
+        ("tags." + "a." * 2000 + "a = 1", "nested too deeply"),
+        ("join = " + "[" * 5000, "nested too deeply"),
+        ("#" * 2**21, "is larger than 1 MiB"),
+    ],
+    ids=["dots", "brackets", "size"],
+)
+def test_a_file_beyond_the_limits(tmp_path: Path, toml: str, error: str) -> None:
+    with pytest.raises(StartRefused, match=error):
+        load({}, {}, [write(tmp_path, toml)], MACHINE)

@@ -24,7 +24,7 @@ ROOMS: dict[str, set[str]] = {
     "domain": {"domain"},
     "formats": {"formats", "domain", "errors"},
     "text": {"text", "domain", "errors"},
-    "config": {"text.values", "errors", "files"},
+    "config": {"text.toml_text", "text.values", "errors", "files"},
     "service": {"service", "domain", "errors"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},

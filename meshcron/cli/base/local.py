@@ -11,7 +11,7 @@ from urllib.parse import urlsplit
 
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, USAGE, Failure
 from meshcron.errors import MeshcronError
-from meshcron.files import AGENT_FILE, LOCAL_FILE, SAVE_AS_UTF_8, saved_text
+from meshcron.files import AGENT_FILE, LOCAL_FILE, SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
 
 URL_DEFAULT = "http://127.0.0.1:8080"
 """The default of `http`."""
@@ -19,6 +19,9 @@ URL_DEFAULT = "http://127.0.0.1:8080"
 LOOPBACK_HOSTS = frozenset({"127.0.0.1", "::1", "localhost"})
 EVERY_INTERFACE = {"0.0.0.0": "127.0.0.1", "::": "::1"}
 """Where an agent listens on all interfaces, this machine reaches it on the loopback one."""
+
+TOKEN_FILE_BYTES_MAX = 64 * 1024
+"""Far more than a token needs."""
 
 
 class Given(NamedTuple):
@@ -195,7 +198,9 @@ def _checked_url(text: str) -> str:
 
 def _token(file: Path) -> str:
     try:
-        content = saved_text(file.read_bytes())
+        content = saved_text(read_file(file, TOKEN_FILE_BYTES_MAX))
+    except FileTooLarge as error:
+        raise Failure(f"{file} {error}, so it holds no token; name another --token-file", USAGE) from None
     except OSError as error:
         raise Failure(f"cannot read the token in {file} ({error.strerror}); name another --token-file", USAGE) from None
     except ValueError as error:

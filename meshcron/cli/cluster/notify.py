@@ -3,15 +3,16 @@
 from __future__ import annotations
 
 import sys
-from pathlib import Path
 from typing import Any, get_args
 
 import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure
+from meshcron.cli.base.inputs import read_input
 from meshcron.cli.base.options import filled, prints, talks
 from meshcron.cli.base.screen import NOTHING, Screen
+from meshcron.domain.model import RESOURCE_BYTES_MAX
 from meshcron.domain.notices import Occasion
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 
@@ -92,7 +93,7 @@ def _password(file: str | None, server: str | None) -> str | None:
 
 def _read(file: str) -> str:
     try:
-        return saved_text(sys.stdin.buffer.read() if file == "-" else Path(file).read_bytes())
+        return saved_text(read_input(file, RESOURCE_BYTES_MAX, "a receiver"))
     except OSError as error:
         raise Failure(f"{file} cannot be read ({error.strerror})", USAGE) from None
     except ValueError as error:

@@ -9,7 +9,6 @@ import re
 import shlex
 import shutil
 import subprocess
-import sys
 import time
 from contextlib import suppress
 from pathlib import Path
@@ -20,6 +19,7 @@ from msgspec.structs import replace
 
 from meshcron.cli.base.client import OVER, RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.screen import clean
 from meshcron.cli.files.job_files import decoded
 from meshcron.files import write_new
@@ -28,6 +28,9 @@ CRONTAB_FILE = "/etc/crontab"
 CRON_D = "/etc/cron.d"
 SPOOLS = ("/var/spool/cron/crontabs", "/var/spool/cron", "/var/spool/cron/tabs")
 """The folders with the crontabs of users on Debian, Fedora and SUSE. Each file has the name of its user."""
+
+BYTES_MAX = 1024 * 1024
+"""The largest crontab: it must fit into one request."""
 
 LISTED = "crontab -l"
 """The place of a user's crontab begins with this."""
@@ -49,9 +52,9 @@ if [ -x /usr/sbin/crond ] && [ ! -x /usr/sbin/cron ]; then cron=cronie; else cro
 echo "$cron ${zone##*/zoneinfo/}"
 for file; do
     if [ -f "$file" ] && [ -r "$file" ]; then
-        stranger=$(awk '$1 ~ /^@/ {print $2} $1 ~ /^[0-9*]/ {print $6}' <"$file" | sort -u |
+        stranger=$(head -c "$most" <"$file" | awk '$1 ~ /^@/ {print $2} $1 ~ /^[0-9*]/ {print $6}' | sort -u |
             while read -r user; do id -- "$user" >/dev/null || { echo "$user"; break; }; done)
-        echo "$(stat -L -c '%U %a %h' -- "$file") $stranger $(base64 <"$file" | tr -d '\n') $file"
+        echo "$(stat -L -c '%U %a %h' -- "$file") $stranger $(head -c "$most" <"$file" | base64 | tr -d '\n') $file"
     elif [ -f "$file" ] || { [ -d "${file%/*}" ] && [ ! -r "${file%/*}" ]; }; then
         echo "     $file"
     fi
@@ -107,7 +110,7 @@ def _user_of(place: str) -> str | None:
 
 
 def _script(files: str) -> str:
-    return f"exec 2>/dev/null; set -- {files}{PRINT}"
+    return f"exec 2>/dev/null; most={BYTES_MAX + 1}; set -- {files}{PRINT}"
 
 
 def _text(place: str) -> str:
@@ -115,7 +118,7 @@ def _text(place: str) -> str:
     if place.startswith(LISTED):
         return _decoded(place, _crontab(shlex.split(place), b"", NOT_FOUND))
     try:
-        return _decoded(place, sys.stdin.buffer.read() if place == "-" else Path(place).read_bytes())
+        return _decoded(place, read_input(place, BYTES_MAX, "a crontab"))
     except OSError as error:
         raise Failure(f"{place}: {error.strerror}", NOT_FOUND) from None
 
@@ -133,6 +136,8 @@ def _crontab(words: list[str], given: bytes, code: int) -> bytes:
 
 def _decoded(place: str, data: bytes) -> str:
     """Decode a crontab. Comments may have any encoding. Raises Failure if another line is not UTF-8."""
+    if len(data) > BYTES_MAX:
+        raise too_large(place, BYTES_MAX, "a crontab")
     decoded(place, re.sub(rb"(?m)^[ \t]*#[^\n\0]*$", b"", data))
     return data.decode(errors="surrogateescape")
 

@@ -9,22 +9,23 @@ import re
 import shlex
 import urllib.request
 from collections.abc import Iterator, Mapping, Sequence
-from pathlib import Path
 from typing import Any
 
 import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.options import prints, talks
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.files.apply import checked, parent_names, parents_first, show, store, summary
-from meshcron.cli.files.job_files import FileJob, decoded
+from meshcron.cli.files.job_files import FILE_BYTES_MAX, FileJob, decoded
 from meshcron.cli.jobs.job_options import named_zone
 from meshcron.cli.jobs.jobs import LEFT, Job
 from meshcron.core.schedule.schedule import parse
 from meshcron.domain.model import has_tags, without_counts
 from meshcron.errors import InvalidSchedule
+from meshcron.files import FileTooLarge, read_at_most
 from meshcron.text.dkron import as_child, converted
 
 DKRON = "dkron"
@@ -46,7 +47,6 @@ NAMES_SHOWN_MAX = 10
 """How many jobs a warning names."""
 
 DOWNLOAD_SECONDS = 30.0
-DOWNLOAD_BYTES_MAX = 64 * 1024 * 1024
 
 
 @click.command()
@@ -171,17 +171,19 @@ def _dkron_jobs(source: str) -> list[dict[str, Any]]:
         url = source.rstrip("/") + ("" if re.search(r"/jobs/?$|/v1/jobs[/?]", source) else "/v1/jobs")
         try:
             with urllib.request.urlopen(url, timeout=DOWNLOAD_SECONDS) as answer:  # noqa: S310 - http, as checked
-                text = answer.read(DOWNLOAD_BYTES_MAX).decode("utf-8", "replace")
+                text = read_at_most(answer, FILE_BYTES_MAX).decode("utf-8", "replace")
+        except FileTooLarge:
+            raise too_large(url, FILE_BYTES_MAX, "a list of jobs") from None
         except (OSError, ValueError, http.client.HTTPException) as error:
             raise Failure(f"{url}: {getattr(error, 'reason', error)}", NO_AGENT) from None
     else:
         try:
-            text = decoded(source, Path(source).read_bytes())
+            text = decoded(source, read_input(source, FILE_BYTES_MAX, "a list of jobs"))
         except OSError as error:
             raise Failure(f"{source}: {error.strerror}", NOT_FOUND) from None
     try:
         jobs = json.loads(text)
-    except ValueError as error:
+    except (ValueError, RecursionError) as error:
         raise Failure(f"{source} holds no jobs of Dkron: {error}", USAGE) from None
     jobs = [jobs] if isinstance(jobs, dict) else jobs
     if not isinstance(jobs, list) or any(

@@ -5,13 +5,13 @@ from __future__ import annotations
 import datetime as dt
 import json
 import re
-import sys
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.cli.base.inputs import STDIN, input_name, read_input
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.text import toml_text, yaml_text
 
@@ -64,20 +64,17 @@ def read_jobs(paths: Iterable[str], warn: Warn | None = None) -> list[FileJob]:
 
 
 def _files(path: str) -> Iterator[tuple[str, bytes]]:
-    if path == "-":
-        yield "standard input", sys.stdin.buffer.read()
-        return
     given = Path(path)
-    found = sorted(each for each in given.rglob("*") if _is_job_file(each, given)) if given.is_dir() else [given]
+    found = [path]
+    if path != STDIN and given.is_dir():
+        found = [str(each) for each in sorted(given.rglob("*")) if _is_job_file(each, given)]
     if not found:
         raise Wrong(path, f"no file in this folder ends in {', '.join(SUFFIXES)}")
     for file in found:
         try:
-            if file.stat().st_size > FILE_BYTES_MAX:
-                raise Wrong(str(file), f"is larger than {FILE_BYTES_MAX >> 20} MiB", "Split it")
-            yield str(file), file.read_bytes()
+            yield input_name(file), read_input(file, FILE_BYTES_MAX, "a job file")
         except OSError as error:
-            raise Wrong(str(file), f"cannot be read: {error.strerror}") from None
+            raise Wrong(file, f"cannot be read: {error.strerror}") from None
 
 
 def _is_job_file(file: Path, folder: Path) -> bool:
@@ -139,7 +136,7 @@ def _unique(pairs: list[tuple[str, Any]]) -> Body:
 def _toml(file: str, text: str) -> list[FileJob]:
     try:
         value = toml_text.read(text)
-    except (ValueError, RecursionError) as error:
+    except ValueError as error:
         line = re.search(r"line (\d+)", str(error))
         raise Wrong(
             f"{file}:{line[1]}" if line else file, f"is not TOML: {error}", 'Write each line as key = "text"'

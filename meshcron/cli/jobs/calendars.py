@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
-import sys
 from http import HTTPStatus
-from pathlib import Path
 
 import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
+from meshcron.cli.base.inputs import read_input
 from meshcron.cli.base.options import filled, prints, talks
 from meshcron.cli.base.screen import Screen
 
-STDIN = "-"
+FILE_BYTES_MAX = 1024 * 1024
+"""The largest calendar file: it must fit into one request."""
+
 NAME = click.argument("name", callback=filled)
 
 
@@ -96,7 +97,7 @@ def rm(client: Client, screen: Screen, name: str) -> None:
 def _text(file: str) -> str:
     """A file as text: UTF-8, or UTF-16 as Windows saves it. Raises Failure."""
     try:
-        raw = sys.stdin.buffer.read() if file == STDIN else Path(file).read_bytes()
+        raw = read_input(file, FILE_BYTES_MAX, "a calendar")
     except OSError as error:
         raise Failure(f"cannot read {file} ({error.strerror}); name another file", USAGE) from None
     utf_16 = raw.startswith((b"\xff\xfe", b"\xfe\xff"))

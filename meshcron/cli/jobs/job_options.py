@@ -4,21 +4,20 @@ from __future__ import annotations
 
 import os
 import shlex
-import sys
 from collections.abc import Callable, Mapping
-from pathlib import Path
 from typing import Any
 
 import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
+from meshcron.cli.base.inputs import read_input
 from meshcron.cli.base.options import pair, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
 from meshcron.cli.jobs.jobs import WITHOUT_ZONE
 from meshcron.cli.jobs.notify_option import NOTIFY
-from meshcron.domain.model import on_one_agent
+from meshcron.domain.model import JOB_BYTES_MAX, on_one_agent
 from meshcron.errors import MeshcronError
 
 OS_FACT = "meshcron.os"
@@ -176,10 +175,9 @@ def command_line(words: tuple[str, ...]) -> str:
 
 
 def _payload(file: str) -> str:
-    if file == STDIN and sys.stdin is None:
-        raise Failure("cannot read - (standard input is closed); name another --payload-file", USAGE)
     try:
-        return sys.stdin.read() if file == STDIN else Path(file).read_text(encoding="utf-8")
+        text = read_input(file, JOB_BYTES_MAX, "a job with its payload").decode()
+        return text if file == STDIN else text.replace("\r\n", "\n").replace("\r", "\n")
     except OSError as error:
         raise Failure(f"cannot read {file} ({error.strerror}); name another --payload-file", USAGE) from None
     except UnicodeDecodeError:

@@ -2,11 +2,17 @@
 
 from __future__ import annotations
 
+import os
+import subprocess
+import sys
 import time
+from pathlib import Path
+from typing import Any
 
 import pytest
 
 from meshcron.cli.files.job_files import Wrong, parse
+from tests.unit.cli.conftest import TOKEN
 
 COSTLY = {
     "keys.json": (lambda: "{" + "".join(f'"k{n}":1,' for n in range(40_000)) + '"k39999":1}', "appears twice"),
@@ -27,3 +33,71 @@ def test_a_costly_file_takes_little_cpu_time(file: str) -> None:
     with pytest.raises(Wrong, match=error):
         parse(file, data)
     assert time.process_time() - began < 2
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [
+        ("import crontab - --agent one --tz UTC", "standard input: is larger than 1 MiB"),
+        ("import crontab huge --agent one --tz UTC", "huge: is larger than 1 MiB"),
+        ("import dkron huge", "huge: is larger than 64 MiB"),
+        ("calendar set days -", "standard input: is larger than 1 MiB"),
+        ("add a @daily --payload-file huge -- cat", "huge: is larger than 64 KiB"),
+        ("apply -", "standard input: is larger than 64 MiB"),
+        ("apply /dev/zero", "/dev/zero: is larger than 64 MiB"),
+        ("ls --token-file huge", "huge is larger than 64 KiB"),
+        ("notify add a http://127.0.0.1:9/ --template huge", "huge: is larger than 64 KiB"),
+    ],
+)
+def test_endless_input(agent: Any, tmp_path: Path, words: str, error: str) -> None:
+    """The command has 1 GB of address space, the sparse file 2 GB, and standard input no end."""
+    with (tmp_path / "huge").open("wb") as file:
+        file.truncate(2**31)
+    env = os.environ | {
+        "MESHCRON_URL": agent.url,
+        "MESHCRON_TOKEN": TOKEN,
+        "PYTHONPATH": str(Path(__file__).parents[4]),
+    }
+    command = ["sh", "-c", 'ulimit -v 1000000; exec "$@" </dev/zero', "sh", sys.executable, "-m", "meshcron"]
+    done = subprocess.run(
+        [*command, *words.split()], cwd=tmp_path, env=env, capture_output=True, text=True, check=False
+    )
+    assert (done.returncode, error in done.stderr) == (2, True), done.stderr
+
+
+@pytest.mark.parametrize(
+    "uses",
+    [
+        "jobs:\n- name: a\n  skip: [" + "*big, " * 3000 + "]\n",
+        "jobs:\n" + "- {name: a, command: *big}\n" * 3000,
+        "jobs:\n" + "- {name: a, *big : x}\n" * 100,
+    ],
+    ids=["in one job", "in many jobs", "as a key"],
+)
+def test_aliases_of_a_large_text(uses: str) -> None:
+    with pytest.raises(Wrong, match="Use fewer aliases"):
+        parse("f.yaml", f"x-big: &big {'x' * 2**20}\n{uses}".encode())
+
+
+DOTS = "a." * 2000 + "a"
+
+
+@pytest.mark.parametrize(
+    "text",
+    [
+        f"{DOTS} = 1",
+        f"[{DOTS}]",
+        f"b = {{ {DOTS} = 1 }}",
+        '"a" . ' * 2000 + "a = 1",
+        "a = " + "{a.a.a.a.a.a=" * 200 + "1" + "}" * 200,
+    ],
+    ids=["key", "table", "inline", "quoted", "nested"],
+)
+def test_a_toml_key_with_many_parts(text: str) -> None:
+    with pytest.raises(Wrong, match="nested too deeply"):
+        parse("f.toml", f'name = "a"\n{text}'.encode())
+
+
+def test_many_dots_in_a_toml_value_are_fine() -> None:
+    assert parse("f.toml", f"name = 'a'\ncommand = '''\n{DOTS}\n'''".encode())[0].body["command"] == DOTS + "\n"

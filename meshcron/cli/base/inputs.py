@@ -1,0 +1,35 @@
+"""Reads the files that a user names, up to a limit."""
+
+from __future__ import annotations
+
+import errno
+import sys
+from pathlib import Path
+
+from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.files import FileTooLarge, read_at_most, read_file
+
+STDIN = "-"
+
+
+def input_name(file: str) -> str:
+    """What a message calls a file."""
+    return "standard input" if file == STDIN else file
+
+
+def read_input(file: str, most: int, what: str) -> bytes:
+    """The content of a file, or of standard input for `-`. `what` names its kind, such as "a crontab".
+
+    Raises Failure if it has more than `most` bytes, and OSError.
+    """
+    if file == STDIN and sys.stdin is None:
+        raise OSError(errno.EBADF, "standard input is closed")
+    try:
+        return read_at_most(sys.stdin.buffer, most) if file == STDIN else read_file(Path(file), most)
+    except FileTooLarge as error:
+        raise too_large(input_name(file), most, what) from error
+
+
+def too_large(name: str, most: int, what: str) -> Failure:
+    """The error for a file or value that exceeds its limit."""
+    return Failure(f"{name}: {FileTooLarge(most)}, the limit for {what}. Shorten or split it", USAGE)
