@@ -40,9 +40,17 @@ from meshcron.api.base.prefix import AddPrefix, without_prefix
 from meshcron.api.base.router import RouteMatch, Router
 from meshcron.api.schema.bodies import printable
 from meshcron.api.schema.views import encode
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US, SECRET_BYTES_MAX
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
 from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+
+OWN_LIMITS = {
+    **dict.fromkeys(("jobs", "exec"), f"a job has at most {JOB_BYTES_MAX} bytes, including its command and payload"),
+    "secrets": f"a secret has at most {SECRET_BYTES_MAX} bytes",
+    "import": "split the crontab",
+    "calendars": "remove past years from the calendar",
+}
+"""The hint for a body that is too large, by the resource that it was sent to."""
 
 DRAIN_BYTES_MAX = 1024**3
 """The most bytes of a refused body that are read and dropped. This costs no memory. A longer body is cut off."""
@@ -64,6 +72,8 @@ class RequestGuard(HTTPMessageDelegate):
         self._keep_body = False
         self._answered = False
         self._received_bytes = 0
+        self._resource = ""
+        """The first part of the path after /v1/."""
         self._head = False
         """True for HEAD, whose answer has no body."""
         self._headers = HTTPHeaders()
@@ -87,6 +97,7 @@ class RequestGuard(HTTPMessageDelegate):
         except HTTPInputError as error:
             self._answer(InvalidRequest("request", str(error)), at_once=True)
             return
+        self._resource = request.path.removeprefix("/v1/").partition("/")[0]
         found = self._api.router.find(request.path)
         handler = found.handler if found else NoSuchPathHandler
         clearance = self._admit(request, handler)
@@ -165,7 +176,7 @@ class RequestGuard(HTTPMessageDelegate):
 
     def _too_large(self) -> TooLarge:
         most = self._api.context.settings.body_bytes_max
-        return TooLarge("body", f"is larger than {most} bytes", f"at most {most}")
+        return TooLarge("body", f"is larger than {most} bytes", OWN_LIMITS.get(self._resource, f"at most {most}"))
 
     def _answer(self, error: Exception, *, at_once: bool = False) -> None:
         """Sends an error without a handler, and drops the rest of the body. `at_once` also closes the connection."""

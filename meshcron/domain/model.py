@@ -305,6 +305,9 @@ class Token(Struct, frozen=True, kw_only=True):
 
 ResourceKind = Literal["calendar", "receiver", "secret"]
 
+SECRET_BYTES_MAX = 16 * 1024
+"""A private key has 3 KiB at most. The sealed secrets of a job travel together in one message."""
+
 RESOURCE_BYTES_MAX = 64 * 1024
 """The largest size of a resource's body as JSON. A larger body is refused with 413."""
 

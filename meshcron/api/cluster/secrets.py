@@ -12,13 +12,10 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
 from meshcron.api.schema.views import Shown
 from meshcron.domain.commands import DeleteResource, PutResource
-from meshcron.domain.model import Resource, StoredSecret
+from meshcron.domain.model import SECRET_BYTES_MAX, Resource, StoredSecret
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.text.times import instant_text
 from meshcron.vault import DATA_KEY, Vault
-
-VALUE_BYTES_MAX = 16 * 1024
-"""A private key has 3 KiB at most. The sealed secrets of a job travel together in one message."""
 
 VALUE_CHARS_MIN = 4
 """A shorter value appears in many texts by chance, so it cannot be masked in the output of jobs."""
@@ -115,6 +112,6 @@ def _value(value: object) -> str:
     if len(value.strip()) < VALUE_CHARS_MIN:
         why = f"has fewer than {VALUE_CHARS_MIN} characters, so it could not be masked in the output of jobs"
         raise InvalidRequest("value", why, "use a longer one")
-    if len(value.encode("utf-8", "surrogatepass")) > VALUE_BYTES_MAX:
-        raise TooLarge("value", f"is larger than {VALUE_BYTES_MAX} bytes", "seal the file yourself, and store its key")
+    if len(value.encode("utf-8", "surrogatepass")) > SECRET_BYTES_MAX:
+        raise TooLarge("value", f"is larger than {SECRET_BYTES_MAX} bytes", "seal the file yourself, and store its key")
     return value

@@ -18,7 +18,7 @@ from meshcron.api.openapi.job_types import (
     one_of,
 )
 from meshcron.api.schema import views
-from meshcron.domain.model import ROLES, Role
+from meshcron.domain.model import ROLES, SECRET_BYTES_MAX, Role
 
 Kind = Annotated[str, one_of(*notify.KINDS)]
 Outcome = Literal["ok", "failed"]
@@ -265,7 +265,7 @@ class Secret(Named):
 
 
 class SecretInput(TypedDict):
-    value: Annotated[str, Meta(min_length=secrets.VALUE_CHARS_MIN, max_length=secrets.VALUE_BYTES_MAX)]
+    value: Annotated[str, Meta(min_length=secrets.VALUE_CHARS_MIN, max_length=SECRET_BYTES_MAX)]
 
 
 class KeyInput(TypedDict):

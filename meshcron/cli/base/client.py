@@ -133,6 +133,8 @@ class Client:
             try:
                 return self._answer(response, _read(response, self.endpoint))
             except ApiFailure as refusal:
+                if refusal.code == "too_large" and isinstance(body, dict) and body:
+                    raise failures.naming(refusal, largest_field(body)) from None
                 if refusal.code not in PASSING_CODES or time.monotonic() > give_up:
                     raise
             finally:
@@ -254,6 +256,11 @@ NEXT_STEPS = {
     "forbidden": 'use a token of a higher role; "meshcron token list" shows the roles',
 }
 """What to do next where the API's error has no hint of its own."""
+
+
+def largest_field(body: Mapping[str, object]) -> str:
+    """The key whose value takes the most space in JSON."""
+    return max(body, key=lambda key: len(json.dumps(body[key], default=str)))
 
 
 def url_path(*parts: str) -> str:

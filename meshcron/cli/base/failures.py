@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Mapping
 from difflib import get_close_matches
 
@@ -84,6 +85,14 @@ def refusal(status: int, error: Mapping[str, object], next_step: str = "") -> Ap
     if error.get("column"):
         reason = f"{reason} (column {error['column']})"
     return ApiFailure(reason, str(error.get("hint") or next_step), status, str(error.get("code") or ""))
+
+
+def naming(failure: ApiFailure, name: str) -> ApiFailure:
+    """If a whole request was too large, the same failure with the name of the file or field that caused it."""
+    found = re.fullmatch(r"(?:body|.*is too large to send): (?:the request )?(is larger than .*)", str(failure))
+    if failure.code != "too_large" or not found:
+        return failure
+    return ApiFailure(f"{name}: is too large to send: the request {found[1]}", "", failure.status, failure.code)
 
 
 def from_error(error: errors.MeshcronError) -> Failure:

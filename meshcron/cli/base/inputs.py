@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import errno
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
-from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, naming
 from meshcron.files import FileTooLarge, read_at_most, read_file
 
 STDIN = "-"
@@ -33,3 +35,12 @@ def read_input(file: str, most: int, what: str) -> bytes:
 def too_large(name: str, most: int, what: str) -> Failure:
     """The error for a file or value that exceeds its limit."""
     return Failure(f"{name}: {FileTooLarge(most)}, the limit for {what}. Shorten or split it", USAGE)
+
+
+@contextmanager
+def sending(file: str) -> Iterator[None]:
+    """Name the file if the request that carries it is too large. JSON escapes can double its size."""
+    try:
+        yield
+    except ApiFailure as failure:
+        raise naming(failure, input_name(file)) from None

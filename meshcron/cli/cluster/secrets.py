@@ -9,15 +9,17 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
+from meshcron.cli.base.inputs import too_large
 from meshcron.cli.base.options import filled, needs_newer_leader, prints, talks
 from meshcron.cli.base.screen import NOTHING, Screen
-from meshcron.files import SAVE_AS_UTF_8, saved_text
+from meshcron.domain.model import SECRET_BYTES_MAX
+from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_at_most, saved_text
 
 Secret = dict[str, Any]
 """A secret as the API answers it, without its value."""
 
-BYTES_MAX = 1024 * 1024
-"""The most that is read, in case the user gives a large file by mistake. The agent's limit is lower."""
+SLACK_BYTES = 5
+"""A byte order mark and a final line end, which are not part of the value."""
 
 
 @click.group()
@@ -58,7 +60,9 @@ def _value(name: str) -> str:
         except click.Abort:
             raise Failure("nothing was stored", INTERRUPTED) from None
     try:
-        text = saved_text(sys.stdin.buffer.read(BYTES_MAX))
+        text = saved_text(read_at_most(sys.stdin.buffer, SECRET_BYTES_MAX + SLACK_BYTES))
+    except FileTooLarge:
+        raise too_large(name, SECRET_BYTES_MAX, "a secret") from None
     except ValueError as error:
         raise Failure(f"{error}; {SAVE_AS_UTF_8}, or store it in base64", USAGE) from None
     # `echo VALUE |` adds a newline. Keep it only if the value has several lines.

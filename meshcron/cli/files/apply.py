@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from meshcron.cli.base.client import Client, url_path
+from meshcron.cli.base.client import Client, largest_field, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, job_names, prints, talks
 from meshcron.cli.base.screen import Screen
@@ -20,6 +20,7 @@ from meshcron.cli.base.times import NEVER
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
 from meshcron.cli.jobs import advice
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
+from meshcron.domain.model import JOB_BYTES_MAX
 from meshcron.text import yaml_text
 
 SOURCE = "files"
@@ -243,7 +244,15 @@ def checked(client: Client, jobs: Sequence[FileJob], source: str) -> tuple[list[
     """The changes that would be made, and the name and error message of each invalid job."""
     changes: list[Job] = []
     errors: list[tuple[str, str]] = []
-    for chunk in _chunks(jobs):
+    sendable: list[FileJob] = []
+    for job in jobs:
+        if len(json.dumps(job.body, ensure_ascii=False, default=str).encode(errors="replace")) <= SENT_BYTES_MAX:
+            sendable.append(job)
+            continue
+        name, why = job.body["name"], f"makes the job larger than {JOB_BYTES_MAX >> 10} KiB"
+        error = {"name": _short(name), "field": largest_field(job.body), "message": why, "hint": "shorten it"}
+        errors.append((name, _said(job, error)))
+    for chunk in _chunks(sendable):
         answer = client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source) | {"dry_run": True}).value
         changes += answer["changes"]
         errors += [(error["name"], _said(chunk[error["index"]], error)) for error in answer["errors"]]

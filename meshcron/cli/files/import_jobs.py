@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
+from meshcron.cli.base.inputs import sending
 from meshcron.cli.base.options import prints, talks
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.files.crontabs import Crontab, is_crons, on_all_machines, on_this_machine, warn, write_back
@@ -128,7 +129,8 @@ def _import(client: Client, found: Sequence[Crontab], *, dry_run: bool, take_ove
         body = {key: getattr(one, key) for key in ("user", "agent", "timezone", "cron", "ignored")}
         taken = [line["job"]["name"] for plan in plans for line in plan if line["job"]]
         body |= {"crontab": one.text.encode(errors="replace").decode(), "taken": taken, "take_over": take_over}
-        answer = client.call("POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None)
+        with sending(one.place):
+            answer = client.call("POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None)
         plans.append(answer.value["lines"])
     return plans
 

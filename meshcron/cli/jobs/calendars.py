@@ -8,7 +8,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.base.inputs import read_input
+from meshcron.cli.base.inputs import read_input, sending
 from meshcron.cli.base.options import filled, prints, talks
 from meshcron.cli.base.screen import Screen
 
@@ -36,7 +36,8 @@ def set_(client: Client, screen: Screen, name: str, file: str) -> None:
 
     With - the file comes from the standard input.
     """
-    answer = client.call("PUT", url_path("calendars", name), body={"text": _text(file)}).value
+    with sending(file):
+        answer = client.call("PUT", url_path("calendars", name), body={"text": _text(file)}).value
     if screen.as_json:
         screen.data(answer)
         return

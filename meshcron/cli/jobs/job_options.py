@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
-from meshcron.cli.base.inputs import read_input
+from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.options import pair, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
@@ -171,7 +171,10 @@ def command_line(words: tuple[str, ...]) -> str:
     """The words after `--` as one command. A single word stays unchanged, and several words are quoted."""
     if not words:
         raise click.UsageError("the command is missing; put it at the end, after --", click.get_current_context())
-    return words[0] if len(words) == 1 else shlex.join(words)
+    command = words[0] if len(words) == 1 else shlex.join(words)
+    if len(command.encode(errors="replace")) > JOB_BYTES_MAX:
+        raise too_large("command", JOB_BYTES_MAX, "a job")
+    return command
 
 
 def _payload(file: str) -> str:

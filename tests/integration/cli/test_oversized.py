@@ -1,0 +1,49 @@
+"""An oversized input is refused by its own name and limit, not as "body"."""
+
+from __future__ import annotations
+
+import json
+import re
+from pathlib import Path
+
+import pytest
+import requests
+from click.testing import CliRunner
+
+from meshcron.cli.root import root
+from tests.integration.cli.test_real_api import api  # noqa: F401
+
+MIB = "x" * 2**20
+ESCAPED = "#" + '"' * 600_000 + "\n"
+"""Smaller than 1 MiB as a file, and larger as JSON."""
+
+CASES = {
+    "secret": (["secret", "set", "KEY"], MIB * 2, "KEY: is larger than 16 KiB"),
+    "add": (["add", "a", "@daily", "--", MIB], "", "command: is larger than 64 KiB"),
+    "exec": (["exec", "--all", "--", MIB], "", "command: is larger than 64 KiB"),
+    "env": (["set", "bench_job", "--env", f"A={MIB}"], "", "env: is too large.*a job has at most 65536"),
+    "apply": (["apply", "f"], f"name: a\ncommand: {MIB}\n", "f:2: a: command: makes the job larger than 64 KiB"),
+    "crontab": (["import", "crontab", "f", "--tz", "UTC"], ESCAPED, "f: is too large.*1048576"),
+    "calendar": (["calendar", "set", "a", "f"], ESCAPED, "f: is too large.*1048576"),
+}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_the_command_line(api: dict[str, str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, case: str) -> None:  # noqa: F811
+    words, text, error = CASES[case]
+    monkeypatch.chdir(tmp_path)
+    Path("f").write_text(text)
+    result = CliRunner().invoke(
+        root, words, input=text, env={"MESHCRON_URL": api["url"], "MESHCRON_TOKEN": api["token"]}
+    )
+    assert result.exit_code == 2
+    assert re.match(f"meshcron: {error}", result.stderr), result.stderr
+
+
+@pytest.mark.parametrize(
+    ("path", "limit"), [("jobs/a", "a job has at most 65536"), ("secrets/A", "a secret has at most 16384")]
+)
+def test_the_api(api: dict[str, str], path: str, limit: str) -> None:  # noqa: F811
+    headers = {"Authorization": f"Bearer {api['token']}"}
+    response = requests.put(f"{api['url']}/v1/{path}", json.dumps({"value": MIB}), headers=headers, timeout=60)
+    assert (response.status_code, limit in response.json()["error"]["hint"]) == (413, True)
