@@ -41,7 +41,7 @@ ROOMS: dict[str, set[str]] = {
     | {"runtime.notify.sender", "runtime.peers.mesh", "runtime.status", "runtime.tasks"},
     "cli": INNER
     | {"cli", "main", "config", "files", "vault", "version", "core.schedule.schedule", "net.keys"}
-    | {"text.dkron", "text.toml_text", "text.values", "text.yaml_text"},
+    | {"text.crontab", "text.dkron", "text.toml_text", "text.values", "text.yaml_text"},
     "__main__": {"cli"},
 }
 """What the modules of a room may import of ours. `main` is not here: it alone sees all."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import errno
 import getpass
 import os
 import re
@@ -42,6 +43,13 @@ CRON_D_NAME = re.compile(r"[A-Za-z0-9_-]+")
 
 CRONIE_SKIPS = re.compile(r"^[.#]|(~|\.rpm(save|orig|new))$")
 """The files there that cronie does not read."""
+
+PACKAGE_QUERIES = (
+    ("dpkg-query", "--search"),
+    ("rpm", "--query", "--queryformat", "%{NAME}", "--file"),
+    ("pacman", "--query", "--quiet", "--owns"),
+)
+"""Commands that print the package that owns a file, and fail if there is none."""
 
 PRINT = r"""
 zone=$(readlink /etc/localtime)
@@ -98,6 +106,29 @@ def on_this_machine(file: str | None, user: str | None, *, system: bool, agent: 
     return [replace(machine, place=place, text=_text(place), user=user or getpass.getuser())]
 
 
+def without_packaged(found: list[Crontab]) -> list[Crontab]:
+    """Leave out the files in /etc/cron.d that a package owns, with a warning. An edit would conflict with its updates.
+
+    /etc/crontab belongs to a package too, but administrators add their own lines to it.
+    """
+    kept = []
+    for one in found:
+        if one.place.startswith(f"{CRON_D}/") and (package := _package_of(one.place)):
+            warn(f"{one.place} is left out: it belongs to the package {package}. To import it anyway, name the file")
+        else:
+            kept.append(one)
+    return kept
+
+
+def _package_of(file: str) -> str:
+    for query in PACKAGE_QUERIES:
+        if shutil.which(query[0]):
+            done = subprocess.run([*query, file], capture_output=True, check=False)
+            if not done.returncode:
+                return done.stdout.decode(errors="replace").partition(":")[0].strip()
+    return ""
+
+
 def is_crons(one: Crontab) -> bool:
     """Whether cron itself reads this place. Any other file is a copy."""
     return one.place.startswith(LISTED) or _user_of(one.place) is not None
@@ -143,7 +174,7 @@ def _decoded(place: str, data: bytes) -> str:
 
 
 def write_back(one: Crontab, text: str) -> None:
-    """Put a new text in the place of a crontab, with the same owner and mode. Raises Failure."""
+    """Put a new text in the place of a crontab, with the same owner, mode and SELinux label. Raises Failure."""
     if _text(one.place) != one.text:
         raise Failure(f"{one.place}: somebody has changed the crontab meanwhile. Try the command again", JOB_FAILED)
     data = text.encode(errors="surrogateescape")
@@ -157,11 +188,29 @@ def write_back(one: Crontab, text: str) -> None:
         shutil.copymode(path, beside)
         about = path.stat()
         os.chown(beside, about.st_uid, about.st_gid)
+        _copy_attributes(path, beside)
         beside.replace(path)
     except OSError as error:
         with suppress(OSError):
             beside.unlink()
         raise Failure(f"{path}: {error.strerror}; the crontab is as it was", JOB_FAILED) from None
+
+
+def _copy_attributes(source: Path, target: Path) -> None:
+    """Copy the extended attributes, which hold the SELinux label and ACLs. Raises OSError.
+
+    shutil.copystat would also copy the modification time, by which cron notices a change.
+    """
+    try:
+        names = os.listxattr(source)
+    except OSError as error:
+        if error.errno != errno.ENOTSUP:
+            raise
+        return
+    for name in set(names) - {"security.ima", "security.evm"}:  # checksums of the old content
+        value = os.getxattr(source, name)
+        if name not in os.listxattr(target) or os.getxattr(target, name) != value:
+            os.setxattr(target, name, value)
 
 
 def on_all_machines(client: Client) -> list[Crontab]:

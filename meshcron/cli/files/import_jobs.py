@@ -14,11 +14,17 @@ from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
 from meshcron.cli.base.inputs import sending
 from meshcron.cli.base.options import prints, talks
 from meshcron.cli.base.screen import Screen
-from meshcron.cli.files.crontabs import Crontab, is_crons, on_all_machines, on_this_machine, warn, write_back
+from meshcron.cli.files.crontabs import (
+    Crontab,
+    is_crons,
+    on_all_machines,
+    on_this_machine,
+    warn,
+    without_packaged,
+    write_back,
+)
 from meshcron.cli.files.import_dkron import dkron
-
-TAKEN_OVER = "# taken over by meshcron: "
-"""What a line of a crontab begins with once meshcron runs it."""
+from meshcron.text.crontab import TAKEN_OVER
 
 KINDS = {
     "job": "new",
@@ -48,6 +54,7 @@ def import_() -> None:
 @click.option("--tz", metavar="ZONE", help="The time zone of the crontab (that of this machine).")
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
 @click.option("--take-over", is_flag=True, help="Let meshcron run the jobs, and comment them out in the crontab.")
+@click.option("--give-back", is_flag=True, help="Undo --take-over: restore the lines, and disable their jobs.")
 @click.option("--yes", is_flag=True, help="Do it without a question.")
 @prints
 @talks
@@ -63,6 +70,7 @@ def crontab(
     tz: str | None,
     dry_run: bool,
     take_over: bool,
+    give_back: bool,
     yes: bool,
 ) -> None:
     """Make jobs of the lines of a crontab.
@@ -70,6 +78,8 @@ def crontab(
     The plan comes first. The jobs are added disabled, each for this machine, with its user and time zone. cron goes on
     to run them until you say --take-over.
     """
+    if give_back and (take_over or all_agents or file == "-"):
+        raise Failure("--give-back cannot be used with --take-over, --all-agents or standard input", USAGE)
     if all_agents and (take_over or file or user or system or agent or tz):
         raise Failure(
             "--all-agents cannot be used with FILE, --user, --system, --agent, --tz or --take-over. "
@@ -84,6 +94,24 @@ def crontab(
     found = (
         on_all_machines(client) if all_agents else on_this_machine(file, user, system=system, agent=name, zone=tz or "")
     )
+    if give_back:
+        _give_back(client, screen, found, dry_run=dry_run, yes=yes)
+    else:
+        found = without_packaged(found) if system and not file else found
+        _move_in(client, screen, found, dry_run=dry_run, yes=yes, take_over=take_over, all_agents=all_agents)
+
+
+def _move_in(
+    client: Client,
+    screen: Screen,
+    found: Sequence[Crontab],
+    *,
+    dry_run: bool,
+    yes: bool,
+    take_over: bool,
+    all_agents: bool,
+) -> None:
+    """Show the plan, then add the jobs or take them over."""
     plans = _import(client, found, dry_run=True, take_over=take_over)
     if screen.as_json:
         screen.data(
@@ -190,6 +218,57 @@ def _commented(text: str, numbers: Iterable[int]) -> str:
     for number in numbers:
         lines[number - 1] = TAKEN_OVER + lines[number - 1]
     return "\n".join(lines)
+
+
+def _give_back(client: Client, screen: Screen, found: Sequence[Crontab], *, dry_run: bool, yes: bool) -> None:
+    """Show the lines that were taken over, then return them to cron."""
+    found = [one for one in found if _taken_lines(one)]
+    restored = [
+        replace(one, text="\n".join(line.removeprefix(TAKEN_OVER) for line in one.text.split("\n"))) for one in found
+    ]
+    jobs: list[dict[int, str]] = []
+    for one, plan in zip(found, _import(client, restored, dry_run=True, take_over=False), strict=True):
+        stored = {line["line"]: line["job"]["name"] for line in plan if line["kind"] == "same"}
+        jobs.append({number: stored.get(number, "") for number in _taken_lines(one)})
+    rows = [(one.place, *line) for one, lines in zip(found, jobs, strict=True) for line in lines.items()]
+    if screen.as_json:
+        screen.data([{"file": place, "line": number, "job": name} for place, number, name in rows])
+    elif rows:
+        screen.table(("FILE", "LINE", "JOB"), rows)
+    else:
+        screen.aside("no line was taken over here. For other crontabs, use --user NAME or --system")
+    for place, number, name in rows:
+        if not name:
+            warn(f"{place}:{number}: no job matches this line. If you changed its job, disable that, or it runs twice")
+    if dry_run or not rows:
+        return
+    if not yes:
+        _ask("restore these lines in the crontab, and disable their jobs?")
+    for one, new, lines in zip(found, restored, jobs, strict=True):
+        _restore(client, one, new.text, filter(None, lines.values()))
+    screen.aside(f"{len(rows)} given back: cron runs them again")
+
+
+def _taken_lines(one: Crontab) -> list[int]:
+    return [number for number, line in enumerate(one.text.split("\n"), 1) if line.startswith(TAKEN_OVER)]
+
+
+def _restore(client: Client, one: Crontab, text: str, names: Iterable[str]) -> None:
+    """Disable the jobs first, so that none runs twice; then write the crontab. After an error, enable them again."""
+    disabled: list[str] = []
+    try:
+        for name in names:
+            if not client.get(url_path("jobs", name))["disabled"]:
+                disabled.append(name)
+                client.call("PATCH", url_path("jobs", name), body={"disabled": True})
+        write_back(one, text)
+    except BaseException:
+        try:
+            for name in disabled:
+                client.call("PATCH", url_path("jobs", name), body={"disabled": False})
+        except Failure:
+            warn(f"{', '.join(disabled)} may run neither in cron nor in meshcron. Repeat the command")
+        raise
 
 
 import_.add_command(dkron)

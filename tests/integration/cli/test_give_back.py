@@ -1,0 +1,101 @@
+"""`import crontab --take-over` and `--give-back` on files, against the real API."""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from meshcron.cli.base.failures import JOB_FAILED, Failure
+from meshcron.cli.files import crontabs, import_jobs
+from tests.integration.cli.test_real_api import Cli, api, cli, data  # noqa: F401
+
+TEXT = b"# f\xfcr uns\r\nA=1\r\n  0 3 * * * tidy\r\n# 0 4 * * * old\r\n@daily report\r\n"
+
+
+class Machine:
+    def __init__(self, run: Cli, file: Path) -> None:
+        self.run = run
+        self.file = file
+
+    def import_(self, *options: str, code: int = 0) -> str:
+        return self.run("import", "crontab", "--tz", "UTC", "--yes", *options, code=code).output
+
+    def enabled(self) -> list[str]:
+        return [job["command"] for job in data(self.run("ls", "agent1", "--json")) if not job["disabled"]]
+
+
+@pytest.fixture
+def machine(cli: Cli, tmp_path: Path) -> Iterator[Machine]:  # noqa: F811
+    """A crontab that was taken over."""
+    found = Machine(cli, tmp_path / "tab")
+    found.file.write_bytes(TEXT)
+    found.import_(str(found.file), "--user", "root", "--take-over")
+    assert found.enabled() == ["report", "tidy"]
+    yield found
+    cli("rm", *(job["name"] for job in data(cli("ls", "agent1", "--json"))))
+
+
+def give_back(machine: Machine, *options: str, code: int = 0) -> str:
+    return machine.import_(str(machine.file), "--user", "root", "--give-back", *options, code=code)
+
+
+def test_give_back_undoes_take_over(machine: Machine) -> None:
+    taken = machine.file.read_bytes()
+    assert "tidy-agent1" in give_back(machine, "--dry-run")
+    assert (machine.file.read_bytes(), machine.enabled()) == (taken, ["report", "tidy"])
+    assert "2 given back" in give_back(machine)
+    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
+    assert "no line was taken over" in give_back(machine)
+    give_back(machine, "--take-over", code=2)
+
+
+def test_a_job_that_was_changed_since(machine: Machine) -> None:
+    """Its line goes back, and the user learns that the job may now run twice."""
+    machine.run("set", "tidy-agent1", "--schedule", "@hourly")
+    assert "tab:3: no job matches this line" in give_back(machine)
+    assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, ["tidy"])
+
+
+def test_the_crontab_cannot_be_written(machine: Machine, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The jobs must not end up running nowhere. One that was disabled stays so."""
+
+    def refuse(*_: object) -> None:
+        raise Failure("read-only", JOB_FAILED)
+
+    machine.run("disable", "report-agent1")
+    monkeypatch.setattr(import_jobs, "write_back", refuse)
+    give_back(machine, code=1)
+    assert machine.enabled() == ["tidy"]
+
+
+def test_extended_attributes_are_kept(machine: Machine) -> None:
+    """An SELinux label is such an attribute, and cron refuses a crontab with the wrong label."""
+    os.setxattr(machine.file, "user.label", b"system_cron_spool_t")
+    machine.file.write_text("@daily other\n")
+    machine.import_(str(machine.file), "--user", "root", "--take-over")
+    assert os.getxattr(machine.file, "user.label") == b"system_cron_spool_t"
+
+
+def test_files_of_packages_are_left_alone(machine: Machine, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """The real dpkg-query reads a database of this test. A file that is named is still taken over, and given back."""
+    cron_d, database = tmp_path / "cron.d", tmp_path / "dpkg"
+    cron_d.mkdir()
+    (database / "info").mkdir(parents=True)
+    (database / "status").write_text(
+        "Package: anacron\nStatus: install ok installed\nVersion: 1\nArchitecture: all\nMaintainer: a\nDescription: a\n"
+    )
+    (database / "info" / "anacron.list").write_text(f"{cron_d}/anacron\n")
+    monkeypatch.setenv("DPKG_ADMINDIR", str(database))
+    monkeypatch.setattr(crontabs, "CRON_D", str(cron_d))
+    monkeypatch.setattr(crontabs, "SYSTEM", f"{cron_d}/*")
+    texts = {name: f"30 7 * * * root start-{name}\n" for name in ("anacron", "ours")}
+    for name, text in texts.items():
+        (cron_d / name).write_text(text)
+    assert "belongs to the package anacron" in machine.import_("--system", "--take-over")
+    assert [(cron_d / name).read_text() == text for name, text in texts.items()] == [True, False]
+    machine.import_(str(cron_d / "anacron"), "--take-over")
+    assert "2 given back" in machine.import_("--system", "--give-back")
+    assert {name: (cron_d / name).read_text() for name in texts} == texts
