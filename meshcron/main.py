@@ -369,7 +369,7 @@ class AgentProcess:
         """Send notifications from now on. Returns what sends test messages."""
 
         def deliver(message: Message, receiver: Receiver) -> None:
-            sender.begin(message, receiver, lambda said: parts.driver.handle(Delivered(message.id, said)))
+            sender.begin(message, receiver, lambda result: parts.driver.handle(Delivered(message.id, result)))
 
         parts.driver.deliver_with(deliver)
         return Trials(parts.agent, self._store.identity.node_id, parts.mesh.calls, sender.send)

@@ -6,6 +6,7 @@ from msgspec import Struct
 
 from meshcron.domain.commands import Command
 from meshcron.domain.model import Ending
+from meshcron.domain.notices import SendResult
 from meshcron.formats.messages import Endpoint, GateMessage, Hello, Message
 from meshcron.formats.rows import Loaded
 
@@ -97,8 +98,7 @@ class Delivered(Struct, frozen=True):
 
     id: str
     """The id of the message."""
-    said: str
-    """Why the receiver did not take it; "" = it took it."""
+    result: SendResult
 
 
 class TagsChanged(Struct, frozen=True):

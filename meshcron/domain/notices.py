@@ -86,6 +86,15 @@ class Message(Struct, frozen=True, kw_only=True):
     """How many older notices were dropped because too many waited."""
 
 
+class SendResult(Struct, frozen=True):
+    """The result of one attempt to send a message."""
+
+    error: str = ""
+    """Why the receiver did not accept the message; "" = it did."""
+    is_final: bool = False
+    """The error is permanent, so the message is not retried."""
+
+
 class Delivery(Struct, frozen=True, kw_only=True):
     """How the last try to send a message to one address went."""
 

@@ -398,6 +398,7 @@ class NoticeOutcome(Struct, frozen=True, tag="notice_outcome"):
     """The results of delivery attempts: (message, receiver, address, error or ""). Since protocol 3."""
 
     cluster_us: int
+    """Only decides whether a failed message has expired. For permanent errors it is a day in the future."""
     items: tuple[tuple[str, str, str, str], ...]
 
 

@@ -34,7 +34,7 @@ from meshcron.core.events import (
 from meshcron.domain.commands import Command
 from meshcron.domain.model import Instant, Launch
 from meshcron.domain.notices import Message as Notification
-from meshcron.domain.notices import Receiver
+from meshcron.domain.notices import Receiver, SendResult
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.messages import GateMessage, Hello, Message
 from meshcron.formats.rows import Row
@@ -379,7 +379,7 @@ class Driver:
 
     def _deliver(self, effect: effects.Deliver) -> None:
         if self._deliverer is None:
-            self._inbox.append(Delivered(effect.message.id, NO_DELIVERER))
+            self._inbox.append(Delivered(effect.message.id, SendResult(NO_DELIVERER)))
         else:
             self._deliverer(effect.message, effect.receiver)
 

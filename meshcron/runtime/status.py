@@ -106,7 +106,9 @@ def unreached(deliveries: Iterable[Delivery]) -> Iterator[str]:
     """A warning for each receiver of notifications that did not take its last message."""
     failed = {one.receiver: one for one in deliveries if one.said}
     for name, one in failed.items():
-        yield f"nothing reaches the receiver {name!r}: {one.said}. Try: meshcron notify test {name}"
+        is_over = one.given_up and not one.waiting
+        what = f"the last notification to {name!r} failed" if is_over else f"nothing reaches the receiver {name!r}"
+        yield f"{what}: {one.said}. Try: meshcron notify test {name}"
 
 
 class Disk(Protocol):

@@ -37,6 +37,7 @@ from meshcron.core.settings import Settings
 from meshcron.core.timing import Timing
 from meshcron.domain import commands, notices
 from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Member, Status
+from meshcron.domain.notices import SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
 from meshcron.formats.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, OwedRow, Row, SeenRow
@@ -545,7 +546,7 @@ class Host:
                 told = next((one for one in world.notified if one.id == effect.message.id), effect.message)
                 assert told == effect.message, "a message that is sent again says something else"
                 world.notified.append(effect.message)
-                self.later(DELIVERY_US, lambda: self.give(events.Delivered(effect.message.id, "")))
+                self.later(DELIVERY_US, lambda: self.give(events.Delivered(effect.message.id, SendResult())))
             case effects.ForgetProcess():
                 pass
             case effects.Halt():

@@ -28,6 +28,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant, Member
+from meshcron.domain.notices import SendResult
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
@@ -269,9 +270,9 @@ class Leading:
         """Take in outcomes. The agent repeats them until they are acknowledged."""
         self._reports.result(sender, message)
 
-    def delivered(self, message: str, said: str) -> None:
+    def delivered(self, message: str, result: SendResult) -> None:
         """A try to send a notification has ended."""
-        self._notifier.delivered(message, said)
+        self._notifier.delivered(message, result)
 
     def decide(self, turn: Turn) -> None:
         """Propose whatever can be proposed now. To be called at the end of each turn."""

@@ -11,14 +11,14 @@ from statistics import median
 from typing import Literal
 
 from meshcron.core.catalog.notifications import wants
-from meshcron.core.catalog.state.notice_queues import SAID_CHARS_MAX, Address, is_alone
+from meshcron.core.catalog.state.notice_queues import GIVE_UP_US, SAID_CHARS_MAX, Address, is_alone
 from meshcron.core.effects import Deliver
 from meshcron.core.ledger.interface import Log
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
-from meshcron.domain.notices import Receiver
+from meshcron.domain.notices import Receiver, SendResult
 from meshcron.errors import InvalidSchedule
 from meshcron.formats import entries
 from meshcron.formats.entries import OverdueItem
@@ -61,6 +61,8 @@ class Notifier:
         other one."""
         self._outcomes: list[tuple[str, str, str, str]] = []
         """As in NoticeOutcome."""
+        self._final: list[tuple[str, str, str, str]] = []
+        """The outcomes of messages that failed and are not retried."""
         self._due_cluster_us: int | None = 0
         """When the next try is due; None = nothing waits."""
         self._overdue: set[tuple[str, str]] = set()
@@ -82,6 +84,10 @@ class Notifier:
         if self._outcomes:
             some, self._outcomes = self._outcomes[:OUTCOMES_MAX], self._outcomes[OUTCOMES_MAX:]
             self._ledger.propose(entries.NoticeOutcome(now_us, tuple(some)), turn)
+        if self._final:
+            # The catalog gives up a message whose outcome is dated after its expiry, in every protocol.
+            some, self._final = self._final[:OUTCOMES_MAX], self._final[OUTCOMES_MAX:]
+            self._ledger.propose(entries.NoticeOutcome(now_us + GIVE_UP_US, tuple(some)), turn)
         if self._due_cluster_us is None or now_us < self._due_cluster_us:
             return
         due = self._look(now_us)
@@ -135,11 +141,12 @@ class Notifier:
             self._sent[queue.head.message] = address
             turn.after_writes(Deliver(queue.message(), receiver))
 
-    def delivered(self, message: str, said: str) -> None:
-        """A try has ended. `said` is why it failed, or ""."""
+    def delivered(self, message: str, result: SendResult) -> None:
+        """A try has ended."""
         address = self._sent.pop(message, None)
         if address is not None:
-            self._outcomes.append((message, *address, said[:SAID_CHARS_MAX]))
+            outcomes = self._final if result.is_final else self._outcomes
+            outcomes.append((message, *address, result.error[:SAID_CHARS_MAX]))
 
     # once a second
 

@@ -23,7 +23,7 @@ from tornado.netutil import Resolver
 from tornado.simple_httpclient import HTTPTimeoutError, SimpleAsyncHTTPClient
 
 from meshcron.errors import InvalidRequest
-from meshcron.runtime.notify import Undelivered
+from meshcron.runtime.notify import Undelivered, is_permanent_http
 from meshcron.runtime.notify.text import one_line
 from meshcron.text.receivers import check_web_url
 from meshcron.version import RELEASE
@@ -110,7 +110,9 @@ class HttpClient:
             raise Undelivered(f"{_place(url)} redirects more than {REDIRECTS_MAX} times")
         if not HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES:
             said = one_line(f"{answer.status} {answer.reason}: {answer.begin.decode('utf-8', 'replace')}")
-            raise Undelivered(f"{_place(url)} answered {said.rstrip(': ')}")
+            raise Undelivered(
+                f"{_place(url)} answered {said.rstrip(': ')}", is_refused=is_permanent_http(answer.status)
+            )
 
     async def _ask(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> _Answer:
         """Send one request without following redirects. Errors after the answer's headers are ignored."""

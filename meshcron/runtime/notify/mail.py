@@ -19,7 +19,7 @@ import structlog
 
 from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import Message, Receiver
-from meshcron.runtime.notify import Undelivered
+from meshcron.runtime.notify import Undelivered, is_permanent_smtp
 from meshcron.runtime.notify.text import Letter, one_line
 from meshcron.text.receivers import MailServer, mail_server
 from meshcron.text.values import is_loopback
@@ -95,7 +95,7 @@ def _hand_over(mail: EmailMessage, server: MailServer, password: str) -> None:
         with _connected(server, password) as connection:
             refused = connection.send_message(mail)
     except (OSError, smtplib.SMTPException) as error:
-        raise Undelivered(_why(error, server)) from None
+        raise Undelivered(_why(error, server), is_refused=_is_permanent(error)) from None
     if refused:  # no retry: the other addresses would get the mail twice
         log.warning("a mail server has refused some addresses", server=_place(server), addresses=sorted(refused))
 
@@ -157,6 +157,12 @@ def _tls(*, checked: bool) -> ssl.SSLContext:
 
 def _place(server: MailServer) -> str:
     return f"{server.host}:{server.port}"
+
+
+def _is_permanent(error: Exception) -> bool:
+    if isinstance(error, smtplib.SMTPRecipientsRefused):
+        return all(is_permanent_smtp(code) for code, _ in error.recipients.values())
+    return isinstance(error, smtplib.SMTPResponseException) and is_permanent_smtp(error.smtp_code)
 
 
 def _why(error: Exception, server: MailServer) -> str:

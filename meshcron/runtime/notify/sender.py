@@ -5,13 +5,14 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 
 import structlog
+from msgspec.structs import replace
 
-from meshcron.domain.notices import Message, Receiver
+from meshcron.domain.notices import Message, Receiver, SendResult
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.notify import Undelivered
+from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.http_client import HttpClient
 from meshcron.runtime.notify.mail import send_mail
-from meshcron.runtime.notify.text import Words
 from meshcron.runtime.notify.through_apprise import send_through_apprise
 from meshcron.runtime.notify.webhook import send_ping, send_webhook
 from meshcron.runtime.tasks import Tasks
@@ -37,43 +38,57 @@ class Sender:
         reach.
         """
         self._agent = agent
-        self._words = Words(page)
+        self._page = page
         self._http = HttpClient(listed)
         self._wall_clock_us = wall_clock_us
         self._tasks = tasks
 
-    def begin(self, message: Message, receiver: Receiver, told: Callable[[str], None]) -> None:
-        """Send in the background. `told` is called once with the reason of a failure, or "" on success."""
+    def begin(self, message: Message, receiver: Receiver, done: Callable[[SendResult], None]) -> None:
+        """Deliver a message in the background. `done` is called once."""
 
-        async def send() -> None:
-            told(await self.send(message, receiver))
+        async def deliver() -> None:
+            done(await self.deliver(message, receiver))
 
-        self._tasks.start(f"notification to {message.receiver}", send())
+        self._tasks.start(f"notification to {message.receiver}", deliver())
+
+    async def deliver(self, message: Message, receiver: Receiver) -> SendResult:
+        """Send a message. If the receiver refuses it permanently, send only its title, once."""
+        draft = Draft(message, self._page(), receiver.timezone)
+        failure = await self._attempt(draft, receiver)
+        if failure is None:
+            return SendResult()
+        if failure.is_refused and await self._attempt(replace(draft, is_title_only=True), receiver) is None:
+            return replace(failure.result, error=f"{failure}; only the title was delivered")
+        return failure.result
 
     async def send(self, message: Message, receiver: Receiver) -> str:
-        """Send a message once. Returns why the receiver did not take it; "" = it took it."""
+        """Send a message once, as a test does. Returns the error; "" = the receiver accepted the message."""
+        return str(await self._attempt(Draft(message, self._page(), receiver.timezone), receiver) or "")
+
+    async def _attempt(self, draft: Draft, receiver: Receiver) -> Undelivered | None:
+        message = draft.message
         try:
-            await self._send(message, receiver)
-        except (Undelivered, InvalidRequest) as error:
-            why = str(error)
+            await self._send(draft, receiver)
+        except Undelivered as error:
+            failure = error
+        except InvalidRequest as error:
+            failure = Undelivered(str(error))
         except Exception:
             log.exception("a notification failed", receiver=message.receiver)
-            why = f"{self._agent} had an internal error; its log has the reason"
+            failure = Undelivered(f"{self._agent} had an internal error; its log has the reason")
         else:
             log.info("a notification was sent", receiver=message.receiver, id=message.id)
-            return ""
-        log.warning("a notification was not sent", receiver=message.receiver, id=message.id, why=why)
-        return why
+            return None
+        log.warning("a notification was not sent", receiver=message.receiver, id=message.id, why=str(failure))
+        return failure
 
-    async def _send(self, message: Message, receiver: Receiver) -> None:
-        letter = self._words.letter(message, receiver.timezone)
+    async def _send(self, draft: Draft, receiver: Receiver) -> None:
         match receiver.kind:
             case "mail":
-                await send_mail(receiver, message, letter, self._agent, self._wall_clock_us())
+                await send_mail(receiver, draft.message, draft.letter(), self._agent, self._wall_clock_us())
             case "webhook":
-                url, now_us = self._words.url, self._wall_clock_us()
-                await send_webhook(self._http, receiver, message, letter, url, now_us)
+                await send_webhook(self._http, receiver, draft, self._wall_clock_us())
             case "ping":
-                await send_ping(self._http, receiver, message, letter)
+                await send_ping(self._http, receiver, draft)
             case "apprise":
-                await send_through_apprise(receiver, letter)
+                await send_through_apprise(receiver, draft)

@@ -11,6 +11,7 @@ from urllib.parse import quote
 from zoneinfo import ZoneInfo
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import Message, Notice, Occasion
@@ -56,6 +57,11 @@ CONTROL = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[@-
 LINES_OF_MANY = 3
 """How many lines of output are shown per job in a message about several jobs."""
 
+OUTPUT_BYTES_MIN = 40
+"""A shortened message leaves out a job's output if there is less room for it."""
+
+ELLIPSIS = "…"
+
 INDENT = "  "
 """Before each line that a job wrote, so that none looks like a line of ours."""
 
@@ -74,9 +80,32 @@ class Words:
     def __init__(self, page: Callable[[], str]) -> None:
         self._page = page
 
-    def letter(self, message: Message, timezone: str = "") -> Letter:
-        """The whole message. Its times are in this zone; "" = UTC."""
+    def letter(self, message: Message, timezone: str = "", bytes_max: int | None = None) -> Letter:
+        """The message, with its times in this zone; "" = UTC. The text is shortened to `bytes_max` bytes of UTF-8."""
         zone = ZoneInfo(timezone) if timezone else UTC
+        whole = self._whole(message, zone)
+        if bytes_max is None or size(whole.text) <= bytes_max:
+            return whole
+        text = (
+            whole.text if message.notices[0].occasion in {"test", "digest"} else self._brief(message, zone, bytes_max)
+        )
+        return Letter(whole.title, shortened(text, bytes_max))
+
+    def _brief(self, message: Message, zone: tzinfo, bytes_max: int) -> str:
+        """The text with less output. If that is not enough, several jobs become a list of headlines."""
+        notices = message.notices
+        output_max = bytes_max // len(notices)
+        while output_max >= OUTPUT_BYTES_MIN:
+            text = self._details(message, zone, output_max)
+            if size(text) <= bytes_max:
+                return text
+            output_max = output_max * 3 // 4
+        text = self._details(message, zone, 0)
+        if size(text) <= bytes_max or len(notices) == 1:
+            return text
+        return "\n".join([f"{title(notices)}:", *map(headline, notices)])
+
+    def _whole(self, message: Message, zone: tzinfo) -> Letter:
         notices = message.notices
         if notices[0].occasion == "test":
             agent = one_line(notices[0].agent)
@@ -84,10 +113,17 @@ class Words:
             return Letter(f"Test from {agent}", text)
         if notices[0].occasion == "digest":
             return self._summary(notices, zone)
+        return Letter(title(notices), self._details(message, zone))
+
+    def _details(self, message: Message, zone: tzinfo, output_max: int | None = None) -> str:
+        """A block for each notice, with the last `output_max` bytes of its output; None = all."""
+        notices = message.notices
+        if output_max is not None:
+            notices = tuple(replace(one, output_tail=last_part(one.output_tail, output_max)) for one in notices)
         blocks = ["\n".join(self._block(notice, zone, is_alone=len(notices) == 1)) for notice in notices]
         if message.omitted:
             blocks.append(f"{message.omitted} older notices are left out, because too many waited.")
-        return Letter(title(notices), "\n\n".join(blocks) + "\n")
+        return "\n\n".join(blocks) + "\n"
 
     def url(self, notice: Notice) -> str:
         """The page of the run, or else of the job; "" where nobody could open it."""
@@ -181,6 +217,26 @@ def headline(notice: Notice) -> str:
         said = ENDED.get(notice.status, said)
     where = f" on {notice.agent}" if notice.agent and notice.occasion != "recovery" else ""
     return one_line(said.replace("{job}", notice.job) + where)
+
+
+def size(text: str) -> int:
+    """The length of a text in bytes of UTF-8."""
+    return len(text.encode("utf-8", "replace"))
+
+
+def shortened(text: str, bytes_max: int) -> str:
+    """The start of a text, in at most `bytes_max` bytes."""
+    if size(text) <= bytes_max:
+        return text
+    return text.encode("utf-8", "replace")[: max(0, bytes_max - size(ELLIPSIS))].decode("utf-8", "ignore") + ELLIPSIS
+
+
+def last_part(text: str, bytes_max: int) -> str:
+    """The end of a text, in at most `bytes_max` bytes."""
+    if size(text) <= bytes_max:
+        return text
+    room = bytes_max - size(ELLIPSIS)
+    return ELLIPSIS + text.encode("utf-8", "replace")[-room:].decode("utf-8", "ignore") if room > 0 else ""
 
 
 def one_line(text: str) -> str:

@@ -8,13 +8,18 @@ from __future__ import annotations
 
 import asyncio
 import importlib
-import json
+import smtplib
 import sys
 from contextlib import suppress
+from typing import Any
+
+import msgspec
 
 from meshcron.domain.notices import Receiver
-from meshcron.runtime.notify import Undelivered
-from meshcron.runtime.notify.text import Letter, one_line
+from meshcron.runtime.notify import Undelivered, is_permanent_http, is_permanent_smtp
+from meshcron.runtime.notify.draft import Draft
+from meshcron.runtime.notify.services import SERVICES
+from meshcron.runtime.notify.text import Letter, one_line, size
 
 SECONDS_MAX = 30.0
 """The timeout for starting the process and sending the message."""
@@ -24,9 +29,20 @@ NOT_INSTALLED = f"Apprise is not installed on this machine. Try: {sys.executable
 UNKNOWN_URL = "Apprise does not know this kind of URL"
 
 
-async def send_through_apprise(receiver: Receiver, letter: Letter) -> None:
+SEPARATOR_BYTES = 8
+"""Room for what Apprise puts between the title and the text."""
+
+
+class _Result(msgspec.Struct):
+    """What the Apprise process reports."""
+
+    error: str = ""
+    is_refused: bool = False
+
+
+async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
     """Send a message, and return when the service has accepted it. Raises Undelivered."""
-    asked = json.dumps({"url": receiver.to, "title": letter.title, "text": letter.text}).encode()
+    asked = msgspec.json.encode((receiver.to, draft))
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-P", "-m", __name__),
         stdin=asyncio.subprocess.PIPE,
@@ -43,25 +59,69 @@ async def send_through_apprise(receiver: Receiver, letter: Letter) -> None:
             process.kill()
     if process.returncode:
         raise Undelivered("Apprise broke off")
-    if said := answer.decode("utf-8", "replace"):
-        raise Undelivered(one_line(said))
+    result = msgspec.json.decode(answer, type=_Result)
+    if result.error:
+        raise Undelivered(one_line(result.error), is_refused=result.is_refused)
 
 
-def _send(url: str, title: str, text: str) -> str:
-    """Why the service did not take the message; "" = it did."""
+def _send(url: str, draft: Draft) -> _Result:
+    """Send a message from this process."""
     try:
         apprise = importlib.import_module("apprise")
     except ModuleNotFoundError:
-        return NOT_INSTALLED
+        return _Result(NOT_INSTALLED)
     sender = apprise.Apprise()
     if not sender.add(url):
-        return UNKNOWN_URL
-    with apprise.LogCapture(level=apprise.logging.WARNING, fmt="%(message)s") as told:
-        taken = sender.notify(title=title, body=text)
-        said = told.getvalue().strip()
-    return "" if taken else said or "the service did not take the message"
+        return _Result(UNKNOWN_URL)
+    letter, result = _fitting(draft, sender[0]), _Result()
+    _watch_replies(result)
+    with apprise.LogCapture(level=apprise.logging.WARNING, fmt="%(message)s") as warnings:
+        if sender.notify(title=letter.title, body=letter.text):
+            return _Result()
+        result.error = warnings.getvalue().strip() or "the service did not take the message"
+    return result
+
+
+def _fitting(draft: Draft, service: Any) -> Letter:
+    """The message within the service's limit. A URL with `overflow=split` asks Apprise for several messages instead."""
+    whole = draft.letter()
+    if service.overflow_mode == "split":
+        return whole
+    bytes_max = service.body_maxlen
+    if known := SERVICES.get(str(service.service_name).lower()):
+        bytes_max = min(bytes_max, known.bytes_max)
+    if service.title_maxlen <= 0 or service.overflow_amalgamate_title:
+        bytes_max -= size(whole.title) + SEPARATOR_BYTES
+    return draft.letter(bytes_max)
+
+
+def _watch_replies(result: _Result) -> None:
+    """Record in `result` whether the last error was permanent.
+
+    Apprise reports only success or failure, so this wraps the two libraries that it sends with.
+    """
+    session = importlib.import_module("requests").Session
+    send, getreply = session.send, smtplib.SMTP.getreply
+
+    def watched_send(self: object, request: object, **options: object) -> object:
+        try:
+            response = send(self, request, **options)
+        except OSError:
+            result.is_refused = False
+            raise
+        if not response.ok:
+            result.is_refused = is_permanent_http(response.status_code)
+        return response
+
+    def watched_getreply(self: smtplib.SMTP) -> tuple[int, bytes]:
+        code, text = getreply(self)
+        result.is_refused |= is_permanent_smtp(code)
+        return code, text
+
+    session.send = watched_send
+    smtplib.SMTP.getreply = watched_getreply  # type: ignore[method-assign]
 
 
 if __name__ == "__main__":
-    given = json.load(sys.stdin)
-    sys.stdout.write(_send(given["url"], given["title"], given["text"]))
+    given = msgspec.json.decode(sys.stdin.buffer.read(), type=tuple[str, Draft])
+    sys.stdout.buffer.write(msgspec.json.encode(_send(*given)))

@@ -7,31 +7,34 @@ import binascii
 import hashlib
 import hmac
 import json
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
 from urllib.parse import urlsplit
 
 from meshcron.domain.model import SECOND_US
-from meshcron.domain.notices import Message, Notice, Receiver
+from meshcron.domain.notices import Notice, Receiver
+from meshcron.runtime.notify.draft import TITLE_BYTES_MAX, Draft
 from meshcron.runtime.notify.http_client import HttpClient
-from meshcron.runtime.notify.text import Letter
+from meshcron.runtime.notify.services import service_of
+from meshcron.runtime.notify.text import last_part, shortened, size
 from meshcron.text.receivers import fill
 
 GOOD = frozenset({"success", "recovery", "test"})
 """Occasions that a ping reports as good; all others are a failure."""
 
+VALUE_BYTES_MIN = 100
+"""The values in a template are not shortened further than this."""
+
 KEY_PREFIX = "whsec_"
 """Begins a key that is written in base64 (Standard Webhooks)."""
 
 
-async def send_webhook(
-    http: HttpClient, receiver: Receiver, message: Message, letter: Letter, url: Callable[[Notice], str], wall_us: int
-) -> None:
+async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_us: int) -> None:
     """POST the message as JSON. Raises Undelivered."""
-    content = (
-        fill(receiver.template, _values(message, letter, url)) if receiver.template else _body(message, letter, url)
-    )
+    message, service = draft.message, service_of(receiver)
+    bytes_max = service.bytes_max if service else None
+    content = _filled(receiver.template, draft, bytes_max) if receiver.template else _body(draft)
     body = json.dumps(content, ensure_ascii=False).encode("utf-8", "replace")
     seconds = str(wall_us // SECOND_US)
     headers = {"Content-Type": "application/json", "webhook-id": message.id, "webhook-timestamp": seconds}
@@ -50,8 +53,9 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
     return f"v1,{base64.b64encode(hmac.digest(secret, signed, hashlib.sha256)).decode()}"
 
 
-async def send_ping(http: HttpClient, receiver: Receiver, message: Message, letter: Letter) -> None:
+async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
     """POST the text to the URL of a check, or to its `/fail`. Raises Undelivered."""
+    message, letter = draft.message, draft.letter()
     parts = urlsplit(receiver.to)
     if any(notice.occasion not in GOOD for notice in message.notices):
         parts = parts._replace(path=f"{parts.path.rstrip('/')}/fail")
@@ -60,13 +64,32 @@ async def send_ping(http: HttpClient, receiver: Receiver, message: Message, lett
     )
 
 
-def _body(message: Message, letter: Letter, url: Callable[[Notice], str]) -> dict[str, object]:
+def _filled(template: str, draft: Draft, bytes_max: int | None) -> object:
+    """A template with its values, which are shortened until no string is longer than `bytes_max`."""
+    content = fill(template, _values(draft, bytes_max))
+    if bytes_max is not None:
+        room = bytes_max
+        while _longest(content) > bytes_max and room > VALUE_BYTES_MIN:
+            room = room * 3 // 4
+            content = fill(template, _values(draft, room))
+    return content
+
+
+def _longest(value: object) -> int:
+    """The size of the longest string in a JSON value."""
+    if isinstance(value, list | dict):
+        return max(map(_longest, value.values() if isinstance(value, dict) else value), default=0)
+    return size(value) if isinstance(value, str) else 0
+
+
+def _body(draft: Draft) -> dict[str, object]:
+    message, letter = draft.message, draft.letter()
     return {
         "id": message.id,
         "receiver": message.receiver,
         "title": letter.title,
         "text": letter.text,
-        "notices": [_notice(notice, url(notice)) for notice in message.notices],
+        "notices": [] if draft.is_title_only else [_notice(notice, draft.url(notice)) for notice in message.notices],
     }
 
 
@@ -95,14 +118,15 @@ def _notice(notice: Notice, url: str) -> dict[str, object]:
     }
 
 
-def _values(message: Message, letter: Letter, url: Callable[[Notice], str]) -> dict[str, str]:
+def _values(draft: Draft, bytes_max: int | None) -> dict[str, str]:
     """The values for a template's placeholders. The distinct values of several notices are joined."""
+    message, letter = draft.message, draft.letter(bytes_max)
     notices = message.notices
 
     def joined(values: Iterable[str], between: str = ", ") -> str:
         return between.join(dict.fromkeys(value for value in values if value))
 
-    return {
+    values = {
         "title": letter.title,
         "text": letter.text,
         "id": message.id,
@@ -112,5 +136,11 @@ def _values(message: Message, letter: Letter, url: Callable[[Notice], str]) -> d
         "status": joined(notice.status for notice in notices),
         "reason": joined(notice.reason for notice in notices),
         "output": joined((notice.output_tail for notice in notices), "\n"),
-        "url": joined((url(notice) for notice in notices), "\n"),
+        "url": joined((draft.url(notice) for notice in notices), "\n"),
     }
+    if draft.is_title_only:
+        values |= dict.fromkeys(("reason", "output"), letter.title)
+        bytes_max = TITLE_BYTES_MAX
+    if bytes_max is None:
+        return values
+    return {key: (last_part if key == "output" else shortened)(value, bytes_max) for key, value in values.items()}

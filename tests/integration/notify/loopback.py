@@ -26,6 +26,8 @@ class Mailbox:
         self.mails: list[EmailMessage] = []
         self.refuses: dict[str, str] = {}
         """The server's error reply for each refused address."""
+        self.data_reply: Callable[[bytes], str] = lambda content: "250 OK"
+        """The server's reply to the content of a mail."""
         self._password = password.encode()
         auth: dict[str, Any] = {}
         if password:
@@ -63,6 +65,8 @@ class Mailbox:
 
     async def handle_DATA(self, server: object, session: Session, envelope: Envelope) -> str:  # noqa: N802
         assert isinstance(envelope.content, bytes)
+        if not (reply := self.data_reply(envelope.content)).startswith("250"):
+            return reply
         mail = message_from_bytes(envelope.content.replace(b"\r\n", b"\n"), policy=policy.default)
         mail["X-Recipients"] = ", ".join(envelope.rcpt_tos)
         self.mails.append(mail)

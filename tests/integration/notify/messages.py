@@ -9,9 +9,11 @@ from typing import Any
 from msgspec.structs import replace
 
 from meshcron.domain.model import SECOND_US
-from meshcron.domain.notices import Message, Notice, Receiver
+from meshcron.domain.notices import Message, Notice, Receiver, SendResult
 from meshcron.runtime.notify.sender import Sender
 from meshcron.runtime.tasks import Tasks
+
+LOOPBACK = ("127.0.0.0/8", "::1")
 
 NOW_US = 1_893_456_000 * SECOND_US
 """2030-01-01T00:00:00Z."""
@@ -34,14 +36,18 @@ FAILED = Notice(
 MESSAGE = Message(id="m1", receiver="ops", notices=(FAILED,))
 
 
-def send(receiver: Receiver, *, listed: Collection[str] = ("127.0.0.0/8", "::1"), **changes: Any) -> str:
-    """Send MESSAGE with `changes` to this receiver, and return the sender's result."""
+def sender(listed: Collection[str] = LOOPBACK) -> Sender:
+    """The sender of an agent named `one`."""
+    return Sender(
+        agent="one", page=lambda: "http://one.lan:8080", listed=listed, wall_clock_us=lambda: NOW_US, tasks=Tasks()
+    )
 
-    async def story() -> str:
-        tasks = Tasks()
-        sender = Sender(
-            agent="one", page=lambda: "http://one.lan:8080", listed=listed, wall_clock_us=lambda: NOW_US, tasks=tasks
-        )
-        return await sender.send(replace(MESSAGE, **changes), receiver)
 
-    return asyncio.run(story())
+def send(receiver: Receiver, *, listed: Collection[str] = LOOPBACK, **changes: Any) -> str:
+    """Send MESSAGE with `changes` to this receiver once, and return the error."""
+    return asyncio.run(sender(listed).send(replace(MESSAGE, **changes), receiver))
+
+
+def attempt(receiver: Receiver, **changes: Any) -> SendResult:
+    """Deliver MESSAGE with `changes` as the leader does."""
+    return asyncio.run(sender().deliver(replace(MESSAGE, **changes), receiver))

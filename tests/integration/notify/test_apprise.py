@@ -9,8 +9,9 @@ import pytest
 
 from meshcron.domain.notices import Receiver
 from meshcron.runtime.notify import through_apprise
+from meshcron.runtime.notify.draft import Draft
 from tests.integration.notify.loopback import Hook, free_port
-from tests.integration.notify.messages import send
+from tests.integration.notify.messages import MESSAGE, send
 
 
 def test_apprise_sends_to_a_service() -> None:
@@ -34,5 +35,5 @@ def test_each_failure_names_its_cause() -> None:
 def test_without_apprise_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is an extra, which most people do not need."""
     monkeypatch.setitem(sys.modules, "apprise", None)
-    assert through_apprise._send("json://localhost", "", "") == through_apprise.NOT_INSTALLED
+    assert through_apprise._send("json://localhost", Draft(MESSAGE, "", "")).error == through_apprise.NOT_INSTALLED
     assert through_apprise.NOT_INSTALLED.endswith("-m pip install apprise")

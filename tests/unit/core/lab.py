@@ -48,7 +48,7 @@ class Lab:
         """If False, a process is reported as started only when the test calls `spawned`."""
         self.notified: list[tuple[int, notices.Message]] = []
         """Every try to send a notification, and in which second of the story."""
-        self.receives: Callable[[notices.Message], str | None] = lambda message: ""
+        self.receives: Callable[[notices.Message], notices.SendResult | str | None] = lambda message: ""
         """What receivers say; None = the answer never comes."""
         self.sent: list[Message] = []
         self.launches: dict[str, Launch] = {}
@@ -200,7 +200,8 @@ class Lab:
             case effects.Deliver():
                 self.notified.append(((self.now().wall_us - START_WALL_US) // SECOND_US, effect.message))
                 if (said := self.receives(effect.message)) is not None:
-                    self._inbox.append(events.Delivered(effect.message.id, said))
+                    result = notices.SendResult(said) if isinstance(said, str) else said
+                    self._inbox.append(events.Delivered(effect.message.id, result))
             case effects.Alarm():
                 self.alarms.append(effect.code)
             case _:

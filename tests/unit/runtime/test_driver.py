@@ -14,7 +14,7 @@ from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US
-from meshcron.domain.notices import Message, Notice, Receiver
+from meshcron.domain.notices import Message, Notice, Receiver, SendResult
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, ResultAck
 from meshcron.formats.rows import BallotRow
@@ -92,7 +92,7 @@ def test_a_notification_goes_to_the_deliverer() -> None:
         sent = []
         world.core.at_start = [effects.Deliver(message, receiver)]
         world.driver.start()
-        assert world.core.heard == [events.Delivered("m", NO_DELIVERER)]
+        assert world.core.heard == [events.Delivered("m", SendResult(NO_DELIVERER))]
         world.driver.deliver_with(lambda *told: sent.append(told))
         world.core.says = lambda event: [effects.Deliver(message, receiver)] if event == events.Woke() else []
         world.driver.handle(events.Woke())

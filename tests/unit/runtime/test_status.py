@@ -359,6 +359,8 @@ def test_a_receiver_that_is_not_reached_is_a_warning() -> None:
     good = Delivery(receiver="chat", at_wall_us=1)
     said = "nothing reaches the receiver 'ops': it is down. Try: meshcron notify test ops"
     assert list(unreached([good, failed, failed])) == [said]
+    refused = Delivery(receiver="ops", said="400", at_wall_us=1, given_up=1)
+    assert list(unreached([refused])) == ["the last notification to 'ops' failed: 400. Try: meshcron notify test ops"]
 
 
 def test_a_draft_of_a_job_leaves_out_its_calendars() -> None:

@@ -115,9 +115,10 @@ class Queue(Struct):
             return 0 if head.is_trying else head.next_us
         if not self.waiting:
             return None
+        next_us = min(head.next_us, head.tried_us + RETRY_US)  # a new message does not inherit a long pause
         if alone:
-            return head.next_us
-        return max(head.next_us, min(self._notice_due_us(one) for one in self.waiting.values()))
+            return next_us
+        return max(next_us, min(self._notice_due_us(one) for one in self.waiting.values()))
 
     def _notice_due_us(self, one: QueuedNotice) -> int:
         return max(one.due_cluster_us, self.head.calm_us if one.notice.occasion in TROUBLE else 0)

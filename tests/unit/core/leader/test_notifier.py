@@ -9,7 +9,7 @@ import pytest
 
 from meshcron.domain.commands import DeleteResource, PutJob, PutResource
 from meshcron.domain.model import MINUTE_US, SECOND_US, Job, Resource
-from meshcron.domain.notices import Message, NotifyRule, Receiver
+from meshcron.domain.notices import Message, NotifyRule, Receiver, SendResult
 from meshcron.errors import Conflict, InvalidRequest
 from tests.unit.core.disk import second
 from tests.unit.core.lab import Lab
@@ -125,6 +125,31 @@ def test_a_receiver_that_is_down_is_tried_again_for_a_day(lab: Lab) -> None:
     fail(lab, "backup")
     assert lab.notified[-1][1].receiver == "ops"
     assert not any(one.given_up or one.said for one in lab.agent.state.deliveries())
+
+
+@pytest.mark.parametrize("minutes_down", [0, 11])
+def test_a_refused_message_does_not_delay_the_next_one(lab: Lab, minutes_down: int) -> None:
+    """Also if the retries before the refusal were many minutes apart. Protocol 3 is enough for this."""
+    lab.put("backup", NEVER)
+    lab.put("other", NEVER)
+    refusal = SendResult("400 too long", is_final=True)
+    lab.receives = lambda message: "it is down" if minutes_down else refusal
+    fail(lab, "backup")
+    if minutes_down:
+        lab.advance(minutes_down * MINUTE)
+        lab.receives = lambda message: refusal
+        before = len(lab.notified)
+        while len(lab.notified) == before:
+            lab.advance(30)
+    (delivery,) = lab.agent.state.deliveries()
+    assert (delivery.said, delivery.given_up, delivery.waiting) == ("400 too long", 1, 0)
+    lab.receives = lambda message: ""
+    fail(lab, "other")
+    lab.advance(2 * MINUTE)
+    (refused_at, _), (sent_at, what) = heard(lab)[-2:]
+    assert what == [("failure", "other", 1)]
+    assert sent_at - refused_at <= MINUTE
+    assert lab.agent.state.protocol == 3
 
 
 def test_a_receiver_that_is_changed_is_tried_at_once(lab: Lab) -> None:

@@ -1,0 +1,38 @@
+"""Test doubles of chat services. Each is an `answer` for a Hook, and enforces the limits that the service documents."""
+
+from __future__ import annotations
+
+import json
+
+from tests.integration.notify.loopback import Request
+
+Response = tuple[int, dict[str, str], bytes]
+
+DISCORD_PATH = "/api/webhooks/123456789012345678/Zk3-token_of_the_webhook"
+TELEGRAM_PATH = "/bot123456:token-of-the-bot/sendMessage"
+
+
+def discord(request: Request) -> Response:
+    """Discord's API reference, "Execute Webhook": `content` is required, and has up to 2,000 characters."""
+    content = json.loads(request.body).get("content", "")
+    if not content:
+        return 400, {}, b'{"message": "Cannot send an empty message", "code": 50006}'
+    if len(content) > 2000:
+        return 400, {}, b'{"content": ["Must be 2000 or fewer in length."]}'
+    return 204, {}, b""
+
+
+def telegram(request: Request) -> Response:
+    """Telegram's Bot API, "sendMessage": `text` has 1 to 4,096 characters."""
+    if not 0 < len(json.loads(request.body).get("text", "")) <= 4096:
+        return 400, {}, b'{"ok": false, "description": "Bad Request: message is too long"}'
+    return 200, {}, b'{"ok": true}'
+
+
+def ntfy(request: Request) -> Response:
+    """ntfy's "Publishing", "Limitations": a message has up to 4,096 bytes. A longer one is an attachment, which a
+    server refuses by default. Only a request to `/` is read as JSON."""
+    message = json.loads(request.body)["message"].encode() if request.path == "/" else request.body
+    if len(message) > 4096:
+        return 400, {}, b'{"code": 40014, "http": 400, "error": "invalid request: attachments not allowed"}'
+    return 200, {}, b"{}"
