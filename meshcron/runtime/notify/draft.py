@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 from msgspec import Struct
 
 from meshcron.domain.notices import Message, Notice
@@ -32,3 +34,12 @@ class Draft(Struct, frozen=True):
     def url(self, notice: Notice) -> str:
         """The link to a notice's run or job; "" = none."""
         return Words(lambda: self.page).url(notice)
+
+    def severity(self) -> Literal["failure", "warning", "success", "info"]:
+        """How serious the worst event of the message is, in the terms of Apprise."""
+        events = {notice.occasion for notice in self.message.notices}
+        if events & {"failure", "missed"}:
+            return "failure"
+        if events & {"late", "long"}:
+            return "warning"
+        return "success" if events & {"success", "recovery"} else "info"

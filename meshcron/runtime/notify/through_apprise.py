@@ -76,7 +76,7 @@ def _send(url: str, draft: Draft) -> _Result:
     letter, result = _fitting(draft, sender[0]), _Result()
     _watch_replies(result)
     with apprise.LogCapture(level=apprise.logging.WARNING, fmt="%(message)s") as warnings:
-        if sender.notify(title=letter.title, body=letter.text):
+        if sender.notify(title=letter.title, body=letter.text, body_format="text", notify_type=draft.severity()):
             return _Result()
         result.error = warnings.getvalue().strip() or "the service did not take the message"
     return result

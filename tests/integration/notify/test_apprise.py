@@ -6,12 +6,13 @@ import json
 import sys
 
 import pytest
+from msgspec.structs import replace
 
-from meshcron.domain.notices import Receiver
+from meshcron.domain.notices import Occasion, Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
-from tests.integration.notify.loopback import Hook, free_port
-from tests.integration.notify.messages import MESSAGE, send
+from tests.integration.notify.loopback import Hook, Mailbox, free_port
+from tests.integration.notify.messages import FAILED, MESSAGE, send
 
 
 def test_apprise_sends_to_a_service() -> None:
@@ -19,7 +20,7 @@ def test_apprise_sends_to_a_service() -> None:
     with Hook() as hook:
         assert send(Receiver(kind="apprise", to=hook.url.replace("http", "json", 1))) == ""
     body = json.loads(hook.requests[0].body)
-    assert body["title"] == "backup failed on db1"
+    assert (body["title"], body["type"]) == ("backup failed on db1", "failure")
     assert "Why: exit code 2" in body["message"]
 
 
@@ -37,3 +38,30 @@ def test_without_apprise_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setitem(sys.modules, "apprise", None)
     assert through_apprise._send("json://localhost", Draft(MESSAGE, "", "")).error == through_apprise.NOT_INSTALLED
     assert through_apprise.NOT_INSTALLED.endswith("-m pip install apprise")
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("form", ["html", "text"])
+def test_output_is_not_taken_for_html(form: str) -> None:
+    """Mail and Telegram default to HTML, where `<module>` would be a tag."""
+    notice = replace(FAILED, output_tail='File "x.py", in <module>\na && b\n')
+    with Mailbox() as box:
+        url = f"mailto://127.0.0.1:{box.port}?from=cron@example.org&to=ops@example.org&format={form}"
+        assert send(Receiver(kind="apprise", to=url), notices=(notice,)) == ""
+    body = box.mails[0].get_body(("html", "plain"))
+    assert body is not None
+    for part in ("&lt;module&gt;", "&amp;&amp;") if form == "html" else ("<module>", "&&"):
+        assert part in body.get_content()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(
+    ("events", "expected"),
+    [(["recovery", "missed"], "failure"), (["recovery"], "success"), (["long", "success"], "warning")],
+)
+def test_the_type_is_that_of_the_worst_event(events: list[Occasion], expected: str) -> None:
+    """Services choose a colour, an icon or a priority by the type."""
+    notices = tuple(replace(FAILED, occasion=event) for event in events)
+    with Hook() as hook:
+        assert send(Receiver(kind="apprise", to=hook.url.replace("http", "json", 1)), notices=notices) == ""
+    assert json.loads(hook.requests[0].body)["type"] == expected
