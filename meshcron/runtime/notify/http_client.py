@@ -22,9 +22,10 @@ from tornado.httputil import HTTPHeaders
 from tornado.netutil import Resolver
 from tornado.simple_httpclient import HTTPTimeoutError, SimpleAsyncHTTPClient
 
+from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.notify import Undelivered, is_permanent_http
-from meshcron.runtime.notify.text import one_line
+from meshcron.runtime.notify.redaction import RESPONSE_BYTES, quoted, secrets_of, url_secrets
 from meshcron.text.receivers import check_web_url
 from meshcron.version import RELEASE
 
@@ -37,9 +38,6 @@ ANSWER_BYTES_MAX = 1024 * 1024
 REDIRECTS_MAX = 3
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
-
-EXCERPT_BYTES = 200
-"""How much of an error answer is quoted. Many services explain the error there."""
 
 
 class _Forbidden(OSError):
@@ -89,17 +87,18 @@ class HttpClient:
     def __init__(self, listed: Collection[str]) -> None:
         self._listed = listed
 
-    async def post(self, url: str, headers: Mapping[str, str], body: bytes) -> None:
-        """Send a body, and return when the server has accepted it. Raises Undelivered."""
+    async def post(self, receiver: Receiver, url: str, headers: Mapping[str, str], body: bytes) -> None:
+        """Send a body to a URL of the receiver, and return when the server has accepted it. Raises Undelivered."""
         try:
             async with asyncio.timeout(SECONDS_MAX):
-                await self._post(url, headers, body)
+                await self._post(receiver, url, headers, body)
         except TimeoutError:
             raise Undelivered(f"{_place(url)} did not answer within {SECONDS_MAX:g} s") from None
 
-    async def _post(self, url: str, headers: Mapping[str, str], body: bytes) -> None:
-        method = "POST"
+    async def _post(self, receiver: Receiver, url: str, headers: Mapping[str, str], body: bytes) -> None:
+        method, secrets = "POST", secrets_of(receiver)
         for _ in range(REDIRECTS_MAX + 1):
+            secrets += [*url_secrets(url), *_credentials(urlsplit(url)).get("Authorization", "").split()[1:]]
             answer = await self._ask(method, url, headers, body)
             if answer.status not in REDIRECTS or "Location" not in answer.headers:
                 break
@@ -109,9 +108,10 @@ class HttpClient:
         else:
             raise Undelivered(f"{_place(url)} redirects more than {REDIRECTS_MAX} times")
         if not HTTPStatus.OK <= answer.status < HTTPStatus.MULTIPLE_CHOICES:
-            said = one_line(f"{answer.status} {answer.reason}: {answer.begin.decode('utf-8', 'replace')}")
+            said = quoted(f"{answer.reason}: {answer.begin.decode('utf-8', 'replace')}", secrets)
             raise Undelivered(
-                f"{_place(url)} answered {said.rstrip(': ')}", is_refused=is_permanent_http(answer.status)
+                f"{_place(url)} answered {answer.status} {said.rstrip(': ')}",
+                is_refused=is_permanent_http(answer.status),
             )
 
     async def _ask(self, method: str, url: str, headers: Mapping[str, str], body: bytes) -> _Answer:
@@ -126,7 +126,7 @@ class HttpClient:
                 answer.headers.parse_line(line)
 
         def more_body(chunk: bytes) -> None:
-            answer.begin = (answer.begin + chunk)[:EXCERPT_BYTES]
+            answer.begin = (answer.begin + chunk)[:RESPONSE_BYTES]
 
         request = HTTPRequest(
             parts._replace(netloc=parts.netloc.rpartition("@")[2]).geturl(),

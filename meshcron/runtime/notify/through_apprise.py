@@ -18,8 +18,9 @@ import msgspec
 from meshcron.domain.notices import Receiver
 from meshcron.runtime.notify import Undelivered, is_permanent_http, is_permanent_smtp
 from meshcron.runtime.notify.draft import Draft
+from meshcron.runtime.notify.redaction import quoted, secrets_of
 from meshcron.runtime.notify.services import SERVICES
-from meshcron.runtime.notify.text import Letter, one_line, size
+from meshcron.runtime.notify.text import Letter, size
 
 SECONDS_MAX = 30.0
 """The timeout for starting the process and sending the message."""
@@ -61,7 +62,10 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
         raise Undelivered("Apprise broke off")
     result = msgspec.json.decode(answer, type=_Result)
     if result.error:
-        raise Undelivered(one_line(result.error), is_refused=result.is_refused)
+        is_ours = result.error in {NOT_INSTALLED, UNKNOWN_URL}
+        raise Undelivered(
+            result.error if is_ours else quoted(result.error, secrets_of(receiver)), is_refused=result.is_refused
+        )
 
 
 def _send(url: str, draft: Draft) -> _Result:

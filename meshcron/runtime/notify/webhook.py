@@ -40,7 +40,7 @@ async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_
     headers = {"Content-Type": "application/json", "webhook-id": message.id, "webhook-timestamp": seconds}
     if receiver.password:
         headers["webhook-signature"] = signature(receiver.password, message.id, seconds, body)
-    await http.post(receiver.to, headers, body)
+    await http.post(receiver, receiver.to, headers, body)
 
 
 def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
@@ -60,7 +60,7 @@ async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
     if any(notice.occasion not in GOOD for notice in message.notices):
         parts = parts._replace(path=f"{parts.path.rstrip('/')}/fail")
     await http.post(
-        parts.geturl(), {"Content-Type": "text/plain; charset=utf-8"}, letter.text.encode("utf-8", "replace")
+        receiver, parts.geturl(), {"Content-Type": "text/plain; charset=utf-8"}, letter.text.encode("utf-8", "replace")
     )
 
 

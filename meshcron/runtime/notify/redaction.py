@@ -1,0 +1,62 @@
+"""Quotes a receiver's error response without the receiver's secrets: every viewer can read the quote."""
+
+from __future__ import annotations
+
+import html
+import re
+from collections.abc import Iterable, Iterator
+from urllib.parse import unquote
+
+from meshcron.domain.notices import Receiver
+from meshcron.runtime.notify.text import one_line
+from meshcron.text.receivers import HIDDEN, WEB_SCHEMES
+
+QUOTE_CHARS = 200
+"""How much of an error response is quoted. Many services explain the error there."""
+
+RESPONSE_BYTES = 16 * 1024
+"""How much of a response is searched. Secrets are removed before the quote is cut, so the cut never splits one."""
+
+SECRET_CHARS_MIN = 3
+"""Shorter parts of a URL, such as `v1`, are not treated as secrets."""
+
+TOKEN_CHARS_MIN = 8
+"""A string of this length is removed wherever it occurs, and so is a fragment of this length."""
+
+_WORD = re.compile(rf"[\w-]{{{TOKEN_CHARS_MIN},}}")
+_JSON_ESCAPE = re.compile(r"\\u([0-9a-fA-F]{4})|\\(/)")
+_TEMPLATE_TOKEN = re.compile(rf'"([^\s"{{}},]{{{TOKEN_CHARS_MIN},}})"(?!\s*:)')
+
+
+def secrets_of(receiver: Receiver) -> list[str]:
+    """The values of a receiver that the API does not show."""
+    return [*url_secrets(receiver.to), receiver.password, *_TEMPLATE_TOKEN.findall(receiver.template)]
+
+
+def url_secrets(url: str) -> Iterator[str]:
+    """The login, path and query values of a URL. In a URL of Apprise, the host may be a token too."""
+    scheme, _, rest = url.partition("://")
+    place, _, query = rest.partition("?")
+    authority, slash, path = place.partition("/")
+    yield slash + path
+    yield from re.split("[:@]", authority.rpartition("@")[0] if scheme.lower() in WEB_SCHEMES else authority)
+    yield from re.split("[/:@]", path)
+    yield from (pair.split("=", 1)[-1] for pair in query.split("&"))
+
+
+def quoted(response: str, secrets: Iterable[str]) -> str:
+    """The start of a response on one line, without these secrets in any common encoding."""
+    text = _decoded(response[:RESPONSE_BYTES])
+    known = {plain for one in secrets if len(plain := _decoded(one).lower()) >= SECRET_CHARS_MIN}
+    for secret in sorted(known, key=len, reverse=True):
+        is_word = len(secret) < TOKEN_CHARS_MIN
+        pattern = rf"(?<![a-z0-9]){re.escape(secret)}(?![a-z0-9])" if is_word else re.escape(secret)
+        text = re.sub(pattern, HIDDEN, text, flags=re.IGNORECASE)
+    text = _WORD.sub(lambda word: HIDDEN if any(word[0].lower() in one for one in known) else word[0], text)
+    return one_line(text)[:QUOTE_CHARS]
+
+
+def _decoded(text: str) -> str:
+    """A text without the escapes of JSON, HTML and URLs. A URL within a URL is escaped twice."""
+    text = _JSON_ESCAPE.sub(lambda found: found[2] or chr(int(found[1], 16)), text)
+    return unquote(unquote(html.unescape(text)))
