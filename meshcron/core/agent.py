@@ -279,7 +279,7 @@ class Agent:
                 self._snapshot_arrived(event, turn)
             case events.Delivered():
                 if self.leadership.ours is not None:
-                    self.leadership.ours.delivered(event.id, event.result)
+                    self.leadership.ours.delivered(event.id, event.result, turn.now)
             case events.TagsChanged():
                 self.known.tags = event.tags
                 if self.leadership.ours is not None:

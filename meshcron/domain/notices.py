@@ -93,6 +93,8 @@ class SendResult(Struct, frozen=True):
     """Why the receiver did not accept the message; "" = it did."""
     is_final: bool = False
     """The error is permanent, so the message is not retried."""
+    retry_after_us: int = 0
+    """How long the receiver wants no further request."""
 
 
 class Delivery(Struct, frozen=True, kw_only=True):

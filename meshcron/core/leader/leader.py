@@ -270,9 +270,9 @@ class Leading:
         """Take in outcomes. The agent repeats them until they are acknowledged."""
         self._reports.result(sender, message)
 
-    def delivered(self, message: str, result: SendResult) -> None:
+    def delivered(self, message: str, result: SendResult, now: Instant) -> None:
         """A try to send a notification has ended."""
-        self._notifier.delivered(message, result)
+        self._notifier.delivered(message, result, now)
 
     def decide(self, turn: Turn) -> None:
         """Propose whatever can be proposed now. To be called at the end of each turn."""

@@ -17,7 +17,7 @@ from meshcron.core.ledger.interface import Log
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Status
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US, Execution, Instant, Resource, Status
 from meshcron.domain.notices import Receiver, SendResult
 from meshcron.errors import InvalidSchedule
 from meshcron.formats import entries
@@ -73,6 +73,8 @@ class Notifier:
         """The receivers whose summary is on its way through the log."""
         self._sent: dict[str, Address] = {}
         """The address of each message whose outcome is not known, by its id."""
+        self._not_before: dict[str, int] = {}
+        """Until when a receiver wants no request (`Retry-After`), in cluster time. A new leader does not know it."""
 
     def next_wakeup(self) -> int | None:
         """When there is something to send, on the clock that counts suspension."""
@@ -107,6 +109,7 @@ class Notifier:
             at_us = queue.due_us(alone=is_alone(receiver))
             if at_us is None:
                 continue
+            at_us = max(at_us, self._not_before.get(address[0], 0))
             if at_us <= now_us:
                 due.append(address)
                 tries[address[0]] += 1
@@ -124,6 +127,9 @@ class Notifier:
             case entries.NoticeTry():
                 for address in entry.items:
                     self._send(address, turn)
+            case entries.ResourcePut(resource=Resource(kind="receiver", name=name)):
+                self._not_before.pop(name, None)
+                self._due_cluster_us = 0
             case entries.SummaryDue():
                 self._summarized.discard(entry.receiver)
             case entries.NoticeOutcome():
@@ -141,10 +147,12 @@ class Notifier:
             self._sent[queue.head.message] = address
             turn.after_writes(Deliver(queue.message(), receiver))
 
-    def delivered(self, message: str, result: SendResult) -> None:
+    def delivered(self, message: str, result: SendResult, now: Instant) -> None:
         """A try has ended."""
         address = self._sent.pop(message, None)
         if address is not None:
+            if result.retry_after_us:
+                self._not_before[address[0]] = self._clock.cluster_us(now) + result.retry_after_us
             outcomes = self._final if result.is_final else self._outcomes
             outcomes.append((message, *address, result.error[:SAID_CHARS_MAX]))
 

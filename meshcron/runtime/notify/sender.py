@@ -39,7 +39,7 @@ class Sender:
         """
         self._agent = agent
         self._page = page
-        self._http = HttpClient(listed)
+        self._http = HttpClient(listed, wall_clock_us)
         self._wall_clock_us = wall_clock_us
         self._tasks = tasks
 

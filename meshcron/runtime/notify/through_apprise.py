@@ -10,13 +10,14 @@ import asyncio
 import importlib
 import smtplib
 import sys
+import time
 from contextlib import suppress
 from typing import Any
 
 import msgspec
 
 from meshcron.domain.notices import Receiver
-from meshcron.runtime.notify import Undelivered, is_permanent_http, is_permanent_smtp
+from meshcron.runtime.notify import Undelivered, is_permanent_http, is_permanent_smtp, retry_after_us
 from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.redaction import quoted, secrets_of
 from meshcron.runtime.notify.services import SERVICES
@@ -39,6 +40,7 @@ class _Result(msgspec.Struct):
 
     error: str = ""
     is_refused: bool = False
+    retry_after_us: int = 0
 
 
 async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
@@ -64,7 +66,9 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
     if result.error:
         is_ours = result.error in {NOT_INSTALLED, UNKNOWN_URL}
         raise Undelivered(
-            result.error if is_ours else quoted(result.error, secrets_of(receiver)), is_refused=result.is_refused
+            result.error if is_ours else quoted(result.error, secrets_of(receiver)),
+            is_refused=result.is_refused,
+            retry_after_us=result.retry_after_us,
         )
 
 
@@ -100,7 +104,7 @@ def _fitting(draft: Draft, service: Any) -> Letter:
 
 
 def _watch_replies(result: _Result) -> None:
-    """Record in `result` whether the last error was permanent.
+    """Record in `result` whether the last error was permanent, and the pause that it asks for.
 
     Apprise reports only success or failure, so this wraps the two libraries that it sends with.
     """
@@ -115,6 +119,7 @@ def _watch_replies(result: _Result) -> None:
             raise
         if not response.ok:
             result.is_refused = is_permanent_http(response.status_code)
+            result.retry_after_us = retry_after_us(response.headers.get("Retry-After", ""), time.time_ns() // 1000)
         return response
 
     def watched_getreply(self: smtplib.SMTP) -> tuple[int, bytes]:

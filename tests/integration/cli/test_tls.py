@@ -15,11 +15,11 @@ from tests.integration.agent.real_agent import RealAgent, meshcron
 pytestmark = pytest.mark.skipif(shutil.which("openssl") is None, reason="openssl makes the certificate")
 
 
-def certificate(folder: Path) -> tuple[Path, Path]:
-    """A certificate for `web1.lan` alone, signed by itself, and its key."""
+def certificate(folder: Path, name: str = "DNS:web1.lan") -> tuple[Path, Path]:
+    """A certificate for one name, signed by itself, and its key."""
     key, made = folder / "key.pem", folder / "cert.pem"
     words = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:prime256v1 -nodes -days 2 -subj /CN=web1.lan"
-    names = ["-addext", "subjectAltName=DNS:web1.lan", "-keyout", str(key), "-out", str(made)]
+    names = ["-addext", f"subjectAltName={name}", "-keyout", str(key), "-out", str(made)]
     subprocess.run([*words.split(), *names], check=True, capture_output=True)
     return made, key
 

@@ -10,10 +10,13 @@ from contextlib import suppress
 from email import message_from_bytes, policy
 from email.message import EmailMessage
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 from typing import Any, NamedTuple, Self
 
 from aiosmtpd.controller import Controller
 from aiosmtpd.smtp import AuthResult, Envelope, LoginPassword, Session
+
+from tests.integration.cli.test_tls import certificate
 
 WAIT_SECONDS = 20.0
 """A message arrives within milliseconds; the machine of a test may be busy."""
@@ -86,7 +89,12 @@ class Request(NamedTuple):
 class Hook:
     """A web server. `answer` makes its answer to a request: status, headers, body."""
 
-    def __init__(self, answer: Callable[[Request], tuple[int, dict[str, str], bytes]] | None = None) -> None:
+    def __init__(
+        self,
+        answer: Callable[[Request], tuple[int, dict[str, str], bytes]] | None = None,
+        *,
+        tls: ssl.SSLContext | None = None,
+    ) -> None:
         self.requests: list[Request] = []
         self.answer = answer or (lambda request: (200, {}, b"thanks"))
         hook = self
@@ -112,9 +120,12 @@ class Hook:
 
         self._server = ThreadingHTTPServer(("127.0.0.1", 0), Handler)
         self._server.daemon_threads = True
+        self._scheme = "https" if tls else "http"
+        if tls:
+            self._server.socket = tls.wrap_socket(self._server.socket, server_side=True)
 
     def __enter__(self) -> Self:
-        threading.Thread(target=self._server.serve_forever, daemon=True).start()
+        threading.Thread(target=self._server.serve_forever, args=(0.01,), daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:
@@ -123,12 +134,20 @@ class Hook:
 
     @property
     def url(self) -> str:
-        return f"http://127.0.0.1:{self._server.server_port}"
+        return f"{self._scheme}://127.0.0.1:{self._server.server_port}"
 
     def wait(self, count: int) -> list[Request]:
         """Wait for `count` requests, and return all requests."""
         wait_until(lambda: len(self.requests) >= count)
         return self.requests
+
+
+def certified(directory: Path) -> tuple[ssl.SSLContext, Path]:
+    """The TLS context of a server at 127.0.0.1, and its self-signed certificate."""
+    made, key = certificate(directory, "IP:127.0.0.1")
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
+    context.load_cert_chain(made, key)
+    return context, made
 
 
 def free_port() -> int:

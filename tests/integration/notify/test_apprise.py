@@ -8,11 +8,12 @@ import sys
 import pytest
 from msgspec.structs import replace
 
+from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import Occasion, Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
 from tests.integration.notify.loopback import Hook, Mailbox, free_port
-from tests.integration.notify.messages import FAILED, MESSAGE, send
+from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send
 
 
 def test_apprise_sends_to_a_service() -> None:
@@ -65,3 +66,11 @@ def test_the_type_is_that_of_the_worst_event(events: list[Occasion], expected: s
     with Hook() as hook:
         assert send(Receiver(kind="apprise", to=hook.url.replace("http", "json", 1)), notices=notices) == ""
     assert json.loads(hook.requests[0].body)["type"] == expected
+
+
+@pytest.mark.slow
+def test_retry_after_is_reported() -> None:
+    """Apprise itself does not pass the header on."""
+    with Hook(lambda request: (429, {"Retry-After": "120"}, b"")) as hook:
+        result = attempt(Receiver(kind="apprise", to=hook.url.replace("http", "json", 1)))
+    assert (result.is_final, result.retry_after_us) == (False, 120 * SECOND_US)

@@ -10,9 +10,10 @@ import json
 import pytest
 from msgspec.structs import replace
 
+from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import Receiver
 from tests.integration.notify.loopback import Hook, free_port
-from tests.integration.notify.messages import FAILED, send
+from tests.integration.notify.messages import FAILED, attempt, send
 
 
 def to(url: str, **more: str) -> Receiver:
@@ -134,3 +135,38 @@ def test_a_long_answer_is_not_read() -> None:
     """What counts is the status."""
     with Hook(lambda request: (200, {}, b"x" * 2 * 1024 * 1024)) as hook:
         assert send(to(hook.url)) == ""
+
+
+@pytest.mark.parametrize("status", [301, 302, 303])
+def test_a_sign_in_page_is_no_delivery(status: int) -> None:
+    """The message is not repeated either: the server may have processed it before the redirect."""
+    with Hook(lambda got: (status, {"Location": "/login"}, b"") if got.path == "/in" else (200, {}, b"")) as hook:
+        result = attempt(to(f"{hook.url}/in"))
+    assert f"answered {status} with a redirect to another page" in result.error
+    assert (result.is_final, len(hook.requests)) == (True, 1)
+
+
+def test_a_webhook_that_has_moved_keeps_its_body() -> None:
+    """As from http to https: the path stays the same."""
+    with Hook() as new, Hook(lambda got: (301, {"Location": f"{new.url}/in/"}, b"")) as old:
+        assert send(to(f"{old.url}/in")) == ""
+    assert [(got.method, got.body) for got in new.requests] == [("POST", old.requests[0].body)]
+
+
+@pytest.mark.parametrize(
+    ("status", "value", "seconds"),
+    [
+        (429, "120", 120),
+        (429, "1.5", 1.5),
+        (503, "Tue, 01 Jan 2030 00:05:00 GMT", 300),
+        (429, "9" * 400, 86_400),
+        (429, "-1", 0),
+        (429, "soon", 0),
+    ],
+    ids=lambda value: str(value)[:8],
+)
+def test_retry_after_is_reported(status: int, value: str, seconds: float) -> None:
+    """In seconds or as a date, and at most a day."""
+    with Hook(lambda got: (status, {"Retry-After": value}, b"")) as hook:
+        result = attempt(to(hook.url))
+    assert (result.is_final, result.retry_after_us) == (False, seconds * SECOND_US)

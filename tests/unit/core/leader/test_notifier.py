@@ -152,6 +152,16 @@ def test_a_refused_message_does_not_delay_the_next_one(lab: Lab, minutes_down: i
     assert lab.agent.state.protocol == 3
 
 
+def test_retry_after_delays_the_next_try(lab: Lab) -> None:
+    """Until the receiver is changed."""
+    lab.put("backup", NEVER)
+    lab.receives = lambda message: SendResult("429", retry_after_us=2 * MINUTE_US)
+    fail(lab, "backup")
+    lab.advance(3 * MINUTE)
+    receiver(lab, to="http://127.0.0.1/")
+    assert [at for at, _ in lab.notified] == [2, 122, 182]
+
+
 def test_a_receiver_that_is_changed_is_tried_at_once(lab: Lab) -> None:
     """Its address was wrong, and somebody has corrected it."""
     lab.put("backup", NEVER)

@@ -1,0 +1,180 @@
+"""Connects to the web server of a user's URL, directly or through the agent's proxy, if this agent may reach it.
+
+For a direct connection the name is resolved once, and the connection goes to one of the checked addresses. So a later
+change of the name (DNS rebinding) has no effect. A proxy resolves the name again, by its own rules.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import base64
+import socket
+import ssl
+from collections.abc import Collection
+from contextlib import suppress
+from ipaddress import IPv4Address, IPv6Address, ip_address, ip_network
+from typing import Any
+from urllib.parse import SplitResult, unquote, urlsplit
+from urllib.request import getproxies_environment, proxy_bypass_environment  # type: ignore[attr-defined]
+
+from tornado.httputil import HTTPInputError, parse_response_start_line
+from tornado.iostream import IOStream, StreamClosedError, UnsatisfiableReadError
+from tornado.netutil import Resolver
+from tornado.tcpclient import TCPClient
+
+from meshcron.errors import InvalidRequest
+from meshcron.runtime.notify import Undelivered
+from meshcron.text.receivers import check_web_url
+
+PORTS = {"http": 80, "https": 443}
+
+LOOKUP_SECONDS = 3.0
+"""The timeout for resolving a name that the proxy connects to. A network with a proxy often has no public DNS."""
+
+HEADER_BYTES_MAX = 64 * 1024
+
+FAILURES = (OSError, HTTPInputError, UnsatisfiableReadError, UnicodeError)
+"""What a request raises if the network or the server fails."""
+
+
+class _Forbidden(OSError):
+    """This agent may not connect to the address."""
+
+    def __init__(self, address: str) -> None:
+        super().__init__(f"{address} is a loopback or link-local address; allow it with notify_local")
+
+
+class CheckedResolver(Resolver):
+    """A resolver that drops loopback, link-local, unspecified and multicast addresses."""
+
+    def initialize(self, listed: Collection[str]) -> None:
+        """`listed`: networks that are allowed all the same."""
+        self._listed = [ip_network(each) for each in listed]
+
+    async def resolve(
+        self, host: str, port: int, family: socket.AddressFamily = socket.AF_UNSPEC
+    ) -> list[tuple[int, Any]]:
+        """The allowed addresses of a host. Raises OSError where there is none."""
+        loop = asyncio.get_running_loop()
+        found = await loop.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
+        allowed = [(int(kind), address) for kind, _, _, _, address in found if self._may_reach(str(address[0]))]
+        if not allowed:
+            raise _Forbidden(str(found[0][4][0]))
+        return allowed
+
+    async def check_all(self, host: str) -> None:
+        """Raise OSError if any known address of a host is not allowed: a proxy may choose any of them."""
+        with suppress(socket.gaierror, TimeoutError):
+            async with asyncio.timeout(LOOKUP_SECONDS):
+                found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
+            for *_, address in found:
+                if not self._may_reach(str(address[0])):
+                    raise _Forbidden(str(address[0]))
+
+    def _may_reach(self, text: str) -> bool:
+        address: IPv4Address | IPv6Address = ip_address(text.partition("%")[0])
+        if isinstance(address, IPv6Address) and address.ipv4_mapped:
+            address = address.ipv4_mapped
+        near = address.is_loopback or address.is_link_local or address.is_unspecified or address.is_multicast
+        return not near or any(address in network for network in self._listed)
+
+
+def proxy_for(url: SplitResult) -> SplitResult | None:
+    """The proxy that the agent's environment sets for a URL. Raises Undelivered."""
+    proxies = getproxies_environment()
+    text = proxies.get(url.scheme, "")
+    if not text or proxy_bypass_environment(place(url), proxies) or _in_networks(url, proxies.get("no", "")):
+        return None
+    text = text if "://" in text else f"http://{text}"
+    with suppress(InvalidRequest):
+        check_web_url(text)
+        if (proxy := urlsplit(text)).scheme == "http":
+            return proxy
+    raise Undelivered(f"the agent's {url.scheme}_proxy is not an HTTP proxy; use http://HOST:PORT, or set no_proxy")
+
+
+def _in_networks(url: SplitResult, no_proxy: str) -> bool:
+    """Whether the host is an address in a network such as `10.0.0.0/8`. urllib compares only names."""
+    for entry in no_proxy.split(","):
+        with suppress(ValueError):
+            if ip_address(url.hostname or "") in ip_network(entry.strip(), strict=False):
+                return True
+    return False
+
+
+async def connect(url: SplitResult, proxy: SplitResult | None, resolver: CheckedResolver) -> IOStream:
+    """A connection for a request to this URL. Raises Undelivered, or one of FAILURES."""
+    host, port = url.hostname or "", url.port or PORTS[url.scheme]
+    tls = await asyncio.to_thread(ssl.create_default_context) if url.scheme == "https" else None
+    if proxy is None:
+        stream = await TCPClient(resolver).connect(host, port)
+    else:
+        await resolver.check_all(host)
+        try:
+            stream = await TCPClient().connect(proxy.hostname or "", proxy.port or PORTS["http"])
+        except FAILURES as error:
+            raise Undelivered(explained(error, proxy, "the proxy ")) from None
+    if tls is None:
+        return stream
+    with stream.socket.dup() as handle:  # during the handshake, Tornado offers no other way to end the connection
+        try:
+            if proxy is not None:
+                await _open_tunnel(stream, f"[{host}]:{port}" if ":" in host else f"{host}:{port}", proxy)
+            return await stream.start_tls(server_side=False, ssl_options=tls, server_hostname=host)
+        except BaseException:
+            with suppress(OSError):
+                handle.shutdown(socket.SHUT_RDWR)
+            if stream.socket is not None:
+                stream.close()
+            raise
+
+
+async def _open_tunnel(stream: IOStream, target: str, proxy: SplitResult) -> None:
+    headers = {"Host": target, **credentials(proxy, "Proxy-Authorization")}
+    lines = [f"CONNECT {target} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()), "", ""]
+    await stream.write("\r\n".join(lines).encode())
+    head = await stream.read_until_regex(rb"\r?\n\r?\n", max_bytes=HEADER_BYTES_MAX)
+    status = parse_response_start_line(head.decode("latin-1").splitlines()[0]).code
+    if status // 100 != 2:
+        raise proxy_refusal(proxy, status, target)
+
+
+def proxy_refusal(proxy: SplitResult, status: int, target: str) -> Undelivered:
+    """The error for a proxy that does not pass a request on. It says nothing about the message, which is retried."""
+    remedy = "check the proxy's login and rules, or set no_proxy"
+    return Undelivered(f"the proxy {place(proxy)} answered {status} for {target}; {remedy}")
+
+
+def credentials(url: SplitResult, header: str) -> dict[str, str]:
+    """The login in a URL as a header."""
+    if url.username is None:
+        return {}
+    pair = f"{unquote(url.username)}:{unquote(url.password or '')}"
+    return {header: f"Basic {base64.b64encode(pair.encode()).decode()}"}
+
+
+def place(url: SplitResult) -> str:
+    """Host and port of a URL: its other parts may be secret."""
+    return url.netloc.rpartition("@")[2]
+
+
+def explained(error: BaseException, url: SplitResult, prefix: str = "") -> str:
+    """Why the connection to a server failed. `prefix` goes before the server's name."""
+    server = prefix + place(url)
+    if isinstance(error, StreamClosedError) and error.real_error:
+        error = error.real_error
+    match error:
+        case _Forbidden():
+            return f"{server}: {error}"
+        case socket.gaierror():
+            return f"the name {url.hostname} cannot be looked up: {error.strerror}"
+        case ConnectionRefusedError():
+            return f"{server} refuses connections"
+        case ssl.SSLCertVerificationError():
+            return f"the certificate of {server} is not valid: {error.verify_message}"
+        case ssl.SSLError():
+            return f"{server} does not speak TLS: {error.reason}"
+        case OSError() if error.strerror:
+            return f"{server} cannot be reached: {error.strerror}"
+        case _:
+            return f"{server} broke off the connection"
