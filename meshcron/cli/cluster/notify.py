@@ -44,7 +44,7 @@ def notify() -> None:
 @click.option("--digest", metavar="HH:MM", help="Also send a daily summary at this time.")
 @click.option("--tz", "timezone", metavar="ZONE", help="Time zone of the summary and of all times in messages (UTC).")
 @click.option("--server", metavar="URL", help="Mail server, such as smtp://USER@mail.example.org:587 (localhost).")
-@click.option("--from", "sender", metavar="ADDRESS", help="The address that mail comes from (the user's).")
+@click.option("--from", "sender", metavar="ADDRESS", help="Sender of mail (the user's address, or meshcron@DOMAIN).")
 @click.option(
     "--password-file", metavar="FILE", help="Password of the mail server, or key that signs webhooks; - = stdin."
 )

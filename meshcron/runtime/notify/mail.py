@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import re
 import smtplib
 import socket
 import ssl
@@ -20,6 +21,7 @@ import structlog
 from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import Message, Receiver
 from meshcron.runtime.notify import Undelivered, is_permanent_smtp
+from meshcron.runtime.notify.mail_addresses import default_sender
 from meshcron.runtime.notify.text import Letter, one_line
 from meshcron.text.receivers import MailServer, mail_server
 from meshcron.text.values import is_loopback
@@ -34,16 +36,22 @@ AUTH_CONTINUE = 334
 AUTH_ACCEPTED = 235
 """The reply codes of AUTH: the server wants the next answer, or has signed the user in."""
 
+NOT_ABOUT_SENDER = frozenset({421, 452, 530, 552})
+"""Replies to MAIL with another cause: the server is closing or full, wants a login, or finds the mail too large."""
+
 log = structlog.get_logger("meshcron")
 
 
 async def send_mail(receiver: Receiver, message: Message, letter: Letter, agent: str, wall_us: int) -> None:
     """Send a message as mail, and return when the mail server has it. Raises Undelivered."""
     server = mail_server(receiver.server)
-    mail = written(receiver, message, letter, server, agent, wall_us)
+
+    def send() -> None:
+        _hand_over(written(receiver, message, letter, server, agent, wall_us), server, receiver.password)
+
     try:
         async with asyncio.timeout(SECONDS_MAX):
-            await _in_thread(lambda: _hand_over(mail, server, receiver.password))
+            await _in_thread(send)
     except TimeoutError:
         raise Undelivered(f"{_place(server)} did not take the mail within {SECONDS_MAX:g} s") from None
 
@@ -53,10 +61,11 @@ def written(
 ) -> EmailMessage:
     """The mail. A repeated try has the same `Message-ID`, whichever agent makes it. Raises Undelivered."""
     known = receiver.sender or (server.user if "@" in server.user else "")
+    recipients = [one.strip() for one in (message.to or receiver.to).split(",") if one.strip()]
     mail = EmailMessage()
     try:
-        mail["From"] = Address("meshcron", addr_spec=known or f"meshcron@{agent}")
-        mail["To"] = [Address(addr_spec=one.strip()) for one in (message.to or receiver.to).split(",") if one.strip()]
+        mail["From"] = Address("meshcron", addr_spec=known or default_sender(server.user, recipients, agent))
+        mail["To"] = [Address(addr_spec=one) for one in recipients]
     except (MessageError, ValueError) as error:
         raise Undelivered(f"the mail has an invalid address: {error}") from None
     mail["Subject"] = letter.title
@@ -95,7 +104,7 @@ def _hand_over(mail: EmailMessage, server: MailServer, password: str) -> None:
         with _connected(server, password) as connection:
             refused = connection.send_message(mail)
     except (OSError, smtplib.SMTPException) as error:
-        raise Undelivered(_why(error, server), is_refused=_is_permanent(error)) from None
+        raise Undelivered(_why(error, server) + _remedy(error), is_refused=_is_permanent(error)) from None
     if refused:  # no retry: the other addresses would get the mail twice
         log.warning("a mail server has refused some addresses", server=_place(server), addresses=sorted(refused))
 
@@ -157,6 +166,15 @@ def _tls(*, checked: bool) -> ssl.SSLContext:
 
 def _place(server: MailServer) -> str:
     return f"{server.host}:{server.port}"
+
+
+def _remedy(error: Exception) -> str:
+    """What to do about an error. Servers refuse a sender at any step, and only their text shows it."""
+    is_sender = isinstance(error, smtplib.SMTPSenderRefused) and error.smtp_code not in NOT_ABOUT_SENDER
+    is_reply = isinstance(error, smtplib.SMTPRecipientsRefused | smtplib.SMTPDataError)
+    if is_sender or (is_reply and re.search(r"sender|from address", str(error), re.IGNORECASE)):
+        return "; set another sender with --from"
+    return ""
 
 
 def _is_permanent(error: Exception) -> bool:

@@ -29,6 +29,11 @@ class Mailbox:
         self.mails: list[EmailMessage] = []
         self.refuses: dict[str, str] = {}
         """The server's error reply for each refused address."""
+        self.is_strict = True
+        """As Postfix with `reject_non_fqdn_sender` and `reject_non_fqdn_recipient` (postconf(5)), which replies to
+        RCPT in both cases."""
+        self.refuses_sender = ""
+        """The reply to every MAIL command; "" = accept."""
         self.data_reply: Callable[[bytes], str] = lambda content: "250 OK"
         """The server's reply to the content of a mail."""
         self._password = password.encode()
@@ -58,9 +63,18 @@ class Mailbox:
         assert isinstance(data, LoginPassword)
         return AuthResult(success=(data.login, data.password) == (b"ops", self._password), handled=False)
 
+    async def handle_MAIL(  # noqa: N802
+        self, server: object, session: Session, envelope: Envelope, address: str, options: list[str]
+    ) -> str:
+        envelope.mail_from = None if self.refuses_sender else address
+        return self.refuses_sender or "250 OK"
+
     async def handle_RCPT(  # noqa: N802 - aiosmtpd requires this name
         self, server: object, session: Session, envelope: Envelope, address: str, options: list[str]
     ) -> str:
+        for role, one in (("Sender", envelope.mail_from or ""), ("Recipient", address)):
+            if self.is_strict and "." not in one.partition("@")[2]:
+                return f"504 5.5.2 <{one}>: {role} address rejected: need fully-qualified address"
         if address in self.refuses:
             return self.refuses[address]
         envelope.rcpt_tos.append(address)

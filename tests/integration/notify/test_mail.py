@@ -30,7 +30,7 @@ def test_a_failure_arrives_as_a_mail_that_a_phone_shows() -> None:
         assert send(by(box)) == ""
         [mail] = box.mails
     assert mail["Subject"] == "backup failed on db1"
-    assert (mail["From"], mail["To"], mail["Message-ID"]) == ("meshcron <meshcron@one>", OPS, "<m1@meshcron>")
+    assert (mail["From"], mail["To"], mail["Message-ID"]) == ("meshcron <meshcron@example.org>", OPS, "<m1@meshcron>")
     assert mail["Date"] == "Tue, 01 Jan 2030 00:00:00 +0000"
     assert mail["Auto-Submitted"] == "auto-generated"
     assert mail.get_content_type() == "text/plain"
@@ -139,3 +139,38 @@ def test_a_password_outside_ascii_needs_plain_or_login() -> None:
         said = send(by(box, server=f"smtp://ops@127.0.0.1:{box.port}", password="grün"))
     why = "a user or password outside ASCII needs AUTH PLAIN or AUTH LOGIN"
     assert said == f"127.0.0.1:{box.port} cannot do what this mail needs: {why}"
+
+
+@pytest.mark.parametrize(
+    ("user", "host", "mailname", "expected"),
+    [
+        ("", "one", "", "meshcron@example.org"),
+        ("", "localhost.localdomain", "", "meshcron@example.org"),
+        ("", "one.local", "one\n", "meshcron@example.org"),
+        ("", "one.example.net", "", "meshcron@one.example.net"),
+        ("", "one.example.net", "example.com\n", "meshcron@example.com"),
+        ("ops@", "one.example.net", "", OPS),
+        ("cron@example.com@", "one", "", "cron@example.com"),
+    ],
+)
+def test_the_default_sender_is_fully_qualified(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, user: str, host: str, mailname: str, expected: str
+) -> None:
+    """The user's own address, or the domain of the machine, or that of the recipient."""
+    monkeypatch.setattr(socket, "getfqdn", lambda: host)
+    if mailname:
+        (tmp_path / "mailname").write_text(mailname)
+    with Mailbox() as box:
+        assert send(by(box, server=f"smtp://{user}127.0.0.1:{box.port}")) == ""
+    assert box.mails[0]["From"] == f"meshcron <{expected}>"
+
+
+def test_a_refused_sender_names_the_option() -> None:
+    """Servers refuse a sender after MAIL, RCPT or DATA."""
+    with Mailbox() as box:
+        errors = [send(by(box, sender="cron@db1"))]
+        box.data_reply = lambda content: "550 5.7.60 Client does not have permissions to send as this sender"
+        errors.append(send(by(box)))
+        box.refuses_sender = "553 not owned by user"
+        errors.append(send(by(box)))
+    assert [error.rpartition("; ")[2] for error in errors] == ["set another sender with --from"] * 3

@@ -1,0 +1,33 @@
+"""Completes the addresses of a mail. Many servers refuse an address without a fully qualified domain."""
+
+from __future__ import annotations
+
+import re
+import socket
+from collections.abc import Sequence
+from contextlib import suppress
+from pathlib import Path
+
+MAILNAME = Path("/etc/mailname")
+"""Where Debian keeps the domain of a machine's mail."""
+
+_QUALIFIED = re.compile(r"([a-z0-9-]+\.)+(?!(local|localdomain|arpa)$)[a-z][a-z0-9-]*", re.IGNORECASE)
+
+
+def machine_domain() -> str:
+    """The fully qualified mail domain of this machine; "" = it has none. May block on DNS."""
+    with suppress(OSError, ValueError):
+        if _QUALIFIED.fullmatch(name := MAILNAME.read_text(encoding="ascii").strip()):
+            return name
+    name = socket.getfqdn()
+    return name if _QUALIFIED.fullmatch(name) else ""
+
+
+def default_sender(user: str, recipients: Sequence[str], agent: str) -> str:
+    """The sender for a receiver that names none. `user`: the login at the mail server. May block on DNS."""
+    parts = [one.rpartition("@") for one in recipients]
+    qualified = [(name, domain) for name, _, domain in parts if name and _QUALIFIED.fullmatch(domain)]
+    for name, domain in qualified:
+        if name == user:
+            return f"{name}@{domain}"
+    return f"meshcron@{machine_domain() or (qualified[0][1] if qualified else agent)}"
