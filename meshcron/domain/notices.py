@@ -95,6 +95,8 @@ class SendResult(Struct, frozen=True):
     """The error is permanent, so the message is not retried."""
     retry_after_us: int = 0
     """How long the receiver wants no further request."""
+    is_partial: bool = False
+    """Some recipients have the message, and others may accept it later. It is retried until the next one is due."""
 
 
 class Delivery(Struct, frozen=True, kw_only=True):

@@ -75,6 +75,8 @@ class Notifier:
         """The address of each message whose outcome is not known, by its id."""
         self._not_before: dict[str, int] = {}
         """Until when a receiver wants no request (`Retry-After`), in cluster time. A new leader does not know it."""
+        self._partial: set[Address] = set()
+        """The addresses whose message has reached some of its recipients. It must not delay their next message."""
 
     def next_wakeup(self) -> int | None:
         """When there is something to send, on the clock that counts suspension."""
@@ -109,6 +111,8 @@ class Notifier:
             at_us = queue.due_us(alone=is_alone(receiver))
             if at_us is None:
                 continue
+            if address in self._partial and (later_us := queue.untaken_due_us()) is not None:
+                at_us = min(at_us, later_us)  # the last try
             at_us = max(at_us, self._not_before.get(address[0], 0))
             if at_us <= now_us:
                 due.append(address)
@@ -153,7 +157,13 @@ class Notifier:
         if address is not None:
             if result.retry_after_us:
                 self._not_before[address[0]] = self._clock.cluster_us(now) + result.retry_after_us
-            outcomes = self._final if result.is_final else self._outcomes
+            queue = self._state.notices.queues.get(address)
+            later_us = queue.untaken_due_us() if queue and result.is_partial else None
+            is_final = result.is_final or (later_us is not None and later_us <= self._clock.cluster_us(now))
+            self._partial.discard(address)
+            if result.is_partial and not is_final:
+                self._partial.add(address)
+            outcomes = self._final if is_final else self._outcomes
             outcomes.append((message, *address, result.error[:SAID_CHARS_MAX]))
 
     # once a second

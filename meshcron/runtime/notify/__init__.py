@@ -14,13 +14,21 @@ class Undelivered(Exception):
     """The receiver did not accept the message. The text says why, on one line and without secrets."""
 
     def __init__(
-        self, error: str, *, is_refused: bool = False, is_final: bool = False, retry_after_us: int = 0
+        self,
+        error: str,
+        *,
+        is_refused: bool = False,
+        is_final: bool = False,
+        is_partial: bool = False,
+        retry_after_us: int = 0,
     ) -> None:
         """`is_refused`: the receiver will never accept this message, but it may accept a shorter one. The others are as
         in SendResult."""
         super().__init__(error)
         self.is_refused = is_refused
-        self.result = SendResult(error, is_final=is_final or is_refused, retry_after_us=retry_after_us)
+        self.result = SendResult(
+            error, is_final=is_final or is_refused, retry_after_us=retry_after_us, is_partial=is_partial
+        )
 
 
 def is_permanent_http(status: int) -> bool:

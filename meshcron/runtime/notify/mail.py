@@ -1,59 +1,119 @@
-"""Hands mail to a mail server (SMTP)."""
+"""Writes mail, and sends it once to each recipient."""
 
 from __future__ import annotations
 
 import asyncio
-import re
-import smtplib
-import socket
-import ssl
 import threading
-from base64 import b64encode
 from collections.abc import Callable
+from concurrent.futures import Future
 from datetime import UTC, datetime
 from email.errors import MessageError
 from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import format_datetime
+from typing import TypeVar
 
 import structlog
+from msgspec import Struct
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.model import HOUR_US, SECOND_US
 from meshcron.domain.notices import Message, Receiver
-from meshcron.runtime.notify import Undelivered, is_permanent_smtp
+from meshcron.runtime.notify import Undelivered, is_permanent_smtp, smtp
+from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.mail_addresses import default_sender
-from meshcron.runtime.notify.text import Letter, one_line
+from meshcron.runtime.notify.text import Letter
 from meshcron.text.receivers import MailServer, mail_server
-from meshcron.text.values import is_loopback
-
-SILENCE_SECONDS = 15.0
-"""How long a mail server may say nothing: some wait several seconds before their greeting, which keeps spam away."""
 
 SECONDS_MAX = 60.0
 """The timeout for sending one mail."""
 
-AUTH_CONTINUE = 334
-AUTH_ACCEPTED = 235
-"""The reply codes of AUTH: the server wants the next answer, or has signed the user in."""
+UNFINISHED_MAX = 200
+"""How many mails are remembered for their deferred recipients."""
 
-NOT_ABOUT_SENDER = frozenset({421, 452, 530, 552})
-"""Replies to MAIL with another cause: the server is closing or full, wants a login, or finds the mail too large."""
+UNFINISHED_US = 24 * HOUR_US
+"""How long such a mail is remembered."""
+
+T = TypeVar("T")
 
 log = structlog.get_logger("meshcron")
 
 
-async def send_mail(receiver: Receiver, message: Message, letter: Letter, agent: str, wall_us: int) -> None:
-    """Send a message as mail, and return when the mail server has it. Raises Undelivered."""
-    server = mail_server(receiver.server)
+class _Progress(Struct):
+    """Which recipients of a mail are done."""
 
-    def send() -> None:
-        _hand_over(written(receiver, message, letter, server, agent, wall_us), server, receiver.password)
+    draft: Draft
+    wall_us: int
+    accepted: set[str] = set()
+    rejected: smtp.Refusals = {}
+    """The recipients with a permanent error."""
 
-    try:
-        async with asyncio.timeout(SECONDS_MAX):
-            await _in_thread(send)
-    except TimeoutError:
-        raise Undelivered(f"{_place(server)} did not take the mail within {SECONDS_MAX:g} s") from None
+
+class Mailer:
+    """Sends the mail of this agent.
+
+    If a server defers only some recipients, the mailer remembers the others, so that a retry does not reach them twice.
+    That memory ends with the agent: after a change of leader, they get the mail again with the same `Message-ID`.
+    """
+
+    def __init__(self, agent: str, wall_clock_us: Callable[[], int]) -> None:
+        self._agent = agent
+        self._wall_clock_us = wall_clock_us
+        self._unfinished: dict[str, _Progress] = {}
+        """The mails that only some recipients have, by message id, oldest first."""
+
+    async def send(self, receiver: Receiver, draft: Draft) -> None:
+        """Send a message as mail, and return when it is accepted for every recipient. Raises Undelivered."""
+        message, now_us = draft.message, self._wall_clock_us()
+        recent = [(id_, one) for id_, one in self._unfinished.items() if now_us < one.wall_us + UNFINISHED_US]
+        self._unfinished = dict(recent[-UNFINISHED_MAX:])
+        progress = self._unfinished.get(message.id) or _Progress(draft, now_us)
+        progress.draft = draft
+        try:
+            async with asyncio.timeout(SECONDS_MAX):
+                await self._catch_up(receiver, message)
+                await self._send(receiver, progress)
+        except TimeoutError:
+            server = smtp.place(mail_server(receiver.server))
+            raise Undelivered(f"{server} did not take the mail within {SECONDS_MAX:g} s") from None
+
+    async def _catch_up(self, receiver: Receiver, message: Message) -> None:
+        """Retry the earlier mails to the same address, until one is deferred again."""
+        if message.notices[0].occasion == "test":
+            return  # it may run at the same time as a retry
+        for progress in list(self._unfinished.values()):
+            old = progress.draft.message
+            if old.id == message.id or (old.receiver, old.to) != (message.receiver, message.to):
+                continue
+            try:
+                await self._send(receiver, progress)
+            except Undelivered as error:
+                log.warning("a deferred mail was not sent", receiver=old.receiver, id=old.id, why=str(error))
+                if not error.result.is_final:
+                    return
+                self._unfinished.pop(old.id, None)
+
+    async def _send(self, receiver: Receiver, progress: _Progress) -> None:
+        message, server = progress.draft.message, mail_server(receiver.server)
+        done = {*progress.accepted, *progress.rejected}
+
+        def hand_over() -> tuple[list[str], smtp.Refusals]:
+            mail = written(receiver, message, progress.draft.letter(), server, self._agent, progress.wall_us)
+            pending = [one.addr_spec for one in mail["To"].addresses if one.addr_spec not in done]
+            return pending, smtp.hand_over(mail, pending, server, receiver.password) if pending else {}
+
+        pending, refusals = await _in_thread(hand_over)
+        progress.accepted.update(one for one in pending if one not in refusals)
+        progress.rejected |= {one: reply for one, reply in refusals.items() if is_permanent_smtp(reply[0])}
+        is_deferred = bool(refusals.keys() - progress.rejected.keys())
+        if is_deferred and progress.accepted and message.notices[0].occasion != "test":
+            self._unfinished[message.id] = progress
+        else:
+            self._unfinished.pop(message.id, None)
+        if refusals := progress.rejected | refusals:
+            error = smtp.explained(refusals, server)
+            if not progress.accepted:
+                raise Undelivered(error, is_refused=not is_deferred)
+            raise Undelivered(f"{error}; the other recipients got it", is_final=not is_deferred, is_partial=is_deferred)
 
 
 def written(
@@ -76,143 +136,16 @@ def written(
     return mail
 
 
-async def _in_thread(work: Callable[[], None]) -> None:
+async def _in_thread(work: Callable[[], T]) -> T:
     """Run blocking work in a daemon thread, so that a stopping agent does not wait for a silent mail server."""
-    loop = asyncio.get_running_loop()
-    done: asyncio.Future[Exception | None] = loop.create_future()
-
-    def tell(error: Exception | None) -> None:
-        if not done.done():
-            done.set_result(error)
+    done: Future[T] = Future()
 
     def run() -> None:
-        error = None
-        try:
-            work()
-        except Exception as found:  # noqa: BLE001 - it is raised again on the loop
-            error = found
-        if not loop.is_closed():
-            loop.call_soon_threadsafe(tell, error)
+        if done.set_running_or_notify_cancel():
+            try:
+                done.set_result(work())
+            except Exception as error:  # noqa: BLE001 - it is raised again on the loop
+                done.set_exception(error)
 
     threading.Thread(target=run, name="mail", daemon=True).start()
-    if (error := await done) is not None:
-        raise error
-
-
-def _hand_over(mail: EmailMessage, server: MailServer, password: str) -> None:
-    try:
-        with _connected(server, password) as connection:
-            refused = connection.send_message(mail)
-    except (OSError, smtplib.SMTPException) as error:
-        raise Undelivered(_why(error, server) + _remedy(error), is_refused=_is_permanent(error)) from None
-    if refused:  # no retry: the other addresses would get the mail twice
-        log.warning("a mail server has refused some addresses", server=_place(server), addresses=sorted(refused))
-
-
-def _connected(server: MailServer, password: str) -> smtplib.SMTP:
-    """A connection with TLS where the server has it, signed in where there is a password."""
-    tls = _tls(checked=bool(password))
-    if server.begins_with_tls:
-        connection: smtplib.SMTP = smtplib.SMTP_SSL(server.host, server.port, timeout=SILENCE_SECONDS, context=tls)
-    else:
-        connection = smtplib.SMTP(server.host, server.port, timeout=SILENCE_SECONDS)
-    try:
-        connection.ehlo_or_helo_if_needed()
-        near = server.host == "localhost" or is_loopback(server.host)
-        if not server.begins_with_tls and not near:
-            if connection.has_extn("starttls"):
-                connection.starttls(context=tls)
-            elif password:
-                _refuse_open_password(server)
-        if password:
-            _sign_in(connection, server.user, password)
-    except BaseException:
-        connection.close()
-        raise
-    return connection
-
-
-def _sign_in(connection: smtplib.SMTP, user: str, password: str) -> None:
-    """Sign in. smtplib sends only ASCII, so this function sends other users and passwords itself, in UTF-8."""
-    if user.isascii() and password.isascii():
-        connection.login(user, password)
-        return
-    connection.ehlo_or_helo_if_needed()  # STARTTLS clears the server's features
-    offered = connection.esmtp_features.get("auth", "").upper().split()
-    answers = {"PLAIN": [f"\0{user}\0{password}"], "LOGIN": [user, password]}
-    method = next((name for name in answers if name in offered), None)
-    if method is None:
-        raise smtplib.SMTPNotSupportedError("a user or password outside ASCII needs AUTH PLAIN or AUTH LOGIN")
-    code, text = connection.docmd("AUTH", method)
-    for answer in answers[method]:
-        if code == AUTH_CONTINUE:
-            code, text = connection.docmd(b64encode(answer.encode()).decode())
-    if code != AUTH_ACCEPTED:
-        raise smtplib.SMTPAuthenticationError(code, text)
-
-
-def _refuse_open_password(server: MailServer) -> None:
-    raise Undelivered(f"{_place(server)} offers no TLS, so others could read the password on its way")
-
-
-def _tls(*, checked: bool) -> ssl.SSLContext:
-    """A TLS context. Mail servers do not check each other's certificates, but a password needs that check."""
-    context = ssl.create_default_context()
-    if not checked:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
-    return context
-
-
-def _place(server: MailServer) -> str:
-    return f"{server.host}:{server.port}"
-
-
-def _remedy(error: Exception) -> str:
-    """What to do about an error. Servers refuse a sender at any step, and only their text shows it."""
-    is_sender = isinstance(error, smtplib.SMTPSenderRefused) and error.smtp_code not in NOT_ABOUT_SENDER
-    is_reply = isinstance(error, smtplib.SMTPRecipientsRefused | smtplib.SMTPDataError)
-    if is_sender or (is_reply and re.search(r"sender|from address", str(error), re.IGNORECASE)):
-        return "; set another sender with --from"
-    return ""
-
-
-def _is_permanent(error: Exception) -> bool:
-    if isinstance(error, smtplib.SMTPRecipientsRefused):
-        return all(is_permanent_smtp(code) for code, _ in error.recipients.values())
-    return isinstance(error, smtplib.SMTPResponseException) and is_permanent_smtp(error.smtp_code)
-
-
-def _why(error: Exception, server: MailServer) -> str:
-    place = _place(server)
-    match error:
-        case smtplib.SMTPAuthenticationError():
-            return f"{place} does not accept the user and the password: {_said(error.smtp_code, error.smtp_error)}"
-        case smtplib.SMTPRecipientsRefused():
-            address, (code, text) = next(iter(error.recipients.items()))
-            return f"{place} refuses mail to {address}: {_said(code, text)}"
-        case smtplib.SMTPSenderRefused():
-            return f"{place} refuses mail from {error.sender}: {_said(error.smtp_code, error.smtp_error)}"
-        case smtplib.SMTPResponseException():
-            return f"{place} refuses the mail: {_said(error.smtp_code, error.smtp_error)}"
-        case smtplib.SMTPNotSupportedError():
-            return f"{place} cannot do what this mail needs: {one_line(str(error))}"
-        case socket.gaierror():
-            return f"the name {server.host} cannot be looked up: {error.strerror}"
-        case ConnectionRefusedError():
-            return f"no mail server answers at {place}"
-        case _ if isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError):
-            return f"{place} said nothing for {SILENCE_SECONDS:g} s"
-        case ssl.SSLCertVerificationError():
-            return f"the certificate of {place} is not valid: {error.verify_message}"
-        case ssl.SSLError():
-            return f"{place} does not speak TLS: {error.reason}"
-        case OSError() if error.strerror:
-            return f"{place} cannot be reached: {error.strerror}"
-        case _:
-            return f"{place} broke off the connection"
-
-
-def _said(code: int, text: bytes | str) -> str:
-    shown = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
-    return one_line(f"{code} {shown}")
+    return await asyncio.wrap_future(done)

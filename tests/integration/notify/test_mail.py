@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import shutil
 import socket
 import ssl
@@ -12,10 +13,10 @@ import pytest
 from aiosmtpd.smtp import SMTP
 from msgspec.structs import replace
 
-from meshcron.domain.notices import Receiver
+from meshcron.domain.notices import Receiver, SendResult
 from tests.integration.cli.test_tls import certificate
 from tests.integration.notify.loopback import Mailbox, free_port
-from tests.integration.notify.messages import FAILED, send
+from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send, sender
 
 OPS = "ops@example.org"
 
@@ -60,8 +61,52 @@ def test_the_owner_of_a_job_gets_it_instead() -> None:
     """Several addresses are separated by commas. One that the server refuses keeps nothing from the others."""
     with Mailbox() as box:
         box.refuses["gone@example.org"] = "550 no such user"
-        assert send(by(box), to="ann@example.org, gone@example.org,bob@example.org") == ""
+        result = attempt(by(box), to="ann@example.org, gone@example.org,bob@example.org")
+    error = f"127.0.0.1:{box.port} refuses mail to gone@example.org: 550 no such user; the other recipients got it"
+    assert result == SendResult(error, is_final=True)
     assert [mail["X-Recipients"] for mail in box.mails] == ["ann@example.org, bob@example.org"]
+
+
+def test_a_test_names_every_refused_recipient() -> None:
+    """Whether or not another recipient is accepted."""
+    with Mailbox() as box:
+        box.refuses = {"ann@example.org": "450 greylisted", "bob@example.org": "550 no such user"}
+        for others in ("", f",{OPS}"):
+            error = send(by(box), to=f"ann@example.org,bob@example.org{others}")
+            assert "ann@example.org: 450 greylisted" in error
+            assert "bob@example.org: 550 no such user" in error
+
+
+def test_only_a_deferred_recipient_is_retried() -> None:
+    """Nobody gets the mail twice, and the permanent error is still reported at the end."""
+    agent, message = sender(), replace(MESSAGE, to=f"{OPS},ann@example.org,bob@example.org")
+    with Mailbox() as box:
+        box.refuses = {"ann@example.org": "450 greylisted", "bob@example.org": "550 no such user"}
+        for _ in range(2):
+            result = asyncio.run(agent.deliver(message, by(box)))
+            assert (result.is_final, result.is_partial, "ann@example.org: 450" in result.error) == (False, True, True)
+        box.refuses.clear()
+        result = asyncio.run(agent.deliver(message, by(box)))
+    assert (result.is_final, "ann@" in result.error, "bob@example.org: 550" in result.error) == (True, False, True)
+    assert [mail["X-Recipients"] for mail in box.mails] == [OPS, "ann@example.org"]
+
+
+def test_a_deferred_mail_goes_before_the_next_one() -> None:
+    """The leader has moved on to the next message, so that one full mailbox does not delay the other recipients."""
+    agent, message = sender(), replace(MESSAGE, to=f"{OPS},ann@example.org")
+    with Mailbox() as box:
+        box.refuses["ann@example.org"] = "452 mailbox full"
+        asyncio.run(agent.deliver(message, by(box)))
+        asyncio.run(agent.deliver(replace(message, id="m2"), by(box)))
+        box.refuses.clear()
+        assert asyncio.run(agent.deliver(replace(message, id="m3"), by(box))) == SendResult()
+    assert [(mail["Message-ID"][1:3], mail["X-Recipients"]) for mail in box.mails] == [
+        ("m1", OPS),
+        ("m2", OPS),
+        ("m1", "ann@example.org"),
+        ("m2", "ann@example.org"),
+        ("m3", f"{OPS}, ann@example.org"),
+    ]
 
 
 def test_a_password_opens_the_server() -> None:

@@ -120,6 +120,10 @@ class Queue(Struct):
             return next_us
         return max(next_us, min(self._notice_due_us(one) for one in self.waiting.values()))
 
+    def untaken_due_us(self) -> int | None:
+        """When the first notice behind the current message is due; None = there is none."""
+        return min(map(self._notice_due_us, self.untaken()), default=None)
+
     def _notice_due_us(self, one: QueuedNotice) -> int:
         return max(one.due_cluster_us, self.head.calm_us if one.notice.occasion in TROUBLE else 0)
 

@@ -162,6 +162,19 @@ def test_retry_after_delays_the_next_try(lab: Lab) -> None:
     assert [at for at, _ in lab.notified] == [2, 122, 182]
 
 
+def test_a_deferred_recipient_does_not_delay_the_next_message(lab: Lab) -> None:
+    """The message is retried only while no other one is due."""
+    lab.put("backup", NEVER)
+    lab.put("other", NEVER)
+    lab.receives = lambda message: SendResult("452 mailbox full", is_partial=True)
+    fail(lab, "backup")
+    lab.advance(3 * MINUTE)
+    assert [at for at, _ in lab.notified] == [2, 12, 32, 72, 152]
+    fail(lab, "other")
+    lab.advance(15)
+    assert heard(lab)[-1] == (192, [("failure", "other", 1)])
+
+
 def test_a_receiver_that_is_changed_is_tried_at_once(lab: Lab) -> None:
     """Its address was wrong, and somebody has corrected it."""
     lab.put("backup", NEVER)
