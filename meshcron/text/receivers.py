@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import re
+import sys
 from collections.abc import Mapping
+from importlib.util import find_spec
 from urllib.parse import unquote, urlsplit
 
 from msgspec import Struct
@@ -25,6 +27,8 @@ WEB_SCHEMES = frozenset({"http", "https"})
 
 HIDDEN = "..."
 """Stands for the part of a URL that works like a password."""
+
+NO_APPRISE = f"Apprise is not installed on this machine. Try: {sys.executable} -m pip install apprise"
 
 _PLACEHOLDER = re.compile(r"\{([a-z_]+)\}")
 
@@ -71,6 +75,13 @@ def kind_of(to: str) -> str:
     if not separator:
         return "mail"
     return "webhook" if scheme.lower() in WEB_SCHEMES else "apprise"
+
+
+def warnings(receiver: Receiver) -> list[str]:
+    """Why this agent cannot send to a valid receiver."""
+    if receiver.kind == "apprise" and find_spec("apprise") is None:
+        return [f"this receiver needs Apprise on every machine that may lead. {NO_APPRISE}"]
+    return []
 
 
 def shown_address(receiver: Receiver) -> str:

@@ -208,7 +208,7 @@ def _place(receiver: Receiver) -> tuple[str, str]:
 def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery]) -> Shown:
     """A receiver without its secrets, and the result of its last delivery."""
     theirs = [one for one in deliveries if one.receiver == name]
-    last = last_of(theirs)
+    last, warnings = last_of(theirs), receivers.warnings(receiver)
     return {
         "id": name,
         "name": name,
@@ -225,6 +225,7 @@ def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery]) -> Show
         "waiting": sum(one.waiting for one in theirs),
         "given_up": sum(one.given_up for one in theirs),
         "last": last and {"at": instant_text(last.at_wall_us), "status": _status(last.said), "error": last.said},
+        **({"warnings": warnings} if warnings else {}),
     }
 
 

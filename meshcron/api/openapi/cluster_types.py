@@ -237,6 +237,7 @@ class Receiver(Named):
     waiting: Annotated[int, about("Notices that were not delivered yet.")]
     given_up: int
     last: Delivery | None
+    warnings: NotRequired[Annotated[list[str], about("Why the agent cannot send to this receiver.")]]
 
 
 class TrialInput(TypedDict, total=False):

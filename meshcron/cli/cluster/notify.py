@@ -75,11 +75,18 @@ def add(
     sent = {key: value for key, value in body.items() if value is not None}
     path = url_path("notify", name) if replace else url_path("notify")
     made: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
+    _warn(screen, made)
     if screen.as_json:
         screen.data(made)
         return
     screen.line(f"{name} is told of {', '.join(made['on']) or 'nothing but the summary'}")
     screen.aside(f"Try: meshcron notify test {name}")
+
+
+def _warn(screen: Screen, *receivers: Receiver) -> None:
+    for one in receivers:
+        for warning in one.get("warnings", ()):
+            screen.warning(f"{one['name']}: {warning}")
 
 
 def _password(file: str | None, server: str | None) -> str | None:
@@ -106,6 +113,7 @@ def _read(file: str) -> str:
 def ls(client: Client, screen: Screen) -> None:
     """List the receivers, and how the last message to each went."""
     found: list[Receiver] = client.get(url_path("notify"))
+    _warn(screen, *found)
     if screen.as_json:
         screen.data(found)
         return

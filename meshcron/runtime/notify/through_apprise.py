@@ -22,11 +22,10 @@ from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.redaction import quoted, secrets_of
 from meshcron.runtime.notify.services import SERVICES
 from meshcron.runtime.notify.text import Letter, size
+from meshcron.text.receivers import NO_APPRISE
 
 SECONDS_MAX = 30.0
 """The timeout for starting the process and sending the message."""
-
-NOT_INSTALLED = f"Apprise is not installed on this machine. Try: {sys.executable} -m pip install apprise"
 
 UNKNOWN_URL = "Apprise does not know this kind of URL"
 
@@ -64,7 +63,7 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
         raise Undelivered("Apprise broke off")
     result = msgspec.json.decode(answer, type=_Result)
     if result.error:
-        is_ours = result.error in {NOT_INSTALLED, UNKNOWN_URL}
+        is_ours = result.error in {NO_APPRISE, UNKNOWN_URL}
         raise Undelivered(
             result.error if is_ours else quoted(result.error, secrets_of(receiver)),
             is_refused=result.is_refused,
@@ -77,7 +76,7 @@ def _send(url: str, draft: Draft) -> _Result:
     try:
         apprise = importlib.import_module("apprise")
     except ModuleNotFoundError:
-        return _Result(NOT_INSTALLED)
+        return _Result(NO_APPRISE)
     sender = apprise.Apprise()
     if not sender.add(url):
         return _Result(UNKNOWN_URL)

@@ -14,7 +14,7 @@ from meshcron.api.schema import fields
 from meshcron.domain.notices import Delivery, Occasion, Receiver, Trial
 from meshcron.errors import InvalidRequest
 from meshcron.service.service import Service
-from meshcron.text.receivers import shown_address
+from meshcron.text.receivers import shown_address, warnings
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
 
@@ -49,6 +49,7 @@ class ShownReceiver(Struct, frozen=True):
     told: str
     last: Delivery | None
     waiting: int
+    warnings: list[str]
 
 
 def listed(service: Service) -> list[ShownReceiver]:
@@ -74,6 +75,7 @@ def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery]) -> Sho
         told=", ".join(told) + ("" if receiver.every_job else " (only of jobs that name it)"),
         last=notify.last_of(theirs),
         waiting=sum(one.waiting for one in theirs),
+        warnings=warnings(receiver),
     )
 
 

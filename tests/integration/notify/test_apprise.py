@@ -12,6 +12,7 @@ from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import Occasion, Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
+from meshcron.text.receivers import NO_APPRISE
 from tests.integration.notify.loopback import Hook, Mailbox, free_port
 from tests.integration.notify.messages import FAILED, MESSAGE, attempt, send
 
@@ -37,8 +38,8 @@ def test_each_failure_names_its_cause() -> None:
 def test_without_apprise_it_says_what_to_install(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is an extra, which most people do not need."""
     monkeypatch.setitem(sys.modules, "apprise", None)
-    assert through_apprise._send("json://localhost", Draft(MESSAGE, "", "")).error == through_apprise.NOT_INSTALLED
-    assert through_apprise.NOT_INSTALLED.endswith("-m pip install apprise")
+    assert through_apprise._send("json://localhost", Draft(MESSAGE, "", "")).error == NO_APPRISE
+    assert NO_APPRISE.endswith("-m pip install apprise")
 
 
 @pytest.mark.slow

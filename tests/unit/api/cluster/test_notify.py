@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import sys
 from typing import Any
 
 import pytest
@@ -124,3 +125,16 @@ def test_a_test_says_how_each_agent_fared(admin: Client, cluster: FakeCluster) -
     assert (message.receiver, message.to, message.notices[0].occasion) == ("owner", "ann@example.org", "test")
     assert receiver.kind == "mail"
     assert admin("POST", "/v1/notify/none/test").status == 404
+
+
+def test_a_receiver_that_needs_apprise_gets_a_warning(admin: Client, monkeypatch: pytest.MonkeyPatch) -> None:
+    """In every answer, until Apprise is installed. Other kinds do not need it."""
+    phone = {"name": "phone", "to": "ntfys://ntfy.example.org/topic"}
+    with monkeypatch.context() as patch:
+        patch.setitem(sys.modules, "apprise", None)
+        [warning] = admin("POST", "/v1/notify", phone).json["warnings"]
+        assert f"{sys.executable} -m pip install apprise" in warning
+        assert admin("PUT", "/v1/notify/phone", phone).json["warnings"] == [warning]
+        assert admin("GET", "/v1/notify").json[0]["warnings"] == [warning]
+        assert "warnings" not in admin("POST", "/v1/notify", HOOK).json
+    assert "warnings" not in admin("GET", "/v1/notify/phone").json

@@ -84,3 +84,13 @@ def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> Non
     assert result.stderr == 'meshcron: no receiver "x"; "meshcron notify ls" lists them\n'
     agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
     assert json.loads(cli("notify", "rm", "ops", "--json").stdout) == [receiver("ops")]
+
+
+def test_the_warnings_of_a_receiver_are_printed(cli: Any, agent: Any) -> None:
+    """By `add` and by `ls`, on stderr."""
+    phone = receiver("phone", warnings=["Apprise is not installed"])
+    agent.will_answer("POST", "/v1/notify", Reply(201, phone))
+    agent.will_answer("GET", "/v1/notify", Reply(200, [phone]))
+    for arguments in (("add", "phone", "ntfys://topic"), ("ls",)):
+        result = cli("notify", *arguments)
+        assert (result.exit_code, "warning: phone: Apprise is not installed\n" in result.stderr) == (0, True)

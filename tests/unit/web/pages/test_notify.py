@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import sys
+
+import pytest
+
 from meshcron.domain.notices import Delivery, Trial
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser, Visit
@@ -72,3 +76,10 @@ def test_a_reload_sends_no_second_test(admin: Browser, cluster: FakeCluster, mon
     monkeypatch.setattr("meshcron.web.pages.notify.TESTS_KEPT", 1)
     second = admin.send(path).headers["Location"]
     assert ["84 ms" in words(page(admin, url)) for url in (first, second)] == [False, True]
+
+
+def test_a_receiver_that_needs_apprise_shows_a_warning(admin: Browser, monkeypatch: pytest.MonkeyPatch) -> None:
+    """With the command that installs it."""
+    monkeypatch.setitem(sys.modules, "apprise", None)
+    admin.send(PATH, do="tell", receiver="phone", to="ntfys://topic")
+    assert "-m pip install apprise" in words(page(admin, PATH))
