@@ -12,6 +12,10 @@ Occasion = Literal["failure", "recovery", "missed", "late", "long", "success", "
 TOLD_BY_DEFAULT: tuple[Occasion, ...] = ("failure", "recovery", "missed")
 
 
+FORMATS = ("json", "discord", "gotify", "mattermost", "ntfy", "slack", "teams", "telegram")
+"""The bodies that a webhook can have: meshcron's own JSON, or what a service expects."""
+
+
 class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Who is told, and how: the body of a resource of the kind `receiver`."""
 
@@ -33,6 +37,10 @@ class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The password at the mail server, or the key that signs the body of a webhook. No answer shows it."""
     template: str = ""
     """The JSON body of a webhook, with placeholders; "" = our own."""
+    format: str = ""
+    """The body of a webhook without a template: one of FORMATS; "" = as the URL suggests. Since protocol 4."""
+    headers: tuple[tuple[str, str], ...] = ()
+    """More HTTP headers of a webhook or ping, as (name, value). No answer shows the values. Since protocol 4."""
 
 
 class NotifyRule(Struct, frozen=True, omit_defaults=True, kw_only=True):

@@ -9,11 +9,13 @@ entry it does not know stops: if it skipped the entry, its state would differ fr
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from functools import cache
 
-from msgspec import MsgspecError, Struct, structs
+from msgspec import MsgspecError, Struct, json, structs
 
 from meshcron.domain.model import Job
+from meshcron.domain.notices import Receiver
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry, JobPut, ProtocolVersion
@@ -58,6 +60,9 @@ class Vocabulary(Struct, frozen=True):
         fields = self._fields_need(entry)
         if isinstance(entry, JobPut):
             fields = max(fields, self._fields_need(entry.job))
+        if isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver":
+            with suppress(MsgspecError):
+                fields = max(fields, self._fields_need(json.decode(entry.resource.body, type=Receiver)))
         return max(self.kinds.get(type(entry), FIRST), fields)
 
     def _fields_need(self, value: Struct) -> int:
@@ -123,8 +128,13 @@ ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
 }
 """Entry fields added after the first protocol, each with the protocol that added it."""
 
+RECEIVER_FIELDS: dict[str, int] = dict.fromkeys(("format", "headers"), 4)
+"""Fields added to the body of a receiver, each with the protocol that added it."""
+
 UNASKED = 3
 """With protocol 3, runs wait for machines that are down (core/catalog/away.py)."""
 
-VOCABULARY = Vocabulary(PROTOCOL, entries.decode, KINDS, {Job: JOB_FIELDS, **ENTRY_FIELDS}, UNASKED)
+VOCABULARY = Vocabulary(
+    PROTOCOL, entries.decode, KINDS, {Job: JOB_FIELDS, Receiver: RECEIVER_FIELDS, **ENTRY_FIELDS}, UNASKED
+)
 """The vocabulary of this build."""

@@ -28,6 +28,12 @@ WEB_SCHEMES = frozenset({"http", "https"})
 HIDDEN = "..."
 """Stands for the part of a URL that works like a password."""
 
+HEADERS_MAX = 20
+HEADER_CHARS_MAX = 4096
+
+RESERVED_HEADERS = frozenset({"connection", "content-length", "expect", "host", "transfer-encoding"})
+"""The headers that the HTTP client needs to control."""
+
 NO_APPRISE = f"Apprise is not installed on this machine. Try: {sys.executable} -m pip install apprise"
 
 _PLACEHOLDER = re.compile(r"\{([a-z_]+)\}")
@@ -67,6 +73,22 @@ def check_web_url(url: str) -> None:
         is_complete = False
     if not is_complete or not url.isprintable() or " " in url:
         raise InvalidRequest("to", "is not the URL of a web server", "https://example.org/hook")
+
+
+def headers(value: object) -> tuple[tuple[str, str], ...]:
+    """Read the headers of a webhook from a JSON object. Raises InvalidRequest, which shows no value."""
+    example = '{"Authorization": "Bearer TOKEN"}'
+    if not isinstance(value, dict) or len(value) > HEADERS_MAX:
+        raise InvalidRequest("headers", f"is not an object with at most {HEADERS_MAX} headers", example)
+    for name, text in value.items():
+        if not re.fullmatch(r"[A-Za-z0-9_-]{1,100}", name):
+            raise InvalidRequest("headers", "has a name that is not letters, digits and hyphens", example)
+        if name.lower() in RESERVED_HEADERS:
+            raise InvalidRequest("headers", f"{name} is set by meshcron", "leave it out")
+        if not (isinstance(text, str) and text.isascii() and text.isprintable() and len(text) <= HEADER_CHARS_MAX):
+            why = f"the value of {name} is not one line of at most {HEADER_CHARS_MAX} ASCII characters"
+            raise InvalidRequest("headers", why, example)
+    return tuple((name, text.strip()) for name, text in value.items())
 
 
 def kind_of(to: str) -> str:

@@ -20,7 +20,7 @@ from meshcron.api.schema.notify_rule import OF_A_JOB
 from meshcron.api.schema.views import Shown
 from meshcron.domain.commands import DeleteResource, PutResource
 from meshcron.domain.model import Resource
-from meshcron.domain.notices import TOLD_BY_DEFAULT, Delivery, Message, Notice, Receiver, Trial
+from meshcron.domain.notices import FORMATS, TOLD_BY_DEFAULT, Delivery, Message, Notice, Receiver, Trial
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.service.service import Service
 from meshcron.text import receivers
@@ -192,16 +192,20 @@ def receiver_form(body: JsonObject, stored: Receiver | None = None) -> Receiver:
         sender=fields.email(given.get("sender", ""), "sender"),
         password=fields.line()(given.get("password", ""), "password"),
         template=fields.text(given.get("template", ""), "template").strip(),
+        format=fields.choice(*FORMATS)(given["format"], "format") if given.get("format", "") != "" else "",
+        headers=receivers.headers(given.get("headers", {})),
     )
     if stored and _place(stored) == _place(receiver):
-        hidden = {key: getattr(stored, key) for key in ("password", "template") if key not in given}
+        hidden = {key: getattr(stored, key) for key in ("password", "template", "headers") if key not in given}
+        if receiver.format not in {"", stored.format}:
+            hidden.pop("template", None)
         receiver = replace(receiver, **hidden)
     _check(receiver)
     return receiver
 
 
 def _place(receiver: Receiver) -> tuple[str, str]:
-    """The destination of messages. A stored password or template is kept only if the destination stays the same."""
+    """The destination of messages. Stored secrets are kept only if the destination stays the same."""
     return receiver.kind, receiver.server if receiver.kind == "mail" else receivers.shown_address(receiver)
 
 
@@ -222,6 +226,8 @@ def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery]) -> Show
         "sender": receiver.sender,
         "has_password": bool(receiver.password),
         "has_template": bool(receiver.template),
+        "format": receiver.format,
+        "header_names": [name for name, _ in receiver.headers],
         "waiting": sum(one.waiting for one in theirs),
         "given_up": sum(one.given_up for one in theirs),
         "last": last and {"at": instant_text(last.at_wall_us), "status": _status(last.said), "error": last.said},
@@ -266,8 +272,10 @@ def _check(receiver: Receiver) -> None:
     if receiver.kind != "mail" and (receiver.server or receiver.sender):
         field = "server" if receiver.server else "sender"
         raise InvalidRequest(field, f"is for mail, and this is a receiver of the kind {receiver.kind}", "leave it out")
-    if receiver.kind != "webhook" and receiver.template:
-        raise InvalidRequest("template", "is for webhooks", "leave it out")
+    if receiver.kind != "webhook" and (receiver.template or receiver.format):
+        raise InvalidRequest("template" if receiver.template else "format", "is for webhooks", "leave it out")
+    if receiver.kind not in {"webhook", "ping"} and receiver.headers:
+        raise InvalidRequest("headers", "is for webhooks and pings", "leave it out")
 
 
 def _check_mail(receiver: Receiver) -> None:

@@ -19,6 +19,7 @@ from meshcron.api.openapi.job_types import (
 )
 from meshcron.api.schema import views
 from meshcron.domain.model import ROLES, SECRET_BYTES_MAX, Role
+from meshcron.domain.notices import FORMATS
 
 Kind = Annotated[str, one_of(*notify.KINDS)]
 Outcome = Literal["ok", "failed"]
@@ -215,6 +216,8 @@ class ReceiverInput(TypedDict, total=False):
     sender: str
     password: Annotated[str, about("The password of the mail server, or the key that signs a webhook.")]
     template: Annotated[str, about("The JSON body of a webhook.")]
+    format: Annotated[str, one_of("", *FORMATS)]
+    headers: Annotated[Texts, about("More HTTP headers of a webhook or ping.")]
 
 
 class Delivery(TypedDict):
@@ -234,6 +237,8 @@ class Receiver(Named):
     sender: str
     has_password: bool
     has_template: bool
+    format: str
+    header_names: list[str]
     waiting: Annotated[int, about("Notices that were not delivered yet.")]
     given_up: int
     last: Delivery | None

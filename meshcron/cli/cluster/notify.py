@@ -13,7 +13,7 @@ from meshcron.cli.base.inputs import read_input
 from meshcron.cli.base.options import filled, prints, talks
 from meshcron.cli.base.screen import NOTHING, Screen
 from meshcron.domain.model import RESOURCE_BYTES_MAX
-from meshcron.domain.notices import Occasion
+from meshcron.domain.notices import FORMATS, Occasion
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 
 Receiver = dict[str, Any]
@@ -49,6 +49,8 @@ def notify() -> None:
     "--password-file", metavar="FILE", help="Password of the mail server, or key that signs webhooks; - = stdin."
 )
 @click.option("--template", metavar="FILE", help="JSON body of the webhook, with placeholders such as {title}.")
+@click.option("--format", type=click.Choice(FORMATS), help="The service behind a webhook (recognized by its URL).")
+@click.option("--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="HTTP header, repeatable; or @FILE.")
 @click.option("--replace", is_flag=True, help="Overwrite the receiver of this name.")
 @prints
 @talks
@@ -62,6 +64,7 @@ def add(
     only_named: bool,
     password_file: str | None,
     template: str | None,
+    headers: tuple[str, ...],
     replace: bool,
     **more: str | None,
 ) -> None:
@@ -72,6 +75,7 @@ def add(
     body: Receiver = {"name": name, "to": to, "every_job": not only_named, "on": list(on) or None, **more}
     body["password"] = _password(password_file, more["server"])
     body["template"] = _read(template) if template else None
+    body["headers"] = _headers(headers) if headers else None
     sent = {key: value for key, value in body.items() if value is not None}
     path = url_path("notify", name) if replace else url_path("notify")
     made: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
@@ -87,6 +91,15 @@ def _warn(screen: Screen, *receivers: Receiver) -> None:
     for one in receivers:
         for warning in one.get("warnings", ()):
             screen.warning(f"{one['name']}: {warning}")
+
+
+def _headers(options: tuple[str, ...]) -> dict[str, str]:
+    """The headers of `--header`. `@FILE` stands for the lines of a file."""
+    lines = [line for one in options for line in (_read(one[1:]).splitlines() if one.startswith("@") else [one])]
+    parts = [line.partition(":") for line in lines if line.strip()]
+    if not all(colon for _, colon, _ in parts):
+        raise Failure("--header needs NAME: VALUE, such as 'Authorization: Bearer TOKEN'", USAGE)
+    return {name.strip(): value.strip() for name, _, value in parts}
 
 
 def _password(file: str | None, server: str | None) -> str | None:

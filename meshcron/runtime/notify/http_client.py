@@ -68,11 +68,12 @@ class HttpClient:
             raise Undelivered(f"{place(parts)} did not answer within {SECONDS_MAX:g} s{route}") from None
 
     async def _post(self, receiver: Receiver, url: SplitResult, headers: Mapping[str, str], body: bytes) -> None:
-        secrets = secrets_of(receiver)
+        secrets, first = secrets_of(receiver), url
         for _ in range(REDIRECTS_MAX + 1):
             login = credentials(url, "Authorization")
             secrets += [*url_secrets(url.geturl()), *(value.split()[1] for value in login.values())]
-            response = await self._request(url, {**headers, **login}, body)
+            own = dict(receiver.headers) if _is_same_server(first, url) else {}
+            response = await self._request(url, {**headers, **login, **own}, body)
             if response.status not in REDIRECTS or "Location" not in response.headers:
                 break
             url = _redirected(url, response)
@@ -114,6 +115,11 @@ async def _exchange(stream: IOStream, target: str, headers: HTTPHeaders, body: b
     connection.write_headers(RequestStartLine("POST", target, "HTTP/1.1"), headers, body)
     connection.finish()
     await connection.read_response(response)
+
+
+def _is_same_server(first: SplitResult, url: SplitResult) -> bool:
+    """Whether a receiver's headers may follow a redirect. A change from http to https on the default ports is fine."""
+    return (first.hostname, first.port) == (url.hostname, url.port)
 
 
 def _redirected(url: SplitResult, response: _Response) -> SplitResult:

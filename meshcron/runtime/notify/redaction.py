@@ -30,7 +30,8 @@ _TEMPLATE_TOKEN = re.compile(rf'"([^\s"{{}},]{{{TOKEN_CHARS_MIN},}})"(?!\s*:)')
 
 def secrets_of(receiver: Receiver) -> list[str]:
     """The values of a receiver that the API does not show."""
-    return [*url_secrets(receiver.to), receiver.password, *_TEMPLATE_TOKEN.findall(receiver.template)]
+    tokens = [word for _, value in receiver.headers for word in value.split()]
+    return [*url_secrets(receiver.to), receiver.password, *tokens, *_TEMPLATE_TOKEN.findall(receiver.template)]
 
 
 def url_secrets(url: str) -> Iterator[str]:

@@ -1,45 +1,93 @@
-"""Recognizes chat and push services, and knows their limits.
+"""Recognizes chat and push services, and knows their message formats and limits.
 
 Services count characters, UTF-16 units or bytes. The limits here are bytes of UTF-8, which is safe for all three.
 """
 
 from __future__ import annotations
 
+import html
 import json
 import re
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from types import MappingProxyType
 from urllib.parse import urlsplit
 
 from msgspec import Struct
 
 from meshcron.domain.notices import Receiver
+from meshcron.runtime.notify.text import Letter
+
+GOTIFY_PRIORITY = 5
+"""With the default of 0, Gotify's app shows no notification."""
+
+ZERO_WIDTH_SPACE = "\u200b"
 
 
 class Service(Struct, frozen=True):
     """A service that accepts messages by webhook."""
 
     url: str
-    """A regular expression for the host and path of its webhooks."""
+    """A regular expression for its webhooks, as `HOST/PATH?QUERY`."""
     bytes_max: int
-    """The longest text that it accepts."""
+    """The longest text that it accepts, with room for the escapes that `body` adds."""
+    body: Callable[[Letter], object] | None
+    """Makes the JSON body. None = the body is the plain text, and the title is the query parameter `title`."""
     key: str = ""
     """A key of its JSON body that identifies a template for this service."""
 
 
+def _discord(letter: Letter) -> object:
+    return {"content": letter.text, "allowed_mentions": {"parse": []}}
+
+
+def _gotify(letter: Letter) -> object:
+    return {"title": letter.title, "message": letter.text, "priority": GOTIFY_PRIORITY}
+
+
+def _mattermost(letter: Letter) -> object:
+    return {"text": re.sub(r"(?<!\w)@|<(?=[!@])", rf"\g<0>{ZERO_WIDTH_SPACE}", letter.text)}  # no mentions
+
+
+def _slack(letter: Letter) -> object:
+    return {"text": html.escape(letter.text, quote=False)}
+
+
+def _teams(letter: Letter) -> object:
+    card = {
+        "type": "AdaptiveCard",
+        "version": "1.4",
+        "body": [
+            {"type": "TextBlock", "text": letter.title, "weight": "Bolder", "wrap": True},
+            {"type": "TextBlock", "text": letter.text.replace("\n", "\n\n"), "wrap": True},  # Markdown joins lines
+        ],
+    }
+    attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
+    return {"type": "message", "text": letter.text, "attachments": [attachment]}
+
+
+def _telegram(letter: Letter) -> object:
+    return {"text": letter.text}  # the URL has the `chat_id`
+
+
 SERVICES: Mapping[str, Service] = MappingProxyType(
     {
-        "discord": Service(r"[^/]+/api(/v\d+)?/webhooks/\d+/[\w-]+/?", 2000, "content"),
-        "telegram": Service(r"[^/]+/bot\d+:[\w-]+/sendMessage", 4096, "chat_id"),
-        "ntfy": Service(r"ntfy\.[^/]+/[\w-]{1,64}", 4096, "topic"),
+        "discord": Service(r"[^/]+/api(/v\d+)?/webhooks/\d+/[\w-]+/?\?.*", 2000, _discord, "content"),
+        "gotify": Service(r"[^?]+/message\?(.*&)?token=.*", 16_000, _gotify),
+        "mattermost": Service(r"[^?]+/hooks/[a-z0-9]{26}\?.*", 8000, _mattermost),
+        "ntfy": Service(r"ntfy\.[^/]+/[\w-]{1,64}\?.*", 4096, None, "topic"),
+        "slack": Service(r"hooks\.slack\.com/services/.*", 8000, _slack),
+        "teams": Service(r"[^/]+\.(webhook\.office|logic\.azure|api\.powerplatform)\.com/.*", 4000, _teams),
+        "telegram": Service(r"[^/]+/bot\d+:[\w-]+/sendMessage\?.*", 4096, _telegram, "chat_id"),
     }
 )
 
 
 def service_of(receiver: Receiver) -> Service | None:
-    """The service that a webhook's URL or template belongs to."""
+    """The service that a webhook's format, URL or template belongs to."""
+    if receiver.format:
+        return SERVICES.get(receiver.format)
     url = urlsplit(receiver.to)
-    by_url = [one for one in SERVICES.values() if re.fullmatch(one.url, f"{url.hostname}{url.path}")]
+    by_url = [one for one in SERVICES.values() if re.fullmatch(one.url, f"{url.hostname}{url.path}?{url.query}")]
     body = json.loads(receiver.template or "{}")
     by_key = [one for one in SERVICES.values() if one.key and isinstance(body, dict) and one.key in body]
     return next(iter(by_url + by_key), None)

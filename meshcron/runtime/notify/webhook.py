@@ -10,7 +10,7 @@ import json
 from collections.abc import Iterable
 from contextlib import suppress
 from datetime import UTC, datetime
-from urllib.parse import urlsplit
+from urllib.parse import urlencode, urlsplit
 
 from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import Notice, Receiver
@@ -26,21 +26,37 @@ GOOD = frozenset({"success", "recovery", "test"})
 VALUE_BYTES_MIN = 100
 """The values in a template are not shortened further than this."""
 
+PLAIN_TEXT = "text/plain; charset=utf-8"
+
 KEY_PREFIX = "whsec_"
 """Begins a key that is written in base64 (Standard Webhooks)."""
 
 
 async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_us: int) -> None:
-    """POST the message as JSON. Raises Undelivered."""
-    message, service = draft.message, service_of(receiver)
-    bytes_max = service.bytes_max if service else None
-    content = _filled(receiver.template, draft, bytes_max) if receiver.template else _body(draft)
-    body = json.dumps(content, ensure_ascii=False).encode("utf-8", "replace")
-    seconds = str(wall_us // SECOND_US)
-    headers = {"Content-Type": "application/json", "webhook-id": message.id, "webhook-timestamp": seconds}
+    """POST the message in the receiver's format. Raises Undelivered."""
+    message, seconds = draft.message, str(wall_us // SECOND_US)
+    url, content_type, text = _request(receiver, draft)
+    body = text.encode("utf-8", "replace")
+    headers = {"Content-Type": content_type, "webhook-id": message.id, "webhook-timestamp": seconds}
     if receiver.password:
         headers["webhook-signature"] = signature(receiver.password, message.id, seconds, body)
-    await http.post(receiver, receiver.to, headers, body)
+    await http.post(receiver, url, headers, body)
+
+
+def _request(receiver: Receiver, draft: Draft) -> tuple[str, str, str]:
+    """The URL, content type and body of a webhook."""
+    service = service_of(receiver)
+    if receiver.template:
+        content = _filled(receiver.template, draft, service.bytes_max if service else None)
+    elif service is None:
+        content = _body(draft)
+    elif service.body is not None:
+        content = service.body(draft.letter(service.bytes_max))
+    else:
+        letter, url = draft.letter(service.bytes_max), urlsplit(receiver.to)
+        query = "&".join(filter(None, (url.query, urlencode({"title": letter.title}))))
+        return url._replace(query=query).geturl(), PLAIN_TEXT, letter.text
+    return receiver.to, "application/json", json.dumps(content, ensure_ascii=False)
 
 
 def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
@@ -59,9 +75,7 @@ async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
     parts = urlsplit(receiver.to)
     if any(notice.occasion not in GOOD for notice in message.notices):
         parts = parts._replace(path=f"{parts.path.rstrip('/')}/fail")
-    await http.post(
-        receiver, parts.geturl(), {"Content-Type": "text/plain; charset=utf-8"}, letter.text.encode("utf-8", "replace")
-    )
+    await http.post(receiver, parts.geturl(), {"Content-Type": PLAIN_TEXT}, letter.text.encode("utf-8", "replace"))
 
 
 def _filled(template: str, draft: Draft, bytes_max: int | None) -> object:

@@ -36,3 +36,34 @@ def ntfy(request: Request) -> Response:
     if len(message) > 4096:
         return 400, {}, b'{"code": 40014, "http": 400, "error": "invalid request: attachments not allowed"}'
     return 200, {}, b"{}"
+
+
+def slack(request: Request) -> Response:
+    """Slack's "Sending messages using incoming webhooks": `text` is required, and is cut at 40,000 characters."""
+    if not 0 < len(json.loads(request.body).get("text", "")) <= 40_000:
+        return 400, {}, b"no_text"
+    return 200, {}, b"ok"
+
+
+def mattermost(request: Request) -> Response:
+    """Mattermost's "Incoming webhooks": `text` is required, and a post has up to 16,383 characters."""
+    if not 0 < len(json.loads(request.body).get("text", "")) <= 16_383:
+        return 400, {}, b'{"id": "web.incoming_webhook.text.app_error"}'
+    return 200, {}, b"ok"
+
+
+def gotify(request: Request) -> Response:
+    """Gotify's REST API, "Create a message": `message` is required, and `id` is a number."""
+    body = json.loads(request.body)
+    if not body.get("message") or not isinstance(body.get("id", 0), int):
+        return 400, {}, b'{"error": "Bad Request", "errorDescription": "Field \'message\' is required"}'
+    return 200, {}, b"{}"
+
+
+def teams(request: Request) -> Response:
+    """Microsoft's "Create Incoming Webhooks": up to 28 KB, as an Adaptive Card. A real workflow answers 202 to any
+    other body and shows nothing. This one answers 400 instead."""
+    body = json.loads(request.body)
+    kinds = [(one["contentType"], one["content"]["type"]) for one in body.get("attachments", ())]
+    is_card = body.get("type") == "message" and kinds == [("application/vnd.microsoft.card.adaptive", "AdaptiveCard")]
+    return 202 if is_card and len(request.body) <= 28_000 else 400, {}, b""

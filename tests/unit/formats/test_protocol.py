@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.config import KEYS
-from meshcron.domain.model import Job
+from meshcron.domain.model import Job, Resource
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, JobPut, Noop, Pause, ProtocolVersion, chain
@@ -99,3 +99,10 @@ def test_a_field_of_a_job_needs_its_protocol_where_it_is_used() -> None:
     )
     assert later.needs(put) == FIRST
     assert later.needs(replace(put, job=replace(put.job, retries=3))) == 2
+
+
+@pytest.mark.parametrize(("more", "protocol"), [("", 3), (', "format": "slack"', 4), (', "headers": [["A", "b"]]', 4)])
+def test_a_field_of_a_receiver_needs_its_protocol_where_it_is_used(more: str, protocol: int) -> None:
+    """An older leader would ignore the field, and send something else."""
+    body = f'{{"kind": "webhook", "to": "https://example.org/"{more}}}'
+    assert VOCABULARY.needs(entries.ResourcePut(Resource("receiver", "chat", body))) == protocol

@@ -31,6 +31,8 @@ def test_add_see_and_remove(admin: Client, viewer: Client, cluster: FakeCluster)
         "sender": "",
         "has_password": True,
         "has_template": False,
+        "format": "",
+        "header_names": [],
         "waiting": 0,
         "given_up": 0,
         "last": None,
@@ -93,6 +95,14 @@ def test_a_password_goes_to_no_other_server(admin: Client) -> None:
         ({"to": "a@b.c", "password": "secret"}, "server"),
         ({"to": "a@b.c", "template": "{}"}, "template"),
         ({"to": "http://a/", "template": '{"a": "{titel}"}'}, "template"),
+        ({"to": "http://a/", "format": "irc"}, "format"),
+        ({"to": "a@b.c", "format": "slack"}, "format"),
+        ({"to": "a@b.c", "headers": {"A": "b"}}, "headers"),
+        ({"to": "http://a/", "headers": ["A: b"]}, "headers"),
+        ({"to": "http://a/", "headers": {"A b": "c"}}, "headers"),
+        ({"to": "http://a/", "headers": {"A": "b\r\nC: d"}}, "headers"),
+        ({"to": "http://a/", "headers": {"A": 1}}, "headers"),
+        ({"to": "http://a/", "headers": {"content-length": "1"}}, "headers"),
         ({"to": "http://a/", "server": "mail.lan"}, "server"),
         ({"to": "http://a/", "kind": "ping", "on": ["output"]}, "on"),
         ({"to": "http://a/", "kind": "ping", "digest": "07:00"}, "digest"),
@@ -138,3 +148,18 @@ def test_a_receiver_that_needs_apprise_gets_a_warning(admin: Client, monkeypatch
         assert admin("GET", "/v1/notify").json[0]["warnings"] == [warning]
         assert "warnings" not in admin("POST", "/v1/notify", HOOK).json
     assert "warnings" not in admin("GET", "/v1/notify/phone").json
+
+
+def test_headers_are_hidden_and_stay_with_their_server(admin: Client) -> None:
+    """As a password does."""
+    made = admin("PUT", "/v1/notify/chat", {"to": "https://a.lan/1", "headers": {"Authorization": "Bearer secret"}})
+    assert (made.json["header_names"], b"secret" in made.body) == (["Authorization"], False)
+    assert admin("PUT", "/v1/notify/chat", made.json).json == made.json
+    assert admin("PUT", "/v1/notify/chat", {"to": "https://b.lan/1"}).json["header_names"] == []
+
+
+def test_a_new_format_replaces_a_stored_template(admin: Client) -> None:
+    """The template would otherwise hide the format."""
+    admin("PUT", "/v1/notify/chat", {"to": "https://a.lan/1", "template": '"{title}"'})
+    changed = admin("PUT", "/v1/notify/chat", {"to": "https://a.lan/1", "format": "slack"}).json
+    assert (changed["format"], changed["has_template"]) == ("slack", False)

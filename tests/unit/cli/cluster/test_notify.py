@@ -94,3 +94,15 @@ def test_the_warnings_of_a_receiver_are_printed(cli: Any, agent: Any) -> None:
     for arguments in (("add", "phone", "ntfys://topic"), ("ls",)):
         result = cli("notify", *arguments)
         assert (result.exit_code, "warning: phone: Apprise is not installed\n" in result.stderr) == (0, True)
+
+
+def test_a_format_and_headers(cli: Any, agent: Any, tmp_path: Path) -> None:
+    """Headers are written as for curl. A file keeps a token out of the process list."""
+    (tmp_path / "headers").write_text("Authorization: Bearer a:b\r\n\r\n")
+    agent.will_answer("POST", "/v1/notify", Reply(201, receiver("phone")))
+    add = ("notify", "add", "phone", "https://example.org/x")
+    cli(*add, "--format", "ntfy", "--header", "Priority:high", "--header", f"@{tmp_path / 'headers'}")
+    body = agent.requests[-1].body
+    assert (body["format"], body["headers"]) == ("ntfy", {"Priority": "high", "Authorization": "Bearer a:b"})
+    wrong = cli(*add, "--header", "Bearer secret")
+    assert (wrong.exit_code, "NAME: VALUE" in wrong.stderr, "secret" in wrong.stderr) == (2, True, False)

@@ -1,0 +1,87 @@
+"""The plain webhook URL of a chat or push service works without a template."""
+
+from __future__ import annotations
+
+import json
+from typing import Any
+from urllib.parse import parse_qs, urlsplit
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.notices import FORMATS, Receiver
+from tests.integration.notify import services
+from tests.integration.notify.loopback import Hook, Request
+from tests.integration.notify.messages import FAILED, send
+
+PATHS = [
+    ("discord", f"{services.DISCORD_PATH}?wait=true"),
+    ("telegram", f"{services.TELEGRAM_PATH}?chat_id=1"),
+    ("mattermost", "/hooks/9xkt1qzbq3fy5bq1ez6o4z7wry"),
+    ("gotify", "/gotify/message?token=AbCdEf"),
+]
+
+
+def to(url: str, **more: Any) -> Receiver:
+    return Receiver(kind="webhook", to=url, **more)
+
+
+def request_for(name: str, output: str = FAILED.output_tail) -> Request:
+    """What a service gets for a failure with this output."""
+    with Hook(getattr(services, name)) as hook:
+        assert send(to(f"{hook.url}/in", format=name), notices=(replace(FAILED, output_tail=output),)) == ""
+    return hook.requests[0]
+
+
+@pytest.mark.parametrize(("name", "path"), PATHS)
+def test_a_service_is_recognized_by_its_path(name: str, path: str) -> None:
+    """The unit tests cover the services that are recognized by their host."""
+    with Hook(getattr(services, name)) as hook:
+        assert send(to(hook.url + path)) == ""
+    assert hook.requests[0].body == request_for(name).body
+
+
+@pytest.mark.parametrize("name", [name for name in FORMATS if name != "json"])
+def test_each_format_carries_a_large_message(name: str) -> None:
+    """Within the service's limit, and without the fields that are meant for programs."""
+    notices = tuple(replace(FAILED, job=f"job{n}", output_tail='&"' * 2000) for n in range(30))
+    with Hook(getattr(services, name)) as hook:
+        assert send(to(f"{hook.url}/in", format=name), notices=notices) == ""
+    body = hook.requests[0].body
+    assert (b"job29 failed on db1" in body, b"notices" in body) == (True, False)
+
+
+def test_output_mentions_nobody() -> None:
+    """A job may print anything, also the markup that notifies a whole channel."""
+    output = "@everyone @channel <!here> a && b"
+    assert json.loads(request_for("discord", output).body)["allowed_mentions"] == {"parse": []}
+    assert "&lt;!here&gt; a &amp;&amp; b" in json.loads(request_for("slack", output).body)["text"]
+    assert "@channel" not in json.loads(request_for("mattermost", output).body)["text"]
+
+
+def test_ntfy_gets_plain_text_and_a_title() -> None:
+    """At a topic's URL, ntfy would show JSON as it is."""
+    request = request_for("ntfy")
+    assert request.body.decode().startswith("backup failed on db1.\nWhy: exit code 2\n")
+    assert parse_qs(urlsplit(request.path).query) == {"title": ["backup failed on db1"]}
+
+
+def test_the_format_json_overrides_the_url() -> None:
+    """Another program may have a URL like that of a service."""
+    with Hook() as hook:
+        assert send(to(hook.url + services.DISCORD_PATH, format="json")) == ""
+    assert json.loads(hook.requests[0].body)["notices"][0]["job"] == "backup"
+
+
+@pytest.mark.parametrize("kind", ["webhook", "ping"])
+def test_headers_go_only_to_the_receiver(kind: Any) -> None:
+    """Not to another server after a redirect, and not into an error."""
+    headers = (("Authorization", "Bearer tk_1"),)
+    with (
+        Hook(lambda got: (401, {}, b"tk_1 is invalid")) as other,
+        Hook(lambda got: (307, {"Location": other.url}, b"")) as hook,
+    ):
+        error = send(Receiver(kind=kind, to=hook.url, headers=headers))
+    assert hook.requests[0].headers["authorization"] == "Bearer tk_1"
+    assert "authorization" not in other.requests[0].headers
+    assert error.endswith("401 Unauthorized: ... is invalid")
