@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from meshcron.domain.reasons import reason_of
 from typing import Any
 
 import msgspec
@@ -13,6 +12,7 @@ from meshcron.core.catalog.notifications import UNINTENDED
 from meshcron.core.leader.scheduling.intents import NO_MATCH, NO_MEMBER
 from meshcron.domain.model import Execution, Resource
 from meshcron.domain.notices import Notice, NotifyRule, Receiver
+from meshcron.domain.reasons import reason_of
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY as AWAY
 from meshcron.formats.messages import ResultItem
