@@ -41,6 +41,8 @@ class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The body of a webhook without a template: one of FORMATS; "" = as the URL suggests. Since protocol 4."""
     headers: tuple[tuple[str, str], ...] = ()
     """More HTTP headers of a webhook or ping, as (name, value). No answer shows the values. Since protocol 4."""
+    ca: str = ""
+    """The certificates (PEM) to trust instead of the system's. Since protocol 4."""
 
 
 class NotifyRule(Struct, frozen=True, omit_defaults=True, kw_only=True):

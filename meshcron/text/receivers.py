@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+import ssl
 import sys
 from collections.abc import Mapping
 from importlib.util import find_spec
@@ -34,9 +35,26 @@ HEADER_CHARS_MAX = 4096
 RESERVED_HEADERS = frozenset({"connection", "content-length", "expect", "host", "transfer-encoding"})
 """The headers that the HTTP client needs to control."""
 
+CA_CHARS_MAX = 16 * 1024
+
 NO_APPRISE = f"Apprise is not installed on this machine. Try: {sys.executable} -m pip install apprise"
 
 _PLACEHOLDER = re.compile(r"\{([a-z_]+)\}")
+_RECIPIENT = re.compile(r'(?:"[^"]*"|[^,])+')
+_NAMED = re.compile(r'("[^"]*"|[^<>"]*?)\s*<([^<>]*)>')
+_USER = re.compile(r"[a-z_][a-z0-9_-]*")
+_CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----", re.ASCII)
+
+MAIL_ADDRESS = re.compile(r"[^\s@,;<>]+@[^\s@,;<>]+")
+"""The form of a mail address."""
+
+
+class Recipient(Struct, frozen=True):
+    """One recipient of a mail."""
+
+    name: str
+    address: str
+    """Without a domain for a user of the machine."""
 
 
 class MailServer(Struct, frozen=True):
@@ -62,6 +80,34 @@ def mail_server(text: str) -> MailServer:
         raise InvalidRequest("server", "holds a password, which everybody would see", "give it as the password")
     port = port or MAIL_PORTS[url.scheme]
     return MailServer(url.hostname, port, unquote(url.username or ""), url.scheme == "smtps" or port == SMTPS_PORT)
+
+
+def recipients(text: str) -> list[Recipient]:
+    """Read `root, a@example.org, Ops <b@example.org>`. Raises InvalidRequest."""
+    found = []
+    for part in _RECIPIENT.findall(text.strip()):
+        named = _NAMED.fullmatch(part.strip())
+        name, address = (named[1].strip('"'), named[2]) if named else ("", part.strip())
+        if not (MAIL_ADDRESS.fullmatch(address) or _USER.fullmatch(address)):
+            raise InvalidRequest("to", f"{part.strip()!r} is not an address", "john@doe.com, or a user such as root")
+        found.append(Recipient(name, address))
+    if text.strip() and not found:
+        raise InvalidRequest("to", "has no address", "john@doe.com")
+    return found
+
+
+def certificates(text: str) -> str:
+    """The certificates in the text of a PEM file, without any key; "" is fine. Raises InvalidRequest."""
+    if not text:
+        return ""
+    found = "\n".join(_CERTIFICATE.findall(text))
+    if len(found) > CA_CHARS_MAX:
+        raise InvalidRequest("ca", f"is longer than {CA_CHARS_MAX} characters", "give only the CA of this server")
+    try:
+        ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT).load_verify_locations(cadata=found)
+    except (ssl.SSLError, ValueError):
+        raise InvalidRequest("ca", "is not a certificate in PEM format", "the content of the CA's .pem file") from None
+    return found
 
 
 def check_web_url(url: str) -> None:

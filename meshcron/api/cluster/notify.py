@@ -92,7 +92,7 @@ class ReceiverTestHandler(Handler):
 
     async def post(self, name: str) -> None:
         """Answers with the result from each agent."""
-        to = fields.email(self.optional_body().get("to", ""), "to")
+        to = recipients(self.optional_body().get("to", ""))
         trials = await try_out(self, name, to)
         self.show(
             {
@@ -194,9 +194,10 @@ def receiver_form(body: JsonObject, stored: Receiver | None = None) -> Receiver:
         template=fields.text(given.get("template", ""), "template").strip(),
         format=fields.choice(*FORMATS)(given["format"], "format") if given.get("format", "") != "" else "",
         headers=receivers.headers(given.get("headers", {})),
+        ca=receivers.certificates(fields.text(given.get("ca", ""), "ca")),
     )
     if stored and _place(stored) == _place(receiver):
-        hidden = {key: getattr(stored, key) for key in ("password", "template", "headers") if key not in given}
+        hidden = {key: getattr(stored, key) for key in ("password", "template", "headers", "ca") if key not in given}
         if receiver.format not in {"", stored.format}:
             hidden.pop("template", None)
         receiver = replace(receiver, **hidden)
@@ -226,6 +227,7 @@ def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery]) -> Show
         "sender": receiver.sender,
         "has_password": bool(receiver.password),
         "has_template": bool(receiver.template),
+        "has_ca": bool(receiver.ca),
         "format": receiver.format,
         "header_names": [name for name, _ in receiver.headers],
         "waiting": sum(one.waiting for one in theirs),
@@ -276,10 +278,19 @@ def _check(receiver: Receiver) -> None:
         raise InvalidRequest("template" if receiver.template else "format", "is for webhooks", "leave it out")
     if receiver.kind not in {"webhook", "ping"} and receiver.headers:
         raise InvalidRequest("headers", "is for webhooks and pings", "leave it out")
+    if receiver.kind == "apprise" and receiver.ca:
+        raise InvalidRequest("ca", "is not used by Apprise", "set REQUESTS_CA_BUNDLE in the agent's environment")
+
+
+def recipients(value: object) -> str:
+    """The field `to` of a mail; "" is fine. Raises InvalidRequest."""
+    text = fields.line()(value, "to").strip()
+    receivers.recipients(text)
+    return text
 
 
 def _check_mail(receiver: Receiver) -> None:
-    fields.email(receiver.to, "to")
+    recipients(receiver.to)
     server = receivers.mail_server(receiver.server)
     if receiver.password and not server.user:
         raise InvalidRequest("server", "names no user for the password", "smtp://USER@mail.example.org:587")

@@ -218,6 +218,7 @@ class ReceiverInput(TypedDict, total=False):
     template: Annotated[str, about("The JSON body of a webhook.")]
     format: Annotated[str, one_of("", *FORMATS)]
     headers: Annotated[Texts, about("More HTTP headers of a webhook or ping.")]
+    ca: Annotated[str, about("The certificates (PEM) to trust instead of the system's.")]
 
 
 class Delivery(TypedDict):
@@ -237,6 +238,7 @@ class Receiver(Named):
     sender: str
     has_password: bool
     has_template: bool
+    has_ca: bool
     format: str
     header_names: list[str]
     waiting: Annotated[int, about("Notices that were not delivered yet.")]

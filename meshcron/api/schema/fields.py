@@ -15,6 +15,7 @@ from meshcron.api.schema.bodies import JsonObject, kind, printable
 from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
 from meshcron.text import values
+from meshcron.text.receivers import MAIL_ADDRESS
 from meshcron.text.times import instant_us
 
 T = TypeVar("T")
@@ -45,7 +46,6 @@ COUNT_MAX = 1_000_000
 _ASCII_NAME = re.compile(r"[A-Za-z0-9_-][A-Za-z0-9_.-]{0,127}")
 _VARIABLE = re.compile(r"[A-Za-z_][A-Za-z0-9_]{0,255}")
 _ACCOUNT = re.compile(r"[^\s:/\\,\x00-\x1f\x7f-\x9f-][^\s:/,\x00-\x1f\x7f-\x9f]{0,255}")
-_ADDRESS = re.compile(r"[^\s@,;<>]+@[^\s@,;<>]+")
 _ZONE = re.compile(r"[A-Za-z0-9_+/-]{1,64}")
 _COUNTED = re.compile(r"(.+):([1-9][0-9]{0,6})", re.DOTALL)
 _NOT_IN_TEXT = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f]")
@@ -196,7 +196,7 @@ def email(value: object, path: str) -> str:
     """Mail addresses, separated by commas; "" is fine. Only their form is checked."""
     found = line()(value, path)
     for address in found.split(",") if found.strip() else ():
-        if not _ADDRESS.fullmatch(address.strip()):
+        if not MAIL_ADDRESS.fullmatch(address.strip()):
             raise InvalidRequest(path, f"{printable(address)!r} is not an address", "john@doe.com")
     return found.strip()
 

@@ -51,6 +51,7 @@ def notify() -> None:
 @click.option("--template", metavar="FILE", help="JSON body of the webhook, with placeholders such as {title}.")
 @click.option("--format", type=click.Choice(FORMATS), help="The service behind a webhook (recognized by its URL).")
 @click.option("--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="HTTP header, repeatable; or @FILE.")
+@click.option("--ca-file", metavar="FILE", help="Certificate (PEM) of the private CA of the mail or web server.")
 @click.option("--replace", is_flag=True, help="Overwrite the receiver of this name.")
 @prints
 @talks
@@ -65,6 +66,7 @@ def add(
     password_file: str | None,
     template: str | None,
     headers: tuple[str, ...],
+    ca_file: str | None,
     replace: bool,
     **more: str | None,
 ) -> None:
@@ -76,6 +78,7 @@ def add(
     body["password"] = _password(password_file, more["server"])
     body["template"] = _read(template) if template else None
     body["headers"] = _headers(headers) if headers else None
+    body["ca"] = _read(ca_file) if ca_file else None
     sent = {key: value for key, value in body.items() if value is not None}
     path = url_path("notify", name) if replace else url_path("notify")
     made: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value

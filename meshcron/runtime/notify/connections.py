@@ -23,7 +23,7 @@ from tornado.netutil import Resolver
 from tornado.tcpclient import TCPClient
 
 from meshcron.errors import InvalidRequest
-from meshcron.runtime.notify import Undelivered
+from meshcron.runtime.notify import Undelivered, tls
 from meshcron.text.receivers import check_web_url
 
 PORTS = {"http": 80, "https": 443}
@@ -102,10 +102,10 @@ def _in_networks(url: SplitResult, no_proxy: str) -> bool:
     return False
 
 
-async def connect(url: SplitResult, proxy: SplitResult | None, resolver: CheckedResolver) -> IOStream:
+async def connect(url: SplitResult, proxy: SplitResult | None, resolver: CheckedResolver, ca: str) -> IOStream:
     """A connection for a request to this URL. Raises Undelivered, or one of FAILURES."""
     host, port = url.hostname or "", url.port or PORTS[url.scheme]
-    tls = await asyncio.to_thread(ssl.create_default_context) if url.scheme == "https" else None
+    context = await asyncio.to_thread(tls.context, ca) if url.scheme == "https" else None
     if proxy is None:
         stream = await TCPClient(resolver).connect(host, port)
     else:
@@ -114,13 +114,13 @@ async def connect(url: SplitResult, proxy: SplitResult | None, resolver: Checked
             stream = await TCPClient().connect(proxy.hostname or "", proxy.port or PORTS["http"])
         except FAILURES as error:
             raise Undelivered(explained(error, proxy, "the proxy ")) from None
-    if tls is None:
+    if context is None:
         return stream
     with stream.socket.dup() as handle:  # during the handshake, Tornado offers no other way to end the connection
         try:
             if proxy is not None:
                 await _open_tunnel(stream, f"[{host}]:{port}" if ":" in host else f"{host}:{port}", proxy)
-            return await stream.start_tls(server_side=False, ssl_options=tls, server_hostname=host)
+            return await stream.start_tls(server_side=False, ssl_options=context, server_hostname=host)
         except BaseException:
             with suppress(OSError):
                 handle.shutdown(socket.SHUT_RDWR)
@@ -170,10 +170,8 @@ def explained(error: BaseException, url: SplitResult, prefix: str = "") -> str:
             return f"the name {url.hostname} cannot be looked up: {error.strerror}"
         case ConnectionRefusedError():
             return f"{server} refuses connections"
-        case ssl.SSLCertVerificationError():
-            return f"the certificate of {server} is not valid: {error.verify_message}"
         case ssl.SSLError():
-            return f"{server} does not speak TLS: {error.reason}"
+            return tls.explained(error, server)
         case OSError() if error.strerror:
             return f"{server} cannot be reached: {error.strerror}"
         case _:

@@ -73,7 +73,7 @@ class HttpClient:
             login = credentials(url, "Authorization")
             secrets += [*url_secrets(url.geturl()), *(value.split()[1] for value in login.values())]
             own = dict(receiver.headers) if _is_same_server(first, url) else {}
-            response = await self._request(url, {**headers, **login, **own}, body)
+            response = await self._request(url, {**headers, **login, **own}, body, receiver.ca)
             if response.status not in REDIRECTS or "Location" not in response.headers:
                 break
             url = _redirected(url, response)
@@ -87,7 +87,7 @@ class HttpClient:
                 retry_after_us=retry_after_us(response.headers.get("Retry-After", ""), self._wall_clock_us()),
             )
 
-    async def _request(self, url: SplitResult, headers: Mapping[str, str], body: bytes) -> _Response:
+    async def _request(self, url: SplitResult, headers: Mapping[str, str], body: bytes, ca: str) -> _Response:
         """Send one request without following redirects. Errors after the response's headers are ignored."""
         proxy, response = connections.proxy_for(url), _Response()
         target = (url.path or "/") + (f"?{url.query}" if url.query else "")
@@ -97,7 +97,7 @@ class HttpClient:
             target = f"http://{place(url)}{target}"
             all_headers.update(credentials(proxy, "Proxy-Authorization"))
         try:
-            with closing(await connections.connect(url, proxy, self._resolver)) as stream:
+            with closing(await connections.connect(url, proxy, self._resolver, ca)) as stream:
                 await _exchange(stream, target, all_headers, body, response)
         except connections.FAILURES as error:
             if not response.status:

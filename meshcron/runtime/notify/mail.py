@@ -18,14 +18,14 @@ from msgspec import Struct
 
 from meshcron.domain.model import HOUR_US, SECOND_US
 from meshcron.domain.notices import Message, Receiver
-from meshcron.runtime.notify import Undelivered, is_permanent_smtp, smtp
+from meshcron.errors import InvalidRequest
+from meshcron.runtime.notify import Undelivered, is_permanent_smtp, sendmail, smtp
 from meshcron.runtime.notify.draft import Draft
-from meshcron.runtime.notify.mail_addresses import default_sender
-from meshcron.runtime.notify.text import Letter
-from meshcron.text.receivers import MailServer, mail_server
+from meshcron.runtime.notify.mail_addresses import default_sender, with_domain
+from meshcron.text.receivers import Recipient, mail_server, recipients
 
-SECONDS_MAX = 60.0
-"""The timeout for sending one mail."""
+SECONDS_MAX = 480.0
+"""The timeout for sending one mail. The leader tries again after 10 minutes without a result."""
 
 UNFINISHED_MAX = 200
 """How many mails are remembered for their deferred recipients."""
@@ -96,12 +96,7 @@ class Mailer:
         message, server = progress.draft.message, mail_server(receiver.server)
         done = {*progress.accepted, *progress.rejected}
 
-        def hand_over() -> tuple[list[str], smtp.Refusals]:
-            mail = written(receiver, message, progress.draft.letter(), server, self._agent, progress.wall_us)
-            pending = [one.addr_spec for one in mail["To"].addresses if one.addr_spec not in done]
-            return pending, smtp.hand_over(mail, pending, server, receiver.password) if pending else {}
-
-        pending, refusals = await _in_thread(hand_over)
+        pending, refusals = await _in_thread(lambda: self._hand_over(receiver, progress, done))
         progress.accepted.update(one for one in pending if one not in refusals)
         progress.rejected |= {one: reply for one, reply in refusals.items() if is_permanent_smtp(reply[0])}
         is_deferred = bool(refusals.keys() - progress.rejected.keys())
@@ -115,21 +110,38 @@ class Mailer:
                 raise Undelivered(error, is_refused=not is_deferred)
             raise Undelivered(f"{error}; the other recipients got it", is_final=not is_deferred, is_partial=is_deferred)
 
+    def _hand_over(self, receiver: Receiver, progress: _Progress, done: set[str]) -> tuple[list[str], smtp.Refusals]:
+        """Give the mail to the server, or else to sendmail. Returns the addresses that were tried, and the refusals."""
+        message, server = progress.draft.message, mail_server(receiver.server)
+        try:
+            given = recipients(message.to or receiver.to)
+            qualified = [with_domain(one, is_local_server=smtp.is_local(server)) for one in given]
+            mail = _written(receiver, progress, qualified, self._agent)
+        except (InvalidRequest, MessageError, ValueError) as error:
+            raise Undelivered(f"the mail has an invalid address: {error}", is_final=True) from None
+        pending = [one.address for one in qualified if one.address not in done]
+        try:
+            return pending, smtp.hand_over(mail, pending, receiver) if pending else {}
+        except smtp.NoServer as error:
+            if receiver.server:
+                raise
+            if (program := sendmail.find()) is None:
+                remedy = "install one, or name a mail server with --server"
+                raise Undelivered(f"{error}, and there is no sendmail program; {remedy}") from None
+        unchanged = [one.address for one, full in zip(given, qualified, strict=True) if full.address in pending]
+        sendmail.hand_over(program, mail, unchanged, receiver.sender)  # its aliases know `root` without a domain
+        return pending, {}
 
-def written(
-    receiver: Receiver, message: Message, letter: Letter, server: MailServer, agent: str, wall_us: int
-) -> EmailMessage:
-    """The mail. A repeated try has the same `Message-ID`, whichever agent makes it. Raises Undelivered."""
-    known = receiver.sender or (server.user if "@" in server.user else "")
-    recipients = [one.strip() for one in (message.to or receiver.to).split(",") if one.strip()]
+
+def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent: str) -> EmailMessage:
+    """The mail. A repeated try has the same `Message-ID`, whichever agent makes it."""
+    message, letter, user = progress.draft.message, progress.draft.letter(), mail_server(receiver.server).user
+    known = receiver.sender or (user if "@" in user else "")
     mail = EmailMessage()
-    try:
-        mail["From"] = Address("meshcron", addr_spec=known or default_sender(server.user, recipients, agent))
-        mail["To"] = [Address(addr_spec=one) for one in recipients]
-    except (MessageError, ValueError) as error:
-        raise Undelivered(f"the mail has an invalid address: {error}") from None
+    mail["From"] = Address("meshcron", addr_spec=known or default_sender(user, [one.address for one in to], agent))
+    mail["To"] = [Address(one.name, addr_spec=one.address) for one in to]
     mail["Subject"] = letter.title
-    mail["Date"] = format_datetime(datetime.fromtimestamp(wall_us // SECOND_US, UTC))
+    mail["Date"] = format_datetime(datetime.fromtimestamp(progress.wall_us // SECOND_US, UTC))
     mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"
     mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
     mail.set_content(letter.text)

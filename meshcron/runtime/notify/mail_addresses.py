@@ -8,6 +8,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from pathlib import Path
 
+from meshcron.text.receivers import Recipient
+
 MAILNAME = Path("/etc/mailname")
 """Where Debian keeps the domain of a machine's mail."""
 
@@ -31,3 +33,11 @@ def default_sender(user: str, recipients: Sequence[str], agent: str) -> str:
         if name == user:
             return f"{name}@{domain}"
     return f"meshcron@{machine_domain() or (qualified[0][1] if qualified else agent)}"
+
+
+def with_domain(recipient: Recipient, *, is_local_server: bool) -> Recipient:
+    """A recipient as SMTP needs it: a user such as `root` gets a domain. May block on DNS."""
+    if "@" in recipient.address:
+        return recipient
+    domain = "" if is_local_server else machine_domain()
+    return Recipient(recipient.name, f"{recipient.address}@{domain or 'localhost'}")

@@ -2,21 +2,34 @@
 
 from __future__ import annotations
 
+import errno
 import re
 import smtplib
 import socket
 import ssl
 from base64 import b64encode
 from collections.abc import Sequence
+from contextlib import closing, suppress
 from email.message import EmailMessage
 
-from meshcron.runtime.notify import Undelivered, is_permanent_smtp
+from meshcron.domain.notices import Receiver
+from meshcron.runtime.notify import Undelivered, is_permanent_smtp, tls
 from meshcron.runtime.notify.text import one_line
-from meshcron.text.receivers import MailServer
+from meshcron.text.receivers import MailServer, mail_server
 from meshcron.text.values import is_loopback
 
-SILENCE_SECONDS = 15.0
-"""How long a mail server may say nothing: some wait several seconds before their greeting, which keeps spam away."""
+GREETING_SECONDS = 15.0
+"""The timeout for the connection and the greeting. Some servers delay the greeting to keep spam away."""
+
+REPLY_SECONDS = 300.0
+"""The timeout for each later reply. A server may filter a mail before it replies, and a retry would duplicate it."""
+
+QUIT_SECONDS = 2.0
+
+AUTH_REQUIRED = 530
+
+NOT_LISTENING = frozenset({errno.ECONNREFUSED, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.ENETUNREACH})
+"""The errors of a connection to `localhost` without a server. The last address tried may be IPv6, which may be off."""
 
 AUTH_CONTINUE = 334
 AUTH_ACCEPTED = 235
@@ -30,22 +43,35 @@ SENDER_REMEDY = "; set another sender with --from"
 _ABOUT_SENDER = re.compile(r"sender|from address", re.IGNORECASE)
 """Servers also refuse a sender after RCPT or DATA, and then only their text shows it."""
 
-NOT_ABOUT_SENDER = frozenset({CLOSING, 452, 530, 552})
+NOT_ABOUT_SENDER = frozenset({CLOSING, 452, AUTH_REQUIRED, 552})
 """Replies to MAIL with another cause: the server is closing or full, wants a login, or finds the mail too large."""
 
 Refusals = dict[str, tuple[int, bytes]]
 """The server's reply for each recipient that it did not accept."""
 
 
-def hand_over(mail: EmailMessage, recipients: Sequence[str], server: MailServer, password: str) -> Refusals:
+class NoServer(Undelivered):
+    """Nothing listens at the server's address."""
+
+
+def hand_over(mail: EmailMessage, recipients: Sequence[str], receiver: Receiver) -> Refusals:
     """Send a mail, and return the recipients that were refused. Raises Undelivered for any other error."""
+    server = mail_server(receiver.server)
     try:
-        with _connected(server, password) as connection:
-            return connection.send_message(mail, to_addrs=recipients)
+        with closing(_connected(server, receiver)) as connection:
+            if receiver.password:
+                _sign_in(connection, server.user, receiver.password)
+            refusals = connection.send_message(mail, to_addrs=recipients)
+            with suppress(OSError):  # the server has the mail
+                _set_timeout(connection, QUIT_SECONDS)
+                connection.quit()
+            return refusals
     except smtplib.SMTPRecipientsRefused as error:
-        closing = dict.fromkeys(recipients, (CLOSING, b"the server closed the connection"))
-        return closing | error.recipients
+        deferred = dict.fromkeys(recipients, (CLOSING, b"the server closed the connection"))
+        return deferred | error.recipients
     except (OSError, smtplib.SMTPException) as error:
+        if error.errno in NOT_LISTENING:
+            raise NoServer(_why(error, server)) from None
         is_refused = isinstance(error, smtplib.SMTPResponseException) and is_permanent_smtp(error.smtp_code)
         raise Undelivered(_why(error, server) + _remedy(error), is_refused=is_refused) from None
 
@@ -60,27 +86,52 @@ def explained(refusals: Refusals, server: MailServer) -> str:
     return f"{place(server)} refuses mail to {replies}{remedy}"
 
 
-def _connected(server: MailServer, password: str) -> smtplib.SMTP:
-    """A connection with TLS where the server has it, signed in where there is a password."""
-    tls = _tls(checked=bool(password))
+def is_local(server: MailServer) -> bool:
+    """Whether a server runs on this machine."""
+    return server.host == "localhost" or is_loopback(server.host)
+
+
+def _connected(server: MailServer, receiver: Receiver) -> smtplib.SMTP:
+    """A connection with TLS where the server has it. Within this machine TLS is optional, unless a CA is named."""
+    is_optional = is_local(server) and not server.begins_with_tls
+    is_required = bool(receiver.ca or (receiver.password and not is_optional))
+    context = tls.context(receiver.ca) if is_required else _unchecked()
+    connection = _greeted(server, context)
     if server.begins_with_tls:
-        connection: smtplib.SMTP = smtplib.SMTP_SSL(server.host, server.port, timeout=SILENCE_SECONDS, context=tls)
-    else:
-        connection = smtplib.SMTP(server.host, server.port, timeout=SILENCE_SECONDS)
+        return connection
+    if not connection.has_extn("starttls"):
+        if not is_required:
+            return connection
+        connection.close()
+        secret = "password" if receiver.password else "mail"
+        raise Undelivered(f"{place(server)} offers no TLS, so others could read the {secret} on its way")
     try:
+        connection.starttls(context=context)
+    except OSError:
+        connection.close()
+        if is_required or not is_optional:
+            raise
+        return _greeted(server, context)
+    return connection
+
+
+def _greeted(server: MailServer, context: ssl.SSLContext) -> smtplib.SMTP:
+    if server.begins_with_tls:
+        connection: smtplib.SMTP = smtplib.SMTP_SSL(server.host, server.port, timeout=GREETING_SECONDS, context=context)
+    else:
+        connection = smtplib.SMTP(server.host, server.port, timeout=GREETING_SECONDS)
+    try:
+        _set_timeout(connection, REPLY_SECONDS)
         connection.ehlo_or_helo_if_needed()
-        near = server.host == "localhost" or is_loopback(server.host)
-        if not server.begins_with_tls and not near:
-            if connection.has_extn("starttls"):
-                connection.starttls(context=tls)
-            elif password:
-                _refuse_open_password(server)
-        if password:
-            _sign_in(connection, server.user, password)
     except BaseException:
         connection.close()
         raise
     return connection
+
+
+def _set_timeout(connection: smtplib.SMTP, seconds: float) -> None:
+    if connection.sock is not None:
+        connection.sock.settimeout(seconds)
 
 
 def _sign_in(connection: smtplib.SMTP, user: str, password: str) -> None:
@@ -102,16 +153,11 @@ def _sign_in(connection: smtplib.SMTP, user: str, password: str) -> None:
         raise smtplib.SMTPAuthenticationError(code, text)
 
 
-def _refuse_open_password(server: MailServer) -> None:
-    raise Undelivered(f"{place(server)} offers no TLS, so others could read the password on its way")
-
-
-def _tls(*, checked: bool) -> ssl.SSLContext:
-    """A TLS context. Mail servers do not check each other's certificates, but a password needs that check."""
-    context = ssl.create_default_context()
-    if not checked:
-        context.check_hostname = False
-        context.verify_mode = ssl.CERT_NONE
+def _unchecked() -> ssl.SSLContext:
+    """A TLS context for mail without a password or a CA. Mail servers do not check each other's certificates either."""
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname = False
+    context.verify_mode = ssl.CERT_NONE
     return context
 
 
@@ -122,6 +168,8 @@ def place(server: MailServer) -> str:
 
 def _remedy(error: Exception) -> str:
     """What to do about an error."""
+    if isinstance(error, smtplib.SMTPResponseException) and error.smtp_code == AUTH_REQUIRED:
+        return "; give a user in --server, and a password with --password-file"
     is_sender = isinstance(error, smtplib.SMTPSenderRefused) and error.smtp_code not in NOT_ABOUT_SENDER
     if is_sender or (isinstance(error, smtplib.SMTPDataError) and _ABOUT_SENDER.search(str(error))):
         return SENDER_REMEDY
@@ -144,11 +192,9 @@ def _why(error: Exception, server: MailServer) -> str:
         case ConnectionRefusedError():
             return f"no mail server answers at {name}"
         case _ if isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError):
-            return f"{name} said nothing for {SILENCE_SECONDS:g} s"
-        case ssl.SSLCertVerificationError():
-            return f"the certificate of {name} is not valid: {error.verify_message}"
+            return f"{name} did not answer in time; check the port, and whether it needs smtps://"
         case ssl.SSLError():
-            return f"{name} does not speak TLS: {error.reason}"
+            return tls.explained(error, name)
         case OSError() if error.strerror:
             return f"{name} cannot be reached: {error.strerror}"
         case _:

@@ -10,7 +10,6 @@ from msgspec import Struct
 
 from meshcron.api.access import auth
 from meshcron.api.cluster import notify
-from meshcron.api.schema import fields
 from meshcron.domain.notices import Delivery, Occasion, Receiver, Trial
 from meshcron.errors import InvalidRequest
 from meshcron.service.service import Service
@@ -96,7 +95,7 @@ class ReceiverPage(Page):
         """Sends a test message and redirects to the results, so that a reload sends nothing."""
         form = self.form()
         try:
-            trials = await notify.try_out(self, name, fields.email(form.get("to", ""), "to"))
+            trials = await notify.try_out(self, name, notify.recipients(form.get("to", "")))
         except InvalidRequest as error:
             self._show(name, wrong=error)
         else:

@@ -54,6 +54,10 @@ class Mailbox:
     def port(self) -> int:
         return int(self._controller.port)
 
+    def allow_plain_text(self) -> None:
+        """Offer STARTTLS without requiring it."""
+        self._controller.SMTP_kwargs["require_starttls"] = False
+
     def wait(self, count: int) -> list[EmailMessage]:
         """Wait for `count` mails, and return all mails."""
         wait_until(lambda: len(self.mails) >= count)

@@ -136,7 +136,7 @@ def test_a_password_travels_only_in_tls(
     with Mailbox(password=password, tls=context, starttls=starttls) as box, Mailbox(password=password) as plain:
         scheme = "smtp" if starttls else "smtps"
         receiver = by(box, server=f"{scheme}://ops@web1.lan:{box.port}", password=password)
-        assert send(receiver) == f"the certificate of web1.lan:{box.port} is not valid: self-signed certificate"
+        assert send(receiver).startswith(f"the certificate of web1.lan:{box.port} is not valid: self-signed")
         monkeypatch.setenv("SSL_CERT_FILE", str(made))
         assert send(receiver) == ""
         said = send(by(plain, server=f"smtp://ops@web1.lan:{plain.port}", password=password))
@@ -153,7 +153,7 @@ def test_each_failure_names_its_cause() -> None:
     with Mailbox() as box:
         box.refuses[OPS] = "550 no such user"
         assert send(by(box)) == f"127.0.0.1:{box.port} refuses mail to {OPS}: 550 no such user"
-        assert send(by(box), to="nobody").startswith("the mail has an invalid address")
+        assert send(by(box), to="no body").startswith("the mail has an invalid address")
 
 
 def test_what_a_job_is_called_and_writes_stays_text() -> None:

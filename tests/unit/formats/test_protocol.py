@@ -101,7 +101,9 @@ def test_a_field_of_a_job_needs_its_protocol_where_it_is_used() -> None:
     assert later.needs(replace(put, job=replace(put.job, retries=3))) == 2
 
 
-@pytest.mark.parametrize(("more", "protocol"), [("", 3), (', "format": "slack"', 4), (', "headers": [["A", "b"]]', 4)])
+@pytest.mark.parametrize(
+    ("more", "protocol"), [("", 3), (', "format": "slack"', 4), (', "ca": "PEM"', 4), (', "headers": [["A", "b"]]', 4)]
+)
 def test_a_field_of_a_receiver_needs_its_protocol_where_it_is_used(more: str, protocol: int) -> None:
     """An older leader would ignore the field, and send something else."""
     body = f'{{"kind": "webhook", "to": "https://example.org/"{more}}}'

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from meshcron.domain.notices import Delivery, Trial
+from tests.integration.cli.test_tls import certificate
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 
@@ -31,6 +33,7 @@ def test_add_see_and_remove(admin: Client, viewer: Client, cluster: FakeCluster)
         "sender": "",
         "has_password": True,
         "has_template": False,
+        "has_ca": False,
         "format": "",
         "header_names": [],
         "waiting": 0,
@@ -82,7 +85,12 @@ def test_a_password_goes_to_no_other_server(admin: Client) -> None:
         ({}, "to"),
         ({"name": "none", "to": "a@b.c"}, "name"),
         ({"name": "a b", "to": "a@b.c"}, "name"),
-        ({"to": "nobody"}, "to"),
+        ({"to": "example.org"}, "to"),
+        ({"to": "Ops <a@b.c"}, "to"),
+        ({"to": "a@b.c d@e.f"}, "to"),
+        ({"to": ","}, "to"),
+        ({"to": "a@b.c", "ca": "/etc/ssl/ca.pem"}, "ca"),
+        ({"to": "a@b.c", "ca": "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----"}, "ca"),
         ({"to": "https://"}, "to"),
         ({"to": "nothing", "kind": "apprise"}, "to"),
         ({"to": "a@b.c", "kind": "pigeon"}, "kind"),
@@ -163,3 +171,19 @@ def test_a_new_format_replaces_a_stored_template(admin: Client) -> None:
     admin("PUT", "/v1/notify/chat", {"to": "https://a.lan/1", "template": '"{title}"'})
     changed = admin("PUT", "/v1/notify/chat", {"to": "https://a.lan/1", "format": "slack"}).json
     assert (changed["format"], changed["has_template"]) == ("slack", False)
+
+
+@pytest.mark.parametrize("to", ["root", "Ops <a@example.org>", '"Doe, J." <j@example.org>, www-data'])
+def test_a_recipient_is_a_user_or_has_a_name(admin: Client, to: str) -> None:
+    """As in the MAILTO of a crontab. The same holds for the recipient of a test."""
+    assert admin("PUT", "/v1/notify/ops", {"to": to}).json["to"] == to
+    assert admin("POST", "/v1/notify/ops/test", {"to": to}).status == 200
+
+
+def test_only_the_certificates_of_a_ca_are_stored(admin: Client, cluster: FakeCluster, tmp_path: Path) -> None:
+    """A PEM file may also contain the private key."""
+    both = "".join(path.read_text() for path in certificate(tmp_path))
+    made = admin("PUT", "/v1/notify/ops", {"to": "a@b.c", "ca": both}).json
+    assert admin("PUT", "/v1/notify/ops", made).json["has_ca"]
+    assert "PRIVATE" not in cluster.resources["receiver", "ops"].body
+    assert admin("PUT", "/v1/notify/phone", {"to": "ntfys://topic", "ca": both}).error["field"] == "ca"

@@ -106,3 +106,11 @@ def test_a_format_and_headers(cli: Any, agent: Any, tmp_path: Path) -> None:
     assert (body["format"], body["headers"]) == ("ntfy", {"Priority": "high", "Authorization": "Bearer a:b"})
     wrong = cli(*add, "--header", "Bearer secret")
     assert (wrong.exit_code, "NAME: VALUE" in wrong.stderr, "secret" in wrong.stderr) == (2, True, False)
+
+
+def test_the_ca_file_is_sent_as_text(cli: Any, agent: Any, tmp_path: Path) -> None:
+    """So every agent has it."""
+    (tmp_path / "ca.pem").write_text("certificate")
+    agent.will_answer("POST", "/v1/notify", Reply(201, receiver("ops")))
+    cli("notify", "add", "ops", "root", "--ca-file", str(tmp_path / "ca.pem"))
+    assert agent.requests[-1].body["ca"] == "certificate"

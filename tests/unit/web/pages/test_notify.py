@@ -37,11 +37,11 @@ def test_add_and_remove(admin: Browser, cluster: FakeCluster) -> None:
 
 def test_a_wrong_address_is_explained(admin: Browser, cluster: FakeCluster) -> None:
     """Beside its field. What was typed is still there, but for the password."""
-    typed = {"receiver": "ops", "to": "me", "kind": "", "server": "mail.lan", "password": "secret"}
+    typed = {"receiver": "ops", "to": "me.org", "kind": "", "server": "mail.lan", "password": "secret"}
     answer = admin.send(PATH, do="tell", **typed)
     html = answer.body.decode()
     assert (answer.status, "secret" in html, 'value="mail.lan"' in html) == (400, False, True)
-    assert "&#x27;me&#x27; is not an address. Try: john@doe.com" in words(html)
+    assert "&#x27;me.org&#x27; is not an address. Try: john@doe.com" in words(html)
     assert not cluster.resources
 
 

@@ -1,0 +1,158 @@
+"""Mail on machines as they are commonly set up: local servers, sendmail, private CAs and slow filters."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import socket
+import time
+from pathlib import Path
+from typing import Any
+
+import pytest
+from aiosmtpd.smtp import SMTP
+
+from meshcron.domain.notices import Receiver, SendResult
+from meshcron.runtime.notify import sendmail
+from meshcron.text import receivers
+from tests.integration.notify.loopback import Hook, Mailbox, certified, free_port
+from tests.integration.notify.messages import attempt, send
+
+OPS = "ops@example.org"
+
+
+def by(box: Mailbox, **more: Any) -> Receiver:
+    return Receiver(**{"kind": "mail", "to": OPS, "server": f"smtp://ops@127.0.0.1:{box.port}", **more})
+
+
+@pytest.mark.parametrize("password", ["", "right"])
+def test_a_local_server_that_requires_starttls(tmp_path: Path, password: str) -> None:
+    """As on port 587. Its certificate need not be valid: the connection stays on the machine."""
+    with Mailbox(password=password, tls=certified(tmp_path)[0], starttls=True) as box:
+        assert send(by(box, password=password)) == ""
+
+
+def test_a_local_server_with_broken_tls(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """It offers STARTTLS but cannot read its key, and accepts mail without TLS."""
+
+    async def unavailable(server: SMTP, argument: str) -> None:
+        await server.push("454 4.7.0 TLS not available due to local problem")
+
+    monkeypatch.setattr(SMTP, "smtp_STARTTLS", unavailable)
+    with Mailbox(tls=certified(tmp_path)[0], starttls=True) as box:
+        box.allow_plain_text()
+        assert send(by(box)) == ""
+
+
+@pytest.mark.parametrize(
+    ("to", "envelope", "header"),
+    [
+        ("root", "root@localhost", "root@localhost"),
+        ("Ops <a@example.org>", "a@example.org", "Ops <a@example.org>"),
+        ('"Müller, Ann" <a@example.org>,<b@example.org>', "a@example.org, b@example.org", None),
+    ],
+)
+def test_a_recipient_is_a_user_or_has_a_name(to: str, envelope: str, header: str | None) -> None:
+    """Exim refuses a recipient without a domain, also from its own machine."""
+    with Mailbox() as box:
+        box.is_strict = False
+        assert send(by(box, to=to)) == ""
+    assert box.mails[0]["X-Recipients"] == envelope
+    assert box.mails[0]["To"] == (header or '"Müller, Ann" <a@example.org>, b@example.org')
+
+
+def test_a_user_at_a_relay_gets_the_domain_of_the_machine(monkeypatch: pytest.MonkeyPatch) -> None:
+    """As sendmail would write it."""
+    resolve = socket.getaddrinfo
+    monkeypatch.setattr(socket, "getfqdn", lambda: "one.example.net")
+    monkeypatch.setattr(socket, "getaddrinfo", lambda host, *more, **most: resolve("127.0.0.1", *more, **most))
+    with Mailbox() as box:
+        assert send(by(box, to="root", server=f"relay.invalid:{box.port}")) == ""
+    assert box.mails[0]["X-Recipients"] == "root@one.example.net"
+
+
+@pytest.fixture
+def programs(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
+    """The only place for `sendmail` on a machine without a mail server. It is also the agent's home."""
+    msmtp = shutil.which("msmtp")
+    assert msmtp, "install msmtp"
+    (tmp_path / "sendmail").symlink_to(msmtp)
+    monkeypatch.setitem(receivers.MAIL_PORTS, "smtp", free_port())
+    monkeypatch.setattr(sendmail, "DIRECTORIES", ())
+    for name in ("PATH", "HOME"):
+        monkeypatch.setenv(name, os.fspath(tmp_path))
+    return tmp_path
+
+
+def test_sendmail_is_enough(programs: Path) -> None:
+    """The real msmtp passes the mail on. Its errors are quoted, and a refusal is permanent."""
+    with Mailbox() as box:
+        (programs / "aliases").write_text("root: admin@example.org\n")
+        settings = f"host 127.0.0.1\nport {box.port}\nfrom cron@example.org\naliases {programs}/aliases\n"
+        (programs / ".msmtprc").write_text(f"account default\n{settings}")
+        assert attempt(Receiver(kind="mail", to="root, -oQ@example.org")) == SendResult()
+        box.refuses[OPS] = "550 no such user"
+        result = attempt(Receiver(kind="mail", to=OPS))
+    [mail] = box.mails
+    assert (mail["Subject"], mail["X-Recipients"]) == ("backup failed on db1", "admin@example.org, -oQ@example.org")
+    assert (result.is_final, "550 no such user" in result.error) == (True, True)
+    assert not attempt(Receiver(kind="mail", to=OPS)).is_final  # the relay is down
+
+
+def test_a_machine_without_mail_names_the_remedies(programs: Path) -> None:
+    """A server that the user has named is never replaced by sendmail."""
+    named = f"127.0.0.1:{free_port()}"
+    assert send(Receiver(kind="mail", to=OPS, server=named)) == f"no mail server answers at {named}"
+    (programs / "sendmail").unlink()
+    error = send(Receiver(kind="mail", to=OPS))
+    assert error.endswith(", and there is no sendmail program; install one, or name a mail server with --server")
+
+
+@pytest.mark.parametrize("starttls", [True, False])
+def test_a_private_ca_for_mail(tmp_path: Path, *, starttls: bool) -> None:
+    """With a CA, TLS is required and the certificate is checked, also without a password."""
+    (tmp_path / "other").mkdir()
+    (tls, ours), (_, other) = certified(tmp_path), certified(tmp_path / "other")
+    with Mailbox(tls=tls, starttls=starttls) as box, Mailbox() as plain:
+        server = f"{'smtp' if starttls else 'smtps'}://127.0.0.1:{box.port}"
+        assert send(by(box, server=server, ca=other.read_text())).endswith("; name its CA with --ca-file")
+        assert send(by(box, server=server, ca=ours.read_text())) == ""
+        assert "offers no TLS" in send(by(plain, ca=ours.read_text()))
+    assert (len(box.mails), len(plain.mails)) == (1, 0)
+
+
+def test_a_private_ca_for_a_webhook(tmp_path: Path) -> None:
+    """The error names the option."""
+    tls, certificate = certified(tmp_path)
+    with Hook(tls=tls) as hook:
+        assert send(Receiver(kind="webhook", to=hook.url)).endswith("; name its CA with --ca-file")
+        assert send(Receiver(kind="webhook", to=hook.url, ca=certificate.read_text())) == ""
+
+
+@pytest.mark.slow
+def test_a_server_that_is_slow_after_data() -> None:
+    """A content filter takes its time. To give up earlier would send the mail twice."""
+
+    def slowly(content: bytes) -> str:
+        time.sleep(17)
+        return "250 OK"
+
+    with Mailbox() as box:
+        box.data_reply = slowly
+        assert send(by(box)) == ""
+
+
+def test_an_error_after_the_mail_is_accepted_is_ignored(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A retry would send the mail twice."""
+
+    async def closing(server: SMTP, argument: str) -> None:
+        await server.push("421 shutting down")
+
+    monkeypatch.setattr(SMTP, "smtp_QUIT", closing)
+    with Mailbox() as box:
+        assert send(by(box)) == ""
+
+
+def test_a_server_that_wants_a_login_names_the_options() -> None:
+    with Mailbox(password="right") as box:
+        assert send(by(box)).endswith("; give a user in --server, and a password with --password-file")
