@@ -201,7 +201,7 @@ def test_add_a_receiver_and_test_it(page: Page, with_script: bool) -> None:
     page.get_by_role("link", name="Settings").click()
     name = "with-script" if with_script else "without-script"
     page.get_by_label("Name", exact=True).fill(name)
-    page.get_by_label("Mail address or URL").fill("me")
+    page.get_by_label("Mail address or URL").fill("me.org")
     page.get_by_label("Mail server").fill("127.0.0.1:9")
     page.get_by_role("button", name="Add").click()
     expect(page.locator("#about-to")).to_contain_text("is not an address")
