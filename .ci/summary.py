@@ -1,6 +1,7 @@
 """Prints the result of .ci/run: the time of each lane, the slowest tests and all failures. Exits with 1 on a failure.
 
-The argument is a directory with JUnit reports and the file `steps`, whose lines are `LANE NAME EXIT_CODE SECONDS`.
+The first argument is a directory with JUnit reports and the file `steps`, whose lines are
+`LANE NAME EXIT_CODE SECONDS`. The others name the reports that must be there, each with at least one test.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ TIMEOUT_EXIT_CODE = "124"
 BAD_OUTCOMES = {"failure": "failed", "error": "error in", "skipped": "skipped"}
 
 
-def main(out: Path) -> int:
+def main(out: Path, expected: list[str]) -> int:
     """Print the summary, and return the exit code."""
     failures: list[str] = []
     lanes: Counter[str] = Counter()
@@ -38,6 +39,7 @@ def main(out: Path) -> int:
                 if outcome.tag in BAD_OUTCOMES:
                     message = outcome.get("message", "").partition("\n")[0][:200]
                     failures.append(f"{BAD_OUTCOMES[outcome.tag]} {test}: {message}")
+    failures += [f"suite {name}: no test has run" for name in expected if not counts[name]]
 
     print("== slowest tests")
     for duration, test in sorted(durations, reverse=True)[:SLOWEST]:
@@ -49,4 +51,4 @@ def main(out: Path) -> int:
 
 
 if __name__ == "__main__":
-    sys.exit(main(Path(sys.argv[1])))
+    sys.exit(main(Path(sys.argv[1]), sys.argv[2:]))

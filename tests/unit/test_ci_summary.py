@@ -6,6 +6,10 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
+
+pytestmark = pytest.mark.slow
+
 SUMMARY = Path(__file__).parents[2] / ".ci/summary.py"
 
 TESTS = """
@@ -20,9 +24,9 @@ def test_broken(missing): pass
 def summary(out, steps, *selection):
     (out / "steps").write_text(steps)
     (out / "test_it.py").write_text(TESTS)
-    pytest = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "--junitxml=it.xml", *selection]
-    subprocess.run(pytest, cwd=out, env={}, capture_output=True, check=False)
-    done = subprocess.run([sys.executable, SUMMARY, out], capture_output=True, text=True, check=False)
+    command = [sys.executable, "-m", "pytest", "--disable-plugin-autoload", "--junitxml=it.xml", *selection]
+    subprocess.run(command, cwd=out, env={}, capture_output=True, check=False)
+    done = subprocess.run([sys.executable, SUMMARY, out, "it"], capture_output=True, text=True, check=False)
     return done.returncode, done.stdout
 
 
@@ -36,6 +40,12 @@ def test_a_skipped_test_fails_the_run(tmp_path):
     code, printed = summary(tmp_path, "cpu it 0 7\n", "-k", "good or left_out")
     assert code == 1
     assert printed.endswith("== failures: 1\nskipped test_it::test_left_out: no root\n")
+
+
+def test_a_suite_without_tests_fails_the_run(tmp_path):
+    code, printed = summary(tmp_path, "cpu it 0 7\n", "-k", "nothing")
+    assert code == 1
+    assert printed.endswith("== failures: 1\nsuite it: no test has run\n")
 
 
 def test_every_failure_is_listed(tmp_path):
