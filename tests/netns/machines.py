@@ -30,6 +30,10 @@ STOPPED_SECONDS = 20.0
 FORMED_SECONDS = 30.0
 """A timeout: three agents are members within 3 s, and vote within 15 s even with the real timers."""
 
+NOTICED_SECONDS = 5.0
+"""For this long after an address changes, agents may report a healthy cluster over connections that are already dead.
+They learn the new address earlier, by mDNS."""
+
 NOTHING: dict[str, Any] = {"cluster": "", "leader": "", "term": 0, "voters": 0, "members": 0, "alive": 0, "failed": 0}
 """The result of `mesh()` for an agent that answers 503 because it is not in a cluster yet."""
 

@@ -7,9 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.integration.agent.real_agent import wait_for
 from tests.netns.everywhere import Everywhere, every_second
-from tests.netns.machines import Lan, Machine, formed
+from tests.netns.machines import NOTICED_SECONDS, Lan, Machine, formed
 from tests.shared_cluster import SharedCluster
 
 pytestmark = pytest.mark.netns
@@ -79,13 +78,7 @@ def test_a_new_router_gives_new_addresses(five: Lan, ticks: Everywhere) -> None:
     ticks.away(*five.machines)
     for number, machine in enumerate(five.machines, 1):
         five.network.move(machine.name, f"192.168.178.{20 + number}")
-
-    def knows_the_new_addresses(machine: Machine) -> bool:
-        response = machine.ask("GET", "/v1/members")
-        return response.status == 200 and all(one["Addr"].startswith("192.168.178.") for one in response.json)
-
-    # Until the agents notice the change, the cluster still looks healthy.
-    wait_for(lambda: all(map(knows_the_new_addresses, five.machines)), "the new addresses", BACK_SECONDS)
+    ticks.pass_by(NOTICED_SECONDS)
     back(five, ticks, *five.machines)
     ticks.check()
 

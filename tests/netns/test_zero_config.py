@@ -12,7 +12,7 @@ import pytest
 from meshcron.runtime.credentials import new_key
 from tests.integration.agent.real_agent import wait_for
 from tests.netns.everywhere import Everywhere
-from tests.netns.machines import Lan, Machine
+from tests.netns.machines import NOTICED_SECONDS, Lan, Machine
 from tests.stalls import Stalls
 
 pytestmark = pytest.mark.netns
@@ -153,6 +153,7 @@ def test_a_machine_gets_another_address(trio: Lan, ticks: Everywhere, stalls: St
         return bool(shown[mover.name] == "10.77.0.150")
 
     # Its connections still stand where nobody answers; how long it is missed, if at all, is nobody's promise.
+    ticks.pass_by(NOTICED_SECONDS)
     wait_for(found, "the others know its new address")
     trio.wait_until_whole(voters=3)
     assert trio.term() - before <= (1 if leader is mover else 0) + stalls.expired_leases
