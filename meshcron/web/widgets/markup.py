@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import cache
 from html import escape
 from pathlib import Path
@@ -15,6 +15,12 @@ WITHOUT_END = frozenset({"input"})
 
 EXPRESSION = re.compile(r"\{\{(.*?)\}\}", re.DOTALL)
 """An expression in a template: `{{ job.name }}`."""
+
+STATEMENT_LINE = re.compile(r"^[ \t]*(\{[%#](?:(?![%#]\}).)*)([%#]\})\n", re.MULTILINE)
+"""A line that holds only a statement or a comment: `{% end %}`."""
+
+PREFORMATTED = re.compile(r"<(pre|textarea)\b.*?</\1>", re.DOTALL)
+"""An element in which white space is content."""
 
 
 class Markup(str):
@@ -55,11 +61,22 @@ def join(*parts: object) -> Markup:
 
 @cache
 def templates() -> DictLoader:
-    """All templates of the pages by name, read and compiled once.
+    """All templates by name, read and compiled once."""
+    directory = Path(__file__).parents[1] / "templates"
+    return loader({file.name: file.read_text(encoding="utf-8") for file in directory.glob("*.html")})
 
-    Tornado's own escaping gets bytes, and cannot tell Markup from other text. So `put` escapes instead.
+
+def loader(sources: Mapping[str, str]) -> DictLoader:
+    """Loads templates so that their indentation is not sent, except inside `pre` and `textarea`.
+
+    Tornado's own escaping receives bytes and cannot distinguish Markup from other text, so `put` escapes instead.
     """
-    folder = Path(__file__).parents[1] / "templates"
-    sources = {file.name: file.read_text(encoding="utf-8") for file in folder.iterdir() if file.name.endswith(".html")}
-    escaped = {name: EXPRESSION.sub(r"{% raw put(\1) %}", source) for name, source in sources.items()}
-    return DictLoader(escaped, autoescape=None, namespace={"put": put}, whitespace="single")
+    prepared = {name: _prepare(source) for name, source in sources.items()}
+    return DictLoader(prepared, autoescape=None, namespace={"put": put}, whitespace="single")
+
+
+def _prepare(source: str) -> str:
+    # The line break moves into the statement, so that errors still name the right line.
+    source = STATEMENT_LINE.sub(r"\1\n\2", source)
+    source = PREFORMATTED.sub(r"{% whitespace all %}\g<0>{% whitespace single %}", source)
+    return EXPRESSION.sub(r"{% raw put(\1) %}", source)

@@ -1,0 +1,40 @@
+"""Templates are indented for their readers; the indentation is not sent."""
+
+from __future__ import annotations
+
+import pytest
+from tornado.template import ParseError
+
+from meshcron.web.widgets.markup import loader
+
+
+def render(source: str, **values: object) -> str:
+    return loader({"page.html": source}).load("page.html").generate(**values).decode()
+
+
+def test_indentation_and_statement_lines_are_stripped() -> None:
+    source = """<ul>
+  {# one for each name #}
+  {% for name in names %}
+    {% if name %}
+      <li>{{ name }}</li>
+    {% end %}
+  {% end %}
+</ul>"""
+    assert render(source, names=["a  <b>", "", "c"]) == "<ul>\n <li>a  &lt;b&gt;</li>\n <li>c</li>\n</ul>"
+
+
+def test_a_line_break_still_separates_words() -> None:
+    source = "<b>one</b>\n{% if True %}\n<b>two</b>\n{% end %}\n{% if True %}three{% end %}\nfour"
+    assert render(source).split() == ["<b>one</b>", "<b>two</b>", "three", "four"]
+
+
+@pytest.mark.parametrize("element", ["<pre>%s</pre>", '<pre class="type">%s</pre>', "<textarea rows=2>%s</textarea>"])
+def test_preformatted_text_keeps_its_white_space(element: str) -> None:
+    kept = element % "a  b\n\n    c"
+    assert render(f"<div>\n    {kept}\n    </div>") == f"<div>\n{kept}\n</div>"
+
+
+def test_an_error_names_the_line_of_the_file() -> None:
+    with pytest.raises(ParseError, match=r"page\.html:4"):
+        render("{% if True %}\n  text\n{% end %}\n{% nonsense %} text\n")
