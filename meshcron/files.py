@@ -19,7 +19,7 @@ LOCAL_FILE = "local.token"
 SAVE_AS_UTF_8 = "save it as UTF-8"
 
 PRIVATE_FILE_MODE = 0o600
-PRIVATE_FOLDER_MODE = 0o700
+PRIVATE_DIRECTORY_MODE = 0o700
 
 
 class FileTooLarge(Exception):
@@ -54,7 +54,7 @@ def saved_text(data: bytes) -> str:
         raise ValueError(f"is not UTF-8 at byte {error.start}") from None
 
 
-def sync_folder(folder: Path) -> None:
+def sync_directory(folder: Path) -> None:
     """Names created, renamed or removed in `folder` are on stable storage when this returns. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
@@ -93,4 +93,4 @@ def replace_whole(path: Path, data: bytes, *, mode: int | None = None, owner: tu
         with suppress(OSError):
             beside.unlink()
         raise
-    sync_folder(path.parent)
+    sync_directory(path.parent)

@@ -34,7 +34,7 @@ from meshcron.domain.notices import Message, Receiver
 from meshcron.errors import DamagedStore, NoLeader, PortInUse, StartRefused
 from meshcron.files import LOCAL_FILE
 from meshcron.formats.messages import Call, Endpoint
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, Row
 from meshcron.net.keys import FILE_NAME, GATE, ClusterKey, CurvePair, FoundKey, find_key
 from meshcron.net.throttled_log import ThrottledLog
@@ -61,8 +61,8 @@ from meshcron.runtime.peers.key_files import KeyFiles, warn_of_old_key
 from meshcron.runtime.peers.key_rotation import KeyRotation
 from meshcron.runtime.peers.mesh import Mesh
 from meshcron.runtime.peers.other_clusters import OtherClusters
-from meshcron.runtime.peers.receiver_tests import Trials
-from meshcron.runtime.peers.rpc import ANSWER_BYTES_MAX, KEY, PROBE, TRIAL, Answered, Serve
+from meshcron.runtime.peers.receiver_tests import ReceiverTests
+from meshcron.runtime.peers.rpc import KEY, PROBE, RESPONSE_BYTES_MAX, TEST_RECEIVER, Answered, Serve
 from meshcron.runtime.processes.cleanup import Cleanup
 from meshcron.runtime.processes.host.agent_limits import fill_standard, raise_limit, share
 from meshcron.runtime.processes.host.boot import first_start, this_boot
@@ -196,7 +196,7 @@ class AgentProcess:
             except DamagedStore as damage:
                 why = await damaged_database.why_it_may_go(damage, self._store, key, config.join, interfaces)
                 return self._start_anew(sockets, why, loud=True)
-            VOCABULARY.refuse_newer_disk(loaded)
+            PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
             if marker.votes_elsewhere(self._folder, loaded):
                 await commands.refuse_to_join_nobody(self._folder, loaded.meta["cluster"], key, config.join, interfaces)
                 return self._start_anew(sockets, "others vote in its cluster, which goes on without it")
@@ -353,7 +353,7 @@ class AgentProcess:
         code = await self._shutdown.code()
         if self._shutdown.failure:
             log.error(self._shutdown.failure)
-        return self._start_over(self._shutdown.why_anew) if code == START_OVER else code
+        return self._start_over(self._shutdown.restart_reason) if code == START_OVER else code
 
     def _start_over(self, why: str, *, loud: bool = False) -> int:
         aside = quarantine.begin(self._folder, self._store.identity.node_id, why)
@@ -413,18 +413,18 @@ class AgentProcess:
             raise NoLeader("this agent is starting")
         return await self._answering(sender, call)
 
-    def _answer(self, parts: Parts, app: Api, trials: Trials, reporter: Reporter, rotation: KeyRotation) -> None:
-        own_api = partial(ask_inside, app, most=ANSWER_BYTES_MAX)
+    def _answer(self, parts: Parts, app: Api, trials: ReceiverTests, reporter: Reporter, rotation: KeyRotation) -> None:
+        own_api = partial(ask_inside, app, most=RESPONSE_BYTES_MAX)
         answering = Answering(parts.agent, read_here(parts.processes), own_api, self._passing_secret)
 
-        direct: dict[str, Serve] = {TRIAL: trials.answer, PROBE: reporter.answer, KEY: rotation.answer}
+        direct: dict[str, Serve] = {TEST_RECEIVER: trials.answer, PROBE: reporter.answer, KEY: rotation.answer}
 
         async def answer(sender: str, call: Call) -> Answered:
             return await direct.get(call.method, answering)(sender, call)
 
         self._answering = answer
 
-    def _notify(self, parts: Parts, service: Service, sender: Sender) -> Trials:
+    def _notify(self, parts: Parts, service: Service, sender: Sender) -> ReceiverTests:
         """Send notifications from now on. Returns what sends test messages."""
 
         def deliver(message: Message, receiver: Receiver) -> None:
@@ -432,7 +432,7 @@ class AgentProcess:
             sender.begin(completed, receiver, lambda result: parts.driver.handle(Delivered(message.id, result)))
 
         parts.driver.deliver_with(deliver)
-        return Trials(parts.agent, self._store.identity.node_id, parts.mesh.calls, sender.send)
+        return ReceiverTests(parts.agent, self._store.identity.node_id, parts.mesh.calls, sender.send)
 
     def _cleanup(self, agent: Agent, processes: Processes) -> Cleanup:
         return Cleanup(
@@ -482,7 +482,9 @@ class AgentProcess:
             read_output=read_here(parts.processes),
         )
 
-    def _api(self, parts: Parts, service: Service, trials: Trials, reporter: Reporter, rotation: KeyRotation) -> Api:
+    def _api(
+        self, parts: Parts, service: Service, trials: ReceiverTests, reporter: Reporter, rotation: KeyRotation
+    ) -> Api:
         session_key = self._key.key.derive(SESSION_KEY)
         settings = wiring.api_settings(
             self._config, self._store.identity.node_id, self._passing_secret, session_key, self._key.key.derive(LABEL)
@@ -516,7 +518,7 @@ class AgentProcess:
             rotation.read_log()
             app.context.changes.written(rows)
 
-        parts.driver.tell_what_is_shown(written)
+        parts.driver.set_durable_callback(written)
         return app
 
     def _url(self, port: int) -> str:
@@ -589,7 +591,7 @@ def begin_restore(config: Config, file: BinaryIO, *, as_new_cluster: bool) -> Re
     return Restore(config, file, as_new_cluster=as_new_cluster)
 
 
-def set_data_aside(data_dir: Path) -> Path:
+def quarantine_data_dir(data_dir: Path) -> Path:
     """Set the database of a stopped agent aside, and return its new place. Raises StartRefused and OSError."""
     configure_logs("error", "text")
     return removal.set_aside(data_dir)

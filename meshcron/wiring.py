@@ -12,10 +12,10 @@ from meshcron.core.timing import LAN, SLOW
 from meshcron.domain.model import Token
 from meshcron.domain.notices import SOMETIMES_OFFLINE
 from meshcron.formats.messages import Endpoint
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.runtime.notify.sender import Decrypt, Sender
 from meshcron.runtime.peers.mesh import MeshSettings
-from meshcron.runtime.status import Facts, machine_facts
+from meshcron.runtime.status import AgentInfo, host_attributes
 from meshcron.runtime.tasks import Tasks
 from meshcron.store.files.directory import Identity
 from meshcron.version import version
@@ -65,12 +65,14 @@ def core_settings(
         down_after_us=config.down_after_us,
         version=version(),
         page=config.page,
-        vocabulary=VOCABULARY,
+        protocol_schema=PROTOCOL_SCHEMA,
     )
 
 
 def _built_in_tags(config: Config) -> dict[str, str]:
-    return machine_facts(config.name, config.run_as) | ({SOMETIMES_OFFLINE: "true"} if config.sometimes_offline else {})
+    return host_attributes(config.name, config.run_as) | (
+        {SOMETIMES_OFFLINE: "true"} if config.sometimes_offline else {}
+    )
 
 
 def mesh_settings(config: Config) -> MeshSettings:
@@ -88,9 +90,9 @@ def mesh_settings(config: Config) -> MeshSettings:
     )
 
 
-def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) -> Facts:
+def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) -> AgentInfo:
     """The facts that this agent shows in its status. `fingerprint` identifies the cluster key."""
-    return Facts(
+    return AgentInfo(
         node_id=node_id,
         name=config.name,
         fingerprint=fingerprint,

@@ -21,7 +21,7 @@ from meshcron.core.turn import Turn
 from meshcron.errors import Conflict
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
-from meshcron.formats.protocol import VOCABULARY, Vocabulary
+from meshcron.formats.protocol import PROTOCOL_SCHEMA, ProtocolSchema
 from meshcron.formats.rows import Loaded, MetaRow
 from tests import short_timers
 
@@ -41,15 +41,15 @@ class SignedNoop(entries.Noop, frozen=True, tag="noop"):
 KINDS: Any = Union[(*(kind for kind in get_args(Entry) if kind is not entries.Noop), SignedNoop, Remark)]
 _decoder: msgspec.json.Decoder[Entry] = msgspec.json.Decoder(KINDS)
 
-NEXT = Vocabulary(
-    VOCABULARY.protocol + 1,
+NEXT = ProtocolSchema(
+    PROTOCOL_SCHEMA.protocol + 1,
     _decoder.decode,
-    kinds={**VOCABULARY.kinds, Remark: VOCABULARY.protocol + 1},
-    fields={**VOCABULARY.fields, SignedNoop: {"signed": VOCABULARY.protocol + 1}},
+    kinds={**PROTOCOL_SCHEMA.kinds, Remark: PROTOCOL_SCHEMA.protocol + 1},
+    fields={**PROTOCOL_SCHEMA.fields, SignedNoop: {"signed": PROTOCOL_SCHEMA.protocol + 1}},
 )
 
 
-TOO_OLD = f"the cluster speaks protocol {NEXT.protocol}, this agent only {VOCABULARY.protocol}"
+TOO_OLD = f"the cluster speaks protocol {NEXT.protocol}, this agent only {PROTOCOL_SCHEMA.protocol}"
 """The error of this build when it meets data of the next build."""
 
 
@@ -70,7 +70,7 @@ class NextAgent(Agent):
     """Writes a remark and a signature in each term in which it leads."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, vocabulary=NEXT), loaded)
+        super().__init__(replace(settings, protocol_schema=NEXT), loaded)
         self._catalog = NextCatalog(self.state)
         self._written_term = 0
 
@@ -96,5 +96,5 @@ class NextAgent(Agent):
 
 
 if __name__ == "__main__":
-    main.__dict__.update(VOCABULARY=NEXT, Agent=NextAgent)
+    main.__dict__.update(PROTOCOL_SCHEMA=NEXT, Agent=NextAgent)
     short_timers.main()

@@ -34,7 +34,7 @@ from meshcron.api.access.origin import check_media_type, check_origin, check_sig
 from meshcron.api.access.proxy import scheme
 from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.api.base.context import Context
-from meshcron.api.base.handler import Clearance, Handler, NoSuchPathHandler
+from meshcron.api.base.handler import AuthResult, Handler, NoSuchPathHandler
 from meshcron.api.base.local import HOST, LocalConnection
 from meshcron.api.base.prefix import AddPrefix, without_prefix
 from meshcron.api.base.router import RouteMatch, Router
@@ -42,7 +42,7 @@ from meshcron.api.schema.bodies import printable
 from meshcron.api.schema.views import encode
 from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US, SECRET_BYTES_MAX
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
-from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
 
 OWN_LIMITS = {
     **dict.fromkeys(("jobs", "exec"), f"a job has at most {JOB_BYTES_MAX} bytes, including its command and payload"),
@@ -139,7 +139,7 @@ class RequestGuard(HTTPMessageDelegate):
         if self._handler is not None:
             self._handler.on_connection_close()
 
-    def _admit(self, request: HTTPServerRequest, handler: type[Handler]) -> Clearance:
+    def _admit(self, request: HTTPServerRequest, handler: type[Handler]) -> AuthResult:
         context = self._api.context
         need = handler.need(request.method)
         via = context.authenticator.via(request.headers.get(VIA_HEADER))
@@ -159,11 +159,11 @@ class RequestGuard(HTTPMessageDelegate):
             if _has_body(request.headers) and not handler.TAKES_FORMS:
                 check_media_type(request.headers, auth_on=context.settings.auth_on)
         except MeshcronError as error:
-            return Clearance(error=error, via=via)
-        return Clearance(caller=caller, via=via, judged=judges)
+            return AuthResult(error=error, via=via)
+        return AuthResult(caller=caller, via=via, judged=judges)
 
     def _early_refusal(
-        self, request: HTTPServerRequest, headers: HTTPHeaders, clearance: Clearance
+        self, request: HTTPServerRequest, headers: HTTPHeaders, clearance: AuthResult
     ) -> Exception | None:
         """Why this request is answered before its body came, None where it is not."""
         if len(request.uri or "") > HEADER_BYTES_MAX:
@@ -205,7 +205,7 @@ def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> Request
     return start_line._replace(path=path if path.startswith("/") else f"/{path}")
 
 
-def _garbled(found: RouteMatch | None, clearance: Clearance) -> MeshcronError | None:
+def _garbled(found: RouteMatch | None, clearance: AuthResult) -> MeshcronError | None:
     """The error for a path that is not UTF-8, or None. A refused caller gets that refusal instead."""
     for name, argument in zip(found.names, found.arguments, strict=True) if found else ():
         try:
@@ -289,7 +289,7 @@ WITH_BODY = frozenset({"POST", "PUT", "PATCH"})
 
 async def ask_inside(
     api: Api, method: str, uri: str, headers: Mapping[str, str], body: bytes, *, most: int
-) -> ForwardedAnswer | None:
+) -> ForwardedResponse | None:
     """Sends a request to the API and returns the answer. The request is checked like one from a socket.
 
     Returns None if the answer has more than `most` bytes or was aborted. If this call is cancelled, the handler sees a
@@ -301,7 +301,7 @@ async def ask_inside(
         checked = _checked(method, headers, body)
     except HTTPInputError:
         status, own, text = api.plain_refusal(InvalidRequest("request", "is not well-formed HTTP/1.1"))
-        return ForwardedAnswer(status, dict(own.get_all()), text)
+        return ForwardedResponse(status, dict(own.get_all()), text)
     guard = api.start_request(None, connection)
     try:
         guard.headers_received(start_line, checked)

@@ -14,7 +14,7 @@ from meshcron.api.access.auth import Authenticator
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.application import NO_HEADERS, Api
 from meshcron.api.base.changes import Changes
-from meshcron.api.base.context import Context, Diagnose, Refusal, StreamBackup, TryReceiver
+from meshcron.api.base.context import Context, Diagnose, ErrorResponse, StreamBackup, TryReceiver
 from meshcron.api.base.handler import JSON_HEADER
 from meshcron.api.base.job_list import JobLists
 from meshcron.api.base.router import Route, Router
@@ -25,7 +25,7 @@ from meshcron.api.jobs import calendars, crontab_import, job_sets, jobs, pauses,
 from meshcron.api.openapi.handler import OpenApiHandler
 from meshcron.api.runs import counts, day, executions, manual_runs, output, runs, stats
 from meshcron.domain.diagnosis import Diagnosis
-from meshcron.domain.notices import Message, Receiver, Trial
+from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.job_cache import JobCache
 from meshcron.service.keyring import Keyring, Rotator
@@ -155,7 +155,7 @@ SECURITY_HEADERS = (
 """Sent with every answer. There are no CORS headers, because pages of other sites must not call the API."""
 
 
-async def nobody_sends(message: Message, receiver: Receiver) -> Sequence[Trial]:  # noqa: ARG001
+async def nobody_sends(message: Message, receiver: Receiver) -> Sequence[ReceiverTestResult]:  # noqa: ARG001
     """Sends nothing: the default `try_receiver` for an API without a cluster."""
     return ()
 
@@ -215,22 +215,22 @@ def make_app(
     return Api(context, router)
 
 
-def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> Refusal:
+def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> ErrorResponse:
     """Turns an error into its answer. `asked`: the request headers."""
     if isinstance(error, HTTPError):
         return _http_refusal(error.status_code)
     for kind in type(error).__mro__:
         if kind in STATUS and isinstance(error, errors.MeshcronError):
-            return Refusal(STATUS[kind], _shape(error), _headers(error, asked))
+            return ErrorResponse(STATUS[kind], _shape(error), _headers(error, asked))
     return _http_refusal(HTTPStatus.INTERNAL_SERVER_ERROR)
 
 
-def _http_refusal(status_code: int) -> Refusal:
+def _http_refusal(status_code: int) -> ErrorResponse:
     code, message, hint = HTTP_ERRORS.get(
         status_code, ("internal", "the agent failed at this request", "its log says why")
     )
     known = status_code if status_code in HTTP_ERRORS else int(HTTPStatus.INTERNAL_SERVER_ERROR)
-    return Refusal(known, {"code": code, "message": message, "field": "", "hint": hint}, {})
+    return ErrorResponse(known, {"code": code, "message": message, "field": "", "hint": hint}, {})
 
 
 def _shape(error: errors.MeshcronError) -> dict[str, object]:

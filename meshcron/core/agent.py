@@ -60,7 +60,7 @@ class Agent:
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
         """Raises NewerProtocol where a later version wrote what was loaded."""
-        settings.vocabulary.refuse_newer_disk(loaded)
+        settings.protocol_schema.refuse_newer_disk(loaded)
         self._settings = settings
         self.state = State.load(loaded)
         self.clock = ClusterClock()
@@ -74,14 +74,16 @@ class Agent:
             self.state.applied,
             priority_of=self._priority_of,
             mark_cluster_us=lambda: self.runner.obeyed.mark_cluster_us,
-            vocabulary=settings.vocabulary,
+            protocol_schema=settings.protocol_schema,
             protocol=lambda: self.state.protocol,
         )
         self._catalog = Catalog(self.state)
         self._audit = AuditLog(loaded.meta)
-        self._erasure = Erasure(self.state, self.ledger.erase, loaded.log, settings.vocabulary)
+        self._erasure = Erasure(self.state, self.ledger.erase, loaded.log, settings.protocol_schema)
         self.run_counts = self._catalog.run_counts
-        self.digest = Digest(f"{settings.version}/{settings.vocabulary.protocol}", loaded.meta, self.state.applied[0])
+        self.digest = Digest(
+            f"{settings.version}/{settings.protocol_schema.protocol}", loaded.meta, self.state.applied[0]
+        )
         """The digest of the rows that the entries came to on this agent."""
         self.known = KnownMembers(settings, self.state, self.ledger, self.ring)
         self._descriptions = Descriptions(loaded.meta)
@@ -290,7 +292,7 @@ class Agent:
                 self._handshake.found(event, turn)
             case events.HelloHeard():
                 self._handshake.heard(event.hello, turn)
-            case events.KnockAnswered():
+            case events.JoinResponded():
                 self._handshake.answered(event, turn)
             case events.SnapshotSent():
                 self.ledger.snapshot_sent(event.to, arrived=event.arrived)
@@ -434,7 +436,7 @@ class Agent:
             return
         if self.ledger.holds(event.index, event.term):
             return  # what follows it here may be acknowledged and counted (Raft, 7: retain it)
-        self._settings.vocabulary.refuse_newer(protocol_of(event.catalog.meta))
+        self._settings.protocol_schema.refuse_newer(protocol_of(event.catalog.meta))
         self.state.take(event.catalog)
         self.digest.load(event.catalog.meta, self.state.applied[0])
         self._audit = AuditLog(event.catalog.meta)

@@ -58,8 +58,8 @@ class InstallSnapshot(Struct, frozen=True):
     crc: int
 
 
-class Knock(Struct, frozen=True):
-    """Say Hello at a gate. An answer comes back as KnockAnswered."""
+class SendJoinRequest(Struct, frozen=True):
+    """Say Hello at a gate. An answer comes back as JoinResponded."""
 
     host: str
     port: int
@@ -83,7 +83,7 @@ class StartOver(Struct, frozen=True):
     after: int = 0
 
 
-class Answer(Struct, frozen=True):
+class Respond(Struct, frozen=True):
     """The outcome of a Proposed call: a value, or one of our errors."""
 
     call_id: str
@@ -161,10 +161,10 @@ Effect = (
     | Publish
     | SendSnapshot
     | InstallSnapshot
-    | Knock
+    | SendJoinRequest
     | Connect
     | StartOver
-    | Answer
+    | Respond
     | StartProcess
     | AdoptProcess
     | SignalProcess

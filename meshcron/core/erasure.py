@@ -13,7 +13,7 @@ from meshcron.core.ledger.interface import Committed
 from meshcron.core.turn import Turn
 from meshcron.domain.notices import ENCRYPTED_SINCE
 from meshcron.formats import entries
-from meshcron.formats.protocol import Vocabulary
+from meshcron.formats.protocol import ProtocolSchema
 from meshcron.formats.rows import LogRow
 
 
@@ -21,13 +21,15 @@ class Erasure:
     """Tracks the last log entry with unencrypted credentials. Each agent decides for itself."""
 
     def __init__(
-        self, state: State, erase: Callable[[int, Turn], None], log: Iterable[LogRow], vocabulary: Vocabulary
+        self, state: State, erase: Callable[[int, Turn], None], log: Iterable[LogRow], protocol_schema: ProtocolSchema
     ) -> None:
         """`erase` removes the log up to an index. `log`: the entries on the disk."""
         self._state = state
         self._erase = erase
         candidates = (row for row in log if row.index <= state.applied[0] and b"receiver" in row.body)
-        self._last_index = max((row.index for row in candidates if _is_plain(vocabulary.decode(row.body))), default=0)
+        self._last_index = max(
+            (row.index for row in candidates if _is_plain(protocol_schema.decode(row.body))), default=0
+        )
         self._is_pending = self._last_index > 0
 
     def applying(self, committed: Committed) -> None:

@@ -66,7 +66,7 @@ class HelloHeard(Struct, frozen=True):
     hello: Hello
 
 
-class KnockAnswered(Struct, frozen=True):
+class JoinResponded(Struct, frozen=True):
     """A gate has answered us."""
 
     host: str
@@ -168,7 +168,7 @@ Event = (
     | PeerGone
     | Found
     | HelloHeard
-    | KnockAnswered
+    | JoinResponded
     | SnapshotSent
     | SnapshotArrived
     | Delivered

@@ -167,7 +167,7 @@ class Heartbeats:
         if ours is not None and ours.ready and (silent or anew):
             ours.heard_again(sender, turn, anew=anew)
         if beat.leader == sender and self._known.can_vote(sender) and beat.fence >= self._obeyed.fence:
-            self._settings.vocabulary.refuse_newer(beat.protocol)
+            self._settings.protocol_schema.refuse_newer(beat.protocol)
             self._leadership.says_so(sender, beat.protocol)
             if ours is None:
                 self._ring.take_verdict(beat.failed)

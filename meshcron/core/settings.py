@@ -7,7 +7,7 @@ from msgspec import Struct
 from meshcron.core.timing import LAN, Timing
 from meshcron.domain.model import MINUTE_US, Token
 from meshcron.formats.messages import Endpoint
-from meshcron.formats.protocol import VOCABULARY, Vocabulary
+from meshcron.formats.protocol import PROTOCOL_SCHEMA, ProtocolSchema
 
 NOWHERE = Endpoint("", 0, 0, 0)
 """An agent that listens nowhere: alone, in tests."""
@@ -52,4 +52,4 @@ class Settings(Struct, frozen=True, kw_only=True):
     version: str = ""
     page: str = ""
     """Where others open this agent's web page (messages.Profile)."""
-    vocabulary: Vocabulary = VOCABULARY
+    protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA

@@ -11,18 +11,18 @@ from msgspec.structs import replace
 from meshcron.core.effects import (
     AdoptProcess,
     Alarm,
-    Answer,
     Connect,
     Deliver,
     Effect,
     ForgetProcess,
     Halt,
     InstallSnapshot,
-    Knock,
     LogLine,
     Persist,
     Publish,
+    Respond,
     Send,
+    SendJoinRequest,
     SendSnapshot,
     SignalProcess,
     StartOver,
@@ -31,19 +31,19 @@ from meshcron.core.effects import (
 from meshcron.domain.model import Instant
 from meshcron.formats.rows import Row
 
-Deferrable = Send | Answer | StartProcess | ForgetProcess | StartOver | Deliver
+Deferrable = Send | Respond | StartProcess | ForgetProcess | StartOver | Deliver
 Immediate = (
     Send
     | Publish
     | SendSnapshot
-    | Knock
+    | SendJoinRequest
     | Connect
     | SignalProcess
     | AdoptProcess
     | Alarm
     | LogLine
     | Halt
-    | Answer
+    | Respond
     | ForgetProcess
 )
 

@@ -182,7 +182,7 @@ class RunCounts(Struct):
     """When a tick was last missed. Ticks that were skipped on purpose do not count."""
 
 
-class JobAnswer(Struct, frozen=True):
+class JobResponse(Struct, frozen=True):
     """Outcome of PutJob, DeleteJob, RunJob, ClearHistory: the job as it now is (of DeleteJob: as it was)."""
 
     view: JobView
@@ -194,7 +194,7 @@ class JobAnswer(Struct, frozen=True):
     """Public ids of the executions open when a delete, disable or stop was answered. A very long list is cut."""
 
 
-class StopAnswer(Struct, frozen=True):
+class StopResponse(Struct, frozen=True):
     """Outcome of StopRun: the executions that were open."""
 
     run_id: str

@@ -13,12 +13,12 @@ JobEvent = Literal["failure", "recovery", "missed", "late", "long", "success", "
 
 MachineEvent = Literal["machine_down", "machine_up", "no_quorum"]
 
-Occasion = Literal[JobEvent, MachineEvent, "digest", "test"]
+EventType = Literal[JobEvent, MachineEvent, "digest", "test"]
 """The kinds of events that can cause a notification."""
 
-JOB_EVENTS: tuple[Occasion, ...] = get_args(JobEvent)
+JOB_EVENTS: tuple[EventType, ...] = get_args(JobEvent)
 
-MACHINE_EVENTS: tuple[Occasion, ...] = get_args(MachineEvent)
+MACHINE_EVENTS: tuple[EventType, ...] = get_args(MachineEvent)
 
 RECEIVER_EVENTS = JOB_EVENTS + MACHINE_EVENTS
 """The events that a receiver can subscribe to."""
@@ -26,7 +26,7 @@ RECEIVER_EVENTS = JOB_EVENTS + MACHINE_EVENTS
 MACHINE_EVENTS_SINCE = 4
 """The first protocol with machine events. An older agent cannot read a receiver that has one."""
 
-TOLD_BY_DEFAULT: tuple[Occasion, ...] = ("failure", "recovery", "missed")
+DEFAULT_EVENTS: tuple[EventType, ...] = ("failure", "recovery", "missed")
 """The events of a receiver without `on`. Stored receivers omit this value, so it must not change."""
 
 NO_MACHINE_ALERTS = "it has no machine alerts, which need all machines to be online and to run this version of meshcron"
@@ -60,7 +60,7 @@ class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
     kind: Literal["mail", "webhook", "apprise", "ping"]
     to: str
     """A mail address, or a URL."""
-    on: tuple[Occasion, ...] = TOLD_BY_DEFAULT
+    on: tuple[EventType, ...] = DEFAULT_EVENTS
     every_job: bool = True
     """True: the receiver is notified of all jobs that name no receiver of their own."""
     digest: str = ""
@@ -115,7 +115,7 @@ def _masked_url(receiver: Receiver) -> str:
 class NotifyRule(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """Who is told of one job, and of what: the job's field `notify`."""
 
-    on: tuple[Occasion, ...] | None = None
+    on: tuple[EventType, ...] | None = None
     """None = use the `on` of each receiver."""
     to: tuple[str, ...] | None = None
     """Names of receivers. None = all receivers with `every_job`."""
@@ -130,7 +130,7 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     for each job that failed or was skipped, with `status` and `count`.
     """
 
-    occasion: Occasion
+    occasion: EventType
     job: str
     at_wall_us: int
     run_id: str = ""
@@ -229,7 +229,7 @@ class Delivery(Struct, frozen=True, kw_only=True):
     """How many notices were never delivered, since the receiver last took a message."""
 
 
-class Trial(Struct, frozen=True, kw_only=True):
+class ReceiverTestResult(Struct, frozen=True, kw_only=True):
     """The result of a test message sent by one agent."""
 
     agent: str

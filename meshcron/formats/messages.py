@@ -402,7 +402,7 @@ class Reply(Struct, frozen=True, tag="reply", kw_only=True):
 
 GateMessage = Hello | Welcome | Wait | Refused
 
-RedeemAnswer = Pending | Granted | Refused
+RedeemResponse = Pending | Granted | Refused
 
 MeshMessage = (
     Run
@@ -429,4 +429,4 @@ MeshMessage = (
     | Reply
 )
 
-Message = MeshMessage | GateMessage | Redeem | RedeemAnswer
+Message = MeshMessage | GateMessage | Redeem | RedeemResponse

@@ -29,7 +29,7 @@ FIRST = 1
 REMEDY = "upgrade meshcron on this machine; nothing was changed here"
 
 
-class Vocabulary(Struct, frozen=True):
+class ProtocolSchema(Struct, frozen=True):
     """The protocols, entry kinds and fields that one build of the agent knows."""
 
     protocol: int
@@ -157,7 +157,7 @@ BACKUP_SINCE = 4
 UNASKED = 4
 """Protocols 3 and 4 change what the catalog computes from existing entries, such as catch-up runs and notifications."""
 
-VOCABULARY = Vocabulary(
+PROTOCOL_SCHEMA = ProtocolSchema(
     PROTOCOL, entries.decode, KINDS, {Job: JOB_FIELDS, Receiver: RECEIVER_FIELDS, **ENTRY_FIELDS}, UNASKED
 )
 """The vocabulary of this build."""

@@ -82,7 +82,7 @@ class ExecutionRow(Struct, frozen=True):
     execution: Execution
 
 
-class OwedRow(Struct, frozen=True, array_like=True):
+class PendingRow(Struct, frozen=True, array_like=True):
     """A run that the leader must still decide.
 
     - `retry`, `child`, `queued`, `replace`: a retry, a child's run, a queued run, a replacing run.
@@ -195,7 +195,7 @@ KeyedRow = (
     | JobRow
     | JobStateRow
     | ExecutionRow
-    | OwedRow
+    | PendingRow
     | CallRow
     | MemberRow
     | TokenRow
@@ -215,7 +215,7 @@ class Loaded(Struct, kw_only=True):
     jobs: list[JobRow]
     job_states: list[JobStateRow]
     open_executions: list[Execution]
-    owed: list[OwedRow]
+    owed: list[PendingRow]
     members: list[Member]
     tokens: list[Token]
     calls: list[CallRow]

@@ -23,7 +23,7 @@ from meshcron.formats.messages import (
     MeshMessage,
     Message,
     Redeem,
-    RedeemAnswer,
+    RedeemResponse,
     Refused,
     Run,
     Wait,
@@ -107,7 +107,7 @@ GATE_ANSWERS = kinds(Welcome, Wait, Refused)
 REDEEMS = kinds(Redeem)
 """All that the holder of an invitation may send."""
 
-REDEEM_ANSWERS = kinds(*get_args(RedeemAnswer))
+REDEEM_ANSWERS = kinds(*get_args(RedeemResponse))
 ALL = MESH | KNOCKS | GATE_ANSWERS | REDEEMS | REDEEM_ANSWERS
 
 

@@ -38,7 +38,7 @@ class Discovery:
 
     `addresses` are this machine's addresses on the interfaces to use (`interface_addresses`). `incarnation` separates
     this start from earlier ones, which may still be announced. `found` is called once for each announced address, and
-    again on each `tell_again`. It is also called for an agent with another fingerprint if `is_known(node id)`: the
+    again on each `report_again`. It is also called for an agent with another fingerprint if `is_known(node id)`: the
     cluster key may have been rotated.
     """
 
@@ -109,7 +109,7 @@ class Discovery:
         """Addresses of agents with another cluster's key that are on this network."""
         return sorted(set(self._strangers.values()))
 
-    def tell_again(self) -> None:
+    def report_again(self) -> None:
         """Call `found` again for every address that is announced now."""
         for places in list(self._heard.values()):
             for place in sorted(places):

@@ -15,11 +15,11 @@ import zmq
 from msgspec import Struct
 
 from meshcron.errors import StartRefused
-from meshcron.formats.messages import GateMessage, Hello, Message, Redeem, RedeemAnswer
+from meshcron.formats.messages import GateMessage, Hello, Message, Redeem, RedeemResponse
 from meshcron.net.address import is_address, resolve
 from meshcron.net.codec import KNOCKS, REDEEMS, Malformed, decode, encode_answer
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair
-from meshcron.net.knock import KnockConnection, peer_address
+from meshcron.net.knock import JoinConnection, peer_address
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.net.sockets.listener import Listener
 from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
@@ -66,7 +66,7 @@ class Invitations(Protocol):
     """Answers the holders of invitations. `credential` is the public key (Z85) of a connection."""
 
     def knows(self, credential: str) -> bool: ...
-    def answer(self, credential: str, request: Redeem, address: str) -> RedeemAnswer: ...
+    def answer(self, credential: str, request: Redeem, address: str) -> RedeemResponse: ...
 
 
 class Gate:
@@ -162,9 +162,11 @@ class Gate:
         """Whether the last knock there was refused."""
         return (host, port) in self._refusals
 
-    async def knock_at_member(self, host: str, mesh_port: int, public_key: str, hello: Hello) -> GateMessage | None:
+    async def request_join_at_member(
+        self, host: str, mesh_port: int, public_key: str, hello: Hello
+    ) -> GateMessage | None:
         """Knock at a member's mesh port. Both sides show their own keys, so the cluster key does not matter."""
-        knock = KnockConnection(self._context, self._pair, public_key.encode(), self._patience)
+        knock = JoinConnection(self._context, self._pair, public_key.encode(), self._patience)
         try:
             async with asyncio.timeout(self._patience.handshake_ms / 1000):
                 return await knock.ask(await resolve(host), mesh_port, hello)
@@ -177,7 +179,7 @@ class Gate:
         if not self._gate_key:
             return None
         gate_key = self._gate_key
-        knock, address = KnockConnection(self._context, self._client, gate_key, self._patience), ""
+        knock, address = JoinConnection(self._context, self._client, gate_key, self._patience), ""
         try:
             async with asyncio.timeout(self._patience.handshake_ms / 1000):
                 address = await resolve(host)

@@ -25,7 +25,7 @@ def peer_address(frame: zmq.Frame) -> str:
     return str(frame.get(b"Peer-Address")).removeprefix(IPV4_IN_IPV6)
 
 
-class KnockConnection:
+class JoinConnection:
     """A connection for one knock. It authenticates with `client` at the gate that holds `gate_key`."""
 
     def __init__(

@@ -13,7 +13,7 @@ from meshcron.net.address import resolve
 from meshcron.net.codec import REDEEM_ANSWERS, Header
 from meshcron.net.gate import REFUSALS_SURE
 from meshcron.net.keys import CurvePair, curve_pair_of
-from meshcron.net.knock import KnockConnection
+from meshcron.net.knock import JoinConnection
 from meshcron.net.sockets.curve import SLOW
 
 Place = tuple[str, int]
@@ -39,7 +39,7 @@ class InvitedClient:
 
     async def ask(self, place: Place, request: Redeem) -> Message | None:
         """The gate's answer; None if it is unreachable or rejects the connection."""
-        connection = KnockConnection(self._context, self._credential, self._gate_key, SLOW)
+        connection = JoinConnection(self._context, self._credential, self._gate_key, SLOW)
         answer = None
         try:
             async with asyncio.timeout(SLOW.handshake_ms / 1000):

@@ -44,7 +44,7 @@ ENDING = "this agent is ending; ask another one"
 OF_ONE_PROCESS = (effects.StartProcess, effects.AdoptProcess, effects.SignalProcess, effects.ForgetProcess)
 """Effects that concern only one process. An OSError in them (no descriptor, a full disk) does not end the agent."""
 
-Shown = Callable[[Sequence[Row]], None]
+DurableCallback = Callable[[Sequence[Row]], None]
 """A callback for the rows of a catalog write that has become durable. It gets no rows after a snapshot install."""
 
 Deliverer = Callable[[Notification, Receiver], None]
@@ -92,7 +92,7 @@ class Network(Protocol):
     def publish(self, topic: str, message: Message) -> None: ...
     def connect(self, effect: effects.Connect) -> None: ...
     def led_by(self, node_id: str) -> None: ...
-    def knock(self, effect: effects.Knock) -> None: ...
+    def knock(self, effect: effects.SendJoinRequest) -> None: ...
     def send_snapshot(self, effect: effects.SendSnapshot) -> None: ...
     def install_snapshot(self, effect: effects.InstallSnapshot) -> None: ...
 
@@ -139,7 +139,7 @@ class Driver:
         self._durable = 0
         self._showing: deque[tuple[int, int, Sequence[Row]]] = deque()
         """Catalog writes that are not durable yet: (write number, applied log index, rows)."""
-        self._on_shown: Shown | None = None
+        self._on_shown: DurableCallback | None = None
         self._deliverer: Deliverer | None = None
         self.index_on_disk = agent.state.applied[0]
         """The index of the last log entry that readers of the database see."""
@@ -185,9 +185,9 @@ class Driver:
             await asyncio.sleep(FINISH_LOOK_SECONDS)
         self._finishing = False
 
-    def tell_what_is_shown(self, on_shown: Shown) -> None:
+    def set_durable_callback(self, on_durable: DurableCallback) -> None:
         """Set the callback that gets each write to the catalog once it is durable."""
-        self._on_shown = on_shown
+        self._on_shown = on_durable
 
     def deliver_with(self, deliverer: Deliverer) -> None:
         """Set the function that sends notifications. Until then each attempt fails, and the core retries it."""
@@ -339,13 +339,13 @@ class Driver:
                 self._writer.submit(effect.n, effect.rows)
             case effects.Send():
                 self._send(effect)
-            case effects.Answer():
+            case effects.Respond():
                 self._answer(effect)
             case effects.Publish():
                 self._network.publish(effect.topic, effect.message)
             case effects.Connect():
                 self._network.connect(effect)
-            case effects.Knock():
+            case effects.SendJoinRequest():
                 self._network.knock(effect)
             case effects.SendSnapshot():
                 self._network.send_snapshot(effect)
@@ -387,7 +387,7 @@ class Driver:
         else:
             self._deliverer(effect.message, effect.receiver)
 
-    def _answer(self, effect: effects.Answer) -> None:
+    def _answer(self, effect: effects.Respond) -> None:
         answer = self._answers.pop(effect.call_id, None)
         if answer is not None and not answer.done():
             answer.set_result(effect.outcome)

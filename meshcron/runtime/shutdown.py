@@ -18,7 +18,7 @@ class Shutdown:
         self._code: asyncio.Future[int] = loop.create_future()
         self.failure = ""
         """The failure that ends the agent."""
-        self.why_anew = ""
+        self.restart_reason = ""
         """Why the agent starts over as a newcomer."""
 
     @property
@@ -44,7 +44,7 @@ class Shutdown:
     def start_over(self, why: str) -> None:
         """End the agent, to set its database aside (recovery/quarantine.py) and start it as a newcomer."""
         if not self._code.done():
-            self.why_anew = why
+            self.restart_reason = why
             self._code.set_result(START_OVER)
 
     def _asked(self) -> None:

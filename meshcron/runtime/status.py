@@ -54,7 +54,7 @@ WAITING_US = SECOND_US
 """An execution counts as waiting only when it is this late. Before that, its start may be on its way to the disk."""
 
 
-class Facts(Struct, frozen=True, kw_only=True):
+class AgentInfo(Struct, frozen=True, kw_only=True):
     """What does not change while the agent runs, except for a rotation of the cluster key."""
 
     node_id: str
@@ -81,7 +81,7 @@ def _ports(endpoint: Endpoint, *, mesh: bool, pub: bool) -> str:
     return tcp_ports([endpoint.mesh_port] * mesh + [endpoint.pub_port] * pub)
 
 
-def machine_facts(host: str, run_as: Sequence[str] = ()) -> dict[str, str]:
+def host_attributes(host: str, run_as: Sequence[str] = ()) -> dict[str, str]:
     """The machine facts that jobs can select besides tags.
 
     `run_as`: the users that jobs may run as, besides the agent's own.
@@ -135,7 +135,7 @@ class AgentStatus:
     def __init__(
         self,
         agent: Agent,
-        facts: Facts,
+        facts: AgentInfo,
         now: Callable[[], Instant],
         refused: Callable[[], Mapping[tuple[str, str], int]] = dict,
         disk: Disk | None = None,

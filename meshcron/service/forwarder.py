@@ -27,7 +27,7 @@ ADDRESS_HEADER = "X-Meshcron-Address"
 """The caller's address on a forwarded request, for the audit log."""
 
 
-class ForwardedAnswer(Struct, frozen=True):
+class ForwardedResponse(Struct, frozen=True):
     """Another agent's answer to a forwarded request."""
 
     status: int
@@ -47,7 +47,9 @@ class Forwarder(Protocol):
     def where(self) -> str:
         """Node id of the agent that takes writes, "" = this one. Raises NoLeader."""
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
+    async def ask(
+        self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
+    ) -> ForwardedResponse | None:
         """Forward a request to the agent `to`, or to a new leader if the leader changes.
 
         When this returns, a write is visible on this agent too. None means that this agent has become the leader and

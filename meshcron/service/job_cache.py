@@ -19,7 +19,7 @@ from meshcron.errors import MeshcronError, UnknownExecution
 from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import seen_of
 from meshcron.service.service import Service
-from meshcron.service.sources import Explained, JobFacts
+from meshcron.service.sources import Explained, JobAttributes
 from meshcron.service.timeline import CLOSE_US, RunSummary, runs_of
 
 RUNS_MAX = 200
@@ -119,27 +119,27 @@ class JobCache:
         """The rendered day chart of each job."""
         self._frequent: dict[tuple[str, str], bool] = {}
         self._quarters: dict[int, int] = {}
-        self._jobs: tuple[object, Sequence[JobFacts], Sequence[JobFacts]] | None = None
+        self._jobs: tuple[object, Sequence[JobAttributes], Sequence[JobAttributes]] | None = None
         """The log index of the last scan, all jobs, and the jobs that need attention."""
 
-    def jobs(self) -> Sequence[JobFacts]:
+    def jobs(self) -> Sequence[JobAttributes]:
         """Every job, by name."""
         return self._looked()[0]
 
-    def needing(self) -> Sequence[JobFacts]:
+    def needing(self) -> Sequence[JobAttributes]:
         """Enabled jobs whose last run failed: somebody has to look at them. The latest failure first."""
         return self._looked()[1]
 
-    def _looked(self) -> tuple[Sequence[JobFacts], Sequence[JobFacts]]:
+    def _looked(self) -> tuple[Sequence[JobAttributes], Sequence[JobAttributes]]:
         """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
         index = self._service.index(), self._service.index_on_disk()
         if self._jobs is None or self._jobs[0] != index:
-            found = self._service.all_job_facts()
+            found = self._service.all_job_attributes()
             needing = [facts for facts in found if self.needs_attention(facts)]
             self._jobs = index, found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)
         return self._jobs[1:]
 
-    def state(self, facts: JobFacts) -> str:
+    def state(self, facts: JobAttributes) -> str:
         """The state of a job in a word (web/widgets/states.py)."""
         if self._service.job_status(facts) == "running":
             return "running"
@@ -147,23 +147,23 @@ class JobCache:
             return "disabled"
         return self.result(facts) or "new"
 
-    def result(self, facts: JobFacts) -> str:
+    def result(self, facts: JobAttributes) -> str:
         """The result of a job's last run; "" before the first. A later skip shows unless that run failed."""
         status = self.last_runs.of(facts).status
         return facts.last_status if facts.last_status == "skipped" and status not in FAILURES else status
 
-    def needs_attention(self, facts: JobFacts) -> bool:
+    def needs_attention(self, facts: JobAttributes) -> bool:
         """Whether a job is enabled, its last run failed, and nobody has acknowledged the failure."""
         return not facts.job.disabled and self.result(facts) in FAILURES and seen_of(facts) is None
 
     async def load_results(self) -> None:
         """Reads the results that `needing` will ask for, so that the loop can schedule in between."""
-        for facts in self._service.all_job_facts():
-            if not self.last_runs.is_known(facts) and self._service.job_facts(facts.job.name) is not None:
+        for facts in self._service.all_job_attributes():
+            if not self.last_runs.is_known(facts) and self._service.job_attributes(facts.job.name) is not None:
                 self.last_runs.of(facts)
                 await asyncio.sleep(0)
 
-    def runs(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
+    def runs(self, facts: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
         name = facts.job.name
         made_of = (facts.uid, facts.success_count, facts.error_count, facts.last_status, facts.next_wall_us, facts.job)
@@ -173,7 +173,7 @@ class JobCache:
         found = runs_of(self.executions(facts, 0), now_us)
         return self._runs.put(name, made_of, [_as_seen(run, facts) for run in found])
 
-    def executions(self, facts: JobFacts, offset: int) -> list[Execution]:
+    def executions(self, facts: JobAttributes, offset: int) -> list[Execution]:
         """RUNS_MAX executions of a job, newest first."""
         return self._service.executions(facts.job.name, newest_first=True, offset=offset, limit=RUNS_MAX)[0]
 
@@ -187,12 +187,12 @@ class JobCache:
         except UnknownExecution:  # it was just pruned
             return some
 
-    def lacks_some(self, facts: JobFacts) -> bool:
+    def lacks_some(self, facts: JobAttributes) -> bool:
         """Whether older executions of a job are gone from its history."""
         _, kept = self._service.executions(facts.job.name, newest_first=True, limit=1)
         return facts.success_count + facts.error_count > kept
 
-    def begun(self, facts: JobFacts, now_us: int) -> list[RunSummary]:
+    def begun(self, facts: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, except those that are only armed."""
         return [run for run in self.runs(facts, now_us) if run.has_begun]
 
@@ -213,7 +213,7 @@ class JobCache:
             self._frequent[schedule] = self._explained(job, 0).is_frequent
         return self._frequent[schedule]
 
-    def coming(self, facts: JobFacts, now_us: int, until_us: int) -> Sequence[int]:
+    def coming(self, facts: JobAttributes, now_us: int, until_us: int) -> Sequence[int]:
         """The ticks of a job between `now_us` and `until_us`."""
         next_us = facts.next_wall_us
         if facts.job.disabled or not next_us or next_us >= until_us:
@@ -227,7 +227,7 @@ class JobCache:
             ticks = range(next_us, until_us, step_us)
         return ticks[bisect_left(ticks, next_us) :] or [next_us]
 
-    def next_ticks(self, facts: JobFacts, now_us: int, count: int) -> list[int]:
+    def next_ticks(self, facts: JobAttributes, now_us: int, count: int) -> list[int]:
         """The next ticks of a job, however far away."""
         next_us = facts.next_wall_us
         if facts.job.disabled or not next_us:
@@ -265,7 +265,7 @@ class JobCache:
 
     def mended(self, run: RunSummary, name: str) -> RunSummary:
         """Marks a failed run as mended if a later run succeeded, or if a user marked the failure as seen."""
-        facts = self._service.job_facts(name)
+        facts = self._service.job_attributes(name)
         if facts is None or run.status not in FAILURES:
             return run
         good = self.last_runs.succeeded_us(facts) > run.finished_us > 0
@@ -297,7 +297,7 @@ class JobCache:
         return self._service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
 
 
-def _as_seen(run: RunSummary, facts: JobFacts) -> RunSummary:
+def _as_seen(run: RunSummary, facts: JobAttributes) -> RunSummary:
     """Marks a failed run as mended if a user marked it as seen."""
     seen = seen_of(facts) if run.status in FAILURES else None
     return replace(run, mended=True) if seen and seen.run_id == run.run_id else run

@@ -11,7 +11,7 @@ from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
 from meshcron.service.service import Service
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 
 LOOKED_AT = 20
 """Executions read at once in search of the newest finished run."""
@@ -38,20 +38,20 @@ class LastRuns:
         self._service = service
         self._known: dict[int, tuple[object, LastRun, int]] = {}
 
-    def of(self, facts: JobFacts) -> LastRun:
+    def of(self, facts: JobAttributes) -> LastRun:
         """The last run of a job. The result is cached until the job's counters change, as they do after every run."""
         return self._read(facts)[0]
 
-    def succeeded_us(self, facts: JobFacts) -> int:
+    def succeeded_us(self, facts: JobAttributes) -> int:
         """When a run of the job last succeeded; 0 = not known. A success on only some machines does not count."""
         return self._read(facts)[1]
 
-    def is_known(self, facts: JobFacts) -> bool:
+    def is_known(self, facts: JobAttributes) -> bool:
         """Whether the other methods need no disk access for this job."""
         known = self._known.get(facts.uid)
         return not facts.error_count or (known is not None and known[0] == _counters(facts))
 
-    def _read(self, facts: JobFacts) -> tuple[LastRun, int]:
+    def _read(self, facts: JobAttributes) -> tuple[LastRun, int]:
         if facts.error_count and self.is_known(facts):
             return self._known[facts.uid][1:]
         runs = self._finished_runs(facts.uid) if facts.error_count else iter(())
@@ -109,7 +109,7 @@ def _ran(execution: Execution) -> bool:
     return execution.status.final and execution.status is not Status.SKIPPED
 
 
-def _counters(facts: JobFacts) -> object:
+def _counters(facts: JobAttributes) -> object:
     return (
         facts.success_count,
         facts.error_count,

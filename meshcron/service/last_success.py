@@ -10,7 +10,7 @@ from meshcron.domain.model import Status
 from meshcron.domain.notices import Message, Notice, no_success
 from meshcron.errors import UnknownExecution, UnknownJob
 from meshcron.service.service import Service
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 
 log = structlog.get_logger("meshcron")
 
@@ -36,7 +36,7 @@ class LastSuccess(Struct, frozen=True):
         return no_success(is_never=self.is_never)
 
 
-def last_success(service: Service, facts: JobFacts, agent: str, run_id: str, due_us: int) -> LastSuccess:
+def last_success(service: Service, facts: JobAttributes, agent: str, run_id: str, due_us: int) -> LastSuccess:
     """The last success on a machine ("" = any) before the run that was due at `due_us`."""
     successes: dict[str, object] = {"uid": facts.uid, "status": Status.SUCCESS}
     earlier = successes | {"until_wall_us": due_us} | ({"agent": agent} if agent else {})
@@ -68,7 +68,7 @@ def _completed(service: Service, notice: Notice) -> Notice:
 
 
 def _looked_up(service: Service, notice: Notice) -> Notice:
-    execution, facts = service.execution(notice.job, notice.execution_id), service.job_facts(notice.job)
+    execution, facts = service.execution(notice.job, notice.execution_id), service.job_attributes(notice.job)
     if facts is None:
         raise UnknownJob(notice.job)
     found = last_success(service, facts, notice.agent, notice.run_id, execution.scheduled_wall_us)

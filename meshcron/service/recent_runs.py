@@ -13,14 +13,14 @@ from msgspec.structs import replace
 from meshcron.domain.model import Execution
 from meshcron.domain.results import FAILURES
 from meshcron.service.job_cache import RUNS_MAX, JobCache, Older
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import OPEN, RunSummary, runs_of
 
 READ_MAX = 20_000
 """Executions looked at for one job: a run each minute on 18 agents, for 18 hours."""
 
 
-async def runs_since(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int) -> list[RunSummary]:
+async def runs_since(job_cache: JobCache, facts: JobAttributes, since_us: int, now_us: int) -> list[RunSummary]:
     """The runs of a job due since `since_us`, and maybe some earlier ones, newest first. Older runs have no `parts`."""
     newest = job_cache.runs(facts, now_us)
     if sum(len(run.parts) for run in newest) < RUNS_MAX or newest[-1].due_us < since_us:
@@ -42,7 +42,7 @@ def _place_of(wanted: RunSummary, runs: Iterable[RunSummary]) -> int | None:
     return next((at for at, run in enumerate(runs) if run.run_id == wanted.run_id), None)
 
 
-async def _read(job_cache: JobCache, facts: JobFacts, since_us: int, now_us: int) -> list[RunSummary]:
+async def _read(job_cache: JobCache, facts: JobAttributes, since_us: int, now_us: int) -> list[RunSummary]:
     """The runs of a job, without their parts."""
     found: list[RunSummary] = []
     piece: list[Execution] = []

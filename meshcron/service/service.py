@@ -19,7 +19,7 @@ from meshcron.domain.commands import (
     Command,
     DeleteJob,
     DeleteResource,
-    JobAnswer,
+    JobResponse,
     JobView,
     PutJob,
     PutResource,
@@ -29,7 +29,7 @@ from meshcron.domain.commands import (
     RunCounts,
     RunJob,
     SetPaused,
-    StopAnswer,
+    StopResponse,
     StopRun,
 )
 from meshcron.domain.model import (
@@ -54,9 +54,9 @@ from meshcron.service.sources import (
     CatalogSource,
     ClusterSource,
     Explained,
-    JobFacts,
+    JobAttributes,
     OutputChunk,
-    Owed,
+    PendingRun,
     TableSource,
 )
 
@@ -99,7 +99,7 @@ class Service:
         """Refuse a schedule that is wrong or never fires, as `put_job` does. Raises InvalidSchedule."""
         self._cluster.check_job(command)
 
-    async def put_job(self, command: PutJob, key: str = "") -> JobAnswer:
+    async def put_job(self, command: PutJob, key: str = "") -> JobResponse:
         """Create or replace a job. If the job is disabled, the answer lists the executions that still run.
 
         Raises InvalidRequest, PreconditionFailed, NoLeader, OutcomeUnknown, SchedulesPaused (a new job during a pause
@@ -108,24 +108,24 @@ class Service:
         if not self.allows_new_jobs() and command.job.listed and self._catalog.named(command.job.name) is None:
             raise SchedulesPaused("the whole cluster is paused, and takes no new jobs")
         self._cluster.check_job(command)
-        return await self._once_stopped(await self._write(command, key, JobAnswer))
+        return await self._once_stopped(await self._write(command, key, JobResponse))
 
-    async def delete_job(self, command: DeleteJob, key: str = "") -> JobAnswer:
+    async def delete_job(self, command: DeleteJob, key: str = "") -> JobResponse:
         """Delete a job and its history; the answer names what still runs. Raises UnknownJob, Conflict (it has
         children), PreconditionFailed."""
-        return await self._once_stopped(await self._write(command, key, JobAnswer))
+        return await self._once_stopped(await self._write(command, key, JobResponse))
 
-    async def run_job(self, command: RunJob, key: str = "") -> JobAnswer:
+    async def run_job(self, command: RunJob, key: str = "") -> JobResponse:
         """Start a run now; answers when the run is committed, not when it ends. Raises UnknownJob, Conflict."""
-        return await self._write(command, key, JobAnswer)
+        return await self._write(command, key, JobResponse)
 
-    async def stop_run(self, command: StopRun, key: str = "") -> StopAnswer:
+    async def stop_run(self, command: StopRun, key: str = "") -> StopResponse:
         """Kill a run, or one execution of it. Raises UnknownExecution."""
-        return await self._write(command, key, StopAnswer)
+        return await self._write(command, key, StopResponse)
 
-    async def clear_history(self, command: ClearHistory, key: str = "") -> JobAnswer:
+    async def clear_history(self, command: ClearHistory, key: str = "") -> JobResponse:
         """Forget the finished executions and counters of one job. Raises UnknownJob."""
-        return await self._write(command, key, JobAnswer)
+        return await self._write(command, key, JobResponse)
 
     async def set_paused(self, command: SetPaused, key: str = "") -> bool:
         """Pause or resume scheduling; answers the new state."""
@@ -194,7 +194,7 @@ class Service:
         whole = parts.get("", Paused()) if self._catalog.paused else None
         return whole, [part for tag, part in sorted(parts.items()) if tag]
 
-    async def _once_stopped(self, answer: JobAnswer) -> JobAnswer:
+    async def _once_stopped(self, answer: JobResponse) -> JobResponse:
         """Wait briefly for reports on the armed executions. The returned answer lists only those still open."""
         named, waited = set(answer.open_executions), 0.0
         while named:
@@ -232,15 +232,15 @@ class Service:
             self._names_at = self._catalog.applied
         return self._names
 
-    def job_facts(self, name: str) -> JobFacts | None:
+    def job_attributes(self, name: str) -> JobAttributes | None:
         """The values by which a job is filtered and sorted. None if the job is gone."""
         return self._catalog.named(name)
 
-    def all_job_facts(self) -> list[JobFacts]:
+    def all_job_attributes(self) -> list[JobAttributes]:
         """The facts of every job, by name."""
         return [facts for facts in map(self._catalog.named, self.job_names()) if facts is not None]
 
-    def job_status(self, facts: JobFacts) -> str:
+    def job_status(self, facts: JobAttributes) -> str:
         """`running`, or how the last run of a job ended; "" before its first run."""
         known = self._catalog.open
         runs = any(known[id_].status is Status.RUNNING for id_ in facts.open_ids)
@@ -356,7 +356,7 @@ class Service:
             found.setdefault(run_id, [])
         return found
 
-    def _owed(self) -> Iterator[Owed]:
+    def _owed(self) -> Iterator[PendingRun]:
         return (owed for owed in self._catalog.owed.values() if owed.kind not in START_NOTHING)
 
     def index(self) -> int:
@@ -383,11 +383,11 @@ class Service:
         """How many executions of all jobs were due from one instant until just before another."""
         return self._tables.count_due(since_wall_us, until_wall_us)
 
-    def ended_amiss(
+    def failed_executions(
         self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
     ) -> list[tuple[int, int]]:
         """A page of (job uid, time) for the executions due in that period that ended with `status` (not success)."""
-        return self._tables.ended_amiss(status, since_wall_us, until_wall_us, offset, limit)
+        return self._tables.failed_executions(status, since_wall_us, until_wall_us, offset, limit)
 
     def open_executions(self) -> Collection[Execution]:
         """The running and armed executions, from the catalog in memory."""

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from meshcron.errors import StartRefused
-from meshcron.files import sync_folder, write_new
+from meshcron.files import sync_directory, write_new
 from meshcron.store.errors import damaged, words
 from meshcron.store.files.page_sums import PageSums, pages_of
 from meshcron.store.files.wal import WalIndex, WalReach, images
@@ -59,7 +59,7 @@ class Database:
         beside = self.path.with_name(DATABASE + ".new")
         create_empty(beside, self.sums)
         beside.replace(self.path)
-        sync_folder(self.path.parent)
+        sync_directory(self.path.parent)
 
     def open(self) -> None:
         """Connect, and migrate an older version. The files were inspected (inspection.py). Raises DamagedStore,

@@ -72,7 +72,7 @@ AND NOT (scheduled_wall_us > :due_wall_us AND trigger = 'schedule' AND (status =
 SELECT count(*) FROM executions INDEXED BY executions_by_time
 WHERE scheduled_wall_us >= :since_wall_us AND scheduled_wall_us < :until_wall_us;
 
--- name: ended_amiss
+-- name: failed_executions
 -- Of which job, and when they ended: executions with one of the outcomes that are not success, by when they were due.
 SELECT uid, finished_wall_us FROM executions INDEXED BY executions_amiss
 WHERE status NOT IN ('armed', 'running', 'success')

@@ -15,7 +15,7 @@ import msgspec
 from msgspec import Struct
 
 from meshcron.errors import DamagedStore, StartRefused
-from meshcron.files import PRIVATE_FOLDER_MODE, sync_folder
+from meshcron.files import PRIVATE_DIRECTORY_MODE, sync_directory
 from meshcron.formats.rows import BallotRow, LogRow
 from meshcron.store.database import DATABASE, PAGE_BYTES, SHM, SUMS, WAL, create_empty, settle, translated
 from meshcron.store.files.hard_state import HardState, HardStateFile
@@ -168,7 +168,7 @@ def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBas
     shutil.rmtree(work, ignore_errors=True)
     try:
         with translated(folder / DATABASE):
-            work.mkdir(mode=PRIVATE_FOLDER_MODE)
+            work.mkdir(mode=PRIVATE_DIRECTORY_MODE)
             source = _copy(folder, work)
             kept = _rescue(work, proof, applied)
             newest = max(kept.newest_index, proof.last_index, _peek(folder, work))
@@ -292,12 +292,12 @@ def _exchange(folder: Path, work: Path, label: str) -> tuple[str, ...]:
     aside = tuple(f"{name}.damaged-{label}" for name in names)
     for name, kept in zip(names, aside, strict=True):
         (folder / kept).hardlink_to(folder / name)
-    sync_folder(folder)
+    sync_directory(folder)
     for name in (WAL, SHM):
         (folder / name).unlink(missing_ok=True)
     (work / SUMS).replace(folder / SUMS)
     (work / "fresh").replace(folder / DATABASE)
-    sync_folder(folder)
+    sync_directory(folder)
     return aside
 
 

@@ -20,7 +20,7 @@ from meshcron.formats.rows import (
     MarkRow,
     MemberRow,
     MetaRow,
-    OwedRow,
+    PendingRow,
     SeenRow,
     SpecRow,
     TokenRow,
@@ -127,7 +127,7 @@ SHAPES: dict[type[KeyedRow], Shape] = {
         lambda row: execution_values(row.execution),
         _executions,
     ),
-    OwedRow: _flat("owed", OwedRow, 1),
+    PendingRow: _flat("owed", PendingRow, 1),
     CallRow: _flat("calls", CallRow, 1),
     MemberRow: Shape(
         "members",

@@ -108,13 +108,13 @@ class Tables:
         """How many executions of all jobs were due from one instant until just before another."""
         return self._number("count_due", since_wall_us=since_wall_us, until_wall_us=until_wall_us)
 
-    def ended_amiss(
+    def failed_executions(
         self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
     ) -> list[tuple[int, int]]:
         """A page of the executions that were due in this time and ended with this status, which is not success. Each is
         the uid of its job and the time of its end."""
         values = {"since_wall_us": since_wall_us, "until_wall_us": until_wall_us, "offset": offset, "limit": limit}
-        return self._connection.execute(_SQL["ended_amiss"], {"status": status.value, **values}).fetchall()
+        return self._connection.execute(_SQL["failed_executions"], {"status": status.value, **values}).fetchall()
 
     def execution(self, uid: int, public_id: str) -> Execution | None:
         """One execution of a job by the id people see."""

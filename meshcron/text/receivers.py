@@ -149,7 +149,7 @@ def warnings(receiver: Receiver) -> list[str]:
     return []
 
 
-def shown_address(receiver: Receiver) -> str:
+def redacted_address(receiver: Receiver) -> str:
     """The address of a receiver with its secret parts hidden."""
     return masked(receiver).to
 

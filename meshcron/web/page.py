@@ -18,7 +18,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.domain.model import RANKS, Role
 from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
 from meshcron.service.cluster_views import ALIVE, MemberView
-from meshcron.service.forwarder import ForwardedAnswer
+from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.job_cache import JobCache
 from meshcron.web.static_files import static_url
 from meshcron.web.widgets import day, links, pictures, states, text
@@ -216,7 +216,7 @@ class Page(Handler):
         headline = TITLES.get(HTTPStatus(status), "That did not work.")
         self.show_page("error.html", headline, message=refusal.error["message"], hint=refusal.error["hint"])
 
-    def _tell(self, told: ForwardedAnswer) -> None:
+    def _tell(self, told: ForwardedResponse) -> None:
         """Relays the answer of another agent. A JSON answer means that the agent is too old to have this page."""
         if told.headers.get("Content-Type", "").startswith("application/json"):
             raise Forbidden("the agent that leads does not have this page yet. Try: upgrade meshcron on all machines")

@@ -38,7 +38,7 @@ NOTHING: dict[str, Any] = {"cluster": "", "leader": "", "term": 0, "voters": 0, 
 """The result of `mesh()` for an agent that answers 503 because it is not in a cluster yet."""
 
 
-class Answer(NamedTuple):
+class Respond(NamedTuple):
     status: int
     json: Any
 
@@ -113,10 +113,10 @@ class Machine:
         assert self._process is not None
         self._process.send_signal(signal.SIGCONT)
 
-    def ask(self, method: str, path: str, body: object = None) -> Answer:
+    def ask(self, method: str, path: str, body: object = None) -> Respond:
         """One request from this machine, with its token. Raises OSError."""
         status, said = self._ask(method, path, None if body is None else json.dumps(body))
-        return Answer(status, json.loads(said))
+        return Respond(status, json.loads(said))
 
     def metrics(self) -> dict[tuple[str, ...], float]:
         """The agent's metrics, by name and label values."""

@@ -17,7 +17,7 @@ from meshcron.core.catalog.fold import Applied
 from meshcron.domain.model import Job
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
-from meshcron.formats.protocol import JOB_FIELDS, VOCABULARY
+from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL_SCHEMA
 from tests.integration.agent.real_agent import environment
 from tests.released.releases import Release
 from tests.unit.core.book import Book
@@ -77,7 +77,7 @@ def protocol_of(entry: Entry) -> int:
         return entry.protocol
     if isinstance(entry, entries.Queued) and entry.kind == "lock":
         return JOB_FIELDS["lock"]
-    return VOCABULARY.needs(entry)
+    return PROTOCOL_SCHEMA.needs(entry)
 
 
 @pytest.mark.slow

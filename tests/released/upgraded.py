@@ -20,7 +20,7 @@ from meshcron.store.files.directory import DataDirectory, machine_id
 from tests.integration.agent.real_agent import ROOT, RealAgent, wait_for
 from tests.netns.network import Network, enter
 from tests.released.releases import Release
-from tests.unit.api.api_client import Answer, Client
+from tests.unit.api.api_client import Client, Respond
 
 SHIFTED_CLOCK = """
 import time
@@ -39,7 +39,7 @@ class NamespaceClient(Client):
         super().__init__(port, token)
         self._namespace = namespace
 
-    def __call__(self, *args: Any, **kwargs: Any) -> Answer:
+    def __call__(self, *args: Any, **kwargs: Any) -> Respond:
         with ThreadPoolExecutor(1, initializer=enter, initargs=(self._namespace,)) as inside:
             return inside.submit(super().__call__, *args, **kwargs).result()
 

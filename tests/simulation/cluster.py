@@ -40,7 +40,17 @@ from meshcron.domain.model import SECOND_US, Ending, Execution, Instant, Member,
 from meshcron.domain.notices import SendResult
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, MemberInfo
-from meshcron.formats.rows import BallotRow, DropHistory, ExecutionRow, Loaded, MarkRow, MetaRow, OwedRow, Row, SeenRow
+from meshcron.formats.rows import (
+    BallotRow,
+    DropHistory,
+    ExecutionRow,
+    Loaded,
+    MarkRow,
+    MetaRow,
+    PendingRow,
+    Row,
+    SeenRow,
+)
 from tests.fits import assert_fits
 from tests.simulation.network import LAN, Card, address_seen, machine_at
 from tests.simulation.tcp import TcpLinks
@@ -417,7 +427,7 @@ class Host:
         for effect in wanted:
             if isinstance(effect, effects.Persist):
                 self.world.check_rows(self.agent, effect.rows)
-            elif isinstance(effect, effects.Answer):
+            elif isinstance(effect, effects.Respond):
                 self.world.made_from[effect.call_id] = self.agent.state.applied[0]
         if self.world.events % SAMPLE_EVERY == 0:
             self.world.check_samples()
@@ -521,7 +531,7 @@ class Host:
                 world.publish(self, effect.topic, effect.message)
             case effects.SendSnapshot():
                 world.send_snapshot(self, effect)
-            case effects.Knock():
+            case effects.SendJoinRequest():
                 world.knock(self, effect)
             case effects.Connect():
                 self.connected = effect
@@ -532,7 +542,7 @@ class Host:
                 self.wipe()
                 self.incarnation += 1
                 self.later(100_000, self.start)
-            case effects.Answer():
+            case effects.Respond():
                 world.answers[effect.call_id] = effect.outcome
                 world.check_answer(self, effect.call_id, effect.outcome)
             case effects.StartProcess():
@@ -912,7 +922,7 @@ class Cluster:
 
         one.later(delay_us, hear)
 
-    def knock(self, source: Host, effect: effects.Knock) -> None:
+    def knock(self, source: Host, effect: effects.SendJoinRequest) -> None:
         """Contact a gate. Each knock has its own connection and handshake, and times out after KNOCK_TAKES_US."""
 
         def at_gate() -> None:
@@ -927,7 +937,7 @@ class Cluster:
 
             def back() -> None:
                 if self._passes(target, source):
-                    source.give(events.KnockAnswered(effect.host, effect.port, answer))
+                    source.give(events.JoinResponded(effect.host, effect.port, answer))
 
             if (delay_us := self._delay_us()) < KNOCK_TAKES_US:
                 source.later(delay_us, back)
@@ -1090,7 +1100,7 @@ class Cluster:
                 some.append(row.execution)
             elif isinstance(row, DropHistory):
                 self.pruned.add(row.uid)
-            elif isinstance(row, OwedRow):
+            elif isinstance(row, PendingRow):
                 self.happened["waited for a lock"] += row.kind == "lock"
             elif isinstance(row, MetaRow) and row.key == "applied":
                 index, found, some = int(row.value.split()[0]), some, []
@@ -1189,7 +1199,7 @@ class Cluster:
         going = {outcome.node_id} if isinstance(outcome, Member) and not is_tagged else set()
         self.leavers |= going
         self.check_people(host, call_id, going)
-        if not isinstance(outcome, commands.JobAnswer) or outcome.view.job.name in self.deletable:
+        if not isinstance(outcome, commands.JobResponse) or outcome.view.job.name in self.deletable:
             return
         uid, revision = outcome.view.uid, outcome.view.revision
         held = agent.state.jobs.get(uid)

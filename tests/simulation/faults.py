@@ -387,4 +387,4 @@ def some_jobs(world: Cluster, schedules: tuple[str, ...], deadlines_s: tuple[int
         )
         call = world.ask(commands.PutJob(locked(job) if locks.random() < lock_chance else job))
         assert world.run_until(partial(world.answers.__contains__, call), 5), "no answer to a write"
-        assert isinstance(world.answers[call], commands.JobAnswer), world.answers[call]
+        assert isinstance(world.answers[call], commands.JobResponse), world.answers[call]

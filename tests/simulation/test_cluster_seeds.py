@@ -25,7 +25,7 @@ from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Resource
 from meshcron.domain.notices import Receiver
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 from tests.simulation.cluster import Cluster, Weather, applied_on, own_dice
 from tests.simulation.faults import POLICIES, ROLES, Faults, some_jobs
 from tests.simulation.invariants import awaits_the_dead, check_all
@@ -317,7 +317,7 @@ def _quiet(world: Cluster, faults: Faults) -> None:
     _wait(world, calm, DRAINED_S, "11: what was due before the quiet is not over")
 
 
-def _is_overtaken(state: State, owed: OwedRow) -> bool:
+def _is_overtaken(state: State, owed: PendingRow) -> bool:
     """Whether a run that makes up for an absence waits behind a queued tick. Later runs do not wait for it, so it
     starts only when the runs of its job become shorter than the time between two ticks."""
     return owed.kind == "away" and state.has_owed("queued", owed.uid)

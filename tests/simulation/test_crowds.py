@@ -28,7 +28,7 @@ class Ears:
             self.heartbeats[source.name] += isinstance(message, messages.Heartbeat)
             publish(source, topic, message)
 
-        def knocked(source: Host, effect: effects.Knock) -> None:
+        def knocked(source: Host, effect: effects.SendJoinRequest) -> None:
             self.knocks += 1
             knock(source, effect)
 

@@ -1,4 +1,4 @@
-"""The documented fail-over times (docs/BENCHMARKS.md), asserted in virtual time."""
+"""The documented fail-over times (docs/benchmarks.md), asserted in virtual time."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def test_a_new_leader_commits_a_write_in_the_documented_time(fault: Fault, secon
         world.run_for(0.005)
     call = world.ask(commands.PutJob(Job(name="probe", schedule="@manually", command="true")))
     world.run_for((deadline_us - world.now_us) / SECOND_US)
-    assert isinstance(world.answers.get(call), commands.JobAnswer), f"no write was committed within {seconds} s"
+    assert isinstance(world.answers.get(call), commands.JobResponse), f"no write was committed within {seconds} s"
 
 
 @pytest.mark.parametrize("fault", [kill, pause, disconnect])

@@ -4,7 +4,7 @@ from meshcron.domain import commands
 from meshcron.domain.invitations import Invitation, Use, invitation_of
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from tests.simulation.test_scripts import ask, grown, led
 from tests.unit.core.lab import Lab
 
@@ -56,4 +56,4 @@ def test_older_agents_never_see_an_invitation():
         entries.ResourceDelete("invitation", "unknown"),
         entries.InvitationUse("id", Use("name", "key", 1)),
     ]
-    assert [VOCABULARY.needs(entry) for entry in written] == [4, 4, 4]
+    assert [PROTOCOL_SCHEMA.needs(entry) for entry in written] == [4, 4, 4]

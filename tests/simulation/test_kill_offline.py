@@ -29,7 +29,7 @@ def killed_while_cut_off(seed, **more):
     world.lasts_us = SECOND_US
     world.split([worker], [host for host in world.hosts if host is not worker])
     run_now(world, "report")
-    assert isinstance(ask(world, commands.StopRun(run_id=run_id)), commands.StopAnswer)
+    assert isinstance(ask(world, commands.StopRun(run_id=run_id)), commands.StopResponse)
     world.run_for(SHORT.lost_us / SECOND_US - 2)
     assert runs_of(world, report) == [], "a short outage must not free the lock"
     world.run_for(6)
@@ -62,7 +62,7 @@ def test_the_program_is_killed_when_the_machine_returns():
 def test_the_program_of_a_job_that_was_deleted_meanwhile_is_killed():
     world, worker, _ = killed_while_cut_off(75)
     world.deletable.add("backup")
-    assert isinstance(ask(world, commands.DeleteJob("backup")), commands.JobAnswer)
+    assert isinstance(ask(world, commands.DeleteJob("backup")), commands.JobResponse)
     world.heal()
     world.run_for(15)
     assert not worker.processes
@@ -89,5 +89,5 @@ def test_a_replacement_waits_for_the_timeout_until_a_user_kills_the_run():
     run_now(world, "backup")
     world.run_for(3 * SHORT.lost_us / SECOND_US)
     assert first_status() is Status.RUNNING
-    assert isinstance(ask(world, commands.StopRun(run_id=run_id)), commands.StopAnswer)
+    assert isinstance(ask(world, commands.StopRun(run_id=run_id)), commands.StopResponse)
     assert world.run_until(lambda: first_status() is Status.LOST, 5)

@@ -17,7 +17,7 @@ def test_two_jobs_with_one_lock_are_run_in_the_same_instant() -> None:
     uids = [put(world, name, "@every 1h", tags={"at": at}, lock="db") for name, at in places.items()]
     calls = [world.ask(commands.RunJob(name)) for name in places]
     world.run_for(1)
-    assert all(isinstance(world.answers[call], commands.JobAnswer) for call in calls)
+    assert all(isinstance(world.answers[call], commands.JobResponse) for call in calls)
     assert len(world.starts) == 1
     world.run_for(4)
     assert [one.status for uid in uids for one in runs_of(world, uid)] == [Status.SUCCESS, Status.SUCCESS]

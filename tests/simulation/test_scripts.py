@@ -14,7 +14,7 @@ import msgspec
 import pytest
 
 from meshcron.core import effects
-from meshcron.core.events import Found, KnockAnswered, MessageReceived, Proposed
+from meshcron.core.events import Found, JoinResponded, MessageReceived, Proposed
 from meshcron.core.ledger.ledger import RaftLedger
 from meshcron.core.timing import LAN, SLOW, Timing
 from meshcron.core.turn import Turn
@@ -36,7 +36,7 @@ from meshcron.errors import Conflict, NoLeader, RefusedByMembers, UnknownJob
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.rows import SeenRow
 from meshcron.runtime.peers.forwarding import MeshForwarder
-from meshcron.runtime.status import ALIVE, FAILED, AgentStatus, Facts
+from meshcron.runtime.status import ALIVE, FAILED, AgentInfo, AgentStatus
 from tests.simulation.cluster import SHORT, Cluster, Host, Weather, unlike
 from tests.simulation.invariants import check_bounds, check_fold, check_recorded, check_same_everywhere
 from tests.simulation.test_cluster_seeds import keeps_its_promise
@@ -115,14 +115,14 @@ def put(world: Cluster, name: str, schedule: str = "* * * * * *", **more: object
     """A job with an unlimited history. Returns its uid."""
     job = Job(name=name, schedule=schedule, command="true", **more)  # type: ignore[arg-type]
     answer = ask(world, commands.PutJob(msgspec.structs.replace(job, history=History(runs=100_000))))
-    assert isinstance(answer, commands.JobAnswer), answer
+    assert isinstance(answer, commands.JobResponse), answer
     return answer.view.uid
 
 
 def run_now(world: Cluster, name: str) -> str:
     """A manual run. Returns its id."""
     answer = ask(world, commands.RunJob(name))
-    assert isinstance(answer, commands.JobAnswer), answer
+    assert isinstance(answer, commands.JobResponse), answer
     return answer.run_id
 
 
@@ -646,7 +646,7 @@ def test_the_parameters_of_a_run_are_told_to_its_agents_only() -> None:
     world.tap = tap
     run = run_now(world, "plain")
     answer = ask(world, commands.RunJob("secret", env={"TOKEN": "s3cret"}))
-    assert isinstance(answer, commands.JobAnswer)
+    assert isinstance(answer, commands.JobResponse)
     led(world).crash()
     world.run_for(5)
     assert set(published) >= {run}
@@ -721,7 +721,7 @@ def test_who_has_answered_reads_its_write_after_a_crash(what: str) -> None:
     }
 
     def tap(host: Host, effect: effects.Effect) -> bool:
-        if isinstance(effect, effects.Answer):
+        if isinstance(effect, effects.Respond):
             world.later(1, host.crash)
             world.later(2, host.start)
             world.tap = None
@@ -791,7 +791,7 @@ def test_two_people_run_a_job_in_the_same_instant() -> None:
     calls = [world.ask(commands.RunJob("alone")) for _ in range(2)]
     world.run_for(2)
     first, second = (world.answers[call] for call in calls)
-    assert isinstance(first, commands.JobAnswer)
+    assert isinstance(first, commands.JobResponse)
     assert isinstance(second, Conflict)
     assert len(world.starts) == 1
     at_end(world)
@@ -827,7 +827,7 @@ def test_a_job_that_is_deleted_before_it_is_run_is_not_run() -> None:
     world.deletable.add("gone")
     deleted, late = world.ask(commands.DeleteJob("gone")), world.ask(commands.RunJob("gone"))
     world.run_for(2)
-    assert isinstance(world.answers[deleted], commands.JobAnswer)
+    assert isinstance(world.answers[deleted], commands.JobResponse)
     assert led(world).agent.state.hidden.keys() == {uid}
     assert len(world.starts) == 1, "a deleted job runs"
     assert isinstance(world.answers[late], UnknownJob)
@@ -846,7 +846,7 @@ def test_a_job_that_is_edited_before_it_is_run_runs_as_edited() -> None:
     call = world.ask(commands.RunJob("edited"))
     world.run_for(2)
     answer = world.answers[call]
-    assert isinstance(answer, commands.JobAnswer), answer
+    assert isinstance(answer, commands.JobResponse), answer
     (run,) = [one for one in runs_of(world, uid) if one.run_id == answer.run_id]
     assert run.revision == led(world).agent.state.jobs[uid].revision > uid, "it runs as it was before the edit"
     at_end(world)
@@ -976,7 +976,7 @@ def test_a_call_whose_answer_is_lost_with_the_leader_is_done_once() -> None:
     first = world.ask(commands.RunJob("once"), key="key")
 
     def tap(host: Host, effect: effects.Effect) -> bool:
-        if host is old and host.is_up and isinstance(effect, effects.Answer):
+        if host is old and host.is_up and isinstance(effect, effects.Respond):
             host.crash()
         return host is old and not host.is_up
 
@@ -987,7 +987,7 @@ def test_a_call_whose_answer_is_lost_with_the_leader_is_done_once() -> None:
     again = world.ask(commands.RunJob("once"), key="key") if led(world) is not old else ""
     assert world.run_until(lambda: again in world.answers, 5)
     answer = world.answers[again]
-    assert isinstance(answer, commands.JobAnswer), answer
+    assert isinstance(answer, commands.JobResponse), answer
     world.run_for(3)
     assert [one.run_id for one in runs_of(world, uid)] == [answer.run_id], "a repeated call ran twice"
     at_end(world)
@@ -1224,7 +1224,7 @@ def test_slow_disks_of_followers_take_no_lease() -> None:
         assert world.leader() is leader, world.describe()
     assert leader.agent.ledger.term == term
     world.run_for(5)
-    assert all(isinstance(world.answers[call], commands.JobAnswer) for call in calls)
+    assert all(isinstance(world.answers[call], commands.JobResponse) for call in calls)
     assert not world.alarms["stepped_down"]
     at_end(world)
 
@@ -1459,7 +1459,7 @@ def test_of_two_machines_both_have_what_a_person_was_told() -> None:
     asked_us = 0
 
     def tap(host: Host, effect: effects.Effect) -> bool:
-        if isinstance(effect, effects.Answer):
+        if isinstance(effect, effects.Respond):
             told.append((second.disk.last_index >= host.agent.ledger.commit_index, world.now_us - asked_us))
         return False
 
@@ -1665,7 +1665,7 @@ def let_hear(copied: Host, leader: Host) -> None:
         members=leader.agent.roster(),
         leader=leader.node_id,
     )
-    copied.give(KnockAnswered(leader.endpoint.host, leader.endpoint.gate_port, welcome))
+    copied.give(JoinResponded(leader.endpoint.host, leader.endpoint.gate_port, welcome))
 
 
 def test_a_copy_that_hears_the_orders_obeys_none() -> None:
@@ -2372,7 +2372,7 @@ def others_of(host: Host) -> MeshForwarder:
 
 def standing(host: Host) -> AgentStatus:
     """What an agent says of itself."""
-    facts = Facts(
+    facts = AgentInfo(
         node_id=host.node_id, name=host.name, fingerprint="", slots=8, machine={}, started_wall_us=0, warnings=()
     )
     return AgentStatus(host.agent, facts, host.now)
@@ -2410,7 +2410,7 @@ def test_a_member_that_one_refuses_believes_the_leader() -> None:
     while a leader is heard, and what was told without one is taken back."""
     world = grown(52, 3)
     host = follower(world)
-    no = KnockAnswered("elsewhere", 1, messages.Refused("it was removed from this cluster"))
+    no = JoinResponded("elsewhere", 1, messages.Refused("it was removed from this cluster"))
     host.give(no)
     assert standing(host).why_not_ready() is None
     leader = led(world)
@@ -2501,7 +2501,7 @@ def strangers_lead(world: Cluster, cut_off: Host) -> list[Host]:
     strangers = {one.name for one in new}
 
     def tap(host: Host, effect: effects.Effect) -> bool:
-        ends = {host.name, effect.host} if isinstance(effect, effects.Knock) else set()
+        ends = {host.name, effect.host} if isinstance(effect, effects.SendJoinRequest) else set()
         return cut_off.name in ends and bool(strangers & ends)
 
     world.tap = tap
@@ -2535,7 +2535,9 @@ def test_a_voter_cut_off_while_the_voters_changed_finds_the_leader_it_does_not_k
         return False
 
     world.hold = hold
-    world.tap = lambda _host, effect: isinstance(effect, effects.Knock)  # whom one hears one does not knock at
+    world.tap = lambda _host, effect: isinstance(
+        effect, effects.SendJoinRequest
+    )  # whom one hears one does not knock at
     world.heal()
     assert world.run_until(lambda: cut_off.agent.leader == led(world).node_id, 4), world.describe()
     assert told.keys() & {host.name for host in world.hosts[:3]}, "none of those that it knows tells it"
@@ -2958,7 +2960,7 @@ def test_what_waits_for_a_slot_waits_no_longer_than_start_by_after_a_restart() -
 @pytest.mark.slow
 def test_ticks_that_are_due_together_are_spread_over_idle_agents() -> None:
     """Each of the 300 jobs wants one of three agents, in the same second: "the least busy" are those that have the
-    fewest to do, not those that said so in their last beat (API.md, Jobs, tags)."""
+    fewest to do, not those that said so in their last beat (api.md, Jobs, tags)."""
     world = grown(70)
     leader = led(world)
     due = datetime.fromtimestamp(leader.agent.clock.wall_us(leader.now()) // SECOND_US + 60, UTC)
@@ -3407,7 +3409,7 @@ def test_in_a_large_cluster_nobody_knocks_where_others_listen() -> None:
     knocks: list[str] = []
 
     def tap(host: Host, effect: effects.Effect) -> bool:
-        if isinstance(effect, effects.Knock):
+        if isinstance(effect, effects.SendJoinRequest):
             knocks.append(host.name)
         return False
 

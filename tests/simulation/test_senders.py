@@ -473,9 +473,9 @@ def test_a_worker_s_gate_names_others(scene: Scene) -> None:
     assert not [one for one in worker.handle(events.HelloHeard(hello), now) if isinstance(one, effects.Send)]
     newcomer = Cluster(8).add()
     newcomer.start()
-    newcomer.agent.handle(events.KnockAnswered(scene.other_worker.endpoint.host, 1, answer), newcomer.now())
+    newcomer.agent.handle(events.JoinResponded(scene.other_worker.endpoint.host, 1, answer), newcomer.now())
     wanted = newcomer.agent.handle(events.Woke(), newcomer.now())
-    knocked = {(one.host, one.port) for one in wanted if isinstance(one, effects.Knock)}
+    knocked = {(one.host, one.port) for one in wanted if isinstance(one, effects.SendJoinRequest)}
     assert knocked >= {(gate.host, gate.gate_port) for gate in answer.gates}
 
 
@@ -519,7 +519,7 @@ def test_a_member_s_word_makes_no_other_cluster(node_id: str, silent: bool) -> N
 
 
 def test_the_cluster_key_s_word_does() -> None:
-    """Nobody knows the key it knocks with, so it is the cluster's, which is trusted fully (docs/SECURITY.md)."""
+    """Nobody knows the key it knocks with, so it is the cluster's, which is trusted fully (docs/security.md)."""
     world, leader, worker = unused()
     leader.give(claim(worker, node_id="9" * 32, public_key="another"))
     world.run_for(1)

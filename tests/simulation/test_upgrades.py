@@ -10,13 +10,13 @@ from msgspec.structs import replace
 from meshcron.core.agent import Agent
 from meshcron.core.settings import Settings
 from meshcron.core.turn import Turn
-from meshcron.domain.commands import JobAnswer, PutJob, PutResource, SetPaused
+from meshcron.domain.commands import JobResponse, PutJob, PutResource, SetPaused
 from meshcron.domain.model import SECOND_US, Job, Resource
 from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict, NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import JobPut
-from meshcron.formats.protocol import FIRST, VOCABULARY, Vocabulary
+from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema
 from meshcron.formats.rows import Loaded
 from tests.next_build import NEXT, TOO_OLD, NextAgent
 from tests.simulation.cluster import SHORT, Cluster, Host
@@ -145,7 +145,7 @@ class Claimant(Agent):
     """A build that takes the new protocol for its own and does not know its entries."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, vocabulary=replace(VOCABULARY, protocol=NEXT.protocol)), loaded)
+        super().__init__(replace(settings, protocol_schema=replace(PROTOCOL_SCHEMA, protocol=NEXT.protocol)), loaded)
 
 
 @pytest.mark.parametrize(
@@ -237,15 +237,15 @@ class Older(Agent):
     """A build of the first protocol."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, vocabulary=Vocabulary(FIRST, entries.decode)), loaded)
+        super().__init__(replace(settings, protocol_schema=ProtocolSchema(FIRST, entries.decode)), loaded)
 
 
 class Newer(Agent):
     """A build of the second protocol, for which the owner of a job is news."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        newer = Vocabulary(FIRST + 1, entries.decode, fields={Job: {"owner": FIRST + 1}})
-        super().__init__(replace(settings, vocabulary=newer), loaded)
+        newer = ProtocolSchema(FIRST + 1, entries.decode, fields={Job: {"owner": FIRST + 1}})
+        super().__init__(replace(settings, protocol_schema=newer), loaded)
 
 
 def test_the_log_takes_nothing_that_the_cluster_does_not_speak() -> None:
@@ -294,7 +294,7 @@ def test_an_old_agent_is_named_by_the_request_that_needs_a_new_one() -> None:
     install(old, Newer)
     world.run_for(4)
     assert {host.agent.protocol for host in world.hosts} == {FIRST}
-    assert isinstance(ask(world, PutJob(job)), JobAnswer)
+    assert isinstance(ask(world, PutJob(job)), JobResponse)
     world.run_for(2)
     assert {host.agent.protocol for host in world.hosts} == {FIRST + 1}
     at_end(world)
@@ -315,7 +315,7 @@ def test_a_machine_that_is_off_is_not_called_old() -> None:
     assert f"{off.name} cannot be asked (start {off.name}, or " in str(refused)
     off.start()
     world.run_for(4)
-    assert isinstance(ask(world, PutJob(job)), JobAnswer)
+    assert isinstance(ask(world, PutJob(job)), JobResponse)
     at_end(world)
 
 
@@ -349,7 +349,7 @@ def test_the_leader_raises_the_protocol_by_itself() -> None:
     world = soon(15, Agent, Agent, Agent)
     assert {host.agent.protocol for host in world.hosts} == {FIRST}, "it rises before all are known to be steady"
     world.run_for(10)
-    assert {host.agent.protocol for host in world.hosts} == {VOCABULARY.unasked}
+    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
     at_end(world)
 
 
@@ -368,7 +368,7 @@ def test_a_cluster_with_an_older_agent_is_left_alone(is_heard: bool) -> None:
     old.build = Agent
     old.start()
     world.run_for(15)
-    assert {host.agent.protocol for host in world.hosts} == {VOCABULARY.unasked}
+    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
     at_end(world)
 
 
@@ -376,7 +376,7 @@ class Previous(Agent):
     """A build of protocol 3, like the release 8034c91."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        super().__init__(replace(settings, vocabulary=replace(VOCABULARY, protocol=3, unasked=3)), loaded)
+        super().__init__(replace(settings, protocol_schema=replace(PROTOCOL_SCHEMA, protocol=3, unasked=3)), loaded)
 
 
 def test_a_mixed_cluster_rises_to_the_highest_common_protocol() -> None:
@@ -390,7 +390,7 @@ def test_a_mixed_cluster_rises_to_the_highest_common_protocol() -> None:
     world.run_for(4)
     assert {host.agent.protocol for host in world.hosts} == {3}, "no time is left to undo the upgrade"
     world.run_for(10)
-    assert {host.agent.protocol for host in world.hosts} == {VOCABULARY.unasked}
+    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
     at_end(world)
 
 
@@ -439,5 +439,5 @@ def test_a_machine_that_is_off_is_waited_for() -> None:
     assert {host.agent.protocol for host in world.hosts if host.is_up} == {FIRST}
     off.start()
     world.run_for(15)
-    assert {host.agent.protocol for host in world.hosts} == {VOCABULARY.unasked}
+    assert {host.agent.protocol for host in world.hosts} == {PROTOCOL_SCHEMA.unasked}
     at_end(world)

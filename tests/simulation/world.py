@@ -82,7 +82,7 @@ class Disk:
                 self.tables["job_states"][row.uid] = row
             case rows.ExecutionRow():
                 self.executions[row.execution.id] = row.execution
-            case rows.OwedRow():
+            case rows.PendingRow():
                 self.tables["owed"][row.key] = row
             case rows.CallRow():
                 self.tables["calls"][row.key] = row
@@ -300,7 +300,7 @@ class World:
                 self.later(self.disk_free_us - self.boot_us, durable, incarnation)
             case effects.Send():
                 self.later(5, lambda: self.give(events.MessageReceived(NODE, effect.message)), incarnation)
-            case effects.Answer():
+            case effects.Respond():
                 self.answers[effect.call_id] = effect.outcome
             case effects.StartProcess():
                 self.spawn(effect.launch.execution_id)

@@ -6,7 +6,7 @@ import pytest
 
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.timing import LAN
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import BallotRow
 from tests import diagrams
 
@@ -44,7 +44,7 @@ def test_every_state_can_be_reached() -> None:
 
 def test_a_role_that_does_not_follow_ends_the_agent() -> None:
     """A follower never leads without having stood: better no agent than a second leader."""
-    raft = RaftState("a", LAN, VOCABULARY, BallotRow(0, ""), [], (0, 0, 0))
+    raft = RaftState("a", LAN, PROTOCOL_SCHEMA, BallotRow(0, ""), [], (0, 0, 0))
     raft.become("follower")
     with pytest.raises(AssertionError, match="follower becomes leader"):
         raft.become("leader")

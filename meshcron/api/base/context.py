@@ -12,14 +12,14 @@ from meshcron.api.base.changes import Changes
 from meshcron.api.base.job_list import JobLists
 from meshcron.api.base.shared_answers import SharedAnswers
 from meshcron.domain.diagnosis import Diagnosis
-from meshcron.domain.notices import Message, Receiver, Trial
+from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.job_cache import JobCache
 from meshcron.service.keyring import Keyring, Rotator
 from meshcron.service.service import Service
 
 
-class Refusal(Struct, frozen=True):
+class ErrorResponse(Struct, frozen=True):
     """An error as an answer: status, headers of its own, and the object under `error`."""
 
     status: int
@@ -32,7 +32,7 @@ class Refusal(Struct, frozen=True):
         return {"error": self.error, "message": self.error["message"]}
 
 
-TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[Trial]]]
+TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[ReceiverTestResult]]]
 """Sends a test message from every agent that can become leader."""
 
 Diagnose = Callable[[], Awaitable[Diagnosis]]
@@ -48,7 +48,7 @@ class Context(Struct, frozen=True, kw_only=True):
     service: Service
     settings: ApiSettings
     authenticator: Authenticator
-    refusal: Callable[[BaseException, Mapping[str, str]], Refusal]
+    refusal: Callable[[BaseException, Mapping[str, str]], ErrorResponse]
     """Turns an error and the request headers into an answer (routes.py)."""
     wall_clock_us: Callable[[], int]
     monotonic: Callable[[], float]
@@ -64,7 +64,7 @@ class Context(Struct, frozen=True, kw_only=True):
     rotator: Rotator
     try_receiver: TryReceiver
     diagnose: Diagnose
-    trials: dict[tuple[str, str], Sequence[Trial]] = field(default_factory=dict)
+    trials: dict[tuple[str, str], Sequence[ReceiverTestResult]] = field(default_factory=dict)
     """(receiver, id of the test) -> the results that the receiver's page shows, oldest first."""
     forwarder: Forwarder | None = None
     """Forwards requests to other agents; None in tests without a cluster."""

@@ -20,14 +20,14 @@ from meshcron.api.access.auth import Caller, Need
 from meshcron.api.base.local import LocalConnection
 from meshcron.api.schema.bodies import JsonObject, parse_object, printable
 from meshcron.api.schema.query import Query
-from meshcron.api.schema.views import Shown, encode
+from meshcron.api.schema.views import encode
 from meshcron.domain.audit import VIA
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
 from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER
 
 if TYPE_CHECKING:
     from meshcron.api.base.context import Context
-    from meshcron.service.forwarder import ForwardedAnswer, Forwarder
+    from meshcron.service.forwarder import ForwardedResponse, Forwarder
 
 log = logging.getLogger("meshcron.api")
 
@@ -60,7 +60,7 @@ UNJUDGED = "this agent did not know the tokens when the request came; try again"
 JSON_HEADER = "application/json; charset=UTF-8"
 
 
-class Clearance(Struct, frozen=True):
+class AuthResult(Struct, frozen=True):
     """What `RequestGuard` learned from the headers of a request: who sent it, or why it is refused."""
 
     caller: Caller | None = None
@@ -81,11 +81,11 @@ class Handler(RequestHandler):
     """True for a web page. It accepts HTML forms, and checks their hidden field itself."""
 
     context: Context
-    clearance: Clearance
+    clearance: AuthResult
 
     # Tornado's hooks
 
-    def initialize(self, context: Context, clearance: Clearance) -> None:
+    def initialize(self, context: Context, clearance: AuthResult) -> None:
         """Stores the shared context and the result of `RequestGuard`."""
         self.context = context
         self.clearance = clearance
@@ -152,7 +152,7 @@ class Handler(RequestHandler):
         passed[ADDRESS_HEADER] = self.request.remote_ip or ""
         return passed | ({USER_HEADER: f"{caller.role} {caller.user}"} if caller and caller.user else {})
 
-    def _tell(self, told: ForwardedAnswer) -> None:
+    def _tell(self, told: ForwardedResponse) -> None:
         self.set_status(told.status)
         for name, value in told.headers.items():
             self.set_header(name, value)
@@ -262,12 +262,12 @@ class Handler(RequestHandler):
         """The JSON object of the body; empty where there is no body."""
         return parse_object(self.request.body) if self.request.body.strip() else {}
 
-    def show(self, value: Shown, status: int = HTTPStatus.OK) -> None:
+    def show(self, value: JsonObject, status: int = HTTPStatus.OK) -> None:
         """Answers with one value."""
         self.set_status(status)
         self.finish(encode(value, self.pretty))
 
-    async def show_list(self, slices: Iterable[Sequence[Shown]], total: int | None = None) -> None:
+    async def show_list(self, slices: Iterable[Sequence[JsonObject]], total: int | None = None) -> None:
         """Answers with an array, slice by slice, so that a long list neither blocks the loop nor fills the memory."""
         if total is not None:
             self.set_header("X-Total-Count", str(total))
@@ -281,7 +281,7 @@ class Handler(RequestHandler):
                 begun = True
         self.finish(closing if begun else b"[]")
 
-    async def show_table(self, rows: Sequence[Shown]) -> None:
+    async def show_table(self, rows: Sequence[JsonObject]) -> None:
         """Answers with a short list that the caller may page and sort by any column (react-admin sorts by `id`)."""
         chosen = self.query.page().of_rows(rows)
         await self.show_list((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))

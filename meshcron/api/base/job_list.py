@@ -12,14 +12,14 @@ from typing import Any, NamedTuple
 from msgspec.structs import replace
 
 from meshcron.api.schema import fields, views
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.query import Paging, Query
-from meshcron.api.schema.views import Shown
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import Status
 from meshcron.errors import InvalidRequest
 from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 
 SLICE = 2000
 """Jobs looked at in one turn of the loop: 1-2 ms."""
@@ -33,8 +33,8 @@ UNTRIGGERED = "untriggered"
 STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))
 """The values of the status filter: the outcome of the last run, `running`, or UNTRIGGERED."""
 
-Key = Callable[[JobFacts], Any]
-Test = Callable[[JobFacts], bool]
+Key = Callable[[JobAttributes], Any]
+Test = Callable[[JobAttributes], bool]
 
 COLUMNS: Mapping[str, Key] = {
     "id": lambda facts: facts.job.name,
@@ -110,9 +110,9 @@ class JobLists:
         async with self._turn:
             await asyncio.sleep(0)
 
-    def show(self, view: JobView) -> Shown:
+    def show(self, view: JobView) -> JsonObject:
         """Renders a job for an answer, including the fields that come from its executions."""
-        facts = self._service.job_facts(view.job.name)
+        facts = self._service.job_attributes(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
         if facts and (facts.success_count, facts.error_count) == (view.success_count, view.error_count):
             last_run = self._last_runs.of(facts)
@@ -139,10 +139,10 @@ class JobLists:
 
     def last_status(self, name: str) -> str:
         """The worst outcome of the last finished run of a job; "" before the first."""
-        facts = self._service.job_facts(name)
+        facts = self._service.job_attributes(name)
         return self._last_runs.of(facts).status if facts else ""
 
-    def state(self, facts: JobFacts) -> str:
+    def state(self, facts: JobAttributes) -> str:
         """`running`, or the worst outcome of the last run; "" before the first run."""
         status = self._service.job_status(facts)
         return status if status == Status.RUNNING else self._last_runs.of(facts).status
@@ -196,7 +196,7 @@ class JobLists:
     def _sorted(self, names: Sequence[str], wanted: Test | None, page: Paging) -> list[tuple[Any, str]]:
         """Filters one slice of jobs, and returns sorted pairs of sort key and name."""
         key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
-        some = [(name, facts) for name in names if (facts := self._service.job_facts(name)) is not None]
+        some = [(name, facts) for name in names if (facts := self._service.job_attributes(name)) is not None]
         keys = [(key(facts), name) for name, facts in some if wanted is None or wanted(facts)]
         return sorted(keys, key=itemgetter(0), reverse=page.descending)
 

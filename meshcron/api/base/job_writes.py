@@ -14,7 +14,7 @@ from tornado.httputil import HTTPHeaders
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import forms, http_jobs
 from meshcron.api.schema.bodies import JsonObject, printable
-from meshcron.domain.commands import JobAnswer, JobView, PutJob
+from meshcron.domain.commands import JobResponse, JobView, PutJob
 from meshcron.domain.model import Job, has_tags, without_counts
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, PreconditionFailed, UnknownJob
@@ -125,7 +125,9 @@ def show(handler: Handler, view: JobView, status: int = HTTPStatus.OK, warnings:
     handler.show(shown | ({"warnings": warnings} if warnings else {}), status)
 
 
-def show_answer(handler: Handler, answer: JobAnswer, status: int = HTTPStatus.OK, warnings: Sequence[str] = ()) -> None:
+def show_answer(
+    handler: Handler, answer: JobResponse, status: int = HTTPStatus.OK, warnings: Sequence[str] = ()
+) -> None:
     """Answers a write with the job and warnings. Headers say when the edit takes effect and what is still open."""
     if answer.holds_from_wall_us:
         handler.set_header("X-Meshcron-From", instant_text(answer.holds_from_wall_us))
@@ -153,11 +155,11 @@ def switched(*, disabled: bool) -> Callable[[Job], Job]:
     return lambda job: msgspec.structs.replace(job, disabled=disabled)
 
 
-async def let_wait(handler: Handler, name: str, run_id: str = "") -> JobAnswer:
+async def let_wait(handler: Handler, name: str, run_id: str = "") -> JobResponse:
     """Marks the last failure of a job as seen. `run_id` is the run that the user looked at. Raises Conflict if there is
     no failure, or a newer one."""
     context = handler.context
-    facts = context.service.job_facts(name)
+    facts = context.service.job_attributes(name)
     if facts is None:
         raise UnknownJob(name)
     now_us = context.wall_clock_us()
@@ -216,7 +218,7 @@ def no_agent(job: Job, members: Sequence[MemberView]) -> list[str]:
     return [tag_warning.message("the job", asked, printable(", ".join(known), TAGS_CHARS_MAX))]
 
 
-async def _store(handler: Handler, body: JsonObject, name: str | None, stored: JobView | None) -> JobAnswer:
+async def _store(handler: Handler, body: JsonObject, name: str | None, stored: JobView | None) -> JobResponse:
     before = stored.job if stored else None
     command = PutJob(
         job=signed(handler, forms.job_form(body, before, name), before),
@@ -227,7 +229,7 @@ async def _store(handler: Handler, body: JsonObject, name: str | None, stored: J
     return await handler.context.service.put_job(command, handler.key)
 
 
-async def _replace(handler: Handler, body: JsonObject, name: str | None, stored: JobView | None) -> JobAnswer:
+async def _replace(handler: Handler, body: JsonObject, name: str | None, stored: JobView | None) -> JobResponse:
     """Replaces a job through `edit`, so that a job that is deleted at the same moment is not created again."""
     run_now = "runoncreate" in handler.query
     if stored is not None:
@@ -240,7 +242,7 @@ async def _replace(handler: Handler, body: JsonObject, name: str | None, stored:
 
 async def edit(
     handler: Handler, name: str, change: Callable[[Job], Job], *, run_now: bool = False, one_of_several: bool = False
-) -> JobAnswer:
+) -> JobResponse:
     """Applies `change` to a job and stores it. Tries again if another edit gets in first, and raises Conflict after
     EDIT_TRIES tries. `one_of_several`: the request changes other jobs, too."""
     key = f"{handler.key}+{name}" if handler.key and one_of_several else handler.key

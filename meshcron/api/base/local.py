@@ -13,7 +13,7 @@ from msgspec import Struct
 from tornado.httputil import HTTPConnection, HTTPHeaders, RequestStartLine, ResponseStartLine
 from tornado.iostream import StreamClosedError
 
-from meshcron.service.forwarder import ForwardedAnswer
+from meshcron.service.forwarder import ForwardedResponse
 
 HOST = "127.0.0.1"
 """The host name and client address of such a request."""
@@ -32,7 +32,7 @@ class LocalConnection(HTTPConnection):
 
     def __init__(self, most: int) -> None:
         self.context = LocalPeer()
-        self.told: asyncio.Future[ForwardedAnswer | None] = asyncio.get_running_loop().create_future()
+        self.told: asyncio.Future[ForwardedResponse | None] = asyncio.get_running_loop().create_future()
         self._most = most
         self._status = 0
         self._headers = HTTPHeaders()
@@ -74,7 +74,7 @@ class LocalConnection(HTTPConnection):
     def finish(self) -> None:
         """Completes the answer."""
         if not self.told.done():
-            self.told.set_result(ForwardedAnswer(self._status, dict(self._headers.get_all()), bytes(self._body)))
+            self.told.set_result(ForwardedResponse(self._status, dict(self._headers.get_all()), bytes(self._body)))
 
     def close(self) -> None:
         """Closes the connection. A handler that still works is notified, and its further output is dropped."""

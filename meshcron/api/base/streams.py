@@ -32,14 +32,14 @@ and the client might never see the answer."""
 DROPPED_BYTES = 64 * 1024
 """Most that is read and dropped in one turn of the loop."""
 
-Refusal = Callable[[Exception], bytes]
+ErrorResponse = Callable[[Exception], bytes]
 """An error as a whole answer, head and body."""
 
 
 class ApiStream(IOStream):
     """A plain HTTP connection."""
 
-    def __init__(self, connection: socket.socket, refusal: Refusal, **limits: Any) -> None:
+    def __init__(self, connection: socket.socket, refusal: ErrorResponse, **limits: Any) -> None:
         super().__init__(connection, **limits)
         self._refusal = refusal
         self._fresh = True

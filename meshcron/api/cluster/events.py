@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING, ClassVar
 
 from tornado.http1connection import HTTP1Connection
 
-from meshcron.api.base.handler import Clearance, Handler
+from meshcron.api.base.handler import AuthResult, Handler
 from meshcron.api.base.streams import ApiStream
 from meshcron.api.runs.output import EVENTS_HEADER
 from meshcron.errors import NoEvents
@@ -27,7 +27,7 @@ class EventsHandler(Handler):
 
     NEEDS: ClassVar = {"GET": "viewer"}
 
-    def initialize(self, context: Context, clearance: Clearance) -> None:
+    def initialize(self, context: Context, clearance: AuthResult) -> None:
         """Takes what all handlers share."""
         super().initialize(context, clearance)
         self._over = asyncio.Event()

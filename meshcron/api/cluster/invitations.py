@@ -11,7 +11,6 @@ from meshcron.api.access import auth
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.views import Shown
 from meshcron.domain.commands import DeleteResource, PutResource
 from meshcron.domain.invitations import LIFETIME_MAX_US, LIFETIME_US, USES_MAX, Invitation, invitation_of
 from meshcron.domain.model import DAY_US, SECOND_US, Resource
@@ -88,7 +87,7 @@ def _gates(members: Iterable[MemberView]) -> tuple[tuple[str, int], ...]:
     return tuple(gate for gate in chain(*zip_longest(*(one.gates for one in voters))) if gate)[:GATES_MAX]
 
 
-def _shown(handler: Handler, resource: Resource) -> Shown:
+def _shown(handler: Handler, resource: Resource) -> JsonObject:
     invitation, context = invitation_of(resource), handler.context
     return {
         "id": invitation.id,

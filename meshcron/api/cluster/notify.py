@@ -16,24 +16,23 @@ from meshcron.api.access import auth
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject, parse
-from meshcron.api.schema.views import Shown
 from meshcron.domain.commands import DeleteResource, PutResource
 from meshcron.domain.notices import (
+    DEFAULT_EVENTS,
     ENCRYPTED_SINCE,
     FORMATS,
     MACHINE_EVENTS,
     MACHINE_EVENTS_SINCE,
     RECEIVER_EVENTS,
-    TOLD_BY_DEFAULT,
     Delivery,
     Message,
     Notice,
     Receiver,
-    Trial,
+    ReceiverTestResult,
 )
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.formats.entries import ResourcePut
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.service.cluster_views import FAILED
 from meshcron.service.keyring import Keyring, LockedReceiver, resource_of
 from meshcron.service.service import Service
@@ -193,7 +192,7 @@ async def _store(handler: Handler, name: str, receiver: Receiver) -> Receiver:
         await service.put_resource(PutResource(resource_of(name, stored), handler.actor), handler.key)
         return stored
 
-    protocol = max(service.agent().protocol, VOCABULARY.needs(ResourcePut(resource_of(name, receiver))))
+    protocol = max(service.agent().protocol, PROTOCOL_SCHEMA.needs(ResourcePut(resource_of(name, receiver))))
     is_optional = protocol < ENCRYPTED_SINCE
     if not receiver.is_plain or (is_optional and not _all_speak(service, ENCRYPTED_SINCE)):
         return await put(receiver)
@@ -211,7 +210,7 @@ async def remove(handler: Handler, name: str) -> Receiver:
     return _body.decode((await handler.context.service.delete_resource(command, handler.key)).body)
 
 
-async def try_out(handler: Handler, name: str, to: str = "") -> Sequence[Trial]:
+async def try_out(handler: Handler, name: str, to: str = "") -> Sequence[ReceiverTestResult]:
     """Send a test message from every agent that can become leader. `to` replaces the receiver's address. Raises
     NotFound, Conflict."""
     context = handler.context
@@ -244,7 +243,7 @@ def receiver_form(body: JsonObject, stored: Receiver | None = None) -> Receiver:
             "to", "is missing", 'an address or a URL; the kind "mail" alone tells the owner of each job'
         )
     kind: Any = fields.choice(*KINDS)(given.get("kind") or receivers.kind_of(to), "kind")
-    if stored and stored.kind == kind and to == receivers.shown_address(stored):
+    if stored and stored.kind == kind and to == receivers.redacted_address(stored):
         to = stored.to
     receiver = Receiver(
         kind=kind,
@@ -272,7 +271,7 @@ def receiver_form(body: JsonObject, stored: Receiver | None = None) -> Receiver:
 
 def _place(receiver: Receiver) -> tuple[str, str]:
     """The destination of messages. Stored secrets are kept only if the destination stays the same."""
-    return receiver.kind, receiver.server if receiver.kind == "mail" else receivers.shown_address(receiver)
+    return receiver.kind, receiver.server if receiver.kind == "mail" else receivers.redacted_address(receiver)
 
 
 def warnings_of(name: str, stored: Receiver, keyring: Keyring) -> list[str]:
@@ -285,7 +284,7 @@ def warnings_of(name: str, stored: Receiver, keyring: Keyring) -> list[str]:
     return found
 
 
-def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery], keyring: Keyring | None) -> Shown:
+def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery], keyring: Keyring | None) -> JsonObject:
     """A stored receiver without its secrets, and the result of its last delivery. No `keyring`, no warnings."""
     theirs = [one for one in deliveries if one.receiver == name]
     last, warnings = last_of(theirs), warnings_of(name, receiver, keyring) if keyring else []
@@ -293,7 +292,7 @@ def shown(name: str, receiver: Receiver, deliveries: Sequence[Delivery], keyring
         "id": name,
         "name": name,
         "kind": receiver.kind,
-        "to": receivers.shown_address(receiver),
+        "to": receivers.redacted_address(receiver),
         "on": receiver.on,
         "every_job": receiver.every_job,
         "digest": receiver.digest,
@@ -323,7 +322,7 @@ def _status(said: object) -> str:
 
 def _occasions(value: object, kind: str) -> Any:
     if value is None:
-        return PING_OCCASIONS if kind == "ping" else TOLD_BY_DEFAULT
+        return PING_OCCASIONS if kind == "ping" else DEFAULT_EVENTS
     return tuple(dict.fromkeys(fields.items(value, "on", fields.choice(*RECEIVER_EVENTS))))
 
 

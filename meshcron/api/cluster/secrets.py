@@ -10,7 +10,7 @@ import msgspec
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
-from meshcron.api.schema.views import Shown
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import DeleteResource, PutResource
 from meshcron.domain.model import SECRET_BYTES_MAX, Resource, StoredSecret
 from meshcron.errors import Conflict, InvalidRequest, TooLarge
@@ -88,7 +88,7 @@ class ProtectHandler(Handler):
         self.show({"keys": len(keys), "others": len(keys) - len(ours)})
 
 
-def show(resource: Resource) -> Shown:
+def show(resource: Resource) -> JsonObject:
     """A secret without its value."""
     stored = msgspec.json.decode(resource.body, type=StoredSecret)
     return {

@@ -9,7 +9,7 @@ import msgspec
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
-from meshcron.api.schema.views import Shown
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import DeleteResource, PutResource
 from meshcron.domain.model import RESOURCE_BYTES_MAX, Resource
 from meshcron.errors import InvalidRequest, NotFound, TooLarge
@@ -63,7 +63,7 @@ async def remove(handler: Handler, name: str) -> Resource:
     return await handler.context.service.delete_resource(DeleteResource("calendar", name, handler.actor), handler.key)
 
 
-def shown(handler: Handler, calendar: Resource) -> Shown:
+def shown(handler: Handler, calendar: Resource) -> JsonObject:
     """A calendar with its days, and the jobs that skip them."""
     days: list[list[str]] = msgspec.json.decode(calendar.body)
     if any(len(day) != 3 for day in days):

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject, printable
 from meshcron.domain.model import DEFAULT_UMASK, Job
-from meshcron.domain.notices import TOLD_BY_DEFAULT, Occasion, Receiver
+from meshcron.domain.notices import DEFAULT_EVENTS, EventType, Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.text.cron_environment import FILES, UMASK, lacks_umask
 from meshcron.text.crontab import Line
@@ -43,7 +43,7 @@ class CronEnvironment:
             "umask": UMASK,
             "env": self._variables | for_cron | _env(body),
             "owner_email": _recipients(line),
-            "notify": {"on": list(TOLD_BY_DEFAULT)} if line.mail_only_failures else None,
+            "notify": {"on": list(DEFAULT_EVENTS)} if line.mail_only_failures else None,
         }
         return {key: value for key, value in added.items() if value}
 
@@ -67,7 +67,7 @@ class CronEnvironment:
         if (mailto := line.env.get("MAILTO")) == "":
             return
         wanted = _recipients(line) if mailto else job.owner_email or f"{user}@localhost"
-        event: Occasion = "failure" if line.mail_only_failures else "output"
+        event: EventType = "failure" if line.mail_only_failures else "output"
         mailing = {name: one.to for name, one in self._receivers.items() if _mails(name, one, job, event)}
         if not wanted or wanted not in {to or job.owner_email for to in mailing.values()}:
             commands = []
@@ -109,7 +109,7 @@ def _recipients(line: Line) -> str:
         return ""
 
 
-def _mails(name: str, receiver: Receiver, job: Job, event: Occasion) -> bool:
+def _mails(name: str, receiver: Receiver, job: Job, event: EventType) -> bool:
     """Whether a receiver mails an event of a job, provided that it has an address."""
     to, on = (job.notify.to, job.notify.on) if job.notify else (None, None)
     is_chosen = receiver.every_job if to is None else name in to

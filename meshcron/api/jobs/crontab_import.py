@@ -105,7 +105,7 @@ class ImportPlan:
             raise InvalidRequest("taken", "must be an array", '["backup-db1"]')
         self._taken = {fields.name(name, "taken") for name in taken}
         self._stored: dict[tuple[str, str], list[Job]] = {}
-        for job in (facts.job for facts in context.service.all_job_facts()):
+        for job in (facts.job for facts in context.service.all_job_attributes()):
             if (job.tags or {}).get(HOST) == self._origin.agent:
                 self._stored.setdefault((job.schedule, job.command), []).append(job)
 
@@ -206,7 +206,7 @@ class ImportPlan:
         parts = (_UNUSABLE.sub("-", part).strip("-") or "job" for part in (program, self._origin.agent))
         name = plain = "-".join(part.encode()[:NAME_BYTES].decode(errors="ignore") for part in parts)
         number = 1
-        while name in self._taken or self._context.service.job_facts(name):
+        while name in self._taken or self._context.service.job_attributes(name):
             number += 1
             name = f"{plain}-{number}"
         return name

@@ -17,7 +17,6 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import NO_JOB, likely_mistakes, paused_cluster, signed
 from meshcron.api.schema import fields, forms, views
 from meshcron.api.schema.bodies import JsonObject, kind
-from meshcron.api.schema.views import Shown
 from meshcron.domain.commands import DeleteJob, JobView, PutJob
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
@@ -50,10 +49,10 @@ class Change(Struct, frozen=True):
     """Key -> the value before and after."""
 
 
-def compact(job: Job) -> Shown:
+def compact(job: Job) -> JsonObject:
     """A job as a person would write it: only what differs from the default."""
     shown = views.definition(job)
-    written: Shown = {key: value for key, value in shown.items() if key not in DERIVED and value != _DEFAULTS[key]}
+    written: JsonObject = {key: value for key, value in shown.items() if key not in DERIVED and value != _DEFAULTS[key]}
     for key in DURATIONS & written.keys():
         written[key] = re.sub(r"(?<=h)0m$", "", re.sub(r"(?<=[hm])0s$", "", str(written[key])))
     if job.parent_jobs and job.schedule == forms.WITHOUT_SCHEDULE:
@@ -181,7 +180,7 @@ class JobSet:
         self._names = names
         self._jobs: dict[str, Wanted] = {}
         self.changes: list[Change] = []
-        self.errors: list[Shown] = []
+        self.errors: list[JsonObject] = []
         self.warnings: dict[str, list[str]] = {}
         self._members = service.members()
 
@@ -294,9 +293,9 @@ def _bodies(value: object) -> list[JsonObject]:
     return value
 
 
-def _wrong(at: int, body: JsonObject, error: InvalidRequest) -> Shown:
+def _wrong(at: int, body: JsonObject, error: InvalidRequest) -> JsonObject:
     name = body.get("name")
-    shown: Shown = {
+    shown: JsonObject = {
         "index": at,
         "name": name if isinstance(name, str) else "",
         "field": error.field,

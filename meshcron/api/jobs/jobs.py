@@ -24,7 +24,7 @@ from meshcron.api.base.job_writes import (
 )
 from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
-from meshcron.api.schema.views import Shown
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import DeleteJob
 from meshcron.service.timeline import usual_us
 
@@ -55,10 +55,10 @@ class JobsHandler(Handler):
         )
         await self.show_list(slices, total)
 
-    def _recent(self, name: str, most: int) -> Shown:
+    def _recent(self, name: str, most: int) -> JsonObject:
         """The extra fields that the job list of the web page shows: the schedule in words, and the last runs."""
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
-        facts = self.context.service.job_facts(name)
+        facts = self.context.service.job_attributes(name)
         if not most or facts is None:
             return {}
         runs = job_cache.begun(facts, now_us)

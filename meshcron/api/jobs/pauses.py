@@ -12,7 +12,6 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import edit, who
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject
-from meshcron.api.schema.views import Shown
 from meshcron.domain.commands import SetPaused
 from meshcron.domain.model import Job
 from meshcron.domain.pauses import FOR_GOOD_US, Paused, of_job
@@ -64,7 +63,7 @@ class UnpauseHandler(Handler):
             raise InvalidRequest("until", "has passed", "a time in the future")
         return until_us if until_us < FOR_GOOD_US else 0
 
-    def _all(self) -> Shown:
+    def _all(self) -> JsonObject:
         service, now_us = self.context.service, self.context.wall_clock_us()
         whole, tags = service.pauses()
         jobs = [(facts.job.name, of_job(facts.job)) for facts in self.context.job_cache.jobs()]
@@ -93,7 +92,7 @@ def paused_until(until_us: int) -> Callable[[Job], Job]:
     return lambda job: replace(job, paused_until=until_us)
 
 
-def _shown(one: Paused) -> Shown:
+def _shown(one: Paused) -> JsonObject:
     return {"until": instant_text(one.until_wall_us) if one.until_wall_us else None, "by": one.by}
 
 

@@ -9,7 +9,7 @@ from typing import ClassVar, NamedTuple
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
-from meshcron.api.schema.views import Shown
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.model import HOUR_US, Job, lowest_count
 from meshcron.service.cluster_views import fitting
 from meshcron.service.job_cache import JobCache
@@ -78,10 +78,10 @@ class UpcomingHandler(Handler):
         ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
         usual_ms: dict[str, int] = {}
         for name in {tick.name for tick in ticks[page.start :]}:
-            facts = self.context.service.job_facts(name)
+            facts = self.context.service.job_attributes(name)
             usual_ms[name] = usual_us(job_cache.runs(facts, now_us)) // 1000 if facts else 0
             await asyncio.sleep(0)  # the loop also schedules
-        shown: list[Shown] = [
+        shown: list[JsonObject] = [
             {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
             for tick in ticks[page.start :]
         ]
@@ -108,7 +108,7 @@ class NextTicksHandler(Handler):
     async def get(self, name: str) -> None:
         """Lists the next ticks that no blackout, calendar or pause excludes."""
         job = self.context.service.job(fields.name(name, "name")).job
-        facts = self.context.service.job_facts(job.name)
+        facts = self.context.service.job_attributes(job.name)
         count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT
         ticks = self.context.job_cache.next_ticks(facts, self.context.wall_clock_us(), count) if facts else []
         await self.show_list([[{"at": instant_text(tick)} for tick in ticks]])

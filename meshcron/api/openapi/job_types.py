@@ -33,7 +33,7 @@ def optional(name: str, doc: str, types: dict[str, Any]) -> Any:
 Time = Annotated[str, Meta(extra_json_schema={"format": "date-time"})]
 Duration = Annotated[str, Meta(examples=["1h30m"])]
 Name = Annotated[str, Meta(min_length=1, max_length=fields.NAME_BYTES_MAX)]
-Occasion = Annotated[str, one_of(*JOB_EVENTS)]
+EventType = Annotated[str, one_of(*JOB_EVENTS)]
 ExecutionStatus = Annotated[str, one_of(*Status, WAITING)]
 Texts = dict[str, str]
 
@@ -44,7 +44,7 @@ From = TypedDict("From", {"from": Time})
 class NotifyRule(TypedDict, total=False):
     """Who is told of a job. The receivers decide what is missing here."""
 
-    on: list[Occasion]
+    on: list[EventType]
     to: Annotated[list[Name], about("Names of receivers.")]
     after: Annotated[int, about("Tell after this many failures in a row.", 1, notify_rule.AFTER_MAX)]
 

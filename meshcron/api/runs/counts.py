@@ -78,7 +78,7 @@ class Counting:
         for status in AMISS if due else ():
             offset, ended = 0, [(0, 0)] * READ_SLICE
             while len(ended) == READ_SLICE:
-                ended = self._service.ended_amiss(status, since_us, until_us, offset, READ_SLICE)
+                ended = self._service.failed_executions(status, since_us, until_us, offset, READ_SLICE)
                 sums.update(self._word(status, uid, finished_us) for uid, finished_us in ended)
                 offset += len(ended)
                 if ended:
@@ -89,7 +89,7 @@ class Counting:
         if status not in FAILURES:
             return str(status)
         if uid not in self._good_since:
-            facts = self._service.job_facts(self._service.job_name(uid))
+            facts = self._service.job_attributes(self._service.job_name(uid))
             self._good_since[uid] = self._last_runs.succeeded_us(facts) if facts else 0
         return "mended" if self._good_since[uid] > finished_us > 0 else "failed"
 

@@ -10,13 +10,13 @@ from typing import ClassVar
 from msgspec import Struct
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.query import Query
-from meshcron.api.schema.views import Shown
 from meshcron.domain.model import DAY_US
 from meshcron.errors import InvalidRequest
 from meshcron.service.job_cache import QUARTER_US, JobCache
 from meshcron.service.recent_runs import runs_since
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import Mark, RunSummary, Window, hours_around, marks, usual_us, within
 from meshcron.text.times import instant_text
 
@@ -41,7 +41,7 @@ class JobDay(Struct, frozen=True):
     """The due time of the oldest run that the history still has; 0 if no run of the window was pruned."""
 
 
-def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobFacts], list[JobFacts]]:
+def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes], list[JobAttributes]]:
     """The jobs to show for a window, in two lists: jobs that need attention or run now, and the others.
 
     The others are sorted by their last end, newest first. Jobs that ended in the same quarter hour are sorted by name,
@@ -49,14 +49,14 @@ def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobFacts], li
     """
     needing = job_cache.needing()
     names = {facts.job.name for facts in needing}
-    first, others = [*needing], list[JobFacts]()
+    first, others = [*needing], list[JobAttributes]()
     for facts in job_cache.jobs():
         if (facts.open_ids or _is_of_day(facts, window)) and facts.job.name not in names:
             (first if facts.open_ids else others).append(facts)
     return first, sorted(others, key=lambda facts: last_end_us(facts) // QUARTER_US, reverse=True)
 
 
-async def day_of(job_cache: JobCache, facts: JobFacts, window: Window, now_us: int) -> JobDay:
+async def day_of(job_cache: JobCache, facts: JobAttributes, window: Window, now_us: int) -> JobDay:
     """The day of one job."""
     await asyncio.sleep(0)  # the loop also schedules
     runs = await runs_since(job_cache, facts, window.from_us, now_us)
@@ -69,12 +69,12 @@ async def day_of(job_cache: JobCache, facts: JobFacts, window: Window, now_us: i
     )
 
 
-def last_end_us(facts: JobFacts) -> int:
+def last_end_us(facts: JobAttributes) -> int:
     """When a job ended last, 0 = never."""
     return max(facts.last_success_wall_us, facts.last_error_wall_us)
 
 
-def _is_of_day(facts: JobFacts, window: Window) -> bool:
+def _is_of_day(facts: JobAttributes, window: Window) -> bool:
     """Whether a job has anything to show in these hours."""
     if facts.last_success_wall_us > window.from_us or facts.last_error_wall_us > window.from_us:
         return True
@@ -113,8 +113,8 @@ def _asked(query: Query, now_us: int) -> Window:
     return Window(from_us, to_us)
 
 
-def _row(name: str, day: JobDay, now_us: int) -> Shown:
-    kept: Shown = {"kept_from": instant_text(day.kept_from_us)} if day.kept_from_us else {}
+def _row(name: str, day: JobDay, now_us: int) -> JsonObject:
+    kept: JsonObject = {"kept_from": instant_text(day.kept_from_us)} if day.kept_from_us else {}
     return kept | {
         "job": name,
         "marks": [_mark(mark) for mark in marks(day.runs, now_us)],
@@ -122,9 +122,9 @@ def _row(name: str, day: JobDay, now_us: int) -> Shown:
     }
 
 
-def _mark(mark: Mark) -> Shown:
+def _mark(mark: Mark) -> JsonObject:
     """A mark as JSON. Successful runs that are close together share a mark; every other run has its own."""
-    lasted: Shown = {"from": instant_text(mark.from_us), "to": instant_text(mark.to_us)}
+    lasted: JsonObject = {"from": instant_text(mark.from_us), "to": instant_text(mark.to_us)}
     if mark.run is None:
         return lasted | {"runs": mark.runs, "status": "success"}
     run = mark.run

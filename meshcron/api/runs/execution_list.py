@@ -8,8 +8,8 @@ from typing import Any
 
 from meshcron.api.base.handler import LIST_SLICE
 from meshcron.api.schema import views
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.query import Paging
-from meshcron.api.schema.views import Shown
 from meshcron.domain.model import Execution, Selection
 from meshcron.errors import InvalidRequest
 from meshcron.service.service import Service
@@ -27,7 +27,7 @@ Read = Callable[[int, int], tuple[list[Execution], int]]
 """Takes an offset and a count. Returns those executions, and the length of the whole list."""
 
 
-def slices(service: Service, executions: Sequence[Execution], limit: int | None) -> Iterator[list[Shown]]:
+def slices(service: Service, executions: Sequence[Execution], limit: int | None) -> Iterator[list[JsonObject]]:
     """Renders executions of any jobs, `LIST_SLICE` at a time."""
     for at in range(0, len(executions), LIST_SLICE):
         yield [
@@ -38,7 +38,7 @@ def slices(service: Service, executions: Sequence[Execution], limit: int | None)
 
 def of_job(
     service: Service, name: str, page: Paging, limit: int | None, only: Selection
-) -> tuple[Iterator[list[Shown]], int]:
+) -> tuple[Iterator[list[JsonObject]], int]:
     """A page of one job's executions, and how many there are. Raises UnknownJob, InvalidRequest."""
 
     def read(offset: int, most: int) -> tuple[list[Execution], int]:
@@ -49,13 +49,13 @@ def of_job(
 
 def of_these(
     oldest_first: list[Execution], name: str, page: Paging, limit: int | None
-) -> tuple[Iterator[list[Shown]], int]:
+) -> tuple[Iterator[list[JsonObject]], int]:
     """Like `of_job`, for executions that were already read."""
     ordered = oldest_first[::-1] if page.descending else oldest_first
     return _paged(lambda offset, most: (ordered[offset : offset + most], len(ordered)), name, page, limit)
 
 
-def _paged(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
+def _paged(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[JsonObject]], int]:
     if page.sort and page.sort not in NATURAL:
         return _sorted(read, name, page, limit)
     first, total = _slice(read, page, page.start)
@@ -66,7 +66,9 @@ def _slice(read: Read, page: Paging, offset: int) -> tuple[list[Execution], int]
     return read(offset, LIST_SLICE if page.end is None else max(0, min(LIST_SLICE, page.end - offset)))
 
 
-def _pages(read: Read, name: str, page: Paging, first: list[Execution], limit: int | None) -> Iterator[list[Shown]]:
+def _pages(
+    read: Read, name: str, page: Paging, first: list[Execution], limit: int | None
+) -> Iterator[list[JsonObject]]:
     some, offset = first, page.start
     while some:
         yield [views.execution(each, name, output_limit=limit) for each in some]
@@ -74,13 +76,13 @@ def _pages(read: Read, name: str, page: Paging, first: list[Execution], limit: i
         some = _slice(read, page, offset)[0] if len(some) == LIST_SLICE else []
 
 
-def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[Shown]], int]:
+def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[JsonObject]], int]:
     if page.sort not in COLUMNS:
         raise InvalidRequest("_sort", "is not a column to sort by", "one of id, " + ", ".join(COLUMNS))
     found, total = read(0, SORTED_MAX)
     if total > SORTED_MAX:
         raise InvalidRequest("_sort", f"sorts at most {SORTED_MAX} executions, of {total}", "_sort=started_at")
     shown = [views.execution(each, name, output_limit=limit) for each in found]
-    column: Callable[[Shown], Any] = itemgetter(page.sort)  # all of one type
+    column: Callable[[JsonObject], Any] = itemgetter(page.sort)  # all of one type
     shown.sort(key=column, reverse=page.descending)
     return iter([shown[page.start : page.end]]), total

@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, ClassVar
 from meshcron.api.base.handler import Handler
 from meshcron.api.runs.runs import OVER
 from meshcron.api.schema import fields, views
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.model import Execution
 from meshcron.errors import NoLeader
 from meshcron.service.service import COMMIT_WAIT_SECONDS
@@ -145,5 +146,5 @@ class OutputHandler(Handler):
             pause = min(pause * 2, LOOK_SECONDS_MAX)
         self._event("end", f"{ENDED}{offset}", views.execution(ending, name, output=""))
 
-    def _event(self, kind: str, event_id: int | str, value: views.Shown) -> None:
+    def _event(self, kind: str, event_id: int | str, value: JsonObject) -> None:
         self.write(f"event: {kind}\nid: {event_id}\ndata: ".encode() + views.encode(value) + b"\n\n")

@@ -13,7 +13,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import check
 from meshcron.api.runs import execution_list
 from meshcron.api.schema import fields, forms
-from meshcron.domain.commands import JobAnswer, RunJob, StopRun
+from meshcron.domain.commands import JobResponse, RunJob, StopRun
 from meshcron.domain.model import Job
 from meshcron.errors import Forbidden, InvalidRequest, UnknownJob
 
@@ -128,7 +128,7 @@ async def launch(handler: Handler, command: RunJob) -> None:
     job_writes.show_answer(handler, answer)
 
 
-def _as_it_now_is(handler: Handler, answer: JobAnswer) -> JobAnswer:
+def _as_it_now_is(handler: Handler, answer: JobResponse) -> JobResponse:
     """Updates the job in the answer after the run, unless the job is gone, like an ephemeral job after a success."""
     try:
         return replace(answer, view=handler.context.service.job(answer.view.job.name))
@@ -173,12 +173,12 @@ def _wait_seconds(handler: Handler) -> float:
     return min(wanted, VIA_WAIT_SECONDS) if handler.clearance.via else wanted
 
 
-async def run_job(handler: Handler, command: RunJob, key: str = "") -> JobAnswer:
+async def run_job(handler: Handler, command: RunJob, key: str = "") -> JobResponse:
     """Starts a manual run if the caller may. An operator may run a job, but not choose which code runs. Raises
     Forbidden, UnknownJob."""
     service, caller = handler.context.service, handler.clearance.caller
     if not (caller and caller.may("editor")):
-        facts = service.job_facts(command.name)  # a repeated request may name a job that is already deleted
+        facts = service.job_attributes(command.name)  # a repeated request may name a job that is already deleted
         if facts is not None and not facts.job.listed:
             raise Forbidden(f"{command.name!r} is a one-off command; like exec, running it needs the role editor")
         if command.env:

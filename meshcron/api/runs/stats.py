@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.runs.counts import DAYS_MAX, Counting
-from meshcron.api.schema.views import Shown
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.model import DAY_US, MINUTE_US, SECOND_US, Status
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.timeline import Window
@@ -50,7 +50,7 @@ class StatsHandler(Handler):
             }
         )
 
-    async def _today(self, now_us: int) -> Shown:
+    async def _today(self, now_us: int) -> JsonObject:
         since_us = midnight_us(now_us)
         found = await Counting(
             self.context.service, self.context.job_cache.last_runs, Window(since_us, now_us + 1), QUARTER_US
@@ -63,7 +63,7 @@ class StatsHandler(Handler):
             "skipped": sum(one.skipped for one in found),
         }
 
-    async def _by_day(self, days: int, now_us: int) -> list[Shown]:
+    async def _by_day(self, days: int, now_us: int) -> list[JsonObject]:
         """The counts of the last days in UTC, in the format of Dkron."""
         since_us = (now_us // DAY_US - days + 1) * DAY_US
         window = Window(since_us, now_us + 1)
@@ -73,7 +73,7 @@ class StatsHandler(Handler):
             for day in found
         ]
 
-    def _next(self, now_us: int) -> Shown | None:
+    def _next(self, now_us: int) -> JsonObject | None:
         """The job that is due next, None where none is."""
         comes = [
             (facts.next_wall_us, facts.job.name)

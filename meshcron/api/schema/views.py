@@ -8,6 +8,7 @@ from collections.abc import Sequence
 import ujson
 
 from meshcron.api.schema import notify_rule
+from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, Token, run_group
 from meshcron.service.cluster_views import AgentView, MemberView
@@ -16,8 +17,6 @@ from meshcron.service.last_run import LastRun
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import Explained
 from meshcron.text.times import NEVER, duration_text, instant_text
-
-Shown = dict[str, object]
 
 MEMBER_STATUS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """serf's numbers in words."""
@@ -48,7 +47,7 @@ def job(
     armed_wall_us: int | None = None,
     wait_reason: str = "",
     waits_for: Sequence[str] = (),
-) -> Shown:
+) -> JsonObject:
     """A job as GET shows it: its definition and its state. A client can send the result back unchanged.
 
     `armed_wall_us` is a tick that is decided already and has not started yet. `waits_for`: the machines that are down
@@ -73,7 +72,7 @@ def job(
     return shown
 
 
-def definition(job: Job) -> Shown:
+def definition(job: Job) -> JsonObject:
     """The part of a job that a person wrote, under both dialects' names."""
     return {
         "id": job.name,
@@ -151,7 +150,9 @@ def execution_status(found: Execution) -> str:
     return "waiting" if found.status is Status.ARMED and found.reason and not found.stop else str(found.status)
 
 
-def execution(found: Execution, job_name: str, output: str | None = None, output_limit: int | None = None) -> Shown:
+def execution(
+    found: Execution, job_name: str, output: str | None = None, output_limit: int | None = None
+) -> JsonObject:
     """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows.
 
     `output` is the text to show where more than the recorded tail is at hand. `output_limit` keeps its last bytes, on
@@ -199,7 +200,7 @@ def last_bytes(text: str, most: int) -> str:
     return encoded[len(encoded) - most :].decode("utf-8", "ignore")
 
 
-def member(found: MemberView) -> Shown:
+def member(found: MemberView) -> JsonObject:
     """A member under the names that serf gives its fields, and ours."""
     condition = found.condition
     return {
@@ -227,10 +228,10 @@ def member(found: MemberView) -> Shown:
     }
 
 
-def status(agent: AgentView, members: list[MemberView]) -> Shown:
+def status(agent: AgentView, members: list[MemberView]) -> JsonObject:
     """The status page: `serf` in strings as Dkron's clients expect, `mesh` typed."""
     counts = {word: sum(m.status == number for m in members) for number, word in MEMBER_STATUS.items()}
-    mesh: Shown = {
+    mesh: JsonObject = {
         "cluster": agent.cluster,
         "fingerprint": agent.fingerprint,
         "leader": agent.leader,
@@ -257,7 +258,7 @@ def status(agent: AgentView, members: list[MemberView]) -> Shown:
     }
 
 
-def token(found: Token) -> Shown:
+def token(found: Token) -> JsonObject:
     """A token without its hash."""
     return {
         "id": found.id,
@@ -269,7 +270,7 @@ def token(found: Token) -> Shown:
     }
 
 
-def explained(found: Explained) -> Shown:
+def explained(found: Explained) -> JsonObject:
     """A schedule in words and its next ticks."""
     return {
         "schedule": found.schedule,

@@ -26,18 +26,18 @@ DATA_DIR = click.option(
 )
 
 
-def talks(command: Callable[Concatenate[Client, P], None]) -> Callable[P, None]:
+def with_client(command: Callable[Concatenate[Client, P], None]) -> Callable[P, None]:
     """Give a command its Client as first argument, found by --url, --token-file and --data-dir."""
 
     @wraps(command)
-    def with_client(connect: Callable[[], Client], /, *args: P.args, **kwargs: P.kwargs) -> None:
+    def wrapper(connect: Callable[[], Client], /, *args: P.args, **kwargs: P.kwargs) -> None:
         command(connect(), *args, **kwargs)
 
-    return may_talk(with_client)
+    return with_optional_client(wrapper)
 
 
-def may_talk(command: Callable[Concatenate[Callable[[], Client], P], None]) -> Callable[P, None]:
-    """Like `talks`, for a command that may need no agent. Its first argument is a function that finds the agent."""
+def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P], None]) -> Callable[P, None]:
+    """Like `with_client`, for a command that may need no agent. Its first argument is a function that connects."""
 
     @wraps(command)
     def with_connect(*args: P.args, **kwargs: P.kwargs) -> None:

@@ -14,9 +14,9 @@ from meshcron import config
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.inputs import input_name, read_input
-from meshcron.cli.base.options import needs_newer_leader, prints, talks
+from meshcron.cli.base.options import needs_newer_leader, prints, with_client
 from meshcron.cli.base.screen import Screen, progress
-from meshcron.files import SAVE_AS_UTF_8, saved_text, sync_folder
+from meshcron.files import SAVE_AS_UTF_8, saved_text, sync_directory
 from meshcron.formats.backup import MAGIC, BadBackup, Reader, file_of, seal_key
 from meshcron.net.keys import VARIABLE, ClusterKey, find_key, read_key
 from meshcron.text.times import instant_text
@@ -50,7 +50,7 @@ def read_passphrase(file: str) -> str:
     "--key-file", metavar="FILE", type=click.Path(path_type=Path), help="The cluster key, if this machine has none."
 )
 @prints
-@talks
+@with_client
 def backup(client: Client, screen: Screen, file: Path, passphrase_file: str | None, key_file: Path | None) -> None:
     """Save an encrypted copy of the cluster's data in a file.
 
@@ -137,7 +137,7 @@ def _write(target: Path, parts: Iterable[bytes], report: Callable[[str], None]) 
             Path(name).replace(target)
         finally:
             Path(name).unlink(missing_ok=True)
-        sync_folder(target.parent)
+        sync_directory(target.parent)
     except OSError as error:
         raise _unwritable(target, error) from None
     return size

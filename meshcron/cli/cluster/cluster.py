@@ -11,7 +11,7 @@ import click
 from meshcron.cli.base.client import PASSING_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import filled, may_talk, prints, talks
+from meshcron.cli.base.options import filled, prints, with_client, with_optional_client
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.model import DEFAULT_UMASK
@@ -32,7 +32,7 @@ SKEW_MS_SHOWN = 50
 
 @click.command()
 @prints
-@talks
+@with_client
 @click.pass_context
 def status(ctx: click.Context, client: Client, screen: Screen) -> None:
     """Show this agent and its place in the cluster.
@@ -162,7 +162,7 @@ def why_not_ready(client: Client) -> str:
 @click.group(cls=Group, invoke_without_command=True)
 @click.pass_context
 @prints
-@may_talk
+@with_optional_client
 def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context) -> None:
     """List the agents of the cluster.
 
@@ -175,7 +175,7 @@ def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context) -
 
 @members.command("ls")
 @prints
-@talks
+@with_client
 def list_members(client: Client, screen: Screen) -> None:
     """List the agents of the cluster (the default)."""
     _list(client, screen)
@@ -184,7 +184,7 @@ def list_members(client: Client, screen: Screen) -> None:
 @members.command("rm")
 @click.argument("name", callback=filled)
 @prints
-@talks
+@with_client
 def remove(client: Client, screen: Screen, name: str) -> None:
     """Take an agent out of the cluster for good; the cluster key is still known on its machine."""
     try:
@@ -213,7 +213,7 @@ def unknown_member(name: str, known: list[Member]) -> Failure:
 
 @click.command()
 @prints
-@talks
+@with_client
 def leave(client: Client, screen: Screen) -> None:
     """Take the agent on this machine out of its cluster for good."""
     try:

@@ -21,7 +21,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.local import AgentRecord, recorded
-from meshcron.cli.base.options import needs_newer_leader, prints, talks
+from meshcron.cli.base.options import needs_newer_leader, prints, with_client
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.agent import load, option
 from meshcron.net.keys import SECRET_BYTES, VARIABLE, ClusterKey, FoundKey, find_key, read_key
@@ -115,7 +115,7 @@ def new(screen: Screen, file: Path | None) -> None:
 )
 @click.option("--yes", is_flag=True, help="Rotate even if machines are offline, without a question.")
 @prints
-@talks
+@with_client
 def rotate(client: Client, screen: Screen, file: Path | None, yes: bool) -> None:
     """Change the cluster key on all machines.
 

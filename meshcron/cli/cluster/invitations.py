@@ -10,7 +10,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import filled, may_talk, needs_newer_leader, prints, talks
+from meshcron.cli.base.options import filled, needs_newer_leader, prints, with_client, with_optional_client
 from meshcron.cli.base.screen import Screen
 from meshcron.formats.invitation_code import COMMAND
 
@@ -23,7 +23,7 @@ Invitation = dict[str, Any]
 @click.option("--for", "lifetime", metavar="TIME", help="How long it is valid, such as 10m or 2d (1h).")
 @click.pass_context
 @prints
-@may_talk
+@with_optional_client
 def invite(
     connect: Callable[[], Client], screen: Screen, ctx: click.Context, uses: int | None, lifetime: str | None
 ) -> None:
@@ -51,7 +51,7 @@ def invite(
 
 @invite.command("ls")
 @prints
-@talks
+@with_client
 def list_(client: Client, screen: Screen) -> None:
     """List the invitations. Their codes are not stored."""
     with needs_newer_leader("invitations"):
@@ -72,7 +72,7 @@ def _row(screen: Screen, one: Invitation) -> tuple[str, ...]:
 @invite.command()
 @click.argument("id_", metavar="ID", callback=filled)
 @prints
-@talks
+@with_client
 def rm(client: Client, screen: Screen, id_: str) -> None:
     """Revoke an invitation. Machines that have used it stay in the cluster."""
     if not id_.isalnum():  # perhaps a code, which must not get into a URL or an error message

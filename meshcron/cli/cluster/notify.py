@@ -11,7 +11,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import read_input
-from meshcron.cli.base.options import filled, prints, talks
+from meshcron.cli.base.options import filled, prints, with_client
 from meshcron.cli.base.screen import NOTHING, Screen
 from meshcron.domain.model import RESOURCE_BYTES_MAX
 from meshcron.domain.notices import FORMATS, MACHINE_EVENTS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
@@ -57,7 +57,7 @@ def notify() -> None:
 @click.option("--ca-file", metavar="FILE", help="Certificate (PEM) of the private CA of the mail or web server.")
 @click.option("--replace", is_flag=True, help="Overwrite the receiver of this name.")
 @prints
-@talks
+@with_client
 def add(
     client: Client,
     screen: Screen,
@@ -131,7 +131,7 @@ def _read(file: str) -> str:
 
 @notify.command()
 @prints
-@talks
+@with_client
 def ls(client: Client, screen: Screen) -> None:
     """List the receivers, and how the last message to each went."""
     found: list[Receiver] = client.get(url_path("notify"))
@@ -166,7 +166,7 @@ def _last(one: Receiver, screen: Screen) -> tuple[str, str]:
 @click.argument("name", callback=filled)
 @click.option("--to", metavar="ADDRESS", help="Send the test to this mail address instead.")
 @prints
-@talks
+@with_client
 def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
     """Send a test message from every agent that may lead.
 
@@ -189,7 +189,7 @@ def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
 @notify.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled)
 @prints
-@talks
+@with_client
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove receivers, and what waits for them.
 

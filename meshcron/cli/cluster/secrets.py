@@ -11,7 +11,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import too_large
-from meshcron.cli.base.options import filled, needs_newer_leader, prints, talks
+from meshcron.cli.base.options import filled, needs_newer_leader, prints, with_client
 from meshcron.cli.base.screen import NOTHING, Screen
 from meshcron.domain.model import SECRET_BYTES_MAX
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_at_most, saved_text
@@ -34,7 +34,7 @@ def secret() -> None:
 @secret.command("set", context_settings={"allow_extra_args": True})
 @click.argument("name", callback=filled)
 @prints
-@talks
+@with_client
 def set_(client: Client, screen: Screen, name: str) -> None:
     """Store a secret, or give it a new value.
 
@@ -73,7 +73,7 @@ def _value(name: str) -> str:
 
 @secret.command()
 @prints
-@talks
+@with_client
 def ls(client: Client, screen: Screen) -> None:
     """List the secrets and the jobs that use them."""
     with needs_newer_leader("secrets"):
@@ -90,7 +90,7 @@ def ls(client: Client, screen: Screen) -> None:
 @secret.command()
 @click.argument("name", callback=filled)
 @prints
-@talks
+@with_client
 def rm(client: Client, screen: Screen, name: str) -> None:
     """Remove a secret that no job uses."""
     with needs_newer_leader("secrets"):

@@ -6,7 +6,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
-from meshcron.cli.base.options import filled, needs_newer_leader, prints, talks
+from meshcron.cli.base.options import filled, needs_newer_leader, prints, with_client
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.cluster.cluster import Member, unknown_member
 from meshcron.text import values
@@ -19,7 +19,7 @@ OFFLINE = "failed"
 @click.argument("words", metavar="[KEY=VALUE]...", nargs=-1)
 @click.option("--rm", "remove", is_flag=True, help="Remove these tags. The key alone is enough.")
 @prints
-@talks
+@with_client
 def tag(client: Client, screen: Screen, machine: str, words: tuple[str, ...], remove: bool) -> None:
     """Show, set or remove the tags of a machine.
 

@@ -11,7 +11,7 @@ from meshcron.cli.base import local
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, Failure
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import filled, prints, talks
+from meshcron.cli.base.options import filled, prints, with_client
 from meshcron.cli.base.screen import Screen
 
 Token = dict[str, Any]
@@ -31,7 +31,7 @@ def token() -> None:
 
 @token.command("list")
 @prints
-@talks
+@with_client
 def list_(client: Client, screen: Screen) -> None:
     """List the tokens; their secrets are stored nowhere."""
     tokens: list[Token] = client.get(url_path("tokens"))
@@ -52,7 +52,7 @@ def list_(client: Client, screen: Screen) -> None:
 @click.option("--role", type=click.Choice(ROLES), default="viewer", show_default=True, help="What it may do.")
 @click.option("--expires", "expires_in", metavar="TIME", help="How long the token is valid, such as 90d (for ever).")
 @prints
-@talks
+@with_client
 def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | None) -> None:
     """Make a token and print its secret, this once."""
     asked = {"name": name, "role": role, "expires_in": expires_in}
@@ -70,7 +70,7 @@ def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | 
 @token.command()
 @click.argument("names", metavar="NAME|ID...", nargs=-1, required=True, callback=filled)
 @prints
-@talks
+@with_client
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove tokens, so that the API refuses them.
 
@@ -99,7 +99,7 @@ def _find(tokens: list[Token], wanted: str) -> Token | None:
 
 @token.command()
 @prints
-@talks
+@with_client
 def netrc(client: Client, screen: Screen) -> None:
     """Print the lines for ~/.netrc that let "curl -n" talk to this agent.
 

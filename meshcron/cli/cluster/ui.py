@@ -14,7 +14,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.base.local import LOOPBACK_HOSTS
-from meshcron.cli.base.options import prints, talks
+from meshcron.cli.base.options import prints, with_client
 from meshcron.cli.base.screen import Screen
 
 SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
@@ -24,7 +24,7 @@ SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
 @click.command()
 @click.option("--open/--no-open", "opens", default=None, help="Open a browser, or print the link only.")
 @prints
-@talks
+@with_client
 def ui(client: Client, screen: Screen, opens: bool | None) -> None:
     """Open the web page, signed in with your token.
 

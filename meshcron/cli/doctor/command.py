@@ -14,7 +14,7 @@ import msgspec
 from meshcron.cli.base import local
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NO_AGENT, NOT_ALLOWED, ApiFailure, Failure
-from meshcron.cli.base.options import may_talk, prints
+from meshcron.cli.base.options import prints, with_optional_client
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.doctor import cluster, machine, network
 from meshcron.cli.doctor.findings import CHECKS, Finding, from_warnings, show
@@ -30,7 +30,7 @@ from meshcron.version import version
 
 @click.command()
 @prints
-@may_talk
+@with_optional_client
 @click.pass_context
 def doctor(ctx: click.Context, _connect: Callable[[], Client], screen: Screen) -> None:
     """Check this machine and its cluster, and say how to fix problems.

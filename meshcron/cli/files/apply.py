@@ -14,7 +14,7 @@ import click
 
 from meshcron.cli.base.client import Client, largest_field, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import NAME, job_names, prints, talks
+from meshcron.cli.base.options import NAME, job_names, prints, with_client
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import NEVER
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
@@ -52,7 +52,7 @@ meshcron apply -f jobs/ --prune
 @click.command()
 @click.argument("names", metavar="[NAME]...", nargs=-1, shell_complete=job_names)
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of YAML.")
-@talks
+@with_client
 def export(client: Client, names: tuple[str, ...], as_json: bool) -> None:
     """Print jobs as a file for "meshcron apply".
 
@@ -80,7 +80,7 @@ def _yaml(jobs: Sequence[Job]) -> str:
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @click.option("--yes", is_flag=True, help="Delete without a question.")
 @prints
-@talks
+@with_client
 def apply(
     client: Client,
     screen: Screen,
@@ -339,7 +339,7 @@ EDIT_HEAD = """\
 @click.command()
 @NAME
 @prints
-@talks
+@with_client
 def edit(client: Client, screen: Screen, name: str) -> None:
     """Change a job in your editor, as YAML.
 

@@ -16,7 +16,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.inputs import read_input, too_large
-from meshcron.cli.base.options import prints, talks
+from meshcron.cli.base.options import prints, with_client
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.files.apply import checked, parent_names, parents_first, show, store, summary
 from meshcron.cli.files.job_files import FILE_BYTES_MAX, FileJob, decoded
@@ -54,7 +54,7 @@ DOWNLOAD_SECONDS = 30.0
 @click.option("--tz", metavar="ZONE", help="The time zone of Dkron's server, for jobs that name none (UTC).")
 @click.option("--dry-run", is_flag=True, help="Only show what would be added.")
 @prints
-@talks
+@with_client
 def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_run: bool) -> None:
     """Take over the jobs of Dkron, from its address or from a file.
 

@@ -13,7 +13,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import sending
-from meshcron.cli.base.options import prints, talks
+from meshcron.cli.base.options import prints, with_client
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.files.crontabs import (
     Crontab,
@@ -61,7 +61,7 @@ def import_() -> None:
 @click.option("--give-back", is_flag=True, help="Undo --take-over: restore the lines, and disable their jobs.")
 @click.option("--yes", is_flag=True, help="Do it without a question.")
 @prints
-@talks
+@with_client
 def crontab(
     client: Client,
     screen: Screen,

@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli.base.client import ApiResponse, Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import filled, prints, talks
+from meshcron.cli.base.options import filled, prints, with_client
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.advice import say_stored, warn
 from meshcron.cli.jobs.job_options import command_line, default_zone, given_fields, one_of, settings
@@ -70,7 +70,7 @@ class _CountsWords(click.Command):
 @click.option("--run-now", is_flag=True, help="Also run the job once now.")
 @click.option("--replace", is_flag=True, help="Overwrite the job of this name, and reset all other settings.")
 @prints
-@talks
+@with_client
 def add(
     client: Client,
     screen: Screen,

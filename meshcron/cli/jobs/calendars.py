@@ -10,7 +10,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import input_name, read_input, sending
-from meshcron.cli.base.options import filled, prints, talks
+from meshcron.cli.base.options import filled, prints, with_client
 from meshcron.cli.base.screen import Screen
 
 FILE_BYTES_MAX = 1024 * 1024
@@ -31,7 +31,7 @@ def calendar() -> None:
 @NAME
 @click.argument("file", callback=filled)
 @prints
-@talks
+@with_client
 def set_(client: Client, screen: Screen, name: str, file: str) -> None:
     """Store the days of FILE: iCalendar (.ics), or a date on each line.
 
@@ -58,7 +58,7 @@ def set_(client: Client, screen: Screen, name: str, file: str) -> None:
 
 @calendar.command()
 @prints
-@talks
+@with_client
 def ls(client: Client, screen: Screen) -> None:
     """List the calendars."""
     found = client.get(url_path("calendars"))
@@ -74,7 +74,7 @@ def ls(client: Client, screen: Screen) -> None:
 @calendar.command()
 @NAME
 @prints
-@talks
+@with_client
 def show(client: Client, screen: Screen, name: str) -> None:
     """Print the days of a calendar, as "calendar set" reads them."""
     found = client.get(url_path("calendars", name))
@@ -89,7 +89,7 @@ def show(client: Client, screen: Screen, name: str) -> None:
 @calendar.command()
 @NAME
 @prints
-@talks
+@with_client
 def rm(client: Client, screen: Screen, name: str) -> None:
     """Remove a calendar that no job skips."""
     try:

@@ -12,7 +12,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
-from meshcron.cli.base.options import NAME, filled, job_names, pair, prints, talks
+from meshcron.cli.base.options import NAME, filled, job_names, pair, prints, with_client
 from meshcron.cli.base.screen import NOTHING, Screen, pairs
 from meshcron.cli.base.times import NEVER, read
 from meshcron.cli.jobs.pauses import paused_job
@@ -70,7 +70,7 @@ TIMES = frozenset({"next", "last_success", "last_error", "starts_at", "expires_a
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs that no agent can run: none that is alive has their tags.")
 @prints
-@talks
+@with_client
 def ls(
     client: Client,
     screen: Screen,
@@ -203,7 +203,7 @@ def last_run(screen: Screen, job: Job) -> str:
 @click.command()
 @NAME
 @prints
-@talks
+@with_client
 def show(client: Client, screen: Screen, name: str) -> None:
     """Show the details of one job."""
     job = get_job(client, name)
@@ -278,7 +278,7 @@ def with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
 @click.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled, shell_complete=job_names)
 @prints
-@talks
+@with_client
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove jobs and their history.
 
@@ -324,7 +324,7 @@ def several(command: Callable[..., None]) -> Callable[..., None]:
 @click.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled, shell_complete=job_names)
 @prints
-@talks
+@with_client
 def toggle(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Disable an enabled job, enable a disabled one."""
     _switch(client, screen, names, None)
@@ -333,7 +333,7 @@ def toggle(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
 @click.command()
 @several
 @prints
-@talks
+@with_client
 def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
     """Let jobs run on their schedule."""
     _switch(client, screen, _chosen(client, names, every=every, disabled=True), False)
@@ -342,7 +342,7 @@ def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) 
 @click.command()
 @several
 @prints
-@talks
+@with_client
 def disable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
     """Keep jobs from running on their schedule.
 

@@ -12,7 +12,7 @@ import click
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import filled, job_names, pair, prints, talks
+from meshcron.cli.base.options import filled, job_names, pair, prints, with_client
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import FACT_PREFIX
 from meshcron.domain.pauses import Paused
@@ -37,7 +37,7 @@ AGENT = click.option("--agent", metavar="NAME", callback=filled, help="Only this
 @click.option("--for", "length", metavar="TIME", help="End the pause after this time, such as 2h.")
 @click.option("--until", metavar="TIME", help="End the pause then, such as 14:00, tomorrow, 2030-01-31.")
 @prints
-@talks
+@with_client
 def pause(
     client: Client,
     screen: Screen,
@@ -84,7 +84,7 @@ def pause(
 @TAGS
 @AGENT
 @prints
-@talks
+@with_client
 def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], agent: str | None) -> None:
     """Let jobs run on their schedules again, after "meshcron pause"."""
     tags = _with_agent(tags, agent)

@@ -10,7 +10,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import Failure
-from meshcron.cli.base.options import filled, job_names, may_talk, prints
+from meshcron.cli.base.options import filled, job_names, prints, with_optional_client
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import iso, read
 from meshcron.cli.jobs.job_options import default_zone
@@ -52,7 +52,7 @@ def _one_word(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]
 @COUNT
 @ZONE
 @prints
-@may_talk
+@with_optional_client
 def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str) -> None:
     """Show when a job or a schedule fires next.
 
@@ -74,7 +74,7 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
 @ZONE
 @click.option("--job", "name", metavar="NAME", default="", help="The job's name. It decides the values of H and ~.")
 @prints
-@may_talk
+@with_optional_client
 def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str, name: str) -> None:
     """Say in words what a schedule means, or when a job runs.
 

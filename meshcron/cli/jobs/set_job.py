@@ -10,7 +10,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean, nearest
-from meshcron.cli.base.options import NAME, prints, talks
+from meshcron.cli.base.options import NAME, prints, with_client
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.advice import say_stored, warn
@@ -57,7 +57,7 @@ def _typed_schedule(ctx: click.Context, param: click.Parameter, words: tuple[str
     "--clear", multiple=True, metavar="OPTION", help="Put back to its default: tz, tag, env.NAME (repeatable)."
 )
 @prints
-@talks
+@with_client
 @click.pass_context
 def set_(
     ctx: click.Context,

@@ -9,7 +9,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import ON, RAW, needs_newer_leader, pair, prints, secret_forms, talks
+from meshcron.cli.base.options import ON, RAW, needs_newer_leader, pair, prints, secret_forms, with_client
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.job_options import command_line
 from meshcron.cli.runs.executions import kill_lines
@@ -32,7 +32,7 @@ PLACES = "--tag role=web, --on web2, or --all"
 @click.option("--timeout", metavar="TIME", help="Kill the command after this time, such as 10m.")
 @RAW
 @prints
-@talks
+@with_client
 @click.pass_context
 def exec_(
     ctx: click.Context,

@@ -12,7 +12,7 @@ import click
 
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import ID, NAME, RAW, filled, job_names, prints, talks
+from meshcron.cli.base.options import ID, NAME, RAW, filled, job_names, prints, with_client
 from meshcron.cli.base.screen import NOTHING, Screen, write
 from meshcron.cli.base.times import duration, instant, read
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
@@ -68,7 +68,7 @@ MS_US = 1000
 @click.option("--agent", metavar="NAME", help="Only those of this agent.")
 @click.option("--since", metavar="TIME", help='Only those due since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".')
 @prints
-@talks
+@with_client
 def history(
     client: Client,
     screen: Screen,
@@ -173,7 +173,7 @@ def ending(execution: Execution) -> str:
 @click.option("-f", "--follow", is_flag=True, help="Print new output until the execution ends.")
 @RAW
 @prints
-@talks
+@with_client
 def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
     """Print what an execution wrote.
 
@@ -276,7 +276,7 @@ def executions(client: Client, name: str, query: dict[str, str | int]) -> list[E
 @NAME
 @ID
 @prints
-@talks
+@with_client
 def kill(client: Client, screen: Screen, name: str, execution_id: str | None) -> None:
     """Kill the running executions of a job.
 

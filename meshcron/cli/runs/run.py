@@ -8,7 +8,7 @@ import click
 
 from meshcron.cli.base.client import OVER, PASSING_CODES, ApiResponse, Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, ApiFailure, Failure
-from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, prints, talks
+from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, prints, with_client
 from meshcron.cli.base.screen import Screen, write
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import Job, with_nearest
@@ -27,7 +27,7 @@ LOOK_SECONDS = 0.1
 @click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Add to the environment (repeatable).")
 @ON
 @prints
-@talks
+@with_client
 @click.pass_context
 def run(
     ctx: click.Context,

@@ -1,6 +1,6 @@
 """Keeps the runs of machines that are down, until each machine is back or `start_deadline` has passed.
 
-Such a run waits as an OwedRow of its own, and people see it as an armed execution that says why it waits. It is not
+Such a run waits as an PendingRow of its own, and people see it as an armed execution that says why it waits. It is not
 among the open executions, so no other machine, no child job and no later tick waits for it. Since protocol 3.
 """
 
@@ -15,7 +15,7 @@ from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution, Job, Status, Trigger, execution_id, lowest_count
 from meshcron.formats.entries import Intent
 from meshcron.formats.messages import AGENT_WAS_AWAY, ORDER_TOO_LATE, ResultItem
-from meshcron.formats.rows import ExecutionRow, OwedRow
+from meshcron.formats.rows import ExecutionRow, PendingRow
 from meshcron.text.durations import spaced
 
 SINCE = 3
@@ -36,7 +36,7 @@ TOO_MANY = f"agent down, and {WAITING_MAX:,} runs wait for machines already"
 TOO_MANY_TICKS = f"agent down, and {TICKS_MAX} later runs wait for it"
 
 
-def may_move(state: JobState, row: OwedRow) -> bool:
+def may_move(state: JobState, row: PendingRow) -> bool:
     """Whether any machine that matches may take a run: its job wants one machine only. If the job was edited since, it
     may have wanted more, and another machine may have run it already."""
     return lowest_count(state.job.tags) == 1 and json.loads(row.env)[3] == state.revision
@@ -88,7 +88,7 @@ class Away:
         since_us = self.replace_older(
             state, execution.node_id, execution.scheduled_wall_us, down_until_us=execution.due_cluster_us
         )
-        row = OwedRow(
+        row = PendingRow(
             f"away|{execution.id}",
             execution.uid,
             "away",
@@ -124,7 +124,7 @@ class Away:
             since_us = 0 if is_too_late else since_us
         return since_us
 
-    def _waiting(self, state: JobState, node_id: str) -> list[OwedRow]:
+    def _waiting(self, state: JobState, node_id: str) -> list[PendingRow]:
         """The runs of a job that wait for a machine, oldest first. If the job wants one machine only, any other one may
         take them, too, so all of them count."""
         by_node = self._state.away
@@ -134,7 +134,7 @@ class Away:
         keys = [key for one in nodes for key in by_node.get(one, {}).get(state.uid, ())]
         return sorted((self._state.owed[key] for key in keys), key=lambda row: (row.scheduled_wall_us, row.key))
 
-    def decided(self, state: JobState, item: Intent, row: OwedRow) -> None:
+    def decided(self, state: JobState, item: Intent, row: PendingRow) -> None:
         """The leader has decided about a run that waited: it starts on a member, or it is given up for a reason."""
         member = self._state.members.get(item.targets[0]) if item.targets else None
         if member is None:

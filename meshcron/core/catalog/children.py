@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.formats.rows import ExecutionRow, OwedRow
+from meshcron.formats.rows import ExecutionRow, PendingRow
 
 CHILDREN_ARE_TOLD = 3
 """The first protocol in which a child learns of its parent."""
@@ -56,14 +56,14 @@ class Children:
         done = set(json.loads(self._state.owed[join_key].env)) if join_key in self._state.owed else set()
         done = {*done, parent.name} & set(child.job.parent_jobs)
         if len(done) < len(set(child.job.parent_jobs)):
-            self._fold.owe(OwedRow(join_key, child.uid, "join", "", 0, "", 0, 0, "", json.dumps(sorted(done))))
+            self._fold.owe(PendingRow(join_key, child.uid, "join", "", 0, "", 0, 0, "", json.dumps(sorted(done))))
             return
         if join_key in self._state.owed:
             self._fold.drop_owed(join_key)
         digest = hashlib.sha256(f"{final.run_id}|{self._fold.index}".encode()).hexdigest()[:16]
         run_id, at = f"{child.uid}-c{digest}", final.finished_wall_us
         told = json.dumps(_told(parent, final, failed=failed)) if self._state.protocol >= CHILDREN_ARE_TOLD else ""
-        self._fold.owe(OwedRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, cluster_us, "", told))
+        self._fold.owe(PendingRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, cluster_us, "", told))
 
 
 def _told(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:

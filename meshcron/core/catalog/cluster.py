@@ -17,7 +17,7 @@ from meshcron.domain.model import Member, Resource, Status
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
-from meshcron.formats.rows import Drop, MemberRow, MetaRow, OwedRow, TokenRow
+from meshcron.formats.rows import Drop, MemberRow, MetaRow, PendingRow, TokenRow
 
 USERS_NAMED_MAX = 20
 """How many of the jobs that use a calendar an error names."""
@@ -90,7 +90,7 @@ class Cluster:
         self._fold.drop_descriptions()
         self._fold.roster_changed()
 
-    def _lose_owed(self, row: OwedRow) -> None:
+    def _lose_owed(self, row: PendingRow) -> None:
         """Record an owed run as lost. It may have been decided in the part of the log that is gone, so nobody knows
         whether it ran."""
         self._fold.drop_owed(row.key)

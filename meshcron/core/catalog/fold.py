@@ -13,7 +13,7 @@ from meshcron.core.catalog.state.state import JobState, State, description_key, 
 from meshcron.domain.model import AWAITS_AGENT, Execution, Status, execution_id
 from meshcron.errors import MeshcronError
 from meshcron.formats.entries import Described
-from meshcron.formats.rows import Drop, ExecutionRow, MetaRow, OwedRow, Row
+from meshcron.formats.rows import Drop, ExecutionRow, MetaRow, PendingRow, Row
 
 OWN_NUMBERS = 4
 """From this protocol on, the executions of one entry have different numbers, and so different public ids."""
@@ -48,7 +48,7 @@ class Ended(Struct, frozen=True):
     """The execution was recorded as lost, and this is its true outcome."""
 
 
-def waiting_execution(state: State, row: OwedRow) -> Execution:
+def waiting_execution(state: State, row: PendingRow) -> Execution:
     """The record of a run that waits for its machine (away.py)."""
     job, member = state.job_state(row.uid), state.member_of(row.node_id)
     index, env, *_ = json.loads(row.env)
@@ -117,7 +117,7 @@ class Fold:
             del self.state.described[number]
             self.rows.append(Drop("meta", (description_key(number),)))
 
-    def owe(self, row: OwedRow) -> None:
+    def owe(self, row: PendingRow) -> None:
         self.state.add_owed(row)
         self.rows.append(row)
         self.applied.touched.add(row.uid)
@@ -175,7 +175,7 @@ class Fold:
         """An execution ends for good. To be called before its job counts it."""
         self.ended.append(Ended(state, final, state.last_success_wall_us, is_late))
 
-    def record_owed(self, state: JobState, row: OwedRow, reason: str, status: Status = Status.SKIPPED) -> None:
+    def record_owed(self, state: JobState, row: PendingRow, reason: str, status: Status = Status.SKIPPED) -> None:
         """The final record of an owed run that nobody will run, where it would have run."""
         at = row.scheduled_wall_us
         if row.kind == "away":  # it has its record, which says that it waits
@@ -239,7 +239,7 @@ class Fold:
             state.last_error_wall_us = final.finished_wall_us or final.scheduled_wall_us
         state.last_status = final.status.value
 
-    def count_failed(self, state: JobState, retry: OwedRow) -> None:
+    def count_failed(self, state: JobState, retry: PendingRow) -> None:
         """A run whose next attempt does not come stays failed; if it was lost, its result may still take that back."""
         state.error_count += 1
         state.last_status = Status.FAILED.value

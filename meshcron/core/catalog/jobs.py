@@ -8,7 +8,7 @@ from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.secrets import check_stored
 from meshcron.core.catalog.state.state import JobState, job_row
 from meshcron.core.catalog.stops import Stops
-from meshcron.domain.commands import JobAnswer
+from meshcron.domain.commands import JobResponse
 from meshcron.errors import Conflict, InvalidRequest, UnknownJob
 from meshcron.formats import entries
 from meshcron.formats.rows import Drop, DropHistory
@@ -26,7 +26,7 @@ class Jobs:
         self._stops = stops
         self._state = fold.state
 
-    def put(self, entry: entries.JobPut) -> JobAnswer:
+    def put(self, entry: entries.JobPut) -> JobResponse:
         """Create or replace a job. Raises DecideAgain."""
         old = self._state.named(entry.job.name)
         if (old.revision if old else 0) != entry.seen_revision:
@@ -45,7 +45,7 @@ class Jobs:
             self._stops.stop_armed(state)
             self._stops.drop_owed_of(state)
         self._fold.applied.touched.add(state.uid)
-        return JobAnswer(
+        return JobResponse(
             self._state.view(state),
             created=old is None,
             holds_from_wall_us=entry.next_wall_us,
@@ -79,7 +79,7 @@ class Jobs:
             next_wall_us=entry.next_wall_us,
         )
 
-    def delete(self, entry: entries.JobDelete) -> JobAnswer:
+    def delete(self, entry: entries.JobDelete) -> JobResponse:
         """Delete a job: hide it at once, and forget it with its last open execution. Raises Conflict where the job has
         children."""
         state = self._state.jobs.get(entry.uid)
@@ -100,7 +100,7 @@ class Jobs:
         else:
             self.forget(state)
         self._fold.applied.touched.add(state.uid)
-        return JobAnswer(view, open_executions=still_open)
+        return JobResponse(view, open_executions=still_open)
 
     def _named_open(self, state: JobState) -> tuple[str, ...]:
         return tuple(sorted(self._state.open[id_].public_id for id_ in state.open_ids)[:OPEN_NAMED_MAX])
@@ -126,4 +126,4 @@ class Jobs:
             state.last_success_wall_us = state.last_error_wall_us = 0
             state.last_status = ""
         self._fold.rows += [DropHistory(entry.uid, entry.keep_newest, entry.before_wall_us), state.state_row()]
-        return JobAnswer(self._state.view(state))
+        return JobResponse(self._state.view(state))

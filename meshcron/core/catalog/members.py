@@ -14,7 +14,7 @@ from meshcron.domain.model import SECOND_US, Member
 from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
-from meshcron.formats.rows import Drop, MemberRow, MetaRow, OwedRow, TokenRow
+from meshcron.formats.rows import Drop, MemberRow, MetaRow, PendingRow, TokenRow
 
 Standing = Literal["member", "voter", "leaving", "leaving voter"]
 
@@ -150,7 +150,7 @@ class Members:
         run_id = f"{job.uid}-b{member.number}-{entry.start}"
         tick_us = entry.wall_us // SECOND_US * SECOND_US
         self._fold.owe(
-            OwedRow(key, job.uid, "reboot", run_id, 1, "reboot", tick_us, entry.cluster_us, member.node_id, "")
+            PendingRow(key, job.uid, "reboot", run_id, 1, "reboot", tick_us, entry.cluster_us, member.node_id, "")
         )
 
     def remove(self, entry: entries.MemberRemove) -> Member:

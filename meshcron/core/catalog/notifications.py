@@ -18,7 +18,7 @@ from meshcron.core.catalog.state.notice_runs import kind_of, outcome_of
 from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Track
 from meshcron.core.catalog.state.state import JobState, json_text
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.notices import Notice, Occasion
+from meshcron.domain.notices import EventType, Notice
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.rows import Drop, MetaRow, Row
@@ -44,12 +44,12 @@ def _failures_needed(job: Job) -> int:
     return job.notify.after if job.notify else 1
 
 
-def _succeeded(track: Track, occasions: list[Occasion], now_us: int) -> tuple[Track, list[Occasion]]:
+def _succeeded(track: Track, occasions: list[EventType], now_us: int) -> tuple[Track, list[EventType]]:
     """A run has succeeded. Returns the job's new track, and the events with a recovery if there is one."""
     return track.ended_well(now_us), ["recovery", *occasions] if track.is_told else occasions
 
 
-def _ping_of(decisive: Execution, track: Track, job: Job) -> Occasion | None:
+def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
     """What a ping reports about a run. None = nothing: the run was killed, or has not failed often enough."""
     if decisive.status is Status.SUCCESS:
         return "success"
@@ -159,10 +159,10 @@ class Notifications:
             track, occasions = self._after_trouble(ended, track, self._by_execution(told))
         self._tell(ended, occasions, track, self._by_execution(told), now_us)
 
-    def _after_trouble(self, ended: Ended, track: Track, told: list[Subscription]) -> tuple[Track, list[Occasion]]:
+    def _after_trouble(self, ended: Ended, track: Track, told: list[Subscription]) -> tuple[Track, list[EventType]]:
         """An execution has not succeeded. Returns the job's new track, and the events to report."""
         final, job = ended.final, ended.job
-        occasions: list[Occasion] = []
+        occasions: list[EventType] = []
         trouble = trouble_of(final, self._state.protocol)
         if trouble == "missed":
             track = replace(track, missed=track.missed + max(1, final.count))
@@ -187,10 +187,10 @@ class Notifications:
 
     def _after_success(
         self, ended: Ended, result: Result | None, track: Track, now_us: int
-    ) -> tuple[Track, list[Occasion]]:
+    ) -> tuple[Track, list[EventType]]:
         """An execution has succeeded. Returns the job's new track, and the events to report."""
         final = ended.final
-        output: list[Occasion] = ["output"] if final.output_bytes else []
+        output: list[EventType] = ["output"] if final.output_bytes else []
         if self._state.protocol >= WHOLE_RUNS:
             is_decisive = result is not None and result.about is ended
             return _succeeded(track, [*output, "success"], now_us) if is_decisive else (track, output)
@@ -198,11 +198,11 @@ class Notifications:
         has_failed = final.run_failed or track.failed_run == final.run_id
         if ended.is_late:
             is_open, has_failed = None, ended.job.last_status != Status.SUCCESS.value
-        occasions: list[Occasion] = [*output, "success"]
+        occasions: list[EventType] = [*output, "success"]
         return (track, occasions) if is_open or has_failed else _succeeded(track, occasions, now_us)
 
     def _tell(
-        self, ended: Ended, occasions: list[Occasion], track: Track, told: Iterable[Subscription], now_us: int
+        self, ended: Ended, occasions: list[EventType], track: Track, told: Iterable[Subscription], now_us: int
     ) -> None:
         """Store a notice for each receiver: about the first of the occasions that it wants to be told of."""
         due_us = dict.fromkeys(occasions, now_us)
@@ -216,7 +216,7 @@ class Notifications:
             if occasion is not None:
                 self._add(one, self._notice(ended, occasion, track, now_us), due_us[occasion])
 
-    def _notice(self, ended: Ended, occasion: Occasion, track: Track, now_us: int) -> Notice:
+    def _notice(self, ended: Ended, occasion: EventType, track: Track, now_us: int) -> Notice:
         final = ended.final
         at_us = final.scheduled_wall_us if occasion == "missed" else final.finished_wall_us
         tick_us = at_us - self._state.clock[2] if occasion == "missed" and self._state.protocol >= REMINDERS else 0

@@ -15,7 +15,7 @@ from meshcron.domain.model import STATUS_CHANGES, Execution, Status
 from meshcron.domain.reasons import WAS_LOST, Reason, reason_of
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
-from meshcron.formats.rows import Drop, ExecutionRow, OwedRow
+from meshcron.formats.rows import Drop, ExecutionRow, PendingRow
 
 
 class Outcomes:
@@ -116,7 +116,7 @@ class Late:
         text = _execution_encoder.encode(lost).decode()
         at = lost.scheduled_wall_us
         self._fold.owe(
-            OwedRow(f"late|{lost.id}", lost.uid, "late", lost.run_id, int(counted), "", at, 0, lost.node_id, text)
+            PendingRow(f"late|{lost.id}", lost.uid, "late", lost.run_id, int(counted), "", at, 0, lost.node_id, text)
         )
 
     def came(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
@@ -151,7 +151,7 @@ class Late:
             self._count_late(state, final)
         states[state.uid] = state
 
-    def _explain(self, row: OwedRow, lost: Execution, item: ResultItem) -> None:
+    def _explain(self, row: PendingRow, lost: Execution, item: ResultItem) -> None:
         """The machine is back, and reports that a restart ended the execution. It stays lost, with that reason."""
         if self._state.protocol < RESTART_EXPLAINS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:
             return

@@ -7,7 +7,7 @@ import json
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import SECOND_US, Execution, Job, Status
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 
 RERUNS_MAX = 10
 """How often `on_lost: rerun` may run one tick again. A job that kills its agent must not do so for ever."""
@@ -32,7 +32,7 @@ class Retries:
         delay_us = _retry_delay_us(job, final.attempt) if failed else 0
         attempt = final.attempt + 1
         self._fold.owe(
-            OwedRow(
+            PendingRow(
                 f"retry|{final.id}",
                 final.uid,
                 "retry",

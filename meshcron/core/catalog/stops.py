@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.state.state import JobState
-from meshcron.domain.commands import StopAnswer
+from meshcron.domain.commands import StopResponse
 from meshcron.domain.model import Status
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
-from meshcron.formats.rows import Drop, OwedRow
+from meshcron.formats.rows import Drop, PendingRow
 
 STOPPED = "stopped"
 """The stored reason of what a user stopped. On an open execution it distinguishes a user's kill from a replacement."""
@@ -30,7 +30,7 @@ class Stops:
         for row in self._state.owed_to(state.uid):
             self.skip_owed(state, row, quietly=quietly)
 
-    def skip_owed(self, state: JobState, row: OwedRow, *, quietly: bool = False) -> None:
+    def skip_owed(self, state: JobState, row: PendingRow, *, quietly: bool = False) -> None:
         """Give up one owed run, with a record; `quietly` without."""
         self._fold.drop_owed(row.key)
         self._fold.applied.touched.add(row.uid)
@@ -49,7 +49,7 @@ class Stops:
             if execution.status is Status.ARMED:
                 self._fold.ask_stop(execution, kill=False)
 
-    def stop(self, entry: entries.StopEntry) -> StopAnswer:
+    def stop(self, entry: entries.StopEntry) -> StopResponse:
         """Stop executions and their retries, and give up the owed runs. Raises UnknownExecution for a call without
         any."""
         found = [self._state.open[id_] for id_ in entry.execution_ids if id_ in self._state.open]
@@ -73,4 +73,4 @@ class Stops:
                 self.skip_owed(state, row)
         of_runs = *entry.run_ids, *(one.run_id for one in found), *(row.run_id for row in owed)
         public_ids = tuple(execution.public_id for execution in found)
-        return StopAnswer(next(iter(of_runs), ""), public_ids)
+        return StopResponse(next(iter(of_runs), ""), public_ids)

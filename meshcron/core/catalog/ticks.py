@@ -10,11 +10,11 @@ from meshcron.core.catalog.away import MADE_UP, Away
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.state.lock_queue import may_queue
 from meshcron.core.catalog.state.state import JobState
-from meshcron.domain.commands import JobAnswer
+from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import SECOND_US, Execution, Status, execution_id, manual_run_id
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
-from meshcron.formats.rows import ExecutionRow, OwedRow
+from meshcron.formats.rows import ExecutionRow, PendingRow
 
 
 class Ticks:
@@ -43,7 +43,7 @@ class Ticks:
                 self._fold.drop_owed(item.owed_key)
             self._launch(state, item, run_id, owed)
             self._move(state, item.tick_wall_us, item.next_wall_us)
-            outcome = JobAnswer(self._state.view(state), run_id=run_id) if entry.call else None
+            outcome = JobResponse(self._state.view(state), run_id=run_id) if entry.call else None
         return outcome
 
     def _holds(self, state: JobState, item: Intent) -> bool:
@@ -73,7 +73,7 @@ class Ticks:
         self._fold.rows.append(state.state_row())
         self._fold.applied.touched.add(state.uid)
 
-    def _launch(self, state: JobState, item: Intent, run_id: str, owed: OwedRow | None) -> None:
+    def _launch(self, state: JobState, item: Intent, run_id: str, owed: PendingRow | None) -> None:
         if owed is not None and owed.kind == "away":
             self._away.decided(state, item, owed)
             return
@@ -117,7 +117,7 @@ class Ticks:
         if owed is not None and owed.kind == "retry" and not item.targets:
             self._fold.count_failed(state, owed)
 
-    def _record_down(self, state: JobState, item: Intent, run_id: str, owed: OwedRow | None) -> None:
+    def _record_down(self, state: JobState, item: Intent, run_id: str, owed: PendingRow | None) -> None:
         """Record where a run does not happen: one record for each failed or paused member, or a single one where no
         member matches."""
         members = self._state.members
@@ -131,7 +131,7 @@ class Ticks:
                 state, at, at, 1, reason, run_id, item.trigger, item.attempt, node_id=node_id, owed_key=key
             )
 
-    def _id(self, item: Intent, run_id: str, node_id: str, owed: OwedRow | None) -> str:
+    def _id(self, item: Intent, run_id: str, node_id: str, owed: PendingRow | None) -> str:
         """The id of an execution."""
         if owed is None or owed.kind != "retry":
             return execution_id(self._state.cluster, run_id, node_id, item.attempt)
@@ -175,7 +175,7 @@ class Ticks:
             else manual_run_id(entry.uid, self._fold.index, named=entry.named)
         )
         self._fold.owe(
-            OwedRow(
+            PendingRow(
                 f"{entry.kind}|{run_id if entry.kind == 'lock' else entry.uid}",
                 entry.uid,
                 entry.kind,
@@ -189,7 +189,7 @@ class Ticks:
             )
         )
         self._move(state, entry.tick_wall_us, entry.next_wall_us)
-        return JobAnswer(self._state.view(state), run_id=run_id)
+        return JobResponse(self._state.view(state), run_id=run_id)
 
     def _wanted_since(self, entry: entries.Queued) -> int:
         """Since when a run wants its lock, in cluster time: the first one gets it. Other queued runs need no time."""

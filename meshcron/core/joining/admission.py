@@ -10,7 +10,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from meshcron.core.effects import Knock
+from meshcron.core.effects import SendJoinRequest
 from meshcron.core.members.places import hosts_of
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
@@ -222,7 +222,7 @@ class Admission:
             due = [due[0], min(due[1:], key=lambda item: item[1].knocked_boot_us)]
         due = self._some_strangers(due, now_us) if hello.cluster else due[:at_once]
         for (host, port), one in due:
-            turn.at_once(Knock(host, port, hello))
+            turn.at_once(SendJoinRequest(host, port, hello))
             one.knocked_boot_us = now_us
             one.next_boot_us = now_us + one.delay_us
             one.delay_us = min(one.pause_max_us(now_us) if hello.cluster else SECOND_US, one.delay_us * 2)

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from meshcron.core.effects import Alarm, Halt, Knock, Send
-from meshcron.core.events import Found, KnockAnswered
+from meshcron.core.effects import Alarm, Halt, Send, SendJoinRequest
+from meshcron.core.events import Found, JoinResponded
 from meshcron.core.joining.admission import GATES_MAX, Admission, refusal_text
 from meshcron.core.joining.clones import Clones, refusal
 from meshcron.core.joining.merging import Merging
@@ -146,7 +146,7 @@ class Handshake:
         for one in self._known.roster():
             if one.endpoint is not None and one.node_id != self._settings.node_id:
                 for host in reversed(hosts_of(one)):  # the last knock is the first that is made (runtime/peers/mesh.py)
-                    turn.at_once(Knock(host, one.endpoint.gate_port, hello))
+                    turn.at_once(SendJoinRequest(host, one.endpoint.gate_port, hello))
 
     # at our gate
 
@@ -275,7 +275,7 @@ class Handshake:
 
     # at others' gates
 
-    def answered(self, event: KnockAnswered, turn: Turn) -> None:
+    def answered(self, event: JoinResponded, turn: Turn) -> None:
         message = event.message
         if isinstance(message, Welcome | Wait) and self._clones.is_ours(message.profile):
             message = refusal(self._settings.name)
@@ -288,7 +288,7 @@ class Handshake:
             case Wait() as wait:
                 if wait.nonce and wait.nonce != self._echo:
                     self._echo = wait.nonce
-                    turn.at_once(Knock(event.host, event.port, self._hello_of_ours()))
+                    turn.at_once(SendJoinRequest(event.host, event.port, self._hello_of_ours()))
                     return
                 self._admission.answered(event.host, event.port, wait.profile, turn, cluster=wait.cluster)
                 self._told_to_wait(wait, turn)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.fold import DecideAgain
 from meshcron.core.catalog.state.audit_log import note_of
 from meshcron.core.catalog.state.idempotency import first_answer, outcome_of
-from meshcron.core.effects import Answer
+from meshcron.core.effects import Respond
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.upgrades import Upgrades
 from meshcron.core.ledger.interface import Log
@@ -53,17 +53,17 @@ class Calls:
     def end(self, turn: Turn) -> None:
         """The term is over. Calls that stand in the log may take effect or not."""
         for call in self._in_log.values():
-            turn.at_once(Answer(call.call_id, OutcomeUnknown("the leader changed; the write may still take effect")))
+            turn.at_once(Respond(call.call_id, OutcomeUnknown("the leader changed; the write may still take effect")))
         for call in self._again:
-            turn.at_once(Answer(call.call_id, NoLeader("this agent does not lead any more")))
+            turn.at_once(Respond(call.call_id, NoLeader("this agent does not lead any more")))
 
     def propose(self, call: Asked, turn: Turn) -> None:
         """Put a command into the log, or refuse it. Only once the term's first entry is applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
-            turn.at_once(Answer(call.call_id, NoLeader("the leader is only beginning; try again")))
+            turn.at_once(Respond(call.call_id, NoLeader("the leader is only beginning; try again")))
             return
         if self._state.dissolved:
-            turn.at_once(Answer(call.call_id, NoLeader("this cluster goes over to another one; try again")))
+            turn.at_once(Respond(call.call_id, NoLeader("this cluster goes over to another one; try again")))
             return
         call.asked_boot_us = call.asked_boot_us or turn.now.boot_us
         once = entries.Once(call.key, self._clock.cluster_us(turn.now)) if call.key else None
@@ -81,7 +81,7 @@ class Calls:
                 wanted[-1] = replace(wanted[-1], note=note)
             index = self._ledger.propose_all(self._upgrades.prepare(wanted, turn.now), turn)
         except MeshcronError as refused:
-            turn.after_writes(Answer(call.call_id, refused))
+            turn.after_writes(Respond(call.call_id, refused))
             return
         for entry in wanted:
             self._proposals.proposed(entry)
@@ -99,7 +99,7 @@ class Calls:
     def _take_up_again(self, call: Asked, turn: Turn) -> None:
         """Decide a call again after the next applied entry, within PATIENCE_US."""
         if turn.now.boot_us - call.asked_boot_us > PATIENCE_US:
-            turn.after_writes(Answer(call.call_id, NoLeader("the job's ticks are being decided; try again")))
+            turn.after_writes(Respond(call.call_id, NoLeader("the job's ticks are being decided; try again")))
         else:
             self._again.append(call)
 
@@ -121,8 +121,8 @@ class Calls:
     def _say(self, call: Asked, outcome: object, turn: Turn) -> None:
         """Answer a call, and start the run that a stored job may have asked for. A repeated call does so, too: the
         leader may have died in between."""
-        turn.after_writes(Answer(call.call_id, outcome))
+        turn.after_writes(Respond(call.call_id, outcome))
         put = call.command
-        if isinstance(put, commands.PutJob) and put.run_on_create and isinstance(outcome, commands.JobAnswer):
+        if isinstance(put, commands.PutJob) and put.run_on_create and isinstance(outcome, commands.JobResponse):
             key = f"{call.key}+run" if call.key else ""
             self.propose(Asked(f"{call.call_id}+run", commands.RunJob(put.job.name, actor=put.actor), key), turn)

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.clocks import WrongClocks, agreed_wall_us
-from meshcron.core.effects import Alarm, Answer
+from meshcron.core.effects import Alarm, Respond
 from meshcron.core.leader.calls import Asked, Calls
 from meshcron.core.leader.dispatch import Dispatch
 from meshcron.core.leader.machine_watch import MachineWatch
@@ -304,7 +304,7 @@ class Leading:
         if self.ready:
             self._calls.propose(call, turn)
         else:
-            turn.at_once(Answer(call.call_id, NoLeader("the leader is only beginning; try again")))
+            turn.at_once(Respond(call.call_id, NoLeader("the leader is only beginning; try again")))
 
     def _propose(self, entry: Entry, turn: Turn, uids: set[int]) -> None:
         index = self._ledger.propose(entry, turn)

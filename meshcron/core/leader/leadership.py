@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from meshcron.core.catalog.fold import Applied
-from meshcron.core.effects import Answer
+from meshcron.core.effects import Respond
 from meshcron.core.leader.calls import Asked
 from meshcron.core.leader.leader import Leading
 from meshcron.core.ledger.interface import Clocks, Committed
@@ -129,9 +129,9 @@ class Leadership:
         if self.ours is not None:
             self.ours.propose_call(call, turn)
         elif self.leader:
-            turn.at_once(Answer(call.call_id, NotLeader("this agent does not lead")))
+            turn.at_once(Respond(call.call_id, NotLeader("this agent does not lead")))
         else:
-            turn.at_once(Answer(call.call_id, NoLeader("no leader at the moment; try again")))
+            turn.at_once(Respond(call.call_id, NoLeader("no leader at the moment; try again")))
 
     def judge(self, turn: Turn) -> bool:
         """Decide, as the leader, who has failed; True when that changed."""

@@ -32,7 +32,7 @@ class Upgrades:
     def prepare(self, wanted: Sequence[Entry], now: Instant) -> list[Entry]:
         """The wanted entries. Where they need a later protocol, the entry that raises it comes first. Raises Conflict,
         which names the machines to upgrade."""
-        needed = max(self._settings.vocabulary.needs(entry) for entry in wanted)
+        needed = max(self._settings.protocol_schema.needs(entry) for entry in wanted)
         if self._has_parents(wanted) and not self._too_old(CHILDREN_ARE_TOLD, now):
             needed = max(needed, CHILDREN_ARE_TOLD)
         if any(isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver" for entry in wanted):
@@ -59,7 +59,7 @@ class Upgrades:
     def _has_parents(self, wanted: Sequence[Entry]) -> bool:
         """Whether a job is stored that runs after another one. That works in every protocol, but only a later one tells
         the job of its parent. So the cluster speaks that one as soon as all members can."""
-        if self._settings.vocabulary.protocol < CHILDREN_ARE_TOLD or self._state.protocol >= CHILDREN_ARE_TOLD:
+        if self._settings.protocol_schema.protocol < CHILDREN_ARE_TOLD or self._state.protocol >= CHILDREN_ARE_TOLD:
             return False
         return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
 
@@ -69,7 +69,7 @@ class Upgrades:
         An agent of an older release that joins later is refused, so the leader waits for members that are offline.
         """
         now_us, agreed_us = turn.now.boot_us, self._settings.timing.agreed_us
-        if self._state.protocol >= self._settings.vocabulary.unasked or not self._ledger.can_propose(now_us):
+        if self._state.protocol >= self._settings.protocol_schema.unasked or not self._ledger.can_propose(now_us):
             return
         if now_us - self._ring.started_boot_us >= agreed_us:
             common = self._common(now_us, agreed_us)
@@ -78,7 +78,7 @@ class Upgrades:
 
     def _common(self, now_boot_us: int, heard_us: int) -> int:
         """The highest protocol up to `unasked` that all members speak; 0 = one has not been heard for `heard_us`."""
-        common = self._settings.vocabulary.unasked
+        common = self._settings.protocol_schema.unasked
         for member in self._state.members.values():
             if member.node_id != self._settings.node_id:
                 beat = self._ring.beat_of(member.node_id)

@@ -27,7 +27,7 @@ from meshcron.formats.ledger_messages import (
     Vote,
     VoteReply,
 )
-from meshcron.formats.protocol import FIRST, VOCABULARY, Vocabulary
+from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema
 from meshcron.formats.rows import Loaded
 
 LedgerMessage = PreVote | PreVoteReply | Vote | VoteReply | Append | Appended | TakeOver | Forgotten
@@ -47,13 +47,13 @@ class RaftLedger:
         *,
         priority_of: Callable[[str], int],
         mark_cluster_us: Callable[[], int],
-        vocabulary: Vocabulary = VOCABULARY,
+        protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA,
         protocol: Callable[[], int] = lambda: FIRST,
     ) -> None:
         """`protocol`: the protocol that the cluster speaks now. Raises NewerProtocol."""
-        self._vocabulary = vocabulary
+        self._vocabulary = protocol_schema
         self._protocol = protocol
-        self._raft = RaftState(node_id, timing, vocabulary, loaded.ballot, loaded.log, applied)
+        self._raft = RaftState(node_id, timing, protocol_schema, loaded.ballot, loaded.log, applied)
         self._election = Election(self._raft, priority_of, mark_cluster_us)
         self._replication = Replication(self._raft)
         self._follower = Follower(self._raft)
@@ -67,7 +67,7 @@ class RaftLedger:
             self._raft.rosters.append((applied[0], known))
         for row in loaded.log:
             if row.index > applied[0]:
-                self._raft.note(row.index, vocabulary.decode(row.body))
+                self._raft.note(row.index, protocol_schema.decode(row.body))
 
     # what others may know
 

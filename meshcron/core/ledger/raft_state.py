@@ -12,7 +12,7 @@ from meshcron.core.timing import Timing
 from meshcron.core.turn import Turn
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
-from meshcron.formats.protocol import Vocabulary
+from meshcron.formats.protocol import ProtocolSchema
 from meshcron.formats.rows import BallotRow, LogCut, LogRow
 
 Role = Literal["follower", "asking", "candidate", "leader"]
@@ -38,14 +38,14 @@ class RaftState:
         self,
         node_id: str,
         timing: Timing,
-        vocabulary: Vocabulary,
+        protocol_schema: ProtocolSchema,
         ballot: BallotRow,
         rows: list[LogRow],
         applied: tuple[int, int, int],
     ) -> None:
         self.node_id = node_id
         self.timing = timing
-        self._vocabulary = vocabulary
+        self._vocabulary = protocol_schema
         self.term = max(ballot.term, applied[1], rows[-1].term if rows else 0)
         self.voted_for = ballot.voted_for if ballot.term == self.term else ""
         self._role: Role = "follower"

@@ -202,7 +202,7 @@ class KnownMembers:
             priority=settings.priority,
             can_vote=settings.can_vote,
             version=settings.version,
-            protocol=settings.vocabulary.protocol,
+            protocol=settings.protocol_schema.protocol,
             addresses=self.addresses,
             page=settings.page,
         )

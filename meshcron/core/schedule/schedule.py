@@ -2,7 +2,7 @@
 
 croniter computes the calendar. It gets what a wall clock shows as if that were UTC, where no day has a gap. What
 happens when the clocks of a zone are put forward or back is decided in wall_clock.py. The rules are in
-docs/SCHEDULES.md.
+docs/schedules.md.
 """
 
 from __future__ import annotations

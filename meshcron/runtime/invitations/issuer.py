@@ -11,7 +11,7 @@ from meshcron.core.members.places import hosts_of
 from meshcron.domain.commands import Command, UseInvitation
 from meshcron.domain.invitations import Invitation, Use, id_of, invitation_of
 from meshcron.errors import InvalidRequest
-from meshcron.formats.messages import Granted, Pending, Redeem, RedeemAnswer, Refused
+from meshcron.formats.messages import Granted, Pending, Redeem, RedeemResponse, Refused
 from meshcron.net.keys import ClusterKey, raw_key
 from meshcron.runtime.tasks import Tasks
 from meshcron.text.values import agent_name
@@ -44,7 +44,7 @@ class Issuer:
         """Whether this public key (Z85) belongs to an invitation. The holder of a used or expired one is told why."""
         return self._find(credential) is not None
 
-    def answer(self, credential: str, request: Redeem, address: str) -> RedeemAnswer:
+    def answer(self, credential: str, request: Redeem, address: str) -> RedeemResponse:
         """The answer to a request that came from `address` with this credential."""
         agent, invitation = self._agent, self._find(credential)
         if invitation is None:

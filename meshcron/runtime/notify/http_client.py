@@ -23,7 +23,7 @@ from meshcron.version import RELEASE
 SECONDS_MAX = 10.0
 """The timeout of the whole request, redirects included."""
 
-ANSWER_BYTES_MAX = 1024 * 1024
+RESPONSE_BYTES_MAX = 1024 * 1024
 """The most bytes read of an answer."""
 
 REDIRECTS_MAX = 3
@@ -111,7 +111,7 @@ class HttpClient:
 
 
 async def _exchange(stream: IOStream, target: str, headers: HTTPHeaders, body: bytes, response: _Response) -> None:
-    limits = HTTP1ConnectionParameters(no_keep_alive=True, max_body_size=ANSWER_BYTES_MAX)
+    limits = HTTP1ConnectionParameters(no_keep_alive=True, max_body_size=RESPONSE_BYTES_MAX)
     connection = HTTP1Connection(stream, is_client=True, params=limits)
     connection.write_headers(RequestStartLine("POST", target, "HTTP/1.1"), headers, body)
     connection.finish()

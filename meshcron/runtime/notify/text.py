@@ -14,10 +14,10 @@ from msgspec import Struct
 
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.model import SECOND_US, Status
-from meshcron.domain.notices import MACHINE_EVENTS, Message, Notice, Occasion, no_success
+from meshcron.domain.notices import MACHINE_EVENTS, EventType, Message, Notice, no_success
 from meshcron.domain.reasons import explained
 
-SAID_OF_ONE: Mapping[Occasion, str] = MappingProxyType(
+SAID_OF_ONE: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "{job} failed",
         "recovery": "{job} runs well again",
@@ -35,7 +35,7 @@ SAID_OF_ONE: Mapping[Occasion, str] = MappingProxyType(
 )
 """The headlines for one job or machine."""
 
-SAID_OF_MANY: Mapping[Occasion, str] = MappingProxyType(
+SAID_OF_MANY: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "jobs failed",
         "recovery": "jobs run well again",

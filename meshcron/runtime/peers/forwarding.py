@@ -21,7 +21,7 @@ from meshcron.formats.messages import Call
 from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL
 from meshcron.runtime.peers.rpc import OUTPUT, READS, Answered, RemoteCalls, unavailable
 from meshcron.runtime.processes.processes import Processes
-from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedAnswer
+from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedResponse
 from meshcron.service.sources import OutputChunk
 
 SHOWN_SECONDS = 5.0
@@ -57,7 +57,7 @@ HOP_HEADERS = frozenset({"date", "server", "content-length", "connection", "tran
 ReadOutput = Callable[[str, int, int], OutputChunk]
 """(execution id, offset, most bytes) -> a piece of output that lies on this machine."""
 
-OwnApi = Callable[[str, str, Mapping[str, str], bytes], Awaitable[ForwardedAnswer | None]]
+OwnApi = Callable[[str, str, Mapping[str, str], bytes], Awaitable[ForwardedResponse | None]]
 """(method, uri, headers, body) -> the answer of this agent's API. None = it broke off, or is too large for a call."""
 
 
@@ -107,7 +107,9 @@ class MeshForwarder:
             raise NoLeader("no leader at the moment; try again")
         return leader
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
+    async def ask(
+        self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
+    ) -> ForwardedResponse | None:
         """Forward a request to the leader. If the leader changes, repeat it at the new one where that is safe.
 
         On return this agent has applied the write. None means that this agent has become the leader and may answer
@@ -155,11 +157,11 @@ class MeshForwarder:
             why = f"{name} leads, and its version of meshcron does not know this field"
             raise Conflict(lost[0], why, f"upgrade {name} and start it again; nothing was changed")
 
-    async def _told(self, method: str, answer: Answered) -> ForwardedAnswer:
+    async def _told(self, method: str, answer: Answered) -> ForwardedResponse:
         shown = not self._agent.holds_log or await self._is_shown(answer.applied_index)
         if not shown and method not in READS:
             raise OutcomeUnknown(f"the change is stored, but it did not reach this agent within {SHOWN_SECONDS:g} s")
-        return ForwardedAnswer(answer.status, answer.headers, answer.body)
+        return ForwardedResponse(answer.status, answer.headers, answer.body)
 
     def _new_leader(self, method: str) -> str:
         """Like `where`, but a write raises OutcomeUnknown, because the previous leader may have done it."""

@@ -12,7 +12,7 @@ import structlog
 
 from meshcron.domain.rotation import KeyReport
 from meshcron.errors import StartRefused
-from meshcron.files import PRIVATE_FOLDER_MODE, sync_folder
+from meshcron.files import PRIVATE_DIRECTORY_MODE, sync_directory
 from meshcron.net.keys import FILE_NAME, OLD_KEYS, ROTATED_FILE, VARIABLE, ClusterKey, FoundKey, old_key_file, read_key
 from meshcron.runtime.credentials import write_private
 
@@ -62,9 +62,9 @@ class KeyFiles:
         return KeyReport(self.found.key.fingerprint, self._source, problem, str((self._folder / OLD_KEYS).absolute()))
 
     def _save_old(self) -> None:
-        (self._folder / OLD_KEYS).mkdir(PRIVATE_FOLDER_MODE, exist_ok=True)
+        (self._folder / OLD_KEYS).mkdir(PRIVATE_DIRECTORY_MODE, exist_ok=True)
         write_private(old_key_file(self._folder, self.found.key), self.found.key.text + "\n")
-        sync_folder(self._folder)
+        sync_directory(self._folder)
 
     def _why_read_only(self) -> str:
         if self._source == VARIABLE:
@@ -123,4 +123,4 @@ def _replace_text(file: Path, text: str) -> None:
         Path(fresh).rename(file)
     finally:
         Path(fresh).unlink(missing_ok=True)
-    sync_folder(file.parent)
+    sync_directory(file.parent)

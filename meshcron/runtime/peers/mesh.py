@@ -15,13 +15,13 @@ import structlog
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.effects import Connect, InstallSnapshot, Knock, SendSnapshot
+from meshcron.core.effects import Connect, InstallSnapshot, SendJoinRequest, SendSnapshot
 from meshcron.core.events import (
     EndpointChanged,
     Event,
     Found,
     HigherGeneration,
-    KnockAnswered,
+    JoinResponded,
     MessageReceived,
     PeerGone,
 )
@@ -125,7 +125,7 @@ class Mesh:
         self._tasks = Tasks()
         self._core: Core
         self._knocking: set[tuple[str, int]] = set()
-        self._to_knock: dict[tuple[str, int], Knock] = {}
+        self._to_knock: dict[tuple[str, int], SendJoinRequest] = {}
         """Waiting knocks. The newest goes first, because the core repeats the knocks that it still needs."""
         self._own_gates: set[tuple[str, int]] = set()
         """Places where this agent itself has answered: `join` may be the same list on every machine."""
@@ -208,7 +208,7 @@ class Mesh:
         """Periodically remind the core of all announced addresses."""
         while True:
             await asyncio.sleep(REMIND_SECONDS)
-            discovery.tell_again()
+            discovery.report_again()
 
     def _moved(self) -> None:
         """Tell the core where others reach this agent."""
@@ -368,7 +368,7 @@ class Mesh:
         """Replace the catalog and the log with the snapshot that has just arrived."""
         self._install(effect.n, LogBase(effect.index, effect.term, effect.crc), self._snapshots.take())
 
-    def knock(self, effect: Knock) -> None:
+    def knock(self, effect: SendJoinRequest) -> None:
         """Send a Hello to a gate, unless a knock at that gate is already in progress."""
         where = effect.host, effect.port
         if where not in self._knocking:
@@ -382,7 +382,7 @@ class Mesh:
             self._knocking.add(where)
             self._tasks.start(f"knock at {effect.host}:{effect.port}", self._knock(effect))
 
-    async def _knock(self, effect: Knock) -> None:
+    async def _knock(self, effect: SendJoinRequest) -> None:
         try:
             answer = await self._gate.knock(effect.host, effect.port, effect.hello)
             if answer is None and self._gate.was_refused(effect.host, effect.port):
@@ -393,16 +393,18 @@ class Mesh:
         if isinstance(answer, Welcome | Wait) and answer.profile.node_id == self._node_id:
             self._own_gates.add((effect.host, effect.port))
         if answer is not None:
-            self._core.handle(KnockAnswered(effect.host, effect.port, answer))
+            self._core.handle(JoinResponded(effect.host, effect.port, answer))
 
-    async def _knock_at_voter(self, effect: Knock) -> GateMessage | None:
+    async def _knock_at_voter(self, effect: SendJoinRequest) -> GateMessage | None:
         """Knock at the mesh port of a machine whose gate has another key: one of us may have missed a rotation.
 
         The address may have passed to another machine, so every voter with this gate port is tried.
         """
         voters = [one for one in self._contacts if one.endpoint.gate_port == effect.port]
         for one in sorted(voters, key=lambda one: one.endpoint.host != effect.host):
-            answer = await self._gate.knock_at_member(effect.host, one.endpoint.mesh_port, one.public_key, effect.hello)
+            answer = await self._gate.request_join_at_member(
+                effect.host, one.endpoint.mesh_port, one.public_key, effect.hello
+            )
             if answer is not None:
                 return answer
         return None

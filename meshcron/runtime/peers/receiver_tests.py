@@ -10,10 +10,10 @@ import msgspec
 from msgspec.structs import replace
 
 from meshcron.core.agent import Agent
-from meshcron.domain.notices import Message, Receiver, Trial
+from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.messages import Call, MemberInfo
-from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls, unavailable
+from meshcron.runtime.peers.rpc import TEST_RECEIVER, Answered, RemoteCalls, unavailable
 
 SECONDS_MAX = 20.0
 """The timeout of one attempt. The calling agent waits a little longer, and the command line waits 30 s."""
@@ -22,10 +22,10 @@ Send = Callable[[Message, Receiver], Awaitable[str]]
 """Sends a message once. Returns why the receiver did not take it; "" = it took it."""
 
 _asked = msgspec.json.Decoder(tuple[Message, Receiver])
-_answer = msgspec.json.Decoder(Trial)
+_answer = msgspec.json.Decoder(ReceiverTestResult)
 
 
-class Trials:
+class ReceiverTests:
     """Asks the other voters to send a test message, and sends one when they ask."""
 
     def __init__(self, agent: Agent, node_id: str, calls: RemoteCalls, send: Send) -> None:
@@ -34,7 +34,7 @@ class Trials:
         self._calls = calls
         self._send = send
 
-    async def __call__(self, message: Message, receiver: Receiver) -> list[Trial]:
+    async def __call__(self, message: Message, receiver: Receiver) -> list[ReceiverTestResult]:
         """Have every voter send the message, each with its own id, and return the results."""
         voters = sorted((one for one in self._agent.roster() if one.voter), key=lambda one: one.name)
         return list(await asyncio.gather(*(self._trial(voter, message, receiver) for voter in voters)))
@@ -47,22 +47,24 @@ class Trials:
         trial = await self._try(message.notices[0].agent, message, receiver)
         return Answered(HTTPStatus.OK, {}, msgspec.json.encode(trial), 0)
 
-    async def _trial(self, voter: MemberInfo, message: Message, receiver: Receiver) -> Trial:
+    async def _trial(self, voter: MemberInfo, message: Message, receiver: Receiver) -> ReceiverTestResult:
         notices = tuple(replace(notice, agent=voter.name) for notice in message.notices)
         theirs = replace(message, id=f"{message.id}-{voter.node_id[:8]}", notices=notices)
         if voter.node_id == self._node_id:
             return await self._try(voter.name, theirs, receiver)
         if voter.node_id in self._agent.ring.failed:
-            return Trial(agent=voter.name, said="this agent is down")
+            return ReceiverTestResult(agent=voter.name, said="this agent is down")
         try:
-            answer = await self._calls.ask(voter.node_id, TRIAL, "", {}, msgspec.json.encode((theirs, receiver)))
+            answer = await self._calls.ask(
+                voter.node_id, TEST_RECEIVER, "", {}, msgspec.json.encode((theirs, receiver))
+            )
         except (NoLeader, OutcomeUnknown):
-            return Trial(agent=voter.name, said="this agent did not answer")
+            return ReceiverTestResult(agent=voter.name, said="this agent did not answer")
         if answer is None or answer.status != HTTPStatus.OK:
-            return Trial(agent=voter.name, said="this agent could not be asked")
+            return ReceiverTestResult(agent=voter.name, said="this agent could not be asked")
         return _answer.decode(answer.body)
 
-    async def _try(self, name: str, message: Message, receiver: Receiver) -> Trial:
+    async def _try(self, name: str, message: Message, receiver: Receiver) -> ReceiverTestResult:
         loop = asyncio.get_running_loop()
         began = loop.time()
         try:
@@ -70,4 +72,4 @@ class Trials:
                 said = await self._send(message, receiver)
         except TimeoutError:
             said = f"the receiver did not take the message within {SECONDS_MAX:g} s"
-        return Trial(agent=name, said=said, took_ms=round(1000 * (loop.time() - began)))
+        return ReceiverTestResult(agent=name, said=said, took_ms=round(1000 * (loop.time() - began)))

@@ -22,7 +22,7 @@ from meshcron.runtime.tasks import Tasks
 PIECE_BYTES = 256 * 1024
 """Bytes of an answer in one Reply, under the 512 KiB of a message."""
 
-ANSWER_BYTES_MAX = 64 * 1024 * 1024
+RESPONSE_BYTES_MAX = 64 * 1024 * 1024
 """A larger answer is refused, because it has to fit into the memory of both agents."""
 
 CALL_SECONDS = 6.0
@@ -44,7 +44,7 @@ GRACE_SECONDS = 0.1
 OUTPUT = "OUTPUT"
 """The method of a call that reads an execution's output: `path` is its id, the headers are offset and most."""
 
-TRIAL = "TRIAL"
+TEST_RECEIVER = "TRIAL"
 """The method of a call that has an agent send a test notification (receiver_tests.py)."""
 
 KEY = "KEY"
@@ -53,7 +53,9 @@ KEY = "KEY"
 PROBE = "PROBE"
 """The method of a call that has an agent connect to the caller's ports (doctor/report.py)."""
 
-DIRECT_SECONDS: Mapping[str, float] = MappingProxyType({OUTPUT: CALL_SECONDS, TRIAL: 25.0, PROBE: 8.0, KEY: 3.0})
+DIRECT_SECONDS: Mapping[str, float] = MappingProxyType(
+    {OUTPUT: CALL_SECONDS, TEST_RECEIVER: 25.0, PROBE: 8.0, KEY: 3.0}
+)
 """The timeouts of the calls that go to one specific agent, not to the leader."""
 
 log = structlog.get_logger("meshcron")
@@ -220,8 +222,8 @@ class RemoteCalls:
         piece = b"".join(reply.payload)
         waiting.pieces.append(piece)
         waiting.size += len(piece)
-        if waiting.size > ANSWER_BYTES_MAX:
-            waiting.end(Unanswered(f"sent an answer of more than {ANSWER_BYTES_MAX} bytes"))
+        if waiting.size > RESPONSE_BYTES_MAX:
+            waiting.end(Unanswered(f"sent an answer of more than {RESPONSE_BYTES_MAX} bytes"))
         elif reply.last:
             first = waiting.first
             body = b"".join(waiting.pieces)

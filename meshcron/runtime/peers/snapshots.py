@@ -22,7 +22,7 @@ from meshcron.formats.rows import (
     MarkRow,
     MemberRow,
     MetaRow,
-    OwedRow,
+    PendingRow,
     TokenRow,
 )
 from meshcron.runtime.tasks import next_look
@@ -236,7 +236,7 @@ def catalog_of(found: list[KeyedRow]) -> Loaded:
         open_executions=[
             row.execution for row in found if isinstance(row, ExecutionRow) and not row.execution.status.final
         ],
-        owed=[row for row in found if isinstance(row, OwedRow)],
+        owed=[row for row in found if isinstance(row, PendingRow)],
         members=[row.member for row in found if isinstance(row, MemberRow)],
         tokens=[row.token for row in found if isinstance(row, TokenRow)],
         calls=[row for row in found if isinstance(row, CallRow)],

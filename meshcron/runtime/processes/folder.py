@@ -65,7 +65,7 @@ class Remains(Struct, frozen=True):
     """True if the execution still has a folder: it runs, or an earlier start of the agent left the folder."""
 
 
-class Folders:
+class ExecutionDirectories:
     """Gives each execution its folder, once. All under `root`, mode 0700."""
 
     def __init__(self, root: Path) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from meshcron.runtime.processes.folder import Folders, Remains
+from meshcron.runtime.processes.folder import ExecutionDirectories, Remains
 from meshcron.runtime.processes.output import read_output
 from meshcron.runtime.processes.record import Process
 
@@ -29,7 +29,7 @@ class _Left(Struct, frozen=True):
 class KeptOutputs:
     """The outputs of finished executions. The cap also holds if a background process still writes (`sleep 9 &`)."""
 
-    def __init__(self, folders: Folders, bytes_max: int) -> None:
+    def __init__(self, folders: ExecutionDirectories, bytes_max: int) -> None:
         self._folders = folders
         self._bytes_max = bytes_max
         self._left: dict[str, _Left] = {}
@@ -100,7 +100,7 @@ class KeptOutputs:
         self._folders.retire(execution_id, empty=left.empty, owner=left.owner)
 
     def remains(self) -> Iterator[Remains]:
-        """As `Folders.remains`."""
+        """As `ExecutionDirectories.remains`."""
         return self._folders.remains()
 
     def is_left(self, execution_id: str) -> bool:

@@ -17,7 +17,7 @@ from pathlib import Path
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import Launch
 from meshcron.domain.reasons import MACHINE_RESTARTED
-from meshcron.runtime.processes.folder import Folders, Remains
+from meshcron.runtime.processes.folder import ExecutionDirectories, Remains
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import go_before_jobs
 from meshcron.runtime.processes.host.disk import DataDisk
@@ -89,7 +89,7 @@ class Processes:
         """`open_files`: the soft limit on open files that jobs get; None = the agent's own. `vault`: opens the
         secrets of jobs."""
         self._vault = vault
-        self._folders = Folders(folder.absolute())
+        self._folders = ExecutionDirectories(folder.absolute())
         self._disk = DataDisk(folder.absolute().parent)
         self._emit = emit
         self._policy = policy

@@ -18,7 +18,7 @@ from msgspec import Struct
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
 from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
-from meshcron.runtime.processes.folder import Folders
+from meshcron.runtime.processes.folder import ExecutionDirectories
 from meshcron.runtime.processes.host import syscalls
 from meshcron.runtime.processes.host.agent_limits import be_as_jobs
 from meshcron.runtime.processes.host.table import process_stat
@@ -185,7 +185,7 @@ class Starts:
 
     def __init__(
         self,
-        folders: Folders,
+        folders: ExecutionDirectories,
         open_output: Callable[[str], OutputFile],
         started: Started,
         emit: Callable[[Event], None],

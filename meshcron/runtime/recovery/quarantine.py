@@ -16,7 +16,7 @@ import structlog
 from msgspec import Struct
 
 from meshcron.errors import StartRefused
-from meshcron.files import LOCAL_FILE, PRIVATE_FOLDER_MODE, sync_folder
+from meshcron.files import LOCAL_FILE, PRIVATE_DIRECTORY_MODE, sync_directory
 from meshcron.net.keys import FILE_NAME, ROTATED_FILE
 from meshcron.runtime.credentials import ADMIN_FILE, new_identity, write_private
 from meshcron.runtime.recovery import marker
@@ -81,10 +81,10 @@ def _belongs_to_database(file: Path) -> bool:
 
 
 def _move(files: list[Path], aside: Path) -> None:
-    aside.mkdir(mode=PRIVATE_FOLDER_MODE, exist_ok=True)
+    aside.mkdir(mode=PRIVATE_DIRECTORY_MODE, exist_ok=True)
     for file in files:
         file.rename(aside / file.name)
-    sync_folder(aside)
+    sync_directory(aside)
 
 
 def is_begun(folder: Path) -> bool:
@@ -117,6 +117,6 @@ def _finish(directory: DataDirectory, plan: Quarantine) -> None:
         directory.rename(new_identity())
     _move([file for file in sorted(folder.iterdir()) if _belongs_to_database(file)], aside)
     marker.drop(folder)
-    sync_folder(folder)
+    sync_directory(folder)
     (folder / PLAN_FILE).rename(aside / "why")  # last: until then the next start sets aside what is left
-    sync_folder(folder)
+    sync_directory(folder)

@@ -20,7 +20,7 @@ from meshcron import vault
 from meshcron.config import Config
 from meshcron.domain.backups import RestorePlan
 from meshcron.errors import StartRefused
-from meshcron.files import PRIVATE_FOLDER_MODE, sync_folder, write_new
+from meshcron.files import PRIVATE_DIRECTORY_MODE, sync_directory, write_new
 from meshcron.formats import backup
 from meshcron.formats.ledger_messages import restored_generation
 from meshcron.formats.rows import Row
@@ -30,7 +30,7 @@ from meshcron.runtime.recovery import marker, old_cluster, quarantine, restored_
 from meshcron.store import restored
 from meshcron.store.database import DATABASE
 from meshcron.store.errors import words
-from meshcron.store.files.directory import NODE_FILE, RESTORE_FOLDER, RESTORING_FILE, DataDirectory, machine_id
+from meshcron.store.files.directory import NODE_FILE, RESTORE_DIRECTORY, RESTORING_FILE, DataDirectory, machine_id
 
 LOOK_VALID_SECONDS = 10.0
 """If the confirmation and the build take longer, the restore looks for the old cluster again."""
@@ -84,11 +84,11 @@ class Restore:
         `progress` gets the number of rows written so far.
         """
         self._lock()
-        staging = self._folder / RESTORE_FOLDER
+        staging = self._folder / RESTORE_DIRECTORY
         key = new_key() if self._as_new_cluster else self._key
         try:
             shutil.rmtree(staging, ignore_errors=True)
-            staging.mkdir(mode=PRIVATE_FOLDER_MODE)
+            staging.mkdir(mode=PRIVATE_DIRECTORY_MODE)
             base = restored_rows.log_base(self._contents, time.time_ns() // 1000 - self._manifest.taken_wall_us)
             restored.build(staging, chain(self._rows(progress), [self._changes(key)]), base)
             write_new(staging / FILE_NAME, key.text.encode() + b"\n")
@@ -195,7 +195,7 @@ class Restore:
         """Put the new files in place, under a new node id. No agent starts while RESTORING_FILE exists."""
         folder = self._folder
         write_new(folder / RESTORING_FILE, b"")
-        sync_folder(folder)
+        sync_directory(folder)
         if (folder / NODE_FILE).exists():
             self._directory.rename(new_identity())
         else:
@@ -205,5 +205,5 @@ class Restore:
             (staging / name).rename(folder / name)
         marker.begin_recovery(folder, marker.Recovery("alone", generation=generation))
         (folder / RESTORING_FILE).unlink()
-        sync_folder(folder)
+        sync_directory(folder)
         return aside

@@ -17,7 +17,7 @@ from meshcron.core.settings import NOWHERE
 from meshcron.core.timing import LAN
 from meshcron.formats.ledger_messages import generation_number, next_generation
 from meshcron.formats.messages import GateMessage, Hello, Profile, Refused, Welcome
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded
 from meshcron.net.gate import Gate
 from meshcron.net.interfaces import interface_addresses
@@ -119,7 +119,7 @@ class Inquiry:
             tags={},
             facts={},
             incarnation=incarnation,
-            protocol=VOCABULARY.protocol,
+            protocol=PROTOCOL_SCHEMA.protocol,
         )
         self._hello = Hello(profile, ours.cluster, ours.generation, unused=unused)
         self._gate = Gate(

@@ -17,7 +17,7 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
 from meshcron.errors import StartRefused
-from meshcron.files import PRIVATE_FILE_MODE, PRIVATE_FOLDER_MODE, replace_whole
+from meshcron.files import PRIVATE_DIRECTORY_MODE, PRIVATE_FILE_MODE, replace_whole
 from meshcron.store.errors import words
 
 FORMAT = 1
@@ -27,12 +27,12 @@ NODE_FILE = "node.json"
 LOCK_FILE = "lock"
 COPY_FILE = "copy"
 """The mark of a directory whose agent was told that another agent uses a copy of it."""
-RESTORE_FOLDER = "restore.new"
+RESTORE_DIRECTORY = "restore.new"
 """Where a restore builds its files."""
 RESTORING_FILE = "restoring"
 """Exists while a restore moves its files into place."""
 BEFORE_FIRST_START = frozenset(
-    {LOCK_FILE, NODE_FILE + ".new", RESTORE_FOLDER, RESTORING_FILE, "lost+found", "cluster.key"}
+    {LOCK_FILE, NODE_FILE + ".new", RESTORE_DIRECTORY, RESTORING_FILE, "lost+found", "cluster.key"}
 )
 """The files that a new directory may hold: those of a start or restore that died early, the folder of an empty file
 system, and the cluster key that an operator put there."""
@@ -97,10 +97,10 @@ class DataDirectory:
         if self._lock >= 0:
             return
         try:
-            self.path.mkdir(mode=PRIVATE_FOLDER_MODE, parents=True, exist_ok=True)
+            self.path.mkdir(mode=PRIVATE_DIRECTORY_MODE, parents=True, exist_ok=True)
             self._refuse_foreign()
             self._lock = self._flock()
-            self.path.chmod(PRIVATE_FOLDER_MODE)
+            self.path.chmod(PRIVATE_DIRECTORY_MODE)
         except OSError as error:
             raise StartRefused(f"the data directory cannot be used: {words(error, self.path)}") from error
 
@@ -144,7 +144,7 @@ class DataDirectory:
 
     def refuse_unfinished_restore(self) -> None:
         """Raise StartRefused if a restore was interrupted. Its files may be incomplete."""
-        is_only_built = (self.path / RESTORE_FOLDER).exists() and not (self.path / NODE_FILE).exists()
+        is_only_built = (self.path / RESTORE_DIRECTORY).exists() and not (self.path / NODE_FILE).exists()
         if is_only_built or (self.path / RESTORING_FILE).exists():
             raise StartRefused(f'{self.path}: a restore was interrupted; run "meshcron restore" again')
 

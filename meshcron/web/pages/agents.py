@@ -115,7 +115,7 @@ class AgentsPage(Page):
         return runs
 
     def _is_retried(self, name: str) -> bool:
-        facts = self.context.service.job_facts(name)
+        facts = self.context.service.job_attributes(name)
         return facts is not None and (facts.job.retries > 0 or facts.job.on_lost == "rerun")
 
 

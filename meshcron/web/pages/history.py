@@ -155,6 +155,6 @@ class HistoryPage(Page):
 
     def _is_routine(self, name: str, run: list[Execution]) -> bool:
         """Whether this is a successful run of a job that runs every few minutes."""
-        facts = self.context.service.job_facts(name)
+        facts = self.context.service.job_attributes(name)
         went_well = all(one.status is Status.SUCCESS for one in run)
         return went_well and facts is not None and self.job_cache.is_frequent(facts.job)

@@ -73,7 +73,7 @@ class ImportPage(Page):
             name = form.get(key, "").strip() or line.job.name
             lines[at] = line._replace(job=replace(line.job, name=name))
             try:
-                if fields.name(name, key) in used or self.context.service.job_facts(name):
+                if fields.name(name, key) in used or self.context.service.job_attributes(name):
                     wrong[key] = "Another job has this name."
             except InvalidRequest as error:
                 wrong[key] = message(error)

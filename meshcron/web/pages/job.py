@@ -16,7 +16,7 @@ from meshcron.domain.pauses import of_job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest, UnknownJob
 from meshcron.service.seen import seen_of
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import usual_us
 from meshcron.web.page import Page
 from meshcron.web.widgets import charts, links, where
@@ -86,9 +86,9 @@ class JobPage(Page):
             case _:
                 raise InvalidRequest("do", "is not a button of this page")
 
-    def _facts(self, name: str) -> JobFacts:
+    def _facts(self, name: str) -> JobAttributes:
         """The facts of a job. Raises UnknownJob."""
-        found = self.context.service.job_facts(fields.name(name, "name"))
+        found = self.context.service.job_attributes(fields.name(name, "name"))
         if found is None:
             raise UnknownJob(name)
         return found

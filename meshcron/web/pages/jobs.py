@@ -20,7 +20,7 @@ from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, MeshcronError
 from meshcron.service.job_cache import JOBS_MAX
 from meshcron.service.seen import seen_of
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, is_late, usual_us
 from meshcron.web.page import Page
 from meshcron.web.widgets import charts, links, where
@@ -45,7 +45,7 @@ OFFLINE_REASONS = frozenset({Reason.AGENT_DOWN, Reason.AGENT_DOWN_SUPERSEDED})
 SLICE = 50
 """Jobs looked at in one turn of the loop: up to 5 ms where somebody searches the words of their schedules."""
 
-SORTS: MappingProxyType[str, Callable[[JobFacts], Any]] = MappingProxyType(
+SORTS: MappingProxyType[str, Callable[[JobAttributes], Any]] = MappingProxyType(
     {
         "name": lambda facts: facts.job.name,
         "last": lambda facts: -last_end_us(facts),
@@ -57,7 +57,7 @@ SORTS: MappingProxyType[str, Callable[[JobFacts], Any]] = MappingProxyType(
 class ListedJob(Struct, frozen=True):
     """One job of the list."""
 
-    facts: JobFacts
+    facts: JobAttributes
     state: str
     words: str
     last_us: int
@@ -85,7 +85,7 @@ class JobsPage(Page):
         sort, begin = query.text("sort") or "", query.whole("from") or 0
         jobs, late = job_cache.jobs(), self._late(now_us)
         awaited = await self._awaited(now_us)
-        tags, by_words, groups = set[str](), list[JobFacts](), dict[str, str]()
+        tags, by_words, groups = set[str](), list[JobAttributes](), dict[str, str]()
         for number, facts in enumerate(jobs):
             tags |= {f"{key}={value}" for key, value in without_counts(facts.job.tags).items()}
             if self._matches(facts, words, tag, with_words=len(jobs) <= JOBS_MAX):
@@ -171,7 +171,7 @@ class JobsPage(Page):
             await asyncio.sleep(0)
         return found
 
-    def _matches(self, facts: JobFacts, words: str, tag: str, *, with_words: bool) -> bool:
+    def _matches(self, facts: JobAttributes, words: str, tag: str, *, with_words: bool) -> bool:
         job = facts.job
         if tag and tag not in {f"{key}={value}" for key, value in without_counts(job.tags).items()}:
             return False
@@ -182,17 +182,17 @@ class JobsPage(Page):
         found = " ".join(texts).casefold()
         return all(word in found for word in words.casefold().split())
 
-    def _job_state(self, facts: JobFacts, late: set[str], awaited: Collection[str]) -> str:
+    def _job_state(self, facts: JobAttributes, late: set[str], awaited: Collection[str]) -> str:
         """A job that waits for a machine or a lock is `waiting`, unless it runs elsewhere or its last run failed."""
         state = self.job_cache.state(facts)
         if awaited or self._waits_for_lock(facts):
             return state if state in FAILURES or state in {"running", "disabled"} else "waiting"
         return "late" if facts.job.name in late else state
 
-    def _waits_for_lock(self, facts: JobFacts) -> bool:
+    def _waits_for_lock(self, facts: JobAttributes) -> bool:
         return bool(facts.job.lock and self.context.service.wait_reason(facts.uid))
 
-    def _group(self, facts: JobFacts, late: set[str], awaited: Collection[str]) -> str:
+    def _group(self, facts: JobAttributes, late: set[str], awaited: Collection[str]) -> str:
         state = self._job_state(facts, late, awaited)
         if state == "waiting":
             return "late"
@@ -200,7 +200,7 @@ class JobsPage(Page):
             return "failed" if self.job_cache.needs_attention(facts) else "ok"
         return state if state in ORDER else "ok"
 
-    def _row(self, facts: JobFacts, late: set[str], awaited: Collection[str], now_us: int) -> ListedJob:
+    def _row(self, facts: JobAttributes, late: set[str], awaited: Collection[str], now_us: int) -> ListedJob:
         job_cache = self.job_cache
         runs = job_cache.begun(facts, now_us)
         state = self._job_state(facts, late, awaited)
@@ -213,7 +213,7 @@ class JobsPage(Page):
         return ListedJob(facts, state, words, last_us, waiting, bars, usual_us(runs), next_us, can_wait)
 
 
-def _last_us(facts: JobFacts, state: str, runs: Sequence[RunSummary]) -> int:
+def _last_us(facts: JobAttributes, state: str, runs: Sequence[RunSummary]) -> int:
     """The time to show beside a state. A tick that did not run counts only if the state describes it."""
     left_out = {"late": {"skipped"}, "skipped": {"waiting"}}.get(state, {"skipped", "waiting"})
     last = next((run for run in runs if run.status not in left_out), None)

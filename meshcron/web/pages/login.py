@@ -14,7 +14,7 @@ from meshcron.api.access.session import LINK_US, SESSION_US
 from meshcron.api.base.handler import Handler
 from meshcron.domain.model import SECOND_US
 from meshcron.errors import Forbidden, Unauthenticated
-from meshcron.service.forwarder import ForwardedAnswer
+from meshcron.service.forwarder import ForwardedResponse
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
 
@@ -83,7 +83,7 @@ class Login(TokenKeeper, Page):
         headers = self.request.headers
         return "https" in {self.request.protocol, scheme(headers), headers.get("Origin", "").partition(":")[0]}
 
-    def _tell(self, told: ForwardedAnswer) -> None:
+    def _tell(self, told: ForwardedResponse) -> None:
         """Marks a forwarded cookie as Secure. The agent that set it cannot see how the browser connects."""
         headers = {
             name: f"{value}; Secure" if name.lower() == "set-cookie" and self._uses_tls() else value

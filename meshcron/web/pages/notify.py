@@ -11,17 +11,17 @@ from msgspec import Struct
 from meshcron.api.access import auth
 from meshcron.api.base.context import Context
 from meshcron.api.cluster import notify
-from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, Delivery, Occasion, Receiver, Trial
+from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, Delivery, EventType, Receiver, ReceiverTestResult
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.service.keyring import Keyring
 from meshcron.text.headers import header_lines
-from meshcron.text.receivers import shown_address
+from meshcron.text.receivers import redacted_address
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
 from meshcron.web.widgets.form_fields import FormFields, message
 from meshcron.web.widgets.markup import join
 
-TOLD: Mapping[Occasion, str] = MappingProxyType(
+TOLD: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "failures",
         "recovery": "recoveries",
@@ -128,7 +128,7 @@ def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], keyrin
     told = [TOLD[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
     return ShownReceiver(
         name=name,
-        address=shown_address(receiver) if receiver.to else "the owner of each job",
+        address=redacted_address(receiver) if receiver.to else "the owner of each job",
         told=", ".join(told) + ("" if receiver.every_job else " (only of jobs that name it)"),
         last=notify.last_of(theirs),
         waiting=sum(one.waiting for one in theirs),
@@ -164,7 +164,7 @@ class ReceiverPage(Page):
                 del kept[next(iter(kept))]
             self.go(links.page_url("receivers", name, test=test_id))
 
-    def _show(self, name: str, trials: Sequence[Trial] = (), wrong: InvalidRequest | None = None) -> None:
+    def _show(self, name: str, trials: Sequence[ReceiverTestResult] = (), wrong: InvalidRequest | None = None) -> None:
         service = self.context.service
         receiver = notify.found(service, name)
         has_no_address = not receiver.to

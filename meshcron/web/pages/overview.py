@@ -19,7 +19,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.job_cache import JobCache
 from meshcron.service.last_success import LastSuccess, last_success
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import PAST_US, RunSummary, hours_around, is_late, run_of, usual_us
 from meshcron.web.page import STATE_HEADER, Page, part
 from meshcron.web.widgets import day as pictures
@@ -50,7 +50,7 @@ ROWS_MAX = 60
 class Need(Struct, frozen=True):
     """A job that needs attention, with its last failed run."""
 
-    facts: JobFacts
+    facts: JobAttributes
     run: RunSummary | None
     last_success: LastSuccess | None
     """On the machine where that run failed."""
@@ -84,7 +84,7 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     job_count: int
     on_count: int
     day_count: int
-    needing: Sequence[JobFacts]
+    needing: Sequence[JobAttributes]
     needs: Sequence[Need]
     late: Mapping[str, Execution]
     mended: Sequence[str]
@@ -167,7 +167,7 @@ class OverviewPage(Page):
         await self.context.service.set_paused(SetPaused(pauses, self.actor, end_us, tag, by, allow_new_jobs=pauses))
         self.go(links.HOME)
 
-    async def _nowhere(self, jobs: Sequence[JobFacts]) -> list[str]:
+    async def _nowhere(self, jobs: Sequence[JobAttributes]) -> list[str]:
         can_run, names = self.context.service.runnable(), list[str]()
         tagged = [facts.job for facts in jobs if facts.job.tags and not facts.job.disabled]
         for at in range(0, len(tagged), TAGS_SLICE):
@@ -178,7 +178,7 @@ class OverviewPage(Page):
     def _open(self, status: Status) -> list[Execution]:
         return self.context.service.history(filters={"status": status}, limit=OPEN_MAX)
 
-    def _need(self, facts: JobFacts, now_us: int) -> Need:
+    def _need(self, facts: JobAttributes, now_us: int) -> Need:
         """A job with its last failed run; another run may have begun since."""
         run = next((run for run in self.job_cache.runs(facts, now_us) if run.status in FAILURES), None)
         if run is None:
@@ -187,7 +187,7 @@ class OverviewPage(Page):
 
     def _running(self, one: Execution, now_us: int) -> Running:
         name = self.context.service.job_name(one.uid)
-        facts = self.context.service.job_facts(name)
+        facts = self.context.service.job_attributes(name)
         return Running(name, one, usual_us(self.job_cache.runs(facts, now_us)) if facts else 0)
 
     async def _mended(self, now_us: int) -> list[str]:
@@ -196,7 +196,7 @@ class OverviewPage(Page):
         for status in FAILURES:
             filters = {"status": Status(status), "since_wall_us": now_us - PAST_US}
             for one in service.history(filters=filters, limit=MENDED_MAX):
-                facts = service.job_facts(service.job_name(one.uid))
+                facts = service.job_attributes(service.job_name(one.uid))
                 if not facts or not facts.error_count or facts.job.name in names:
                     continue
                 if job_cache.result(facts) == "success":
@@ -206,7 +206,7 @@ class OverviewPage(Page):
             await asyncio.sleep(0)
         return sorted(names)
 
-    async def _day(self, jobs: Sequence[JobFacts], late: Collection[str], times: Times) -> Markup:
+    async def _day(self, jobs: Sequence[JobAttributes], late: Collection[str], times: Times) -> Markup:
         """A row for each of the most important jobs, and the names of the others where they are few."""
         rows = await self._rows(late, times)
         shown = {row.name for row in rows}

@@ -58,11 +58,11 @@ class RunPage(Page):
         executions = service.run(run_id)
         name = service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
         if not executions:
-            reasons = service.wait_reasons(name) if service.job_facts(name) else {}
+            reasons = service.wait_reasons(name) if service.job_attributes(name) else {}
             self.show_page("waiting.html", name or "Run", name=name, run_id=run_id, waits=reasons.get(run_id, ""))
             return
         run = runs_of(sorted(executions, key=lambda one: -one.index), times.now_us)[0]
-        facts = service.job_facts(name)
+        facts = service.job_attributes(name)
         others = job_cache.runs(facts, times.now_us) if facts else []
         run = next((one for one in others if one.run_id == run_id and one.mended), run)
         wanted = self.query.text("of") or run.telling.id

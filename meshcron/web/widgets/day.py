@@ -7,7 +7,7 @@ from math import sqrt
 
 from meshcron.api.runs.counts import Count
 from meshcron.domain.model import HOUR_US, MINUTE_US
-from meshcron.service.sources import JobFacts
+from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import (
     BAND_RUNS_MIN,
     PAST_US,
@@ -86,7 +86,7 @@ def row(
     return svg("row", ROW_HEIGHT, [gone, good, *others, *_coming(ticks, usual_us, window)])
 
 
-def pulse(quarters: Sequence[int], needing: Iterable[JobFacts], times: Times) -> Markup:
+def pulse(quarters: Sequence[int], needing: Iterable[JobAttributes], times: Times) -> Markup:
     """Draws the day of all jobs in one row: executions per quarter hour, and the failures that need attention."""
     window, now_us = hours_around(times.now_us), times.now_us
     quarters = quarters[-(PAST_US // (15 * MINUTE_US) + 1) :]

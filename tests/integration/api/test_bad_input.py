@@ -16,7 +16,7 @@ import pytest
 
 from meshcron.api.schema import forms
 from tests.integration.agent.real_agent import RealAgent
-from tests.unit.api.api_client import Answer
+from tests.unit.api.api_client import Respond
 from tests.unit.api.api_fake import SECRETS
 from tests.unit.api.bad_input import (
     BAD_FIELDS,
@@ -81,13 +81,13 @@ def resident(agent: RealAgent) -> int:
     return int(psutil.Process(agent.process.pid).memory_info().rss)
 
 
-def send(agent: RealAgent, write: str, body: object = None, raw: bytes | None = None) -> Answer:
+def send(agent: RealAgent, write: str, body: object = None, raw: bytes | None = None) -> Respond:
     """`METHOD /path` with a body."""
     method, path = write.split()
     return agent.client(method, path, body, raw=raw)
 
 
-def refused(answer: Answer, sent: object) -> dict[str, Any]:
+def refused(answer: Respond, sent: object) -> dict[str, Any]:
     """A refusal of what was sent: the one shape, in printable characters. Returns the error."""
     assert answer.status in {400, 413}, (answer, sent)
     error = answer.error

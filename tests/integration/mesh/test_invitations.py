@@ -21,7 +21,7 @@ from meshcron.formats.invitation_code import InvitationCode, parse_code
 from meshcron.formats.messages import Endpoint, Granted, Hello, Profile, Redeem
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.net.keys import CurvePair, curve_pair_of, new_curve_pair, raw_key, read_key
-from meshcron.net.knock import KnockConnection
+from meshcron.net.knock import JoinConnection
 from meshcron.net.redeem import InvitedClient
 from meshcron.net.sockets.curve import LAN
 from meshcron.runtime.invitations import newcomer
@@ -164,7 +164,7 @@ def test_the_credential_cannot_send_a_join_request(inviter: RealAgent) -> None:
     async def knock() -> None:
         before = ignored()
         with zmq.Context() as context:
-            connection = KnockConnection(context, pair, z85.encode(code.gate_key), LAN)
+            connection = JoinConnection(context, pair, z85.encode(code.gate_key), LAN)
             asking = asyncio.create_task(connection.ask(*gate, Hello(profile, "", 0)))
             await asyncio.to_thread(wait_for, lambda: ignored() != before, "the gate to drop the Hello")
             assert asking.cancel()

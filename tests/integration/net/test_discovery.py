@@ -184,10 +184,10 @@ async def test_what_is_announced_is_told_again(fingerprint: str) -> None:
     async with finders(a):
         async with announced(announcement("good", {"fp": fingerprint, "id": "good"})):
             await until(lambda: a.found == [("good", HOST, 7)])
-            a.discovery.tell_again()
+            a.discovery.report_again()
             assert a.found == [("good", HOST, 7)] * 2
         await until(lambda: not a.discovery._heard)
-        a.discovery.tell_again()
+        a.discovery.report_again()
         assert len(a.found) == 2
 
 

@@ -86,7 +86,7 @@ async def test_only_a_member_is_answered_at_the_mesh_port() -> None:
         own = sample(Hello, profile=sample(Profile, public_key=b.pair.public.decode()))
         knocks = [(member, own), (member, hello()), (stranger, own)]
         where = HOST, a.transport.mesh_port, a.pair.public.decode()
-        answers = await asyncio.gather(*(who.knock_at_member(*where, what) for who, what in knocks))
+        answers = await asyncio.gather(*(who.request_join_at_member(*where, what) for who, what in knocks))
         assert answers == [welcome(own), None, None]
 
 

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.model import SECOND_US
-from meshcron.domain.notices import Occasion, Receiver
+from meshcron.domain.notices import EventType, Receiver
 from meshcron.runtime.notify import through_apprise
 from meshcron.runtime.notify.draft import Draft
 from meshcron.text.receivers import NO_APPRISE
@@ -61,7 +61,7 @@ def test_output_is_not_taken_for_html(form: str) -> None:
     ("events", "expected"),
     [(["recovery", "missed"], "failure"), (["recovery"], "success"), (["long", "success"], "warning")],
 )
-def test_the_type_is_that_of_the_worst_event(events: list[Occasion], expected: str) -> None:
+def test_the_type_is_that_of_the_worst_event(events: list[EventType], expected: str) -> None:
     """Services choose a colour, an icon or a priority by the type."""
     notices = tuple(replace(FAILED, occasion=event) for event in events)
     with Hook() as hook:

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 
-class Answer(NamedTuple):
+class Respond(NamedTuple):
     """What came back."""
 
     status: int
@@ -43,7 +43,7 @@ class Client:
         headers: Mapping[str, str] | None = None,
         *,
         raw: bytes | None = None,
-    ) -> Answer:
+    ) -> Respond:
         """One request; `body` is sent as JSON, `raw` as it is."""
         sent = dict(headers or {})
         if self.token is not None:
@@ -60,7 +60,7 @@ class Client:
                 connection.putheader("Content-Length", str(len(content)))
             connection.endheaders(content)
             response = connection.getresponse()
-            return Answer(response.status, response.headers, response.read())
+            return Respond(response.status, response.headers, response.read())
         finally:
             connection.close()
 

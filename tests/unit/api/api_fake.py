@@ -25,7 +25,7 @@ from meshcron.domain.commands import (
     Command,
     DeleteJob,
     DeleteResource,
-    JobAnswer,
+    JobResponse,
     JobView,
     PutJob,
     PutResource,
@@ -35,7 +35,7 @@ from meshcron.domain.commands import (
     RunCounts,
     RunJob,
     SetPaused,
-    StopAnswer,
+    StopResponse,
     StopRun,
 )
 from meshcron.domain.model import (
@@ -56,7 +56,7 @@ from meshcron.domain.model import (
 from meshcron.domain.pauses import Paused
 from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, PreconditionFailed, UnknownJob
 from meshcron.formats.protocol import PROTOCOL
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 from meshcron.runtime.calendars.reader import CalendarReader
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.service import Service
@@ -70,7 +70,7 @@ SECRETS: dict[Role, str] = {role: f"mc_secret-of-the-{role}" for role in RANKS}
 NODE_ID = "node-1"
 
 
-class Facts:
+class AgentInfo:
     """The facts about a job from which the core builds a JobView."""
 
     def __init__(self, view: JobView) -> None:
@@ -125,7 +125,7 @@ class FakeCluster(FakeNotifications):
         """What every schedule means."""
         self.failed: Collection[str] = ()
         """The names of the failed members."""
-        self.owed: dict[str, OwedRow] = {}
+        self.owed: dict[str, PendingRow] = {}
         self.audited = []
         self.disk_lags = 0
         """Entries that are known in memory and not yet on the disk."""
@@ -226,8 +226,8 @@ class FakeCluster(FakeNotifications):
     def uids(self) -> Mapping[str, int]:
         return {name: view.uid for name, view in self.views.items()}
 
-    def named(self, name: str) -> Facts | None:
-        return Facts(self.views[name]) if name in self.views else None
+    def named(self, name: str) -> AgentInfo | None:
+        return AgentInfo(self.views[name]) if name in self.views else None
 
     def job_name(self, uid: int) -> str | None:
         return next((view.job.name for view in self.views.values() if view.uid == uid), None)
@@ -270,7 +270,7 @@ class FakeCluster(FakeNotifications):
     def count_due(self, since_wall_us: int, until_wall_us: int) -> int:
         return sum(since_wall_us <= row.scheduled_wall_us < until_wall_us for row in self.rows)
 
-    def ended_amiss(
+    def failed_executions(
         self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
     ) -> list[tuple[int, int]]:
         found = [row for row in self.rows if row.status is status]
@@ -402,7 +402,7 @@ class FakeCluster(FakeNotifications):
             case DeleteJob():
                 return self._delete(command)
             case RunJob(name=name):
-                return JobAnswer(view=self._view(name), run_id=self._run(name, command))
+                return JobResponse(view=self._view(name), run_id=self._run(name, command))
             case StopRun():
                 return self._stop(command)
             case ClearHistory(name=name):
@@ -430,14 +430,14 @@ class FakeCluster(FakeNotifications):
                     self.paused_parts[command.tag] = part
                 return self.paused
 
-    def _put(self, command: PutJob) -> JobAnswer:
+    def _put(self, command: PutJob) -> JobResponse:
         self._check_revision(command.job.name, command.if_revision)
         created = command.job.name not in self.views
         view = self._store(command.job)
         open_ids = self._open_ids(view.uid) if command.job.disabled else ()
-        return JobAnswer(view=view, created=created, holds_from_wall_us=NOW_US, open_executions=open_ids)
+        return JobResponse(view=view, created=created, holds_from_wall_us=NOW_US, open_executions=open_ids)
 
-    def _delete(self, command: DeleteJob) -> JobAnswer:
+    def _delete(self, command: DeleteJob) -> JobResponse:
         view = self._view(command.name)
         self._check_revision(command.name, command.if_revision)
         if view.dependents:
@@ -445,9 +445,9 @@ class FakeCluster(FakeNotifications):
         open_ids = self._open_ids(view.uid)
         self.rows = [row for row in self.rows if row.uid != view.uid or not row.status.final]
         self.index += 1
-        return JobAnswer(view=self.views.pop(command.name), open_executions=open_ids)
+        return JobResponse(view=self.views.pop(command.name), open_executions=open_ids)
 
-    def _stop(self, command: StopRun) -> StopAnswer:
+    def _stop(self, command: StopRun) -> StopResponse:
         stopped = [
             row
             for row in self.run_executions(command.run_id)
@@ -455,13 +455,13 @@ class FakeCluster(FakeNotifications):
         ]
         for row in stopped:
             self.end(row.id, Status.KILLED)
-        return StopAnswer(run_id=command.run_id, public_ids=tuple(row.public_id for row in stopped))
+        return StopResponse(run_id=command.run_id, public_ids=tuple(row.public_id for row in stopped))
 
-    def _clear(self, name: str) -> JobAnswer:
+    def _clear(self, name: str) -> JobResponse:
         view = self._view(name)
         self.rows = [row for row in self.rows if row.uid != view.uid or not row.status.final]
         self.views[name] = msgspec.structs.replace(view, success_count=0, error_count=0)
-        return JobAnswer(view=self.views[name])
+        return JobResponse(view=self.views[name])
 
     def _put_token(self, token: Token) -> Token:
         if any(token.name == other.name for other in self.token_rows.values()):

@@ -16,7 +16,7 @@ from meshcron.api.server import ApiServer, serve
 from meshcron.domain.rotation import KeyReport, MachineKey
 from meshcron.service.forwarder import Forwarder
 from tests.unit.api import described
-from tests.unit.api.api_client import Answer, Client
+from tests.unit.api.api_client import Client, Respond
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
 from tests.unit.virtual_time import AdvanceableLoop
 
@@ -48,7 +48,7 @@ def answers_are_described(request: pytest.FixtureRequest, monkeypatch: pytest.Mo
     described.strict_document()  # now, and not while a test measures time or memory
     send = Client.__call__
 
-    def checked(client: Client, method: str, path: str, *more: Any, **named: Any) -> Answer:
+    def checked(client: Client, method: str, path: str, *more: Any, **named: Any) -> Respond:
         answer = send(client, method, path, *more, **named)
         described.check(method, path, answer)
         return answer

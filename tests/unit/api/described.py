@@ -12,7 +12,7 @@ from meshcron.api import routes as app
 from meshcron.api.base.router import Route, Router
 from meshcron.api.openapi.document import document
 from meshcron.web.routes import ROUTES as PAGE_ROUTES
-from tests.unit.api.api_client import Answer
+from tests.unit.api.api_client import Respond
 
 ROUTES = (*app.ROUTES, *(route for route in PAGE_ROUTES if route.path.startswith("/v1")))
 PATHS = Router(Route(path, path) for path, _ in ROUTES)
@@ -28,7 +28,7 @@ def strict_document() -> dict[str, Any]:
     return strict
 
 
-def check(method: str, url: str, answer: Answer) -> None:
+def check(method: str, url: str, answer: Respond) -> None:
     """Fails unless the document describes the status, our own headers, the media type and the body."""
     found, components = PATHS.find(url.partition("?")[0]), strict_document()["components"]
     operation = found and strict_document()["paths"].get(found.handler, {}).get(method.lower())

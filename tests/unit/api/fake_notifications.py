@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from meshcron.domain.notices import Delivery, Message, Receiver, Trial
+from meshcron.domain.notices import Delivery, Message, Receiver, ReceiverTestResult
 
 
 class FakeNotifications:
@@ -14,12 +14,12 @@ class FakeNotifications:
         self.delivered: list[Delivery] = []
         """How the last tries went."""
         self.tried: list[tuple[Message, Receiver]] = []
-        self.trials: list[Trial] = []
+        self.trials: list[ReceiverTestResult] = []
         """The result of every test message."""
 
     def deliveries(self) -> list[Delivery]:
         return self.delivered
 
-    async def try_receiver(self, message: Message, receiver: Receiver) -> Sequence[Trial]:
+    async def try_receiver(self, message: Message, receiver: Receiver) -> Sequence[ReceiverTestResult]:
         self.tried.append((message, receiver))
         return self.trials

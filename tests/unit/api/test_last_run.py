@@ -7,7 +7,7 @@ from unittest.mock import AsyncMock
 import msgspec
 import pytest
 
-from meshcron.domain.commands import JobAnswer
+from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import SECOND_US, Execution, Status
 from meshcron.service.last_run import LastRun, summary
 from meshcron.service.service import Service
@@ -114,7 +114,7 @@ def test_a_repeated_answer_does_not_show_a_later_run(
     admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The cluster answers a repeated write with the job as it was then. The job has run in between."""
-    first = JobAnswer(view=cluster.add_job("bk"))
+    first = JobResponse(view=cluster.add_job("bk"))
     monkeypatch.setattr(Service, "put_job", AsyncMock(return_value=first))
     job = {"name": "bk", "schedule": "@daily", "command": "true"}
     answer = admin("POST", "/v1/jobs", job)

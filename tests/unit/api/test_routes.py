@@ -91,7 +91,7 @@ NEEDED = {
     ("/debug/vars", "GET"): "local",
     ("/v1/restore", "POST"): "editor",
 }
-"""API.md, Who may: local (agents, leader) < viewer < operator (run, kill, toggle) < editor (jobs) < admin (tokens).
+"""api.md, Who may: local (agents, leader) < viewer < operator (run, kill, toggle) < editor (jobs) < admin (tokens).
 All else is looking."""
 
 
@@ -359,8 +359,8 @@ def test_more_routes(cluster: FakeCluster, settings: ApiSettings, loop: asyncio.
 
 
 def test_documented() -> None:
-    """docs/API.md names every code of an error, every field of a job and every parameter of a list."""
-    text = (Path(__file__).parents[3] / "docs" / "API.md").read_text()
+    """docs/api.md names every code of an error, every field of a job and every parameter of a list."""
+    text = (Path(__file__).parents[3] / "docs" / "api.md").read_text()
     codes = {kind.code for kind in STATUS if hasattr(kind, "code")} | {code for code, _, _ in HTTP_ERRORS.values()}
     codes |= {"invalid_schedule", "unknown_job", "unknown_execution", "internal"}
     words = (

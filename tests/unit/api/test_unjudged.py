@@ -12,7 +12,7 @@ import pytest
 from meshcron.api.routes import make_app
 from meshcron.api.server import serve
 from meshcron.domain.model import Execution
-from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
 from meshcron.service.sources import OutputChunk
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
@@ -41,12 +41,14 @@ class Leader:
     def where(self) -> str:
         return "" if self.leads_here else "node-2"
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
+    async def ask(
+        self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
+    ) -> ForwardedResponse | None:
         known = headers.get("Authorization") == f"Bearer {SECRETS['local']}"
         self.asked.append((to, method, uri))
         if self.gives_way:
             return None
-        return ForwardedAnswer(200 if known else 401, {}, b"{}")
+        return ForwardedResponse(200 if known else 401, {}, b"{}")
 
     def ran_here(self, execution: Execution) -> bool:
         return True

@@ -168,8 +168,8 @@ def _run(script: str, **env: str) -> str:
 
 
 def test_the_manual_names_every_command_and_option() -> None:
-    """docs/CLI.md has each command and each long option; those of `up` are the configuration's own."""
-    manual = (Path(__file__).parents[3] / "docs" / "CLI.md").read_text(encoding="utf-8")
+    """docs/cli.md has each command and each long option; those of `up` are the configuration's own."""
+    manual = (Path(__file__).parents[3] / "docs" / "cli.md").read_text(encoding="utf-8")
     missing = [name for name in COMMANDS if f"`{name}" not in manual]
     for name in COMMANDS.keys() - {"up", "recover"}:
         command = root.get_command(click.Context(root), name)

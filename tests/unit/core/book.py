@@ -16,7 +16,7 @@ from meshcron.domain.model import SECOND_US, Execution, Job, Trigger
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.messages import ResultItem, ResultKind
-from meshcron.formats.rows import OwedRow, Row
+from meshcron.formats.rows import PendingRow, Row
 from tests.unit.core.disk import CLUSTER, START_WALL_US, TOKEN, Disk, contents, ending, member, second, shown
 
 
@@ -191,7 +191,7 @@ class Book:
     # results
 
     @property
-    def owed(self) -> list[OwedRow]:
+    def owed(self) -> list[PendingRow]:
         """The runs that must still be decided, by key; not the results that may still come."""
         return [row for _, row in sorted(self.state.owed.items()) if row.kind != "late"]
 

@@ -187,7 +187,7 @@ class Lab:
                     self._inbox.append(events.MessageReceived(NODE, effect.message))
             case effects.Send() | effects.Publish() | effects.Connect():
                 pass  # nobody else is there
-            case effects.Answer():
+            case effects.Respond():
                 self.answers[effect.call_id] = effect.outcome
             case effects.StartProcess():
                 self._spawn(effect.launch)
@@ -253,16 +253,16 @@ class Lab:
         self.give(events.Proposed(self.last_call, command, key))
         return self.answers.get(self.last_call)
 
-    def put(self, name: str = "job", schedule: str = "* * * * * *", **fields: Any) -> commands.JobAnswer:
+    def put(self, name: str = "job", schedule: str = "* * * * * *", **fields: Any) -> commands.JobResponse:
         """Create or replace a job."""
         answer = self.ask(commands.PutJob(Job(**{"command": "true", **fields, "name": name, "schedule": schedule})))
-        assert isinstance(answer, commands.JobAnswer), answer
+        assert isinstance(answer, commands.JobResponse), answer
         return answer
 
     def run(self, name: str = "job", **how: Any) -> str:
         """Run a job now, and return the run's id."""
         answer = self.ask(commands.RunJob(name, **how))
-        assert isinstance(answer, commands.JobAnswer), answer
+        assert isinstance(answer, commands.JobResponse), answer
         return answer.run_id
 
     # results

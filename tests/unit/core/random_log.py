@@ -11,10 +11,10 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import SECOND_US, Execution, Resource, Token
-from meshcron.domain.notices import TOLD_BY_DEFAULT, NotifyRule, Receiver
+from meshcron.domain.notices import DEFAULT_EVENTS, NotifyRule, Receiver
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY, ResultKind, StartedItem
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import START_WALL_US, member, second
 
@@ -119,7 +119,7 @@ class RandomLog:
         self.book.apply(self.book.intents(intent))
 
     def _launch_owed(self) -> None:
-        rows: list[OwedRow] = [row for row in self.book.owed if row.kind != "join"]
+        rows: list[PendingRow] = [row for row in self.book.owed if row.kind != "join"]
         if rows:
             self.book.launch_owed(self._of(rows).key, targets=self._of(((1,), (1, 2))))
 
@@ -259,7 +259,7 @@ class RandomLog:
             one = Receiver(
                 kind={"ops": "webhook", "owner": "mail", "ping": "ping"}[name],  # type: ignore[arg-type]
                 to="" if name == "owner" else "http://localhost/",
-                on=self._of((TOLD_BY_DEFAULT, ("success", "failure"), ("long", "output"))),
+                on=self._of((DEFAULT_EVENTS, ("success", "failure"), ("long", "output"))),
                 every_job=self._chance(),
                 digest=self._of(("", "07:00")),
             )

@@ -199,7 +199,7 @@ def test_two_edits_on_their_way_are_both_answered(lab: Lab) -> None:
     lab.sync()
     lab.advance(0.1)
     answers = [lab.answers[call] for call in sorted(lab.answers)[-2:]]
-    assert [answer.view.job.command for answer in answers if isinstance(answer, commands.JobAnswer)] == [
+    assert [answer.view.job.command for answer in answers if isinstance(answer, commands.JobResponse)] == [
         "second",
         "third",
     ]
@@ -217,7 +217,7 @@ def test_an_edit_built_on_a_job_that_is_being_deleted(lab: Lab) -> None:
     lab.sync()
     lab.advance(0.1)
     answer = lab.answers[lab.last_call]
-    assert isinstance(answer, commands.JobAnswer)
+    assert isinstance(answer, commands.JobResponse)
     assert answer.created
     assert lab.view().uid != uid
 

@@ -329,7 +329,7 @@ def test_a_job_put_while_a_step_back_is_on_its_way_goes_on_from_the_new_time(kno
     lab.disk_answers = True
     lab.sync()
     lab.advance(1)
-    assert isinstance(lab.answers[call], commands.JobAnswer)
+    assert isinstance(lab.answers[call], commands.JobResponse)
     lab.advance(60)
     assert len([tick for tick, _, _ in lab.records() if tick < 0]) >= 6
 

@@ -170,7 +170,7 @@ def test_an_edit_at_the_instant_of_a_tick_is_answered_whatever_the_disk_takes() 
     lab.disk_answers = True
     lab.sync()
     lab.advance(0.1)
-    assert isinstance(lab.answers[lab.last_call], commands.JobAnswer)
+    assert isinstance(lab.answers[lab.last_call], commands.JobResponse)
 
 
 @pytest.mark.parametrize("between", ["rerun", "clear"])

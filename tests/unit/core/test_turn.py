@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.effects import Alarm, Answer, Persist, SignalProcess
+from meshcron.core.effects import Alarm, Persist, Respond, SignalProcess
 from meshcron.core.turn import Turn
 from meshcron.domain.model import Instant
 from meshcron.formats.rows import BallotRow, LogCut
@@ -28,18 +28,18 @@ def test_rows_become_one_persist_with_the_next_number() -> None:
 def test_effects_wait_for_rows_written_after_them_too() -> None:
     """`after_writes` means the whole turn; `at_once` waits for nothing; both keep their order."""
     turn = Turn(NOW)
-    turn.after_writes(Answer("first", True))
+    turn.after_writes(Respond("first", True))
     turn.at_once(ALARM)
     turn.write(ROW)
-    turn.after_writes(Answer("second", True))
+    turn.after_writes(Respond("second", True))
     turn.at_once(SignalProcess("x", False))
     persists, effects = turn.close(0)
     assert persists == 1
     assert effects == [
         Persist(1, (ROW,)),
-        Answer("first", True, after=1),
+        Respond("first", True, after=1),
         ALARM,
-        Answer("second", True, after=1),
+        Respond("second", True, after=1),
         SignalProcess("x", False),
     ]
 
@@ -47,12 +47,12 @@ def test_effects_wait_for_rows_written_after_them_too() -> None:
 def test_without_rows_an_effect_waits_for_all_earlier_turns() -> None:
     """A turn that only answers may not overtake what an earlier turn is still writing."""
     turn = Turn(NOW)
-    turn.after_writes(Answer("call", True))
-    assert turn.close(3) == (3, [Answer("call", True, after=3)])
+    turn.after_writes(Respond("call", True))
+    assert turn.close(3) == (3, [Respond("call", True, after=3)])
 
 
 def test_before_anything_was_written_nothing_waits() -> None:
     """There is nothing to wait for."""
     turn = Turn(NOW)
-    turn.after_writes(Answer("call", True))
-    assert turn.close(0) == (0, [Answer("call", True, after=0)])
+    turn.after_writes(Respond("call", True))
+    assert turn.close(0) == (0, [Respond("call", True, after=0)])

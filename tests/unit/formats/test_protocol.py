@@ -11,7 +11,7 @@ from meshcron.domain.model import Job, Resource
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, JobPut, Noop, Pause, ProtocolVersion, chain
-from meshcron.formats.protocol import FIRST, VOCABULARY, Vocabulary, protocol_of
+from meshcron.formats.protocol import FIRST, PROTOCOL_SCHEMA, ProtocolSchema, protocol_of
 from meshcron.formats.rows import BallotRow, Loaded, LogRow, MarkRow
 from tests.next_build import NEXT, Remark, SignedNoop
 
@@ -38,9 +38,9 @@ def disk(body: bytes = b"", **meta: str) -> Loaded:
 
 def test_both_builds_read_what_both_know() -> None:
     """The same bytes, the same entry; the new field is empty where nobody wrote it."""
-    for entry in (Noop(1, 2, 3), Pause(paused=True, wall_us=1), ProtocolVersion(VOCABULARY.protocol)):
+    for entry in (Noop(1, 2, 3), Pause(paused=True, wall_us=1), ProtocolVersion(PROTOCOL_SCHEMA.protocol)):
         body = entries.encode(entry)
-        assert VOCABULARY.decode(body) == entry
+        assert PROTOCOL_SCHEMA.decode(body) == entry
         assert NEXT.needs(NEXT.decode(body)) == FIRST
 
 
@@ -50,7 +50,10 @@ def test_both_builds_read_what_both_know() -> None:
         (msgspec.json.encode(Remark("hello")), r"cannot read \(.*'remark'.*\): upgrade meshcron on this machine"),
         (
             msgspec.json.encode(ProtocolVersion(NEXT.protocol)),
-            f"speaks protocol {NEXT.protocol}, this agent only {VOCABULARY.protocol}: upgrade meshcron on this machine",
+            (
+                f"speaks protocol {NEXT.protocol}, this agent only {PROTOCOL_SCHEMA.protocol}: "
+                "upgrade meshcron on this machine"
+            ),
         ),
         (b"no entry at all", r"cannot read \(.*\): upgrade"),
         (b'{"type":"noop"}', r"cannot read \(.*cluster_us.*\): upgrade"),
@@ -59,18 +62,18 @@ def test_both_builds_read_what_both_know() -> None:
 def test_what_is_not_known_is_refused_by_name(body: bytes, says: str) -> None:
     """In one line that names the remedy: met in the log of a leader, or on the own disk at start."""
     with pytest.raises(NewerProtocol, match=says) as met:
-        VOCABULARY.decode(body)
+        PROTOCOL_SCHEMA.decode(body)
     assert "\n" not in str(met.value)
     with pytest.raises(NewerProtocol, match=says):
-        VOCABULARY.refuse_newer_disk(disk(body))
+        PROTOCOL_SCHEMA.refuse_newer_disk(disk(body))
 
 
 def test_a_catalog_of_a_later_protocol_is_refused() -> None:
     """Also where the log behind it is cut. Applied entries are not read again."""
     with pytest.raises(NewerProtocol, match=f"protocol {NEXT.protocol}"):
-        VOCABULARY.refuse_newer_disk(disk(protocol=str(NEXT.protocol)))
+        PROTOCOL_SCHEMA.refuse_newer_disk(disk(protocol=str(NEXT.protocol)))
     NEXT.refuse_newer_disk(disk(protocol=str(NEXT.protocol)))
-    VOCABULARY.refuse_newer_disk(disk(b"whatever", applied="1 1 0"))
+    PROTOCOL_SCHEMA.refuse_newer_disk(disk(b"whatever", applied="1 1 0"))
     assert protocol_of({}) == FIRST
 
 
@@ -88,7 +91,7 @@ def test_nobody_chooses_a_protocol_by_configuration() -> None:
 
 def test_a_field_of_a_job_needs_its_protocol_where_it_is_used() -> None:
     """A job is a part of its entry. The default of a field says what a job without the field says."""
-    later = Vocabulary(2, entries.decode, fields={Job: {"retries": 2}})
+    later = ProtocolSchema(2, entries.decode, fields={Job: {"retries": 2}})
     put = JobPut(
         job=Job(name="a", schedule="@daily"),
         seen_revision=0,
@@ -117,4 +120,4 @@ def test_a_field_of_a_job_needs_its_protocol_where_it_is_used() -> None:
 def test_a_field_of_a_receiver_needs_its_protocol_where_it_is_used(more: str, protocol: int) -> None:
     """An older leader would ignore the field, and send something else."""
     body = f'{{"kind": "webhook", "to": "https://example.org/"{more}}}'
-    assert VOCABULARY.needs(entries.ResourcePut(Resource("receiver", "chat", body))) == protocol
+    assert PROTOCOL_SCHEMA.needs(entries.ResourcePut(Resource("receiver", "chat", body))) == protocol

@@ -67,7 +67,7 @@ def test_each_effect_on_the_network_is_performed() -> None:
     def tell(world: World) -> None:
         wanted: list[Effect] = [
             effects.Connect("c", 0, (), frozenset()),
-            effects.Knock("192.0.2.1", 8946, HELLO),
+            effects.SendJoinRequest("192.0.2.1", 8946, HELLO),
             effects.SendSnapshot(OTHER, 3),
             effects.InstallSnapshot(1, 2, 3, 4),
         ]
@@ -141,7 +141,7 @@ def test_who_wants_to_know_hears_of_rows_once_they_are_durable() -> None:
 
     def tell(world: World) -> None:
         heard: list[tuple[object, int]] = []
-        world.driver.tell_what_is_shown(lambda rows: heard.append((rows, len(world.core.heard))))
+        world.driver.set_durable_callback(lambda rows: heard.append((rows, len(world.core.heard))))
         world.core.at_start = [
             effects.Persist(1, (ROW,)),
             effects.Persist(2, (ROW, ROW), 9),

@@ -15,7 +15,7 @@ RUN = commands.RunJob("job")
 def answers(world: World, outcome: object = True) -> None:
     """Have the core answer each call at once."""
     world.core.says = lambda event: (
-        [effects.Answer(event.call_id, outcome)] if isinstance(event, events.Proposed) else []
+        [effects.Respond(event.call_id, outcome)] if isinstance(event, events.Proposed) else []
     )
 
 
@@ -82,7 +82,7 @@ def test_who_hangs_up_leaves_his_call_alone() -> None:
         await asyncio.sleep(0)
         (proposed,) = world.core.heard
         assert isinstance(proposed, events.Proposed)
-        world.core.says = lambda event: [effects.Answer(proposed.call_id, "done")]
+        world.core.says = lambda event: [effects.Respond(proposed.call_id, "done")]
         world.driver.handle(events.Woke())
         answers(world, "more")
         assert await world.driver.propose(RUN) == "more"
@@ -96,7 +96,7 @@ def test_an_answer_that_nobody_waits_for() -> None:
     async def tell(world: World) -> None:
         world.driver.start()
         world.core.says = lambda event: (
-            [effects.Answer(event.call_id, 1), effects.Answer(event.call_id, 2), effects.Answer("nobody's", 3)]
+            [effects.Respond(event.call_id, 1), effects.Respond(event.call_id, 2), effects.Respond("nobody's", 3)]
             if isinstance(event, events.Proposed)
             else []
         )

@@ -19,12 +19,12 @@ from meshcron.errors import InvalidSchedule
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Endpoint, Heartbeat, Profile, Stop
 from meshcron.formats.rows import MarkRow
-from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentStatus, Facts, machine_facts, unreached
+from meshcron.runtime.status import ALIVE, FAILED, LEAVING, AgentInfo, AgentStatus, host_attributes, unreached
 from meshcron.version import version
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, second
 from tests.unit.core.lab import Lab
 
-FACTS = Facts(
+FACTS = AgentInfo(
     node_id=NODE,
     name="one",
     fingerprint="ab12",
@@ -248,8 +248,8 @@ def test_tags_that_were_changed_are_told_as_they_are() -> None:
 
 
 def test_machine_facts_are_those_that_can_be_selected() -> None:
-    """API.md, Fields, `tags`."""
-    assert machine_facts("box", ["www", "alice"]) == {
+    """api.md, Fields, `tags`."""
+    assert host_attributes("box", ["www", "alice"]) == {
         "meshcron.user": getpass.getuser(),
         "meshcron.run_as": "www,alice",
         "meshcron.host": "box",
@@ -318,7 +318,7 @@ def test_a_schedule_that_never_fires_is_refused(schedule: str) -> None:
 
 
 def test_an_instant_a_little_behind_us_passes() -> None:
-    """By less than the job's start_deadline (API.md, Fields)."""
+    """By less than the job's start_deadline (api.md, Fields)."""
     here = standing(Lab().start())
     here.check_job(put("@at 2027-01-15T07:59:00Z"))
     with pytest.raises(InvalidSchedule):
@@ -393,4 +393,4 @@ def test_a_used_calendar_that_runs_out_is_a_warning(days_left: int, verb: str) -
 
 def test_a_name_with_a_comma_is_not_two_users() -> None:
     """`--run-as alice,bob` allows neither, so `import crontab --take-over` must leave their lines to cron."""
-    assert machine_facts("box", ["alice,bob", "www"])["meshcron.run_as"] == "www"
+    assert host_attributes("box", ["alice,bob", "www"])["meshcron.run_as"] == "www"

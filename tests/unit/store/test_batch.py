@@ -24,7 +24,7 @@ from meshcron.formats.rows import (
     MarkRow,
     MemberRow,
     MetaRow,
-    OwedRow,
+    PendingRow,
     Row,
     SeenRow,
     SpecRow,
@@ -76,7 +76,7 @@ PUTS: st.SearchStrategy[Row] = st.one_of(
     st.builds(MetaRow, names("k"), TEXT),
     st.builds(JobRow, SMALL, SMALL, TEXT, TEXT, st.booleans(), st.booleans(), SMALL),
     st.builds(JobStateRow, SMALL, SMALL, SMALL, SMALL, SMALL, SMALL, SMALL, SMALL, TEXT, SMALL),
-    st.builds(lambda key, text: OwedRow(key, 1, "retry", "r", 1, "retry", 1, 2, "n", text), names("o"), TEXT),
+    st.builds(lambda key, text: PendingRow(key, 1, "retry", "r", 1, "retry", 1, 2, "n", text), names("o"), TEXT),
     st.builds(lambda key, n, text: CallRow(key, n, n, "job", text), names("c"), SMALL, TEXT),
     st.builds(lambda key, n: MemberRow(Member(node_id=key, name="m", number=n, voter=n > 1)), names("m"), SMALL),
     st.builds(

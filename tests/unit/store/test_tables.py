@@ -15,7 +15,7 @@ from meshcron.formats.rows import (
     JobRow,
     JobStateRow,
     MemberRow,
-    OwedRow,
+    PendingRow,
     SeenRow,
     SpecRow,
     TokenRow,
@@ -32,7 +32,7 @@ def test_everything_is_loaded_in_key_order(agent: Any, build: Any) -> None:
     """Whatever the order in which it was written."""
     jobs = [JobRow(uid, revision, f"j{uid}", "{}", revision == 2, False, 5) for uid in (3, 1) for revision in (2, 1)]
     states = [JobStateRow(uid, 1, 2, 3, 4, 5, 6, 7, "success", 8) for uid in (3, 1)]
-    owed = [OwedRow(key, 1, "child", "r", 1, "parent", 1, 2, "n", "") for key in "ba"]
+    owed = [PendingRow(key, 1, "child", "r", 1, "parent", 1, 2, "n", "") for key in "ba"]
     members = [Member(node_id=node, name=node, number=n, voter=n == 1) for n, node in enumerate("ba")]
     tokens = [Token(id=key, name=key, role="viewer", sha256="s", created_wall_us=1) for key in "ba"]
     calls = [CallRow(key, 3, 4, "paused", "true") for key in "ba"]
@@ -190,9 +190,9 @@ def test_what_ended_amiss(filled: Any) -> None:
     failed = filled.history(filters={"status": Status.FAILED}, offset=0, limit=99)[::-1]
     first_us, last_us = failed[0].scheduled_wall_us, failed[-1].scheduled_wall_us
     expected = [(one.uid, one.finished_wall_us) for one in failed]
-    assert filled.ended_amiss(Status.FAILED, first_us, last_us + 1, 0, 99) == expected
-    assert filled.ended_amiss(Status.FAILED, first_us + 1, last_us, 1, 2) == expected[2:4]
-    assert filled.ended_amiss(Status.LOST, first_us, last_us, 0, 99) == []
+    assert filled.failed_executions(Status.FAILED, first_us, last_us + 1, 0, 99) == expected
+    assert filled.failed_executions(Status.FAILED, first_us + 1, last_us, 1, 2) == expected[2:4]
+    assert filled.failed_executions(Status.LOST, first_us, last_us, 0, 99) == []
 
 
 @pytest.mark.parametrize("filters", [{"status": "no"}, {"uid": "x"}, {"owner": "me"}])
@@ -228,7 +228,7 @@ def test_pages_walk_an_index(agent: Any, name: str) -> None:
     """Each of the named queries; a run is put in order, which is a handful of rows."""
     sql = f"EXPLAIN QUERY PLAN {queries()[name].replace(':columns', 'id')}"
     values = dict.fromkeys(
-        ("uid", "limit", "offset", "index", "second", "agent", "id", "run_id", "status", "due_wall_us"), 1
+        "uid limit offset index second agent id run_id status due_wall_us since_wall_us until_wall_us".split(), 1
     )
     plan = " | ".join(row[3] for row in agent.store.database.reader.execute(sql, values))
     assert "INDEX" in plan

@@ -8,7 +8,15 @@ import pytest
 
 from meshcron.domain.notices import Receiver
 from meshcron.errors import InvalidRequest
-from meshcron.text.receivers import MailServer, check_template, check_web_url, fill, kind_of, mail_server, shown_address
+from meshcron.text.receivers import (
+    MailServer,
+    check_template,
+    check_web_url,
+    fill,
+    kind_of,
+    mail_server,
+    redacted_address,
+)
 
 
 @pytest.mark.parametrize(
@@ -59,7 +67,7 @@ def test_what_others_see_of_an_address(
     kind: Literal["mail", "webhook", "apprise", "ping"], to: str, shown: str
 ) -> None:
     """A URL of a chat service is a password. Its kind follows from its form, but for a ping."""
-    assert shown_address(Receiver(kind=kind, to=to)) == shown
+    assert redacted_address(Receiver(kind=kind, to=to)) == shown
     assert kind_of(to) == ("webhook" if kind == "ping" else kind)
 
 

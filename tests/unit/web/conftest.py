@@ -15,7 +15,7 @@ from meshcron.api.access.settings import ApiSettings, allowed_hosts
 from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, serve
 from meshcron.web.routes import ROUTES
-from tests.unit.api.api_client import Answer, Client
+from tests.unit.api.api_client import Client, Respond
 from tests.unit.api.api_fake import NODE_ID, SECRETS, FakeCluster
 from tests.unit.api.conftest import loop
 
@@ -38,17 +38,17 @@ class Browser:
         self._origin = f"http://127.0.0.1:{port}"
         self.cookie = ""
 
-    def get(self, path: str) -> Answer:
+    def get(self, path: str) -> Respond:
         """A page."""
         return self._kept(self._client("GET", path, headers=self._headers()))
 
-    def send(self, path: str, form_on: str = "", **fields: str) -> Answer:
+    def send(self, path: str, form_on: str = "", **fields: str) -> Respond:
         """Fills in the form of the page at `form_on`, and sends it to `path`."""
         key = re.search(r'name="form_key" value="(\w+)"', self.get(form_on or path).body.decode())
         assert key, "the page has no form"
         return self.post(path, (), form_key=key[1], **fields)
 
-    def post(self, path: str, more: Sequence[tuple[str, str]] = (), **fields: str) -> Answer:
+    def post(self, path: str, more: Sequence[tuple[str, str]] = (), **fields: str) -> Respond:
         """A form with these fields and no other; `more` may name a field twice."""
         form = {"Content-Type": "application/x-www-form-urlencoded", "Origin": self._origin}
         raw = urlencode([*more, *fields.items()]).encode()
@@ -63,7 +63,7 @@ class Browser:
     def _headers(self) -> dict[str, str]:
         return {"Accept": "text/html"} | ({"Cookie": self.cookie} if self.cookie else {})
 
-    def _kept(self, answer: Answer) -> Answer:
+    def _kept(self, answer: Respond) -> Respond:
         if given := answer.headers.get("Set-Cookie"):
             self.cookie = "; ".join(f"{one.key}={one.value}" for one in SimpleCookie(given).values() if one.value)
         return answer

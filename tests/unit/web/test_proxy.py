@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 
 from meshcron.api.access.settings import ProxySettings
-from tests.unit.api.api_client import Answer
+from tests.unit.api.api_client import Respond
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Visit
 
@@ -24,7 +24,7 @@ def test_signed_in_by_the_proxy(visit: Visit, cluster: FakeCluster) -> None:
     assert key
     form = {"Content-Type": "application/x-www-form-urlencoded"}
 
-    def run(origin: str, **headers: str) -> Answer:
+    def run(origin: str, **headers: str) -> Respond:
         sent = ANNA | form | ({"Origin": origin} if origin else {}) | headers
         return client("POST", "/ui/jobs/a", headers=sent, raw=f"form_key={key[1]}&do=run".encode())
 

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from meshcron.core.catalog.state.state import State
 from meshcron.domain.model import Execution, Job, Status
-from meshcron.domain.notices import Occasion, Receiver
+from meshcron.domain.notices import EventType, Receiver
 from meshcron.domain.reasons import Reason, prefix_reason_of, reason_of
 
 UNINTENDED = frozenset(
@@ -34,7 +34,7 @@ class Subscription(Struct, frozen=True):
 
     name: str
     receiver: Receiver
-    on: tuple[Occasion, ...]
+    on: tuple[EventType, ...]
     to: str
 
 
@@ -66,6 +66,6 @@ def trouble_of(final: Execution, protocol: int) -> Literal["failure", "missed", 
     return ""
 
 
-def wants(state: State, job: Job, occasion: Occasion) -> bool:
+def wants(state: State, job: Job, occasion: EventType) -> bool:
     """Whether anybody is told when this happens to a job."""
     return any(occasion in told.on for told in who_is_told(state.receivers, job))

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.state.notice_queues import receivers_of
 from meshcron.core.catalog.state.state import State
-from meshcron.domain.commands import JobAnswer, StopAnswer
+from meshcron.domain.commands import JobResponse, StopResponse
 from meshcron.domain.model import SECOND_US, Member, Resource, Token
 from meshcron.domain.notices import ENCRYPTED_SINCE, masked
 from meshcron.formats.entries import Once
@@ -28,8 +28,8 @@ CALLS_BYTES_MAX = 8 * 1024 * 1024
 """How many bytes of answers are kept. Most have 1-2 KB; one about a job of 64 KiB is as large as the job."""
 
 _KINDS: dict[str, type] = {
-    "job": JobAnswer,
-    "stop": StopAnswer,
+    "job": JobResponse,
+    "stop": StopResponse,
     "paused": bool,
     "member": Member,
     "token": Token,

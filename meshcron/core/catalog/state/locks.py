@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from meshcron.domain.model import Job
 from meshcron.formats.entries import Intent
-from meshcron.formats.rows import LOCK, Drop, MetaRow, OwedRow, Row
+from meshcron.formats.rows import LOCK, Drop, MetaRow, PendingRow, Row
 
 
 class Holder(Struct, frozen=True, array_like=True):
@@ -58,7 +58,7 @@ class Locks(Struct):
             if not self.jobs[job.lock]:
                 del self.jobs[job.lock]
 
-    def count_waiting(self, row: OwedRow, change: int) -> None:
+    def count_waiting(self, row: PendingRow, change: int) -> None:
         """A run begins (1) or ends (-1) to wait for the lock of its job."""
         if row.kind == "lock":
             self.waiting[row.uid] = self.waiting.get(row.uid, 0) + change

@@ -16,7 +16,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.model import MINUTE_US, SECOND_US, Resource
-from meshcron.domain.notices import Delivery, Message, Notice, Occasion, Receiver
+from meshcron.domain.notices import Delivery, EventType, Message, Notice, Receiver
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 WAITING_MAX = 100
@@ -31,7 +31,7 @@ QUEUES_MAX = 1000
 TOGETHER_US = MINUTE_US
 """After a message about trouble, other trouble waits for this long, and then comes in one message."""
 
-TROUBLE: frozenset[Occasion] = frozenset({"failure", "missed", "late", "long"})
+TROUBLE: frozenset[EventType] = frozenset({"failure", "missed", "late", "long"})
 
 RETRY_US = 10 * SECOND_US
 """How long the second try waits. The pause doubles with each try."""

@@ -9,7 +9,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US
-from meshcron.domain.notices import Occasion
+from meshcron.domain.notices import EventType
 
 AGAIN_US = MINUTE_US
 """Trouble that goes on is told again after this time at the earliest, then after four times as long, and so on."""
@@ -86,7 +86,7 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         slack_us = HOUR_US if next_wall_us - tick_wall_us > HOUR_US else 0
         return abs(tick_wall_us - self.unmatched[1]) >= DAY_US - slack_us
 
-    def tell(self, trouble: Occasion, now_us: int) -> tuple[int, Track]:
+    def tell(self, trouble: EventType, now_us: int) -> tuple[int, Track]:
         """When trouble of now is told, and what is known of the job from then on."""
         before = self.repeats.get(trouble)
         due_us, then = before.tell(now_us) if before else (now_us, first_told(now_us))

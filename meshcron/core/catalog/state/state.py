@@ -23,7 +23,7 @@ from meshcron.domain.notices import Delivery, Receiver
 from meshcron.domain.pauses import Paused
 from meshcron.formats.entries import Described
 from meshcron.formats.protocol import FIRST, protocol_of
-from meshcron.formats.rows import CallRow, JobRow, JobStateRow, Loaded, OwedRow
+from meshcron.formats.rows import CallRow, JobRow, JobStateRow, Loaded, PendingRow
 
 _encoder = msgspec.json.Encoder()
 _job_decoder = msgspec.json.Decoder(Job)
@@ -166,7 +166,7 @@ class State:
         """How many executions are open on each agent, by node id."""
         self.open_of: Counter[tuple[int, int]] = Counter()
         """How many executions are open of each revision of a job, by uid and revision."""
-        self.owed: dict[str, OwedRow] = {}
+        self.owed: dict[str, PendingRow] = {}
         self.owed_of: dict[int, set[str]] = defaultdict(set)
         """The keys of the owed runs of each job."""
         self.late: list[tuple[int, str]] = []
@@ -360,7 +360,7 @@ class State:
         if state := self.job_state(execution.uid):
             state.open_ids.discard(execution.id)
 
-    def add_owed(self, row: OwedRow) -> None:
+    def add_owed(self, row: PendingRow) -> None:
         """A run is owed. A row that changes keeps its job, its kind and its time."""
         if row.key not in self.owed:
             self.owed_of[row.uid].add(row.key)
@@ -391,7 +391,7 @@ class State:
             if not self.retrying_runs[row.run_id]:
                 del self.retrying_runs[row.run_id]
 
-    def _remove_away(self, row: OwedRow) -> None:
+    def _remove_away(self, row: PendingRow) -> None:
         self.away_count -= 1
         there = self.away[row.node_id]
         there[row.uid].discard(row.key)
@@ -424,7 +424,7 @@ class State:
 
     # finding
 
-    def owed_to(self, uid: int) -> list[OwedRow]:
+    def owed_to(self, uid: int) -> list[PendingRow]:
         return [self.owed[key] for key in sorted(self.owed_of.get(uid, ()))]
 
     def waits_for(self, uid: int) -> list[str]:

@@ -18,7 +18,7 @@ from meshcron.core.leader.scheduling.intents import NO_MATCH, IntentBuilder
 from meshcron.core.leader.scheduling.selector import Candidate, Selected, matches
 from meshcron.domain.model import SECOND_US, Instant, Job
 from meshcron.formats.entries import Intent
-from meshcron.formats.rows import Drop, JobRow, OwedRow, Row
+from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
 
 LOOKS_PER_TURN = 100
 """How many waiting runs one turn looks at."""
@@ -35,7 +35,7 @@ SWITCHED_OFF = "agent down"
 Spread = Callable[[Job, int, int, Instant], int]
 
 
-class AwayRuns:
+class OfflineRuns:
     """The runs of one term that wait for their machines."""
 
     def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, spread: Spread) -> None:
@@ -66,7 +66,7 @@ class AwayRuns:
         self._candidates, self._present = [], {}
         self._machines = deque(self._state.away)
 
-    def _add(self, row: OwedRow) -> None:
+    def _add(self, row: PendingRow) -> None:
         if may_move(self._state.jobs[row.uid], row):
             self._anywhere.add(row.key)
         else:
@@ -84,7 +84,7 @@ class AwayRuns:
     def applied(self, rows: Iterable[Row]) -> None:
         """Take in the rows of an applied entry: runs that wait from now on, runs that are over, and edited jobs."""
         for row in rows:
-            if isinstance(row, OwedRow) and row.key in self._state.owed and row.kind == "away":
+            if isinstance(row, PendingRow) and row.key in self._state.owed and row.kind == "away":
                 self._add(row)
             elif isinstance(row, Drop) and row.table == "owed":
                 for key in row.keys:
@@ -163,7 +163,7 @@ class AwayRuns:
                     self._add(self._state.owed[key])
                 looks += len(keys)
 
-    def _decide(self, state: JobState, row: OwedRow, now: Instant) -> Intent | None:
+    def _decide(self, state: JobState, row: PendingRow, now: Instant) -> Intent | None:
         """Start a run, or give it up; None = it waits on."""
         until_us = row.due_cluster_us + state.job.start_deadline_us
         if state.job.catch_up == "skip":
@@ -189,7 +189,7 @@ class AwayRuns:
         self._intents.decided([intent])
         return intent
 
-    def _taker(self, state: JobState, row: OwedRow) -> Candidate | None:
+    def _taker(self, state: JobState, row: PendingRow) -> Candidate | None:
         """The machine that starts a run: its own, or any other one that matches where the job wants only one."""
         if own := self._present.get(row.node_id):
             return own
@@ -197,7 +197,7 @@ class AwayRuns:
             return None
         return next((one for one in self._present.values() if matches(state.job.tags, one)), None)
 
-    def _intent(self, state: JobState, row: OwedRow, now: Instant, selected: Selected, reason: str) -> Intent:
+    def _intent(self, state: JobState, row: PendingRow, now: Instant, selected: Selected, reason: str) -> Intent:
         offset_us = self._clock.offset_us
         due_us = self._clock.cluster_us(now)
         if selected.targets:

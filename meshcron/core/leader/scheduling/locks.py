@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Container
 
 from meshcron.core.catalog.state.state import JobState, State, holder_text
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 
 
 class LockQueue:
@@ -41,7 +41,7 @@ class LockQueue:
     def _is_free(self, lock: str) -> bool:
         return lock not in self._state.locks.holders and lock not in self._promised
 
-    def promise(self, job: JobState, row: OwedRow) -> bool:
+    def promise(self, job: JobState, row: PendingRow) -> bool:
         """Whether a run can start now as far as its lock is concerned. If so, the lock is promised to it."""
         lock = job.job.lock
         if not lock or row.run_id in self._state.locks.runs:

@@ -1,6 +1,6 @@
 """Starts the runs that no tick brings: retries, children, runs that waited for an earlier one, and those of a boot.
 
-The catalog keeps a row for each of them (OwedRow) until an entry has decided it.
+The catalog keeps a row for each of them (PendingRow) until an entry has decided it.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ from meshcron.core.leader.scheduling.overlap import judge, make_way, may_run
 from meshcron.domain.model import Instant, is_named_run
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
-from meshcron.formats.rows import OwedRow, Row
+from meshcron.formats.rows import PendingRow, Row
 
 RUNS_PER_TURN = 100
 """How many owed runs one turn starts."""
 
 
-class OwedRuns:
+class PendingRuns:
     """The owed runs of one term, by the time when each is due."""
 
     def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder) -> None:
@@ -52,7 +52,7 @@ class OwedRuns:
     def applied(self, rows: Iterable[Row]) -> None:
         """Take in the owed runs among the rows of an applied entry."""
         for row in rows:
-            if isinstance(row, OwedRow) and row.kind != "away":
+            if isinstance(row, PendingRow) and row.kind != "away":
                 heapq.heappush(self._heap, (row.due_cluster_us, row.key))
 
     def touched(self, uid: int) -> None:
@@ -65,7 +65,7 @@ class OwedRuns:
             if row := self._state.owed.get(key):
                 heapq.heappush(self._heap, (self._due_us(row), key))
 
-    def _due_us(self, row: OwedRow) -> int:
+    def _due_us(self, row: PendingRow) -> int:
         """When a run was due, in cluster time. Of a tick that waited for an earlier run only the wall time is kept, and
         the clocks may have stepped back since."""
         return row.due_cluster_us or min(row.scheduled_wall_us - self._clock.offset_us, self._looked_us)
@@ -120,7 +120,7 @@ class OwedRuns:
                 self._intents.decided(intents[-1:])
         return intents, proposals
 
-    def _may_lock(self, state: JobState, row: OwedRow, now: Instant, intents: list[Intent]) -> bool:
+    def _may_lock(self, state: JobState, row: PendingRow, now: Instant, intents: list[Intent]) -> bool:
         """Whether a run gets the lock of its job now. If not, it waits until its `start_deadline`, and is skipped."""
         late_us = self._due_us(row) + state.job.start_deadline_us
         is_late = self._clock.cluster_us(now) >= late_us
@@ -135,7 +135,7 @@ class OwedRuns:
             heapq.heappush(self._heap, (late_us, row.key))
         return False
 
-    def _waits_for_pause(self, state: JobState, row: OwedRow, wall_us: int) -> bool:
+    def _waits_for_pause(self, state: JobState, row: PendingRow, wall_us: int) -> bool:
         """Whether a run waits because its job is paused, or the machine that it belongs to. One that somebody asked for
         does not."""
         if row.trigger == "manual":
@@ -150,7 +150,7 @@ class OwedRuns:
             heapq.heappush(self._heap, (quiet.until_wall_us - self._clock.offset_us, row.key))
         return True
 
-    def _intent(self, state: JobState, row: OwedRow, now: Instant) -> Intent:
+    def _intent(self, state: JobState, row: PendingRow, now: Instant) -> Intent:
         return self._intents.build(
             state,
             now,
@@ -165,7 +165,7 @@ class OwedRuns:
             named=is_named_run(row.run_id),
         )
 
-    def _decide_waiting(self, state: JobState, row: OwedRow, now: Instant, intents: list[Intent]) -> list[Entry]:
+    def _decide_waiting(self, state: JobState, row: PendingRow, now: Instant, intents: list[Intent]) -> list[Entry]:
         """Decide a child whose parent has ended, or a run that a start triggers. If the job still runs, or its lock is
         held, the same holds as for a tick."""
         verdict = judge(self._state, state)

@@ -12,10 +12,10 @@ from meshcron.core.catalog.pauses import PROTOCOL
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.chunks import json_bytes, pieces
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.away import AwayRuns
+from meshcron.core.leader.scheduling.away import OfflineRuns
 from meshcron.core.leader.scheduling.intents import INTENTS_BYTES_MAX, IntentBuilder
 from meshcron.core.leader.scheduling.overlap import judge, make_way, may_arm
-from meshcron.core.leader.scheduling.owed_runs import OwedRuns
+from meshcron.core.leader.scheduling.owed_runs import PendingRuns
 from meshcron.core.leader.scheduling.quiet_times import Quiet
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
@@ -63,8 +63,8 @@ class Scheduler:
         self._state = state
         self._clock = clock
         self._intents = intents
-        self.owed = OwedRuns(state, clock, intents)
-        self.away = AwayRuns(state, clock, intents, self.spread)
+        self.owed = PendingRuns(state, clock, intents)
+        self.away = OfflineRuns(state, clock, intents, self.spread)
         # Ticks fall on whole seconds: half a second off, arming does not compete with what starts then.
         self._quiet = intents.quiet
         self._horizon_us = horizon_us - min(horizon_us // 6, SECOND_US // 2)

@@ -81,7 +81,7 @@ ALL = ["alpha", "beta", "delta", "gamma", "ÄTHER"]
     ],
 )
 def test_choose(jobs: FakeCluster, query: dict[str, str], names: list[str]) -> None:
-    """API.md, Lists."""
+    """api.md, Lists."""
     assert chosen(jobs, **query)[0] == names
 
 

@@ -16,7 +16,7 @@ from meshcron.api.routes import make_app
 from meshcron.api.server import ApiServer, serve
 from meshcron.domain.model import Status
 from meshcron.errors import NoLeader
-from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS, FakeCluster
 
@@ -53,8 +53,8 @@ class Both:
 
     def inside(
         self, method: str, uri: str, headers: Mapping[str, str] = ADMIN, body: bytes = b"", most: int = MOST
-    ) -> ForwardedAnswer | None:
-        told: ForwardedAnswer | None = self.run(ask_inside(self.api, method, uri, headers, body, most=most))
+    ) -> ForwardedResponse | None:
+        told: ForwardedResponse | None = self.run(ask_inside(self.api, method, uri, headers, body, most=most))
         return told
 
 
@@ -204,7 +204,7 @@ def test_an_answer_that_breaks_off_is_none(both: Both, cluster: FakeCluster) -> 
     running = cluster.add_execution("there", Status.RUNNING)
     cluster.outputs[running.id] = b"begun"
 
-    async def broken() -> ForwardedAnswer | None:
+    async def broken() -> ForwardedResponse | None:
         asked = asyncio.ensure_future(ask_inside(both.api, "GET", f"{OUTPUT}?follow=true", ADMIN, b"", most=MOST))
         await looked(cluster, 1)
         cluster.unread = NoLeader("the agent that ran it cannot show its output at the moment; try again")

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.errors import InvalidRequest
-from meshcron.service.forwarder import ForwardedAnswer
+from meshcron.service.forwarder import ForwardedResponse
 from meshcron.text import values
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS
@@ -33,9 +33,9 @@ def test_only_whole_segments_are_a_prefix(start: Serve) -> None:
 def test_a_forwarded_response_gets_the_prefix_of_this_agent(start: Serve) -> None:
     """The leader knows nothing of the prefix."""
 
-    async def ask(_to: str, _method: str, uri: str, *_: object) -> ForwardedAnswer:
+    async def ask(_to: str, _method: str, uri: str, *_: object) -> ForwardedResponse:
         headers = {"Content-Type": "text/html", "Location": uri, "Set-Cookie": "a=b; Path=/; SameSite=Lax"}
-        return ForwardedAnswer(303, headers, b'<a href="/ui/">')
+        return ForwardedResponse(303, headers, b'<a href="/ui/">')
 
     leader = SimpleNamespace(knows_tokens=lambda: False, where=lambda: "leader", ask=ask)
     client = Client(start(replace(SETTINGS, public_url="https://example.org/cron"), leader))

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.domain.notices import Delivery, Trial
+from meshcron.domain.notices import Delivery, ReceiverTestResult
 from tests.integration.cli.test_tls import certificate
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NOW_US, FakeCluster
@@ -127,7 +127,10 @@ def test_what_could_not_be_sent_is_refused(
 
 def test_a_test_says_how_each_agent_fared(admin: Client, cluster: FakeCluster) -> None:
     """Each may have another firewall before it."""
-    cluster.trials = [Trial(agent="one", said="", took_ms=84), Trial(agent="two", said="it is down", took_ms=3)]
+    cluster.trials = [
+        ReceiverTestResult(agent="one", said="", took_ms=84),
+        ReceiverTestResult(agent="two", said="it is down", took_ms=3),
+    ]
     admin("POST", "/v1/notify", {"name": "owner", "kind": "mail"})
     assert admin("POST", "/v1/notify/owner/test").error["field"] == "to"
     assert admin("POST", "/v1/notify/owner/test", {"to": "ann@example.org"}).json == {

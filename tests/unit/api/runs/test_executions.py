@@ -15,7 +15,7 @@ from meshcron.domain.commands import StopRun
 from meshcron.domain.model import SECOND_US, Execution, Status
 from meshcron.errors import NoLeader, UnknownExecution
 from meshcron.runtime.peers.forwarding import OUTPUT_BYTES_MAX
-from meshcron.service.forwarder import ForwardedAnswer
+from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.sources import OutputChunk
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
@@ -64,7 +64,7 @@ def test_none_yet(admin: Client, cluster: FakeCluster) -> None:
     ],
 )
 def test_page(admin: Client, history: list[str], query: str, wanted: list[int]) -> None:
-    """Paged and sorted (API.md, Lists)."""
+    """Paged and sorted (api.md, Lists)."""
     answer = admin("GET", f"/v1/executions/a?{query}")
     assert [each["id"] for each in answer.json] == [history[at] for at in wanted]
     assert answer.headers["X-Total-Count"] == "5"
@@ -155,7 +155,9 @@ class AnotherAgent:
     def where(self) -> str:
         return "node-2"
 
-    async def ask(self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes) -> ForwardedAnswer | None:
+    async def ask(
+        self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
+    ) -> ForwardedResponse | None:
         raise AssertionError("nothing is passed on")
 
     def ran_here(self, execution: Execution) -> bool:

@@ -16,7 +16,7 @@ from meshcron.api.runs.runs import VIA_WAIT_SECONDS
 from meshcron.domain.commands import RunJob
 from meshcron.domain.model import Execution, Status
 from meshcron.formats import entries
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 from meshcron.service.forwarder import VIA_HEADER
 from meshcron.service.service import Service
 from tests.unit.api.api_client import Client
@@ -317,7 +317,7 @@ def test_the_end_of_a_run(story: Story, goes_on: bool) -> None:
 
 def owe(cluster: FakeCluster, kind: Any, run_id: str) -> None:
     """Another attempt of a run, or the run itself, is still to be decided."""
-    cluster.owed[kind] = OwedRow(kind, cluster.views["a"].uid, kind, run_id, 1, kind, 0, 0, "", "")
+    cluster.owed[kind] = PendingRow(kind, cluster.views["a"].uid, kind, run_id, 1, kind, 0, 0, "", "")
 
 
 def test_wait_sees_a_stopped_retry(admin: Client, cluster: FakeCluster) -> None:

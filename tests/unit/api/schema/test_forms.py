@@ -112,7 +112,7 @@ def shown(job: Job) -> dict[str, Any]:
 
 
 def test_both_dialects_are_one_job() -> None:
-    """Posted one way or the other it is the same job (API.md, Fields)."""
+    """Posted one way or the other it is the same job (api.md, Fields)."""
     assert forms.job_form(dict(SEED)) == REFERENCE_JOB
     assert forms.job_form(dict(LATER)) == REFERENCE_JOB
 

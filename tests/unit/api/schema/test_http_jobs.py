@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 from meshcron.api.schema import forms, http_jobs, views
 from meshcron.errors import InvalidRequest
 from meshcron.formats.entries import JobPut
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from tests.unit.api.api_client import Client
 
 
@@ -60,7 +60,7 @@ def test_any_text_is_refused_or_reads_back(key, value):
 def test_an_older_agent_gets_no_such_job():
     """It would run the empty command and record a success."""
     put = JobPut(job=job(), seen_revision=0, seen_cursor_wall_us=0, wall_us=0, cursor_wall_us=0, next_wall_us=0)
-    assert VOCABULARY.needs(put) == 3
+    assert PROTOCOL_SCHEMA.needs(put) == 3
 
 
 @pytest.mark.parametrize(

@@ -23,19 +23,19 @@ LATER_KEYS = (
     "id displayname timezone metadata retries parent_job dependent_jobs processors concurrency executor executor_config"
     " status next ephemeral starts_at expires_at"
 ).split()
-"""API.md, Fields."""
+"""api.md, Fields."""
 
 EXECUTION_KEYS = (
     "job_name started_at finished_at success output node_name id group attempt output_truncated status exit_code signal"
     " scheduled_at lateness_ms duration_ms trigger reason run_id"
 ).split()
-"""API.md, Executions and runs."""
+"""api.md, Executions and runs."""
 
 MEMBER_KEYS = (
     "Name Addr Port Tags Status ProtocolMin ProtocolMax ProtocolCur DelegateMin DelegateMax DelegateCur id statusText"
     " voter leader version clock_skew_ms running url facts slots load cpus heard_ms started_at assigned_tags"
 ).split()
-"""API.md, The cluster."""
+"""api.md, The cluster."""
 
 
 def test_job_shows_both_dialects() -> None:

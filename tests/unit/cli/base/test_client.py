@@ -106,7 +106,7 @@ def chunked(*chunks: bytes, ended: bool = True) -> bytes:
     ],
 )
 def test_exit_code_of_each_refusal(agent: Any, client: Client, status: int, code: str, exit_code: int) -> None:
-    """The table of docs/CLI.md, one row each."""
+    """The table of docs/cli.md, one row each."""
     agent.will_answer("GET", "/v1/jobs", refused(status, code))
     with pytest.raises(ApiFailure) as raised:
         client.get(url_path("jobs"))

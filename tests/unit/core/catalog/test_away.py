@@ -8,7 +8,7 @@ from meshcron.core.catalog import away
 from meshcron.domain.model import AWAITS_AGENT, SECOND_US, Trigger, execution_id
 from meshcron.formats import entries
 from meshcron.formats.messages import AGENT_WAS_AWAY
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 from tests.unit.core.book import Book
 from tests.unit.core.disk import CLUSTER, member, second
 
@@ -28,7 +28,7 @@ def miss(book: Book, tick: int, **how: object) -> None:
     book.launch(tick, down=(2,), **how)
 
 
-def waiting(book: Book) -> list[OwedRow]:
+def waiting(book: Book) -> list[PendingRow]:
     return [row for row in book.owed if row.kind == "away"]
 
 

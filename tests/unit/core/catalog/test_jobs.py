@@ -6,7 +6,7 @@ import pytest
 
 from meshcron.core.catalog import jobs
 from meshcron.core.catalog.fold import Applied, DecideAgain
-from meshcron.domain.commands import JobAnswer
+from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import Job
 from meshcron.errors import Conflict
 from meshcron.formats import entries
@@ -21,8 +21,8 @@ def book() -> Book:
     return Book()
 
 
-def answer(applied: Applied) -> JobAnswer:
-    assert isinstance(applied.outcome, JobAnswer)
+def answer(applied: Applied) -> JobResponse:
+    assert isinstance(applied.outcome, JobResponse)
     return applied.outcome
 
 

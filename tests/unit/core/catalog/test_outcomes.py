@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.catalog.retries import RERUNS_MAX
-from meshcron.domain.commands import StopAnswer
+from meshcron.domain.commands import StopResponse
 from meshcron.domain.model import SECOND_US, Job, Status
 from meshcron.errors import UnknownExecution
 from meshcron.formats import entries
@@ -484,7 +484,7 @@ def test_a_stop_asks_the_agent_and_waits_for_its_word(book: Book) -> None:
     """The execution stays open; the answer names what was."""
     execution = book.launch(1).opened[0]
     applied = book.apply(entries.StopEntry((execution.id,), (execution.run_id,), kill=True, call="x"))
-    assert applied.outcome == StopAnswer(execution.run_id, (execution.public_id,))
+    assert applied.outcome == StopResponse(execution.run_id, (execution.public_id,))
     assert [(one.id, one.stop) for one in applied.stopping] == [(execution.id, "kill")]
     assert book.records == [(1, "armed", "")]
 
@@ -506,7 +506,7 @@ def test_stopping_a_run_ends_its_retry(book: Book) -> None:
     first = book.launch(1).opened[0]
     book.end(first, success=False)
     applied = book.apply(entries.StopEntry((), (first.run_id,), kill=True, call="x"))
-    assert applied.outcome == StopAnswer(first.run_id, ())
+    assert applied.outcome == StopResponse(first.run_id, ())
     assert book.state.owed == {}
     assert [(one.attempt, one.status, one.reason) for one in book.disk.executions()] == [
         (1, Status.FAILED, ""),
@@ -523,7 +523,7 @@ def test_stopping_one_execution_leaves_the_others_their_retries() -> None:
         book.end(one, success=False)
     assert sorted(book.state.owed) == sorted(f"retry|{one.id}" for one in (first, second))
     applied = book.apply(entries.StopEntry((first.id,), (), kill=True, call="x"))
-    assert applied.outcome == StopAnswer(first.run_id, ())
+    assert applied.outcome == StopResponse(first.run_id, ())
     assert list(book.state.owed) == [f"retry|{second.id}"]
     assert isinstance(book.apply(entries.StopEntry((first.id,), (), kill=True, call="y")).outcome, UnknownExecution)
 

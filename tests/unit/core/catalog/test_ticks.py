@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.catalog.fold import DecideAgain
-from meshcron.domain.commands import JobAnswer
+from meshcron.domain.commands import JobResponse
 from meshcron.domain.model import execution_id
 from meshcron.formats import entries
 from tests.unit.core.book import Book
@@ -39,7 +39,7 @@ def test_an_intent_opens_one_execution_a_target() -> None:
     assert {one.run_id for one in applied.opened} == {run_id}
     assert book.records == [(7, "armed", ""), (7, "armed", "")]
     assert cursor(book) == (7_000_000, 8_000_000)
-    assert isinstance(applied.outcome, JobAnswer)
+    assert isinstance(applied.outcome, JobResponse)
     assert applied.outcome.run_id == run_id
 
 
@@ -248,7 +248,7 @@ def test_a_queued_tick_is_owed(book: Book) -> None:
     (row,) = book.state.owed.values()
     assert (row.kind, row.attempt, row.scheduled_wall_us) == ("queued", 1, second(1))
     assert cursor(book) == (1_000_000, 2_000_000)
-    assert isinstance(applied.outcome, JobAnswer)
+    assert isinstance(applied.outcome, JobResponse)
     assert applied.outcome.run_id == row.run_id == f"{book.uid()}-0-{second(1) // 10**6}"
     opened = book.launch_owed(row.key).opened
     assert [one.run_id for one in opened] == [row.run_id]
@@ -259,7 +259,7 @@ def test_a_queue_is_one_deep(book: Book) -> None:
     book.queue(1)
     assert isinstance(book.queue(2).outcome, DecideAgain)
     assert cursor(book) == (1_000_000, 2_000_000)
-    assert isinstance(book.queue(2, "replace").outcome, JobAnswer)
+    assert isinstance(book.queue(2, "replace").outcome, JobResponse)
 
 
 def test_a_tick_that_is_decided_is_not_queued(book: Book) -> None:
@@ -272,7 +272,7 @@ def test_a_tick_that_is_decided_is_not_queued(book: Book) -> None:
 def test_a_manual_run_is_queued_without_touching_the_cursor(book: Book) -> None:
     """Its run is named by the entry."""
     applied = book.queue(1, moves=False)
-    assert isinstance(applied.outcome, JobAnswer)
+    assert isinstance(applied.outcome, JobResponse)
     assert applied.outcome.run_id == f"{book.uid()}-m{book.index}"
     assert cursor(book) == (0, 1_000_000)
 

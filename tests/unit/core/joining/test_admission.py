@@ -6,7 +6,7 @@ import itertools
 
 import pytest
 
-from meshcron.core.effects import Knock
+from meshcron.core.effects import SendJoinRequest
 from meshcron.core.joining.admission import (
     ADDRESSES_MAX,
     ADDRESSES_OF_ONE_MAX,
@@ -34,7 +34,7 @@ def knocks(admission: Admission, cluster: str, at_us: int, in_touch: frozenset[s
     )
     turn = Turn(Instant(at_us, at_us))
     admission.knock(Hello(profile, cluster, 0), lambda node_id, _untried_since: node_id in in_touch, turn)
-    return [effect.port for effect in turn.close(0)[1] if isinstance(effect, Knock)]
+    return [effect.port for effect in turn.close(0)[1] if isinstance(effect, SendJoinRequest)]
 
 
 def knocked_for(seconds: int, cluster: str) -> list[list[int]]:

@@ -50,10 +50,10 @@ def test_create_only_and_edit_only(lab: Lab) -> None:
     """If-Match: 0 means "there must be none", a revision means exactly this one."""
     assert isinstance(put(lab, if_revision=3), PreconditionFailed)
     created = put(lab, if_revision=0)
-    assert isinstance(created, commands.JobAnswer)
+    assert isinstance(created, commands.JobResponse)
     assert isinstance(put(lab, if_revision=0), PreconditionFailed)
     edited = put(lab, if_revision=created.view.revision, command="new")
-    assert isinstance(edited, commands.JobAnswer)
+    assert isinstance(edited, commands.JobResponse)
     assert isinstance(put(lab, if_revision=created.view.revision, command="newer"), PreconditionFailed)
     assert lab.view().job.command == "new"
 
@@ -86,10 +86,10 @@ def test_a_schedule_that_is_wrong_is_refused(lab: Lab) -> None:
 
 def test_the_crontab_rule_is_kept_where_it_matters(lab: Lab) -> None:
     """A program sends `crontab_days` with every job: only a schedule that needs it asks for a newer protocol."""
-    assert isinstance(put(lab, "plain", schedule="0 3 * * *", crontab_days=True), commands.JobAnswer)
+    assert isinstance(put(lab, "plain", schedule="0 3 * * *", crontab_days=True), commands.JobResponse)
     assert not lab.view("plain").job.crontab_days
     assert lab.agent.state.protocol == 1
-    assert isinstance(put(lab, "sunday", schedule="0 0 1-7 * */7", crontab_days=True), commands.JobAnswer)
+    assert isinstance(put(lab, "sunday", schedule="0 0 1-7 * */7", crontab_days=True), commands.JobResponse)
     assert lab.view("sunday").job.crontab_days
     assert lab.agent.state.protocol == 2
 
@@ -120,7 +120,7 @@ def test_a_job_with_a_parent_learns_of_it(lab: Lab) -> None:
 def test_what_is_too_large_for_the_log_is_refused(lab: Lab) -> None:
     """An entry has 256 KiB at most; the next call goes well."""
     assert isinstance(put(lab, command="x" * 256 * 1024), TooLarge)
-    assert isinstance(put(lab), commands.JobAnswer)
+    assert isinstance(put(lab), commands.JobResponse)
 
 
 def test_an_edit_holds_from_the_first_tick_not_armed(lab: Lab) -> None:
@@ -150,7 +150,7 @@ def test_an_edit_waits_for_a_tick_that_is_due(lab: Lab) -> None:
     assert put(lab, schedule="@manually") is None
     lab.disk_answers = True
     lab.sync()
-    assert isinstance(lab.answers[lab.last_call], commands.JobAnswer)
+    assert isinstance(lab.answers[lab.last_call], commands.JobResponse)
     assert [(tick, reason) for tick, _, reason in lab.records()] == [
         (10, ""),
         (20, "overlap: the last run is still open"),
@@ -181,7 +181,7 @@ def test_an_edit_at_the_instant_of_a_tick_waits_for_the_disk_and_sleeps(lab: Lab
     lab.disk_answers = True
     lab.sync()
     lab.advance(0.1)
-    assert isinstance(lab.answers[lab.last_call], commands.JobAnswer)
+    assert isinstance(lab.answers[lab.last_call], commands.JobResponse)
     assert lab.view().job.command == "new"
 
 
@@ -209,9 +209,9 @@ def test_a_delete_names_the_revision_it_means(lab: Lab) -> None:
     put(lab)
     revision = lab.view().revision
     assert isinstance(lab.ask(commands.DeleteJob("job", revision + 1)), PreconditionFailed)
-    assert isinstance(lab.ask(commands.DeleteJob("job", revision)), commands.JobAnswer)
+    assert isinstance(lab.ask(commands.DeleteJob("job", revision)), commands.JobResponse)
     put(lab)
-    assert isinstance(lab.ask(commands.DeleteJob("job")), commands.JobAnswer)
+    assert isinstance(lab.ask(commands.DeleteJob("job")), commands.JobResponse)
 
 
 @pytest.mark.parametrize(
@@ -369,7 +369,7 @@ def test_two_manual_runs_at_one_instant_of_a_job_that_forbids(lab: Lab) -> None:
     lab.disk_answers = True
     lab.sync()
     outcomes = sorted(type(outcome).__name__ for outcome in list(lab.answers.values())[-2:])
-    assert outcomes == ["Conflict", "JobAnswer"]
+    assert outcomes == ["Conflict", "JobResponse"]
     assert len(lab.launches) == 1
 
 
@@ -381,7 +381,7 @@ def test_a_run_is_killed(lab: Lab) -> None:
     put(lab)
     run_id = lab.run()
     one = lab.only()
-    assert lab.ask(commands.StopRun(run_id)) == commands.StopAnswer(run_id, (one.public_id,))
+    assert lab.ask(commands.StopRun(run_id)) == commands.StopResponse(run_id, (one.public_id,))
     assert lab.signals == [(one.id, False)]
     lab.end(one.id, None, signal=15)
     assert lab.only().status == "killed"
@@ -394,11 +394,11 @@ def test_one_execution_is_killed_or_its_retry_given_up(lab: Lab) -> None:
     one = lab.only()
     asked = commands.StopRun(run_id, one.id)
     lab.end_all(code=1)
-    assert lab.ask(asked) == commands.StopAnswer(run_id, ())
+    assert lab.ask(asked) == commands.StopResponse(run_id, ())
     assert isinstance(lab.ask(asked), UnknownExecution)
     second = lab.run()
     running = next(iter(lab.agent.state.open.values()))
-    assert lab.ask(commands.StopRun(second, running.id)) == commands.StopAnswer(second, (running.public_id,))
+    assert lab.ask(commands.StopRun(second, running.id)) == commands.StopResponse(second, (running.public_id,))
     assert lab.signals == [(running.id, False)]
 
 
@@ -407,7 +407,7 @@ def test_a_run_that_waits_for_its_retry_is_stopped(lab: Lab) -> None:
     put(lab, retries=3, retry_delay_us=60 * SECOND_US)
     run_id = lab.run()
     lab.end_all(code=1)
-    assert lab.ask(commands.StopRun(run_id)) == commands.StopAnswer(run_id, ())
+    assert lab.ask(commands.StopRun(run_id)) == commands.StopResponse(run_id, ())
     lab.advance(120)
     assert [(status, reason) for _, status, reason in lab.records()] == [
         ("failed", "exit code 1"),
@@ -432,6 +432,6 @@ def test_one_execution_of_a_run(lab: Lab) -> None:
     first, second_run = lab.run(), lab.run()
     (one, other) = lab.executions()
     assert isinstance(lab.ask(commands.StopRun(first, other.id)), UnknownExecution)
-    assert lab.ask(commands.StopRun(second_run, other.id)) == commands.StopAnswer(second_run, (other.public_id,))
+    assert lab.ask(commands.StopRun(second_run, other.id)) == commands.StopResponse(second_run, (other.public_id,))
     assert lab.signals == [(other.id, False)]
     assert one.id in lab.running

@@ -47,4 +47,4 @@ def test_old_commands(lab: Lab, monkeypatch: pytest.MonkeyPatch) -> None:
     lab.advance(200)
     assert list(lab.agent.state.unlisted) == ["exec-1"]
     assert list(lab.agent.state.uids) == ["job"]
-    assert isinstance(lab.ask(commands.DeleteJob("exec-1")), commands.JobAnswer)
+    assert isinstance(lab.ask(commands.DeleteJob("exec-1")), commands.JobResponse)

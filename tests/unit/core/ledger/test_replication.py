@@ -21,7 +21,7 @@ from meshcron.errors import NoLeader
 from meshcron.formats import entries
 from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.ledger_messages import Append, Appended, Forgotten, TakeOver
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import BallotRow, LogRow, MemberRow, MetaRow
 from tests.fits import assert_fits
 from tests.unit.core.disk import CLUSTER, NODE, START_WALL_US, Disk
@@ -146,7 +146,7 @@ def test_an_entry_counts_when_it_is_durable() -> None:
     assert lab.agent.state.job_view("job") is not None
     assert lab.answers.get(lab.last_call) is None  # the rows it made are on their way
     lab.sync()
-    assert isinstance(lab.answers[lab.last_call], commands.JobAnswer)
+    assert isinstance(lab.answers[lab.last_call], commands.JobResponse)
 
 
 def test_entries_are_committed_in_order_as_far_as_they_are_durable() -> None:
@@ -309,7 +309,7 @@ def kept_its_promises(lab: Lab) -> None:
     """Every answer given so far, held against what is there now."""
     assert lab.agent.leading
     for call, answer in lab.answers.items():
-        if not isinstance(answer, commands.JobAnswer):
+        if not isinstance(answer, commands.JobResponse):
             continue
         if isinstance(lab.asked[call], commands.DeleteJob):
             assert lab.agent.state.job_name(answer.view.uid) is None
@@ -328,7 +328,7 @@ def leading_voter() -> tuple[Replication, Turn]:
         body = entries.encode(entries.Noop(index, 0, 0))
         crc = chain(crc, index, 1, body)
         rows.append(LogRow(index, 1, crc, body))
-    raft = RaftState("a", LAN, VOCABULARY, BallotRow(1, "a"), rows, (0, 0, CHAIN_START))
+    raft = RaftState("a", LAN, PROTOCOL_SCHEMA, BallotRow(1, "a"), rows, (0, 0, CHAIN_START))
     raft.rosters = [(0, frozenset("abc"))]
     leader, turn = Replication(raft), Turn(Instant(SECOND_US, 0))
     raft.become("candidate")

@@ -170,7 +170,7 @@ def test_a_schedule_is_a_value() -> None:
     ],
 )
 def test_ticks_around_a_change(text: str, zone: str, start: str, ticks: list[str]) -> None:
-    """The two rules of docs/SCHEDULES.md, from `start` on the wall, its first pass."""
+    """The two rules of docs/schedules.md, from `start` on the wall, its first pass."""
     assert shown(next_n(parse(text, timezone=zone), us(start, zone), 2), zone) == ticks
 
 

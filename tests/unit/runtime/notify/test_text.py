@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.model import DAY_US, SECOND_US
-from meshcron.domain.notices import Message, Notice, Occasion
+from meshcron.domain.notices import EventType, Message, Notice
 from meshcron.runtime.notify.text import Words, headline, ordinal, plain, span
 
 NOW_US = 1_893_456_000 * SECOND_US
@@ -84,7 +84,7 @@ def test_a_summary_names_what_did_not_go_well() -> None:
         ("long", "running", "backup takes longer than usual on db1"),
     ],
 )
-def test_the_headline_says_what_happened(occasion: Occasion, status: str, said: str) -> None:
+def test_the_headline_says_what_happened(occasion: EventType, status: str, said: str) -> None:
     """In the words of the pages."""
     assert headline(replace(FAILED, occasion=occasion, status=status)) == said
 

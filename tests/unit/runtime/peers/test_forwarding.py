@@ -16,7 +16,7 @@ from meshcron.formats.messages import Call
 from meshcron.runtime.peers import forwarding
 from meshcron.runtime.peers.forwarding import Answering, MeshForwarder
 from meshcron.runtime.peers.rpc import Answered, RemoteCalls
-from meshcron.service.forwarder import VIA_HEADER, ForwardedAnswer
+from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
 from meshcron.service.sources import OutputChunk
 from tests.unit import virtual_time
 
@@ -33,12 +33,14 @@ class FakeAgent:
 class OwnApi:
     """Answers `told`, or never; knows what it was asked."""
 
-    def __init__(self, told: ForwardedAnswer | None, *, mute: bool = False) -> None:
+    def __init__(self, told: ForwardedResponse | None, *, mute: bool = False) -> None:
         self.told = told
         self.mute = mute
         self.asked: list[tuple[str, str, Mapping[str, str], bytes]] = []
 
-    async def __call__(self, method: str, uri: str, headers: Mapping[str, str], body: bytes) -> ForwardedAnswer | None:
+    async def __call__(
+        self, method: str, uri: str, headers: Mapping[str, str], body: bytes
+    ) -> ForwardedResponse | None:
         self.asked.append((method, uri, headers, body))
         if self.mute:
             await asyncio.Event().wait()
@@ -57,7 +59,7 @@ def answer(own_api: OwnApi, headers: dict[str, str] | None = None) -> Any:
 
 def test_a_call_is_put_to_the_own_api() -> None:
     """As it came, with who passed it on; what each agent says for itself is left out of the answer."""
-    own_api = OwnApi(ForwardedAnswer(201, {"ETag": '"1"', "Date": "today", "Server": "meshcron"}, b"done"))
+    own_api = OwnApi(ForwardedResponse(201, {"ETag": '"1"', "Date": "today", "Server": "meshcron"}, b"done"))
     told = answer(own_api, {"Authorization": "Bearer x"})
     assert (told.status, told.headers, told.body, told.applied_index) == (201, {"ETag": '"1"'}, b"done", 5)
     headers = {"Authorization": "Bearer x", VIA_HEADER: "secret node-2"}
@@ -67,7 +69,7 @@ def test_a_call_is_put_to_the_own_api() -> None:
 @pytest.mark.parametrize("name", [VIA_HEADER, VIA_HEADER.lower()])
 def test_nobody_says_himself_who_passed_a_request_on(name: str) -> None:
     """The sender's own word for it is dropped, however it is written."""
-    own_api = OwnApi(ForwardedAnswer(200, {}, b""))
+    own_api = OwnApi(ForwardedResponse(200, {}, b""))
     answer(own_api, {name: "secret node-3"})
     assert own_api.asked[0][2] == {VIA_HEADER: "secret node-2"}
 
@@ -152,7 +154,7 @@ def others(
     return MeshForwarder(agent, "me", cast(RemoteCalls, calls), "token", auth_on=auth_on, index_on_disk=index_on_disk)
 
 
-def ask(method: str, follower: Follower, calls: FakeCalls) -> ForwardedAnswer | None:
+def ask(method: str, follower: Follower, calls: FakeCalls) -> ForwardedResponse | None:
     return virtual_time.run(others(follower, calls).ask("old", method, "/v1/jobs", {}, b""))
 
 
@@ -161,7 +163,7 @@ def test_the_new_leader_is_asked_again(method: str, monkeypatch: pytest.MonkeyPa
     """Until it has begun."""
     monkeypatch.setattr(forwarding, "BEGIN_SECONDS", 0)
     calls = FakeCalls(None, BEGINNING, DONE)
-    assert ask(method, Follower("new", "new"), calls) == ForwardedAnswer(201, {}, b"done")
+    assert ask(method, Follower("new", "new"), calls) == ForwardedResponse(201, {}, b"done")
     assert calls.asked == ["old", "new", "new"]
 
 
@@ -205,7 +207,7 @@ def test_a_write_is_answered_once_it_is_on_this_disk(method: str) -> None:
     """Whoever wrote through this agent reads executions here, which are read from the disk."""
     looks = iter((7, 7, 8))
     asking = others(Holder(), FakeCalls(Answered(201, {}, b"done", 8)), lambda: next(looks))
-    assert virtual_time.run(asking.ask("old", method, "/v1/jobs", {}, b"")) == ForwardedAnswer(201, {}, b"done")
+    assert virtual_time.run(asking.ask("old", method, "/v1/jobs", {}, b"")) == ForwardedResponse(201, {}, b"done")
     assert next(looks, None) is None
 
 
@@ -286,13 +288,13 @@ def test_an_old_leader_gets_no_field_that_it_would_drop() -> None:
         cast(Agent, follower), "new", cast(RemoteCalls, asks), "", auth_on=True, index_on_disk=lambda: 0
     )
 
-    def put(body: bytes) -> ForwardedAnswer | None:
+    def put(body: bytes) -> ForwardedResponse | None:
         return virtual_time.run(others.ask("old", "POST", "/v1/jobs", {}, body))
 
     with pytest.raises(Conflict, match=r"web1 leads.*upgrade web1") as refused:
         put(b'{"name": "a", "parameters": ["LEVEL"]}')
     assert (refused.value.field, asks.asked) == ("parameters", 0)
-    assert put(b'{"name": "a", "parameters": null}') == ForwardedAnswer(201, {}, b"")
-    assert put(b'{"name": "a", "executor": "shell"}') == ForwardedAnswer(201, {}, b"")
+    assert put(b'{"name": "a", "parameters": null}') == ForwardedResponse(201, {}, b"")
+    assert put(b'{"name": "a", "executor": "shell"}') == ForwardedResponse(201, {}, b"")
     with pytest.raises(Conflict, match="upgrade web1"):
         put(b'{"name": "a", "executor": "http"}')

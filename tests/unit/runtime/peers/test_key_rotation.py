@@ -18,7 +18,7 @@ from meshcron.domain.rotation import rotation_of
 from meshcron.errors import Conflict, NoLeader, PreconditionFailed
 from meshcron.formats.entries import ResourcePut
 from meshcron.formats.messages import Call, Hello, Run
-from meshcron.formats.protocol import VOCABULARY
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.net.keys import FoundKey, read_key
 from meshcron.runtime.credentials import new_identity, new_key
 from meshcron.runtime.peers.key_files import KeyFiles
@@ -133,7 +133,7 @@ async def test_the_old_key_opens_nothing_and_new_values_get_a_new_data_key(clust
     with pytest.raises(LockedReceiver):
         cluster.keyring(OLD).decrypted("ops", before)
     assert new.text not in repr(cluster.stored) + repr(cluster.calls)
-    assert VOCABULARY.needs(ResourcePut(rotation_of(cluster.stored).as_resource())) == 4
+    assert PROTOCOL_SCHEMA.needs(ResourcePut(rotation_of(cluster.stored).as_resource())) == 4
 
 
 @pytest.mark.parametrize("writes", range(4))

@@ -6,7 +6,7 @@ import asyncio
 from pathlib import Path
 from typing import Any, cast
 
-from meshcron.core.effects import Knock
+from meshcron.core.effects import SendJoinRequest
 from meshcron.runtime.peers.mesh import KNOCKS_MAX
 from tests.unit.runtime.mesh_stage import unopened_mesh
 
@@ -38,7 +38,7 @@ def test_a_few_knocks_are_under_way_at_once(tmp_path: Path) -> None:
         made._gate = cast("Any", gates)
         for port in range(1, 31):
             for _ in range(2):
-                made.knock(Knock("192.0.2.1", port, cast("Any", None)))
+                made.knock(SendJoinRequest("192.0.2.1", port, cast("Any", None)))
         await some_turns()
         assert list(gates.asked) == list(range(1, KNOCKS_MAX + 1))
         gates.asked[1].set_result(None)

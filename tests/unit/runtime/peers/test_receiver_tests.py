@@ -10,12 +10,12 @@ import msgspec
 import pytest
 
 from meshcron.core.agent import Agent
-from meshcron.domain.notices import Message, Notice, Receiver, Trial
+from meshcron.domain.notices import Message, Notice, Receiver, ReceiverTestResult
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers import receiver_tests
-from meshcron.runtime.peers.receiver_tests import Trials
-from meshcron.runtime.peers.rpc import TRIAL, Answered, RemoteCalls
+from meshcron.runtime.peers.receiver_tests import ReceiverTests
+from meshcron.runtime.peers.rpc import TEST_RECEIVER, Answered, RemoteCalls
 from tests.unit import virtual_time
 
 RECEIVER = Receiver(kind="webhook", to="https://example.org/")
@@ -38,7 +38,7 @@ class Others:
             ring=SimpleNamespace(failed={"down-node-id"}),
             can_vote=lambda node_id: node_id != "worker-node-id",
         )
-        self.trials = Trials(cast(Agent, self.agent), "one-node-id", cast(RemoteCalls, self), self.send)
+        self.trials = ReceiverTests(cast(Agent, self.agent), "one-node-id", cast(RemoteCalls, self), self.send)
 
     async def send(self, message: Message, receiver: Receiver) -> str:
         assert receiver == RECEIVER
@@ -68,7 +68,7 @@ def test_each_voter_sends_a_message_of_its_own() -> None:
 def test_a_silent_receiver_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
     """The command line would give up before there is an answer."""
 
-    async def story(others: Others) -> list[Trial]:
+    async def story(others: Others) -> list[ReceiverTestResult]:
         async def never(message: Message, receiver: Receiver) -> str:
             await asyncio.Event().wait()
             return ""
@@ -84,7 +84,9 @@ def test_a_silent_receiver_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) ->
 def test_a_worker_commands_no_messages() -> None:
     """It holds no log, so it knows no receiver. It cannot name one of its own either."""
     others = Others()
-    call = Call(call_id="c", method=TRIAL, path="", payload=(msgspec.json.encode((MESSAGE, RECEIVER)),), **blank())
+    call = Call(
+        call_id="c", method=TEST_RECEIVER, path="", payload=(msgspec.json.encode((MESSAGE, RECEIVER)),), **blank()
+    )
     answer = virtual_time.run(others.trials.answer("worker-node-id", call))
     assert (answer.status, others.sent) == (503, [])
 

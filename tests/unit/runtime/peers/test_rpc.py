@@ -320,7 +320,7 @@ def test_a_body_that_no_message_holds_is_refused() -> None:
 
 def test_an_answer_without_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is not gathered beyond the limit."""
-    monkeypatch.setattr("meshcron.runtime.peers.rpc.ANSWER_BYTES_MAX", PIECE_BYTES)
+    monkeypatch.setattr("meshcron.runtime.peers.rpc.RESPONSE_BYTES_MAX", PIECE_BYTES)
 
     async def story() -> None:
         pair = Pair()

@@ -8,33 +8,33 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.runtime.processes.folder import SPARES_MAX, USES_MAX, Folders
+from meshcron.runtime.processes.folder import SPARES_MAX, USES_MAX, ExecutionDirectories
 
 UID = os.geteuid()
 
 
 @pytest.fixture
-def folders(tmp_path: Path) -> Folders:
-    made = Folders(tmp_path / "executions")
+def folders(tmp_path: Path) -> ExecutionDirectories:
+    made = ExecutionDirectories(tmp_path / "executions")
     made.start()
     return made
 
 
-def inode(folders: Folders, execution_id: str) -> int:
+def inode(folders: ExecutionDirectories, execution_id: str) -> int:
     return Path(folders.path(execution_id)).stat().st_ino
 
 
-def take(folders: Folders, execution_id: str, output: str = "") -> None:
+def take(folders: ExecutionDirectories, execution_id: str, output: str = "") -> None:
     folder = Path(folders.take(execution_id, UID))
     (folder / "output").write_text(output)
     (folder / "status").touch()
 
 
-def names(folders: Folders) -> set[str]:
+def names(folders: ExecutionDirectories) -> set[str]:
     return {path.name for path in Path(folders.prefix).iterdir()}
 
 
-def test_a_folder_is_taken_once(folders: Folders) -> None:
+def test_a_folder_is_taken_once(folders: ExecutionDirectories) -> None:
     """P1: whoever had a folder, and be it empty by now, may have run; also when a spare one lies ready."""
     take(folders, "a", "before")
     take(folders, "b")
@@ -46,7 +46,7 @@ def test_a_folder_is_taken_once(folders: Folders) -> None:
     assert (Path(folders.path("a")) / "output").read_text() == "before"
 
 
-def test_a_retired_folder_serves_again(folders: Folders) -> None:
+def test_a_retired_folder_serves_again(folders: ExecutionDirectories) -> None:
     """The same folder and files under the next name: nothing made, nothing removed."""
     take(folders, "a")
     before = inode(folders, "a")
@@ -57,7 +57,7 @@ def test_a_retired_folder_serves_again(folders: Folders) -> None:
     assert (Path(folders.path("b")) / "output").exists()
 
 
-def test_an_output_that_may_not_serve_again_is_removed(folders: Folders) -> None:
+def test_an_output_that_may_not_serve_again_is_removed(folders: ExecutionDirectories) -> None:
     """Somebody may still hold it, or it is another user's."""
     take(folders, "a")
     folders.retire("a", empty=True, owner=None)
@@ -65,7 +65,7 @@ def test_an_output_that_may_not_serve_again_is_removed(folders: Folders) -> None
     assert not (Path(folders.path("b")) / "output").exists()
 
 
-def test_an_output_outlives_its_folder(folders: Folders) -> None:
+def test_an_output_outlives_its_folder(folders: ExecutionDirectories) -> None:
     """It moves to where outputs are kept; the folder serves again without it."""
     take(folders, "a", "hello")
     folders.retire("a", empty=False, owner=UID)
@@ -78,7 +78,7 @@ def test_an_output_outlives_its_folder(folders: Folders) -> None:
     assert folders.output("a") is None
 
 
-def test_an_output_serves_its_own_user_only(folders: Folders) -> None:
+def test_an_output_serves_its_own_user_only(folders: ExecutionDirectories) -> None:
     """A folder whose output was another user's is left for that user."""
     take(folders, "a")
     before = inode(folders, "a")
@@ -89,7 +89,7 @@ def test_an_output_serves_its_own_user_only(folders: Folders) -> None:
     assert inode(folders, "c") == before
 
 
-def test_a_dropped_output_serves_again(folders: Folders, tmp_path: Path) -> None:
+def test_a_dropped_output_serves_again(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Pruned outputs are emptied, not removed, and serve the next executions: of a later session, too."""
     for name in ("a", "b"):
         take(folders, name, "hello")
@@ -99,7 +99,7 @@ def test_a_dropped_output_serves_again(folders: Folders, tmp_path: Path) -> None
         assert folders.output(name) is None
     folders.take("c", UID)
     assert (Path(folders.path("c")) / "output").read_text() == ""
-    later = Folders(tmp_path / "executions")
+    later = ExecutionDirectories(tmp_path / "executions")
     later.start()
     later.take("d", UID)
     assert (Path(later.path("d")) / "output").read_text() == ""
@@ -107,7 +107,7 @@ def test_a_dropped_output_serves_again(folders: Folders, tmp_path: Path) -> None
     assert not (Path(later.path("e")) / "output").exists()
 
 
-def test_an_output_still_written_is_removed(folders: Folders) -> None:
+def test_an_output_still_written_is_removed(folders: ExecutionDirectories) -> None:
     """What a daemon goes on to say after the record was pruned is in nobody else's output."""
     take(folders, "a", "hello")
     folders.retire("a", empty=False, owner=None)
@@ -119,7 +119,7 @@ def test_an_output_still_written_is_removed(folders: Folders) -> None:
     assert not (Path(folders.path("b")) / "output").exists()
 
 
-def test_a_spare_that_vanished_is_no_harm(folders: Folders) -> None:
+def test_a_spare_that_vanished_is_no_harm(folders: ExecutionDirectories) -> None:
     """Somebody tidied up the data directory: a new folder is made."""
     take(folders, "a")
     folders.retire("a", empty=True, owner=UID)
@@ -130,7 +130,7 @@ def test_a_spare_that_vanished_is_no_harm(folders: Folders) -> None:
     assert names(folders) == {"b"}
 
 
-def test_where_outputs_are_kept_is_made_again(folders: Folders, tmp_path: Path) -> None:
+def test_where_outputs_are_kept_is_made_again(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Somebody removed kept/: the output is kept all the same, and is in no other execution's folder."""
     take(folders, "a", "of a")
     (tmp_path / "executions" / "kept").rmdir()
@@ -143,7 +143,7 @@ def test_where_outputs_are_kept_is_made_again(folders: Folders, tmp_path: Path) 
     assert (tmp_path / "executions" / "kept").stat().st_mode & 0o777 == 0o700
 
 
-def test_where_spares_are_kept_is_made_again(folders: Folders, tmp_path: Path) -> None:
+def test_where_spares_are_kept_is_made_again(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Somebody removed spare/: a pruned output goes all the same."""
     take(folders, "a", "of a")
     folders.retire("a", empty=False, owner=UID)
@@ -154,7 +154,7 @@ def test_where_spares_are_kept_is_made_again(folders: Folders, tmp_path: Path) -
     assert (Path(folders.path("b")) / "output").read_text() == ""
 
 
-def test_an_output_that_cannot_be_kept_stays_with_its_folder(folders: Folders, tmp_path: Path) -> None:
+def test_an_output_that_cannot_be_kept_stays_with_its_folder(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Something else is in the place of kept/: nobody else gets the folder, and it goes with its record."""
     take(folders, "a", "of a")
     (tmp_path / "executions" / "kept").rmdir()
@@ -169,7 +169,7 @@ def test_an_output_that_cannot_be_kept_stays_with_its_folder(folders: Folders, t
     assert names(folders) == {"b"}
 
 
-def test_all_folders_are_made_again(folders: Folders, tmp_path: Path) -> None:
+def test_all_folders_are_made_again(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Somebody removed all of them, with what ran: the next executions have theirs."""
     for name in ("runs", "spare"):
         take(folders, name)
@@ -184,7 +184,7 @@ def test_all_folders_are_made_again(folders: Folders, tmp_path: Path) -> None:
     assert kept.read_text() == "hello"
 
 
-def test_a_dropped_spare_is_gone(folders: Folders) -> None:
+def test_a_dropped_spare_is_gone(folders: ExecutionDirectories) -> None:
     """The record of a retired execution is pruned: its folder is not handed out any more."""
     take(folders, "a")
     folders.retire("a", empty=True, owner=UID)
@@ -194,7 +194,7 @@ def test_a_dropped_spare_is_gone(folders: Folders) -> None:
     assert names(folders) == {"b"}
 
 
-def test_remains_are_what_executions_left(folders: Folders, tmp_path: Path) -> None:
+def test_remains_are_what_executions_left(folders: ExecutionDirectories, tmp_path: Path) -> None:
     """Kept outputs, and the folders of what runs or was left by an earlier session; no spares."""
     take(folders, "kept", "hello")
     folders.retire("kept", empty=False, owner=UID)
@@ -207,12 +207,12 @@ def test_remains_are_what_executions_left(folders: Folders, tmp_path: Path) -> N
     assert (found["kept"].folder, found["runs"].folder) == (False, True)
     assert found["runs"].wall_us == 7000
     assert 0 < found["runs"].bytes <= 64 * 1024
-    later = Folders(tmp_path / "executions")
+    later = ExecutionDirectories(tmp_path / "executions")
     later.start()
     assert {remains.execution_id for remains in later.remains()} == {"kept", "runs", "spare"}
 
 
-def test_remains_may_be_taken_slowly(folders: Folders) -> None:
+def test_remains_may_be_taken_slowly(folders: ExecutionDirectories) -> None:
     """Meanwhile others come and go, which is no error."""
     for name in ("a", "b", "c"):
         take(folders, name, "hello")
@@ -225,14 +225,14 @@ def test_remains_may_be_taken_slowly(folders: Folders) -> None:
     assert {remains.execution_id for remains in walk} <= {"a", "b", "c", "d"}
 
 
-def test_a_hole_takes_nothing(folders: Folders) -> None:
+def test_a_hole_takes_nothing(folders: ExecutionDirectories) -> None:
     """An output counts by what it takes of the disk, not by its length."""
     take(folders, "a", "hello")
     os.truncate(Path(folders.path("a")) / "output", 10_000_000)
     assert [remains.bytes < 1_000_000 for remains in folders.remains()] == [True]
 
 
-def test_spares_are_bounded(folders: Folders) -> None:
+def test_spares_are_bounded(folders: ExecutionDirectories) -> None:
     """After a burst, so many are kept and no more."""
     ids = [f"e{number}" for number in range(SPARES_MAX + 5)]
     for execution_id in ids:
@@ -242,7 +242,7 @@ def test_spares_are_bounded(folders: Folders) -> None:
     assert len(names(folders)) == SPARES_MAX
 
 
-def test_a_folder_wears_out(folders: Folders) -> None:
+def test_a_folder_wears_out(folders: ExecutionDirectories) -> None:
     """Its status file grows by a line for each execution, so it is removed at last."""
     take(folders, "e0")
     before = inode(folders, "e0")
@@ -255,7 +255,7 @@ def test_a_folder_wears_out(folders: Folders) -> None:
 
 
 @pytest.mark.parametrize("execution_id", ["", ".", "..", "../x", "a/b", "/etc", "a\n", "a\0", "-rf", "x" * 200])
-def test_an_id_is_a_plain_name(folders: Folders, execution_id: str) -> None:
+def test_an_id_is_a_plain_name(folders: ExecutionDirectories, execution_id: str) -> None:
     """Nothing outside its own folder is ever named by an id (fault 42)."""
     with pytest.raises(ValueError, match="not an execution id"):
         folders.take(execution_id, UID)

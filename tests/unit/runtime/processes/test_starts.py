@@ -13,7 +13,7 @@ import pytest
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
 from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes import starts
-from meshcron.runtime.processes.folder import Folders
+from meshcron.runtime.processes.folder import ExecutionDirectories
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
@@ -51,7 +51,7 @@ class Stage:
     """Starts with an audience."""
 
     def __init__(self, folder: Path) -> None:
-        folders = Folders(folder)
+        folders = ExecutionDirectories(folder)
         folders.start()
         self.events: list[Event] = []
         self.processes: list[tuple[str, int, bool | None]] = []

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.domain.notices import Delivery, Trial
+from meshcron.domain.notices import Delivery, ReceiverTestResult
 from meshcron.errors import Conflict
 from meshcron.service.service import Service
 from tests.integration.cli.test_tls import certificate
@@ -62,7 +62,10 @@ def test_send_a_test(admin: Browser, cluster: FakeCluster) -> None:
     admin.send(PATH, do="tell", receiver="owner", to="", kind="mail", server="", password="")
     assert "To the owner of each job Events failures" in words(page(admin, path))
     assert "has no address of its own" in words(admin.send(path, form_on=PATH, to="").body.decode())
-    cluster.trials = [Trial(agent="one", said="", took_ms=84), Trial(agent="two", said="<it> is down")]
+    cluster.trials = [
+        ReceiverTestResult(agent="one", said="", took_ms=84),
+        ReceiverTestResult(agent="two", said="<it> is down"),
+    ]
     said = words(page(admin, admin.send(path, form_on=PATH, to="me@example.org").headers["Location"]))
     assert "one arrived 84 ms two failed &lt;it&gt; is down 0 ms" in said
     assert [message.to for message, _ in cluster.tried] == ["me@example.org"]
@@ -78,7 +81,7 @@ def test_a_reload_sends_no_second_test(admin: Browser, cluster: FakeCluster, mon
     """The results have their own URL. The agent keeps only the newest results."""
     path = "/ui/receivers/ops"
     admin.send(PATH, do="tell", receiver="ops", to="ops@example.org")
-    cluster.trials = [Trial(agent="one", said="", took_ms=84)]
+    cluster.trials = [ReceiverTestResult(agent="one", said="", took_ms=84)]
     answer = admin.send(path)
     assert answer.status == 303
     first = answer.headers["Location"]

@@ -39,7 +39,7 @@ def test_a_repeated_entry_applies_as_nothing_and_has_the_first_answer() -> None:
     book = Book()
     book.put()
     first = book.apply(manual(book, 5, Once("key", T0)))
-    assert isinstance(first.outcome, commands.JobAnswer)
+    assert isinstance(first.outcome, commands.JobResponse)
     book.restart()
     again = book.apply(manual(book, 6, Once("key", T0 + 100)))
     assert again.outcome == first.outcome
@@ -161,7 +161,7 @@ def test_a_call_repeated_while_the_first_is_on_its_way_is_one() -> None:
     lab.disk_answers = True
     lab.sync()
     first, second_answer = (lab.answers[name] for name in sorted(lab.answers)[-2:])
-    assert isinstance(first, commands.JobAnswer)
+    assert isinstance(first, commands.JobResponse)
     assert first == second_answer
     assert len(lab.launches) == 1
 
@@ -185,7 +185,7 @@ def test_a_refused_call_is_judged_anew() -> None:
     lab = Lab().start()
     assert isinstance(lab.ask(commands.RunJob("job"), "key"), UnknownJob)
     lab.put(schedule="@yearly")
-    assert isinstance(lab.ask(commands.RunJob("job"), "key"), commands.JobAnswer)
+    assert isinstance(lab.ask(commands.RunJob("job"), "key"), commands.JobResponse)
 
 
 def test_a_put_that_runs_at_once_is_finished_by_its_repetition() -> None:
@@ -202,6 +202,6 @@ def test_a_put_that_runs_at_once_is_finished_by_its_repetition() -> None:
     assert not lab.executions()
     for _ in range(2):
         answer = lab.ask(put, "key")
-        assert isinstance(answer, commands.JobAnswer)
+        assert isinstance(answer, commands.JobResponse)
         assert answer.created
     assert lab.only().trigger == "manual"

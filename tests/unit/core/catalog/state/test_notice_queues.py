@@ -9,10 +9,10 @@ from meshcron.core.catalog.state.notice_queues import (
     NoticeQueues,
     QueuedNotice,
 )
-from meshcron.domain.notices import Notice, Occasion
+from meshcron.domain.notices import EventType, Notice
 
 
-def add(queues: NoticeQueues, number: int, to: str = "", occasion: Occasion = "success") -> None:
+def add(queues: NoticeQueues, number: int, to: str = "", occasion: EventType = "success") -> None:
     notice = Notice(occasion=occasion, job="backup", at_wall_us=number)
     queues.add(QueuedNotice(number, "ops", to, number, notice), alone=False)
 
@@ -57,7 +57,7 @@ def test_an_address_that_is_not_used_is_forgotten() -> None:
 def test_a_daily_summary_is_a_message_of_its_own() -> None:
     """What waits before and after it goes in other messages."""
     queues = NoticeQueues()
-    occasions: list[Occasion] = ["success", "output", "digest", "success"]
+    occasions: list[EventType] = ["success", "output", "digest", "success"]
     for number, occasion in enumerate(occasions):
         add(queues, number, occasion=occasion)
     queue, sent = queues.queues["ops", ""], []

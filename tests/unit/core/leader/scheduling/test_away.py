@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.away import LOOKS_PER_TURN, AwayRuns
+from meshcron.core.leader.scheduling.away import LOOKS_PER_TURN, OfflineRuns
 from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.domain.model import SECOND_US, Instant
@@ -33,7 +33,7 @@ class Leader:
         clock.lead(self.now(100), (second(100), second(100), 0), (), second(100))
         self.intents = IntentBuilder(self.book.state, clock)
         self.candidates = [Candidate(n, {"role": "web"}, {}, node_id=member(n).node_id) for n in (1, 2, 3)]
-        self.away = AwayRuns(self.book.state, clock, self.intents, lambda _job, _tick, _next, now: now.wall_us)
+        self.away = OfflineRuns(self.book.state, clock, self.intents, lambda _job, _tick, _next, now: now.wall_us)
         self.away.lead()
 
     @staticmethod

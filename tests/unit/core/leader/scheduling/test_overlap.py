@@ -8,7 +8,7 @@ from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.leader.scheduling.overlap import STOPS_MAX, make_way
 from meshcron.domain.model import Execution, Job
 from meshcron.formats.entries import ENTRY_BYTES_MAX, UNCHANGED, Queued, StopEntry, encode
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 from tests.unit.core.disk import NODE
 
 UID = 10**12
@@ -37,7 +37,7 @@ def busy(ids: list[str], run_ids: list[str]) -> tuple[State, JobState]:
             )
         )
     for run_id in run_ids:
-        state.add_owed(OwedRow(f"retry|{run_id}", UID, "retry", run_id, 2, "retry", 0, 0, NODE, ""))
+        state.add_owed(PendingRow(f"retry|{run_id}", UID, "retry", run_id, 2, "retry", 0, 0, NODE, ""))
     return state, job
 
 

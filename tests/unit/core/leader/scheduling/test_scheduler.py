@@ -66,7 +66,7 @@ def test_the_day_rule_of_a_crontab_holds_from_tick_to_tick(lab: Lab) -> None:
 
 
 def test_the_environment_names_the_run(lab: Lab) -> None:
-    """What API.md promises a job's process."""
+    """What api.md promises a job's process."""
     lab.put("backup", schedule="@at 2027-01-15T08:00:10Z", env={"A": "1"})
     lab.advance_to(11)
     ((execution_id, launch),) = lab.launches.items()
@@ -346,7 +346,7 @@ def test_an_instant_whose_tick_has_run_does_not_run_again(lab: Lab, after_s: int
 
 
 def test_an_instant_a_little_ago_that_no_tick_had_runs(lab: Lab) -> None:
-    """Late by less than start_deadline (API.md, Fields)."""
+    """Late by less than start_deadline (api.md, Fields)."""
     lab.put(schedule="@manually")
     lab.advance_to(100)
     lab.put(schedule="@at 2027-01-15T08:01:00Z")

@@ -180,7 +180,7 @@ def test_a_lost_run_does_not_wedge_its_job(policy: str) -> None:
     ],
 )
 def test_a_child_that_still_runs_when_its_parent_ends_again(policy: str, first: list[str], then: list[str]) -> None:
-    """As a tick of its own would: one waits at most, and `replace` ends what runs (API.md, Fields)."""
+    """As a tick of its own would: one waits at most, and `replace` ends what runs (api.md, Fields)."""
     lab = Lab().start()
     lab.put("parent", "@yearly")
     lab.put("child", "@manually", parent_jobs=("parent",), concurrency=policy)
