@@ -161,34 +161,34 @@ class Root(Group):
             click.echo(error.format_message(), err=True)
             return failures.USAGE
         except click.UsageError as error:
-            return _complain(failures.usage_line(error), failures.USAGE)
+            return _print_error(failures.usage_line(error), failures.USAGE)
         except click.ClickException as error:
-            return _complain(error.format_message(), error.exit_code)
+            return _print_error(error.format_message(), error.exit_code)
         except failures.Failure as error:
-            return _complain(str(error), error.exit_code)
+            return _print_error(str(error), error.exit_code)
         except MeshcronError as error:
             failure = failures.from_error(error)
-            return _complain(str(failure), failure.exit_code)
+            return _print_error(str(failure), failure.exit_code)
         except click.Abort:
             return failures.INTERRUPTED
         except OSError as error:
             if error.errno not in WRITE_ERRORS or error.filename is not None:
-                return _complain(_defect(error), failures.JOB_FAILED)
-            _give_up_output()
-            return _complain(f"cannot write: {error.strerror}", failures.JOB_FAILED)
+                return _print_error(_internal_error(error), failures.JOB_FAILED)
+            _discard_output()
+            return _print_error(f"cannot write: {error.strerror}", failures.JOB_FAILED)
         except Exception as error:  # noqa: BLE001 - the outermost edge: a person gets a line, never a traceback
-            return _complain(_defect(error), failures.JOB_FAILED)
+            return _print_error(_internal_error(error), failures.JOB_FAILED)
         return code if isinstance(code, int) else 0
 
 
-def _complain(message: str, code: int) -> int:
+def _print_error(message: str, code: int) -> int:
     line = click.style("meshcron:", fg="red") + " " + message
     with suppress(OSError):  # the code says it, too
         click.echo(systemd.with_priority("error", line) if systemd.is_journal(STDERR_FD) else line, err=True)
     return code
 
 
-def _give_up_output() -> None:
+def _discard_output() -> None:
     """Discard further output. Otherwise the interpreter would try to write the rest again, and exit with 120."""
     with suppress(OSError, ValueError):  # the stream is closed, or belongs to a test
         nowhere = os.open(os.devnull, os.O_WRONLY)
@@ -196,7 +196,7 @@ def _give_up_output() -> None:
         os.close(nowhere)
 
 
-def _defect(error: Exception) -> str:
+def _internal_error(error: Exception) -> str:
     """An error nobody foresaw, with the place it came from, as one line for a report."""
     frame, place = error.__traceback__, ""
     while frame is not None:

@@ -19,13 +19,13 @@ from meshcron.cli.base.local import ApiAccess
 from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
 
-ANSWER_SECONDS = 30.0
+RESPONSE_SECONDS = 30.0
 """How long to wait for a silent agent. A write takes at most 5 s."""
 
 TLS_SECONDS = 5.0
 """How long to wait for a TLS handshake. A plain HTTP port never answers, because it waits for a line of text."""
 
-PATIENCE_SECONDS = 10.0
+LEADER_WAIT_SECONDS = 10.0
 """How long a command waits for a leader before it gives up; a fail-over takes 1.3 s at worst."""
 
 RESTART_SECONDS = 30.0
@@ -34,7 +34,7 @@ RESTART_SECONDS = 30.0
 RETRY_SECONDS = 0.2
 """Pause between two tries while nobody leads, no agent answers, or nothing new was written."""
 
-PASSING_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
+TRANSIENT_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
 """The codes of temporary errors. A repeated write carries the same Idempotency-Key, so that it happens once."""
 
 OVER = "X-Meshcron-Over"
@@ -54,14 +54,14 @@ class ApiResponse(NamedTuple):
     value: Any
 
 
-class Broken(Failure):
+class ConnectionFailure(Failure):
     """Nobody answered, or the answer broke off."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, NO_AGENT)
 
 
-class Secured(http.client.HTTPConnection):
+class TlsConnection(http.client.HTTPConnection):
     """A TLS connection. Its handshake has a shorter timeout than an answer."""
 
     default_port = http.client.HTTPS_PORT
@@ -69,20 +69,22 @@ class Secured(http.client.HTTPConnection):
     """The fingerprint of the only accepted certificate; "" = any trusted certificate for this name."""
 
     def connect(self) -> None:
-        """Connect with TCP, then TLS. Raises Broken if the TLS handshake gets no answer."""
+        """Connect with TCP, then TLS. Raises ConnectionFailure if the TLS handshake gets no answer."""
         super().connect()
         self.sock.settimeout(TLS_SECONDS)
         try:
             self.sock = self._context().wrap_socket(self.sock, server_hostname=self.host)
         except TimeoutError:
             where = f"{_bracketed(self.host)}:{self.port}"
-            said = f"the server at {where} does not answer in TLS within {TLS_SECONDS:g} s"
-            raise Broken(f"{said}; if it is an agent without tls_cert, use --url http://{where}") from None
+            message = f"the server at {where} does not answer in TLS within {TLS_SECONDS:g} s"
+            raise ConnectionFailure(
+                f"{message}; if it is an agent without tls_cert, use --url http://{where}"
+            ) from None
         found = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
         if self.tls_sha256 and not secrets.compare_digest(found, self.tls_sha256):
-            said = f"the server at {_bracketed(self.host)}:{self.port} does not have the agent's certificate"
-            raise Broken(f"{said}. Try again, or name the agent with --url")
-        self.sock.settimeout(ANSWER_SECONDS)
+            message = f"the server at {_bracketed(self.host)}:{self.port} does not have the agent's certificate"
+            raise ConnectionFailure(f"{message}. Try again, or name the agent with --url")
+        self.sock.settimeout(RESPONSE_SECONDS)
 
     def _context(self) -> ssl.SSLContext:
         context = ssl.create_default_context()
@@ -107,9 +109,9 @@ class Client:
         self.local_agent = local_agent
         self._find_again = find_again or (lambda before: before)
 
-    def get(self, path: str, query: Query | None = None, *, patient: bool = True) -> Any:
-        """The JSON at a path (see `url_path`). Only a `patient` request waits for a leader."""
-        return self.call("GET", path, query=query, patient=patient).value
+    def get(self, path: str, query: Query | None = None, *, wait_for_leader: bool = True) -> Any:
+        """GET the JSON at a path (see `url_path`)."""
+        return self.call("GET", path, query=query, wait_for_leader=wait_for_leader).value
 
     def call(
         self,
@@ -119,9 +121,9 @@ class Client:
         query: Query | None = None,
         body: object = None,
         headers: Mapping[str, str] | None = None,
-        patient: bool = True,
+        wait_for_leader: bool = True,
     ) -> ApiResponse:
-        """Send a request. If `patient`, repeat it while nobody leads. Raises ApiFailure for any answer but 2xx."""
+        """Send a request, and retry it while there is no leader. Raises ApiFailure unless the status is 2xx."""
         sent = {"Accept": "application/json", **(headers or {})}
         content = None
         if method != "GET":
@@ -129,15 +131,15 @@ class Client:
         if body is not None:
             sent["Content-Type"] = "application/json"
             content = json.dumps(body, ensure_ascii=False).encode("utf-8", "surrogateescape")
-        give_up = time.monotonic() + (PATIENCE_SECONDS if patient else 0.0)
+        deadline = time.monotonic() + (LEADER_WAIT_SECONDS if wait_for_leader else 0.0)
         while True:
             response = self._send(method, _target(path, query), content, sent)
             try:
-                return self._answer(response, _read(response, self.endpoint))
-            except ApiFailure as refusal:
-                if refusal.code == "too_large" and isinstance(body, dict) and body:
-                    raise failures.naming(refusal, largest_field(body)) from None
-                if refusal.code not in PASSING_CODES or time.monotonic() > give_up:
+                return self._parse(response, _read(response, self.endpoint))
+            except ApiFailure as error:
+                if error.code == "too_large" and isinstance(body, dict) and body:
+                    raise failures.naming(error, largest_field(body)) from None
+                if error.code not in TRANSIENT_CODES or time.monotonic() > deadline:
                     raise
             finally:
                 response.close()
@@ -146,36 +148,36 @@ class Client:
     def output(self, job: str, execution: str, offset: int = 0, *, follow: bool = False) -> Iterator[bytes]:
         """The output of an execution from `offset` on. With `follow`, it continues until the execution ends.
 
-        After a restart of the agent, `follow` continues at the same offset (see `outlast`).
+        After a restart of the agent, `follow` continues at the same offset (see `wait_for_agent`).
         """
         path = url_path("executions", job, execution, "output")
-        give_up = 0.0
+        deadline = 0.0
         while True:
             begun = offset
             try:
-                response = self._opened(path, {"offset": offset, "follow": "true"} if follow else {"offset": offset})
+                response = self._open(path, {"offset": offset, "follow": "true"} if follow else {"offset": offset})
                 for chunk in self._chunks(response):
                     yield chunk
-                    offset, give_up = offset + len(chunk), 0.0
+                    offset, deadline = offset + len(chunk), 0.0
                 if response.headers.get(OVER) != "false":
                     return
                 time.sleep(RETRY_SECONDS if offset == begun else 0.0)
-                offset, give_up = int(response.headers.get(OFFSET, offset)), 0.0
+                offset, deadline = int(response.headers.get(OFFSET, offset)), 0.0
             except TimeoutError:
-                give_up = 0.0  # connected and quiet: the job has nothing to say
+                deadline = 0.0  # connected and quiet: the job has nothing to say
             except Failure as failure:
                 if not follow:
                     raise
-                give_up = self.outlast(failure, give_up)
+                deadline = self.wait_for_agent(failure, deadline)
 
-    def pieces(self, job: str, execution: str, offset: int = 0) -> Iterator[tuple[bytes, int]]:
+    def output_chunks(self, job: str, execution: str, offset: int = 0) -> Iterator[tuple[bytes, int]]:
         """The output so far from `offset` on, in pieces. Each piece comes with the offset of the next piece.
 
         The offset may differ from the number of bytes read, because one line replaces the middle of a long output.
         """
         path = url_path("executions", job, execution, "output")
         while True:
-            response = self._opened(path, {"offset": offset, "piece": "true"})
+            response = self._open(path, {"offset": offset, "piece": "true"})
             content = b"".join(self._chunks(response))
             offset = int(response.headers.get(OFFSET, offset + len(content)))
             yield content, offset
@@ -186,7 +188,7 @@ class Client:
     def download(self, path: str) -> Iterator[Callable[[int], bytes]]:
         """Open a large response, and wait for a leader if necessary. Yields a function that reads that many bytes, or
         fewer if the response ends or breaks off."""
-        response = self._opened_patiently(path)
+        response = self._open_with_retries(path)
 
         def read(size: int) -> bytes:
             try:
@@ -197,35 +199,37 @@ class Client:
         with response:
             yield read
 
-    def outlast(self, failure: Failure, give_up: float) -> float:
+    def wait_for_agent(self, failure: Failure, deadline: float) -> float:
         """Wait until the agent may answer again after a restart or a change of the leader.
 
         Returns the deadline: pass it as `give_up` with the next failure. Pass 0 for the first failure after an answer.
         Raises `failure` after the deadline, or at once if it has another cause.
         """
-        give_up = give_up or time.monotonic() + RESTART_SECONDS
-        passes = isinstance(failure, Broken) or (isinstance(failure, ApiFailure) and failure.code in PASSING_CODES)
-        while passes and time.monotonic() <= give_up:
+        deadline = deadline or time.monotonic() + RESTART_SECONDS
+        passes = isinstance(failure, ConnectionFailure) or (
+            isinstance(failure, ApiFailure) and failure.code in TRANSIENT_CODES
+        )
+        while passes and time.monotonic() <= deadline:
             time.sleep(RETRY_SECONDS)
             if found := self._find_again(self.endpoint):
                 self.endpoint = found
-                return give_up
+                return deadline
         raise failure
 
-    def _opened(self, path: str, query: Query) -> http.client.HTTPResponse:
+    def _open(self, path: str, query: Query) -> http.client.HTTPResponse:
         response = self._send("GET", _target(path, query), None, {"Accept": "text/plain, application/json"})
         if response.status != http.HTTPStatus.OK:
             with response:
-                self._answer(response, _read(response, self.endpoint))
+                self._parse(response, _read(response, self.endpoint))
         return response
 
-    def _opened_patiently(self, path: str) -> http.client.HTTPResponse:
-        give_up = time.monotonic() + PATIENCE_SECONDS
+    def _open_with_retries(self, path: str) -> http.client.HTTPResponse:
+        deadline = time.monotonic() + LEADER_WAIT_SECONDS
         while True:
             try:
-                return self._opened(path, {})
-            except ApiFailure as refusal:
-                if refusal.code not in PASSING_CODES or time.monotonic() > give_up:
+                return self._open(path, {})
+            except ApiFailure as error:
+                if error.code not in TRANSIENT_CODES or time.monotonic() > deadline:
                     raise
             time.sleep(RETRY_SECONDS)
 
@@ -255,12 +259,12 @@ class Client:
             )
             return connection.getresponse()
         except ssl.SSLCertVerificationError as error:
-            said = f"the certificate of {self.endpoint.url} is not trusted ({error.verify_message})"
-            raise Failure(f"{said}; name its authority in SSL_CERT_FILE", NO_AGENT) from None
+            message = f"the certificate of {self.endpoint.url} is not trusted ({error.verify_message})"
+            raise Failure(f"{message}; name its authority in SSL_CERT_FILE", NO_AGENT) from None
         except (OSError, http.client.HTTPException) as error:
             raise _no_agent(self.endpoint, error) from None
 
-    def _answer(self, response: http.client.HTTPResponse, content: bytes) -> ApiResponse:
+    def _parse(self, response: http.client.HTTPResponse, content: bytes) -> ApiResponse:
         try:
             value = json.loads(content) if content else None
         except ValueError:
@@ -269,10 +273,10 @@ class Client:
             raise local.no_token(self.endpoint)
         error = value.get("error") if isinstance(value, dict) else None
         if isinstance(error, dict):
-            raise failures.refusal(response.status, error, NEXT_STEPS.get(str(error.get("code")), ""))
+            raise failures.from_response(response.status, error, NEXT_STEPS.get(str(error.get("code")), ""))
         if not http.HTTPStatus.OK <= response.status < http.HTTPStatus.MULTIPLE_CHOICES or isinstance(value, bytes):
-            said = f"the server at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
-            raise Failure(f"{said}; name the right one with --url", NO_AGENT)
+            message = f"the server at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
+            raise Failure(f"{message}; name the right one with --url", NO_AGENT)
         return ApiResponse(response.headers, value)
 
 
@@ -307,10 +311,10 @@ def _target(path: str, query: Query | None) -> str:
 def _connection(endpoint: ApiAccess) -> http.client.HTTPConnection:
     base = urlsplit(endpoint.url)
     if base.scheme == "https":
-        secured = Secured(str(base.hostname), base.port, timeout=ANSWER_SECONDS)
+        secured = TlsConnection(str(base.hostname), base.port, timeout=RESPONSE_SECONDS)
         secured.tls_sha256 = endpoint.tls_sha256
         return secured
-    return http.client.HTTPConnection(str(base.hostname), base.port, timeout=ANSWER_SECONDS)
+    return http.client.HTTPConnection(str(base.hostname), base.port, timeout=RESPONSE_SECONDS)
 
 
 def _bracketed(host: str) -> str:
@@ -324,13 +328,15 @@ def _read(response: http.client.HTTPResponse, endpoint: ApiAccess) -> bytes:
         raise _no_agent(endpoint, error) from None
 
 
-def _no_agent(endpoint: ApiAccess, error: Exception) -> Broken:
+def _no_agent(endpoint: ApiAccess, error: Exception) -> ConnectionFailure:
     if isinstance(error, ConnectionRefusedError):
-        return Broken(f"no agent answers at {endpoint.url}; start one with {HOW_TO_START}")
+        return ConnectionFailure(f"no agent answers at {endpoint.url}; start one with {HOW_TO_START}")
     if isinstance(error, TimeoutError):
-        said = f"the agent at {endpoint.url} has not answered within {ANSWER_SECONDS:g} s"
-        return Broken(f"{said}; see its log, or ask another one with --url")
+        message = f"the agent at {endpoint.url} has not answered within {RESPONSE_SECONDS:g} s"
+        return ConnectionFailure(f"{message}; see its log, or ask another one with --url")
     if isinstance(error, ssl.SSLError) and error.reason == "WRONG_VERSION_NUMBER":
-        return Broken(f"{endpoint.url} does not speak https. Try: --url {endpoint.url.replace('https', 'http', 1)}")
+        return ConnectionFailure(
+            f"{endpoint.url} does not speak https. Try: --url {endpoint.url.replace('https', 'http', 1)}"
+        )
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    return Broken(f"no agent answers at {endpoint.url} ({reason}); start one with {HOW_TO_START}")
+    return ConnectionFailure(f"no agent answers at {endpoint.url} ({reason}); start one with {HOW_TO_START}")

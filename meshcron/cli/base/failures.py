@@ -40,7 +40,7 @@ EXIT_BY_STATUS = {
 """The exit code for each refusal of the API. Any other status gives JOB_FAILED."""
 
 
-OTHER_WORDS = {
+SUGGESTIONS = {
     **dict.fromkeys(("create", "new"), "add"),
     **dict.fromkeys(("change", "update", "modify"), "set"),
     **dict.fromkeys(("jobs", "crontab"), "ls"),
@@ -76,7 +76,7 @@ class ApiFailure(Failure):
         self.code = code
 
 
-def refusal(status: int, error: Mapping[str, object], next_step: str = "") -> ApiFailure:
+def from_response(status: int, error: Mapping[str, object], next_step: str = "") -> ApiFailure:
     """The API's error object as an ApiFailure. Its hint follows the message; without a hint, `next_step` does."""
     reason = str(error.get("message") or f"the agent answered {status}")
     field = str(error.get("field") or "")
@@ -101,8 +101,8 @@ def from_error(error: errors.MeshcronError) -> Failure:
         return Failure(str(error), NOT_FOUND)
     if isinstance(error, errors.InvalidRequest | errors.Conflict):
         column = getattr(error, "column", 0)
-        said = f"{error.field}: {error.why}" + (f" (column {column})" if column else "")
-        return Failure(with_next_step(said, error.hint), USAGE)
+        message = f"{error.field}: {error.why}" + (f" (column {column})" if column else "")
+        return Failure(with_next_step(message, error.hint), USAGE)
     return Failure(str(error), JOB_FAILED)
 
 
@@ -110,24 +110,24 @@ def usage_line(error: click.UsageError) -> str:
     """A wrong command line in one line: what is wrong, the nearest right word, where to read on."""
     path = error.ctx.command_path if error.ctx else "meshcron"
     if isinstance(error, click.exceptions.NoSuchOption):
-        said = f'no option "{error.option_name}"' + did_you_mean(error.possibilities)
+        message = f'no option "{error.option_name}"' + did_you_mean(error.possibilities)
         if _takes_a_command(error.ctx):
-            said += "; put -- before the command to run"
+            message += "; put -- before the command to run"
     elif isinstance(error, click.exceptions.NoSuchCommand):
         meant = _our_name(error)
-        said = f'no command "{error.command_name}"' + did_you_mean([meant] if meant else error.possibilities)
+        message = f'no command "{error.command_name}"' + did_you_mean([meant] if meant else error.possibilities)
     else:
-        said = _sentence(error.format_message())
-    return one_line(f'{said}; see "{path} --help"')
+        message = _sentence(error.format_message())
+    return one_line(f'{message}; see "{path} --help"')
 
 
 def _our_name(error: click.exceptions.NoSuchCommand) -> str | None:
     """The command of this group that another program knows by the typed name."""
     group = error.ctx.command if error.ctx else None
     names = group.list_commands(error.ctx) if error.ctx and isinstance(group, click.Group) else []
-    meant = OTHER_WORDS.get(error.command_name)
+    meant = SUGGESTIONS.get(error.command_name)
     while meant and meant not in names:
-        meant = OTHER_WORDS.get(meant)
+        meant = SUGGESTIONS.get(meant)
     return meant
 
 
@@ -154,7 +154,7 @@ def did_you_mean(candidates: list[str] | None) -> str:
 
 def one_line(text: str) -> str:
     """Text from anywhere as one line of printable characters: an error never spans two and never moves a cursor."""
-    return "".join(letter if letter.isprintable() else " " for letter in " ".join(text.split()))
+    return "".join(char if char.isprintable() else " " for char in " ".join(text.split()))
 
 
 def _sentence(message: str) -> str:

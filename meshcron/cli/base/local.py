@@ -24,7 +24,7 @@ TOKEN_FILE_BYTES_MAX = 64 * 1024
 """Far more than a token needs."""
 
 
-class Given(NamedTuple):
+class ConnectionOptions(NamedTuple):
     """The flags and the environment that choose the agent. Flags win over the environment."""
 
     url: str | None
@@ -46,7 +46,7 @@ class ApiAccess(NamedTuple):
 class AgentRecord(NamedTuple):
     """What the agent of a data directory wrote about itself; `url` is "" where there is nothing to read."""
 
-    folder: Path
+    directory: Path
     url: str = ""
     pid: int = 0
     fingerprint: str = ""
@@ -66,7 +66,7 @@ class AgentRecord(NamedTuple):
         listen on its port and wait for the token.
         """
         try:
-            return Path(f"/proc/{self.pid}").stat().st_uid == (self.folder / AGENT_FILE).stat().st_uid
+            return Path(f"/proc/{self.pid}").stat().st_uid == (self.directory / AGENT_FILE).stat().st_uid
         except OSError:
             return False
 
@@ -76,28 +76,28 @@ class AgentRecord(NamedTuple):
         The URL may still lead elsewhere, because another user may listen on `localhost` too. If the agent listens only
         on a LAN address, `localhost` does not mean it: a tunnel to another agent may end there.
         """
-        ours, asked = urlsplit(self.url), urlsplit(url)
-        same_host = asked.hostname == ours.hostname or {asked.hostname, ours.hostname} <= LOOPBACK_HOSTS
-        return bool(self.url) and same_host and (asked.scheme, asked.port) == (ours.scheme, ours.port)
+        ours, requested = urlsplit(self.url), urlsplit(url)
+        same_host = requested.hostname == ours.hostname or {requested.hostname, ours.hostname} <= LOOPBACK_HOSTS
+        return bool(self.url) and same_host and (requested.scheme, requested.port) == (ours.scheme, ours.port)
 
 
-def find(given: Given) -> ApiAccess:
+def find(given: ConnectionOptions) -> ApiAccess:
     """The agent to talk to: `--url`, MESHCRON_URL, the agent.json of the data directory, or the default address.
 
     The token is `--token-file`, MESHCRON_TOKEN, or the data directory's local.token; that last one opens everything
     on this machine and is sent to nobody but the agent that lives there. Raises Failure for a wrong URL, an unreadable
     token file, or a data directory that was named and has no agent.
     """
-    asked = _asked_url(given)
-    url = _checked_url(asked) if asked else recorded(data_dir(given)).url or _default_url(given)
+    requested = _asked_url(given)
+    url = _checked_url(requested) if requested else recorded(data_dir(given)).url or _default_url(given)
     if given.token_file is not None:
         return _known(given, ApiAccess(url, _token(given.token_file)))
     if token := given.environment.get("MESHCRON_TOKEN", "").strip():
-        return _known(given, ApiAccess(url, _one_word(token, "MESHCRON_TOKEN")))
+        return _known(given, ApiAccess(url, _checked_token(token, "MESHCRON_TOKEN")))
     return _known(given, _with_local_token(url, recorded(data_dir(given))))
 
 
-def _known(given: Given, endpoint: ApiAccess) -> ApiAccess:
+def _known(given: ConnectionOptions, endpoint: ApiAccess) -> ApiAccess:
     """Add the fingerprint of the certificate, if the endpoint is the agent on this machine.
 
     The usual check would fail: the certificate has the machine's name, but we connect to a loopback address.
@@ -108,7 +108,7 @@ def _known(given: Given, endpoint: ApiAccess) -> ApiAccess:
     return endpoint._replace(tls_sha256=record.tls_sha256) if record.reached_by(endpoint.url) else endpoint
 
 
-def local_agent(given: Given, url: str) -> AgentRecord | None:
+def local_agent(given: ConnectionOptions, url: str) -> AgentRecord | None:
     """The record of the agent on this machine, if `url` is its address."""
     try:
         record = recorded(data_dir(given))
@@ -117,30 +117,32 @@ def local_agent(given: Given, url: str) -> AgentRecord | None:
     return record if record.reached_by(url) else None
 
 
-def _asked_url(given: Given) -> str:
+def _asked_url(given: ConnectionOptions) -> str:
     return given.url or given.environment.get("MESHCRON_URL", "").strip()
 
 
-def _default_url(given: Given) -> str:
+def _default_url(given: ConnectionOptions) -> str:
     """The URL to try if the agent has recorded no address.
 
     Raises Failure if the user named a directory without an agent. Another agent may listen at the default address.
     """
     if given.data_dir is None and not given.environment.get("MESHCRON_DATA_DIR", "").strip():
         return URL_DEFAULT
-    folder = data_dir(given)
+    directory = data_dir(given)
     try:
-        (folder / AGENT_FILE).stat()
+        (directory / AGENT_FILE).stat()
     except (FileNotFoundError, NotADirectoryError):
-        said = f"no agent runs in {folder}" if (folder / LOCAL_FILE).exists() else f"no agent has run in {folder}"
-        said = f'{said}; start one with "meshcron up --data-dir {folder}", or name another directory or --url'
-        raise Failure(said, NO_AGENT) from None
+        message = (
+            f"no agent runs in {directory}" if (directory / LOCAL_FILE).exists() else f"no agent has run in {directory}"
+        )
+        message = f'{message}; start one with "meshcron up --data-dir {directory}", or name another directory or --url'
+        raise Failure(message, NO_AGENT) from None
     except OSError:
         pass  # another user's directory: the agent may be there
     return URL_DEFAULT
 
 
-def find_again(given: Given, before: ApiAccess) -> ApiAccess | None:
+def find_again(given: ConnectionOptions, before: ApiAccess) -> ApiAccess | None:
     """Find the agent again after it stopped answering at `before`. It may have restarted on another port.
 
     Returns None while there is no address, or no agent that may get the token.
@@ -151,7 +153,7 @@ def find_again(given: Given, before: ApiAccess) -> ApiAccess | None:
     return found if found.token or not before.token else None
 
 
-def data_dir(given: Given) -> Path:
+def data_dir(given: ConnectionOptions) -> Path:
     """The agent's data directory, by the rules of config.py. If the user has none, it is root's directory.
 
     Raises InvalidRequest and StartRefused for a configuration file that is wrong.
@@ -167,19 +169,19 @@ def data_dir(given: Given) -> Path:
     return mine if mine.exists() else config.ROOT_DATA_DIR
 
 
-def recorded(folder: Path) -> AgentRecord:
+def recorded(directory: Path) -> AgentRecord:
     """Read agent.json. A half-written or foreign file counts as missing."""
     try:
-        record = json.loads((folder / AGENT_FILE).read_text(encoding="utf-8"))
+        record = json.loads((directory / AGENT_FILE).read_text(encoding="utf-8"))
         parts, pid = urlsplit(_checked_url(record["url"])), int(record["pid"])
         api_names = tuple(map(str, record.get("api_names", ())))
     except (OSError, ValueError, KeyError, TypeError, Failure):
-        return AgentRecord(folder)
+        return AgentRecord(directory)
     if parts.hostname in EVERY_INTERFACE:
         host = EVERY_INTERFACE[parts.hostname]
         parts = parts._replace(netloc=f"[{host}]:{parts.port}" if ":" in host else f"{host}:{parts.port}")
     fingerprint, key_from, tls_sha256 = (str(record.get(key, "")) for key in ("fingerprint", "key_from", "tls_sha256"))
-    return AgentRecord(folder, parts.geturl(), pid, fingerprint, key_from, tls_sha256, api_names)
+    return AgentRecord(directory, parts.geturl(), pid, fingerprint, key_from, tls_sha256, api_names)
 
 
 def _checked_url(text: str) -> str:
@@ -205,10 +207,10 @@ def _token(file: Path) -> str:
         raise Failure(f"cannot read the token in {file} ({error.strerror}); name another --token-file", USAGE) from None
     except ValueError as error:
         raise Failure(f"{file} {error}; {SAVE_AS_UTF_8}", USAGE) from None
-    return _one_word(content, str(file))
+    return _checked_token(content, str(file))
 
 
-def _one_word(content: str, place: str) -> str:
+def _checked_token(content: str, place: str) -> str:
     token = content.strip()
     if not token.isascii() or not token.isprintable() or len(token.split()) != 1:
         raise Failure(f'{place} holds no token; make one with "meshcron token add NAME"', USAGE)
@@ -221,9 +223,9 @@ def _with_local_token(url: str, record: AgentRecord) -> ApiAccess:
     With the token, the agent's own address replaces any other name of this machine. With `https`, the certificate
     proves who answers.
     """
-    file = record.folder / LOCAL_FILE
+    file = record.directory / LOCAL_FILE
     try:
-        token = _one_word(file.read_text(encoding="utf-8"), str(file))
+        token = _checked_token(file.read_text(encoding="utf-8"), str(file))
     except PermissionError:
         return ApiAccess(url, "", f"{file} is not readable for {_user()}")
     except (OSError, UnicodeDecodeError):

@@ -15,7 +15,7 @@ from click.shell_completion import CompletionItem
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
-from meshcron.cli.base.local import Given, find, find_again, local_agent
+from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_agent
 from meshcron.cli.base.screen import Screen
 from meshcron.errors import MeshcronError
 
@@ -40,8 +40,8 @@ def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P],
     """Like `with_client`, for a command that may need no agent. Its first argument is a function that connects."""
 
     @wraps(command)
-    def with_connect(*args: P.args, **kwargs: P.kwargs) -> None:
-        given = Given(
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
+        given = ConnectionOptions(
             url=_taken(kwargs, "url"),
             token_file=_taken(kwargs, "token_file"),
             data_dir=_taken(kwargs, "data_dir"),
@@ -56,14 +56,14 @@ def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P],
         ),
         DATA_DIR,
     )
-    return _all(options, with_connect)
+    return _all(options, wrapper)
 
 
-def prints(command: Callable[Concatenate[Screen, P], None]) -> Callable[P, None]:
+def with_screen(command: Callable[Concatenate[Screen, P], None]) -> Callable[P, None]:
     """Give a command its Screen as first argument, by --json and --utc."""
 
     @wraps(command)
-    def with_screen(*args: P.args, **kwargs: P.kwargs) -> None:
+    def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
         screen = Screen(
             as_json=bool(_taken(kwargs, "as_json")),
             utc=bool(_taken(kwargs, "utc")),
@@ -75,7 +75,7 @@ def prints(command: Callable[Concatenate[Screen, P], None]) -> Callable[P, None]
         click.option("--json", "as_json", is_flag=True, help="Print JSON, as the API answers it."),
         click.option("--utc", is_flag=True, help="Show times in UTC, not in this machine's zone."),
     )
-    return _all(options, with_screen)
+    return _all(options, wrapper)
 
 
 def pair(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, str]:
@@ -110,7 +110,9 @@ def filled(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
 
 def job_names(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:  # noqa: ARG001
     """Shell completion: the jobs of the cluster; nothing where no agent answers."""
-    given = Given(ctx.params.get("url"), ctx.params.get("token_file"), ctx.params.get("data_dir"), os.environ)
+    given = ConnectionOptions(
+        ctx.params.get("url"), ctx.params.get("token_file"), ctx.params.get("data_dir"), os.environ
+    )
     try:
         jobs = Client(find(given)).get(url_path("jobs"))
     except (Failure, MeshcronError):
@@ -147,8 +149,8 @@ def needs_newer_leader(what: str) -> Iterator[None]:
     """Give a clear error if the agent that answers is too old for a request."""
     try:
         yield
-    except ApiFailure as refusal:
-        if refusal.code != "no_such_path":
+    except ApiFailure as error:
+        if error.code != "no_such_path":
             raise
         why = f"the agent that answers, or the leader, has an older version of meshcron, which has no {what}"
         raise Failure(f'{why}; upgrade it: "meshcron members" shows the versions', USAGE) from None

@@ -22,7 +22,7 @@ GAP = "  "
 NOTHING = "-"
 """What a cell without a value shows, so that columns can still be counted."""
 
-COLOURS = {
+COLORS = {
     "success": "green",
     "alive": "green",
     "failed": "red",
@@ -52,15 +52,28 @@ class Screen:
         self.utc = utc
         self.now_us = now_us
 
+    def result(self, value: Any, text: str | Callable[[], object] = "") -> None:
+        """Print the result of a command: `value` with --json, otherwise `text`.
+
+        `text` is one line, or a function that prints the result. The function is not called with --json.
+        """
+        if self.as_json:
+            self.data(value)
+        elif callable(text):
+            text()
+        elif text:
+            self.line(text)
+
     def data(self, value: Any) -> None:
-        """The API's own answer, indented."""
+        """Print indented JSON."""
         click.echo(json.dumps(value, indent=2, ensure_ascii=not _prints_unicode()))
 
     def line(self, text: str) -> None:
-        """One line for people."""
-        click.echo(clean(text))
+        """Print a line on stdout. Prints nothing with --json, so that stdout stays valid JSON."""
+        if not self.as_json:
+            click.echo(clean(text))
 
-    def aside(self, text: str) -> None:
+    def note(self, text: str) -> None:
         """A line that is not the command's output: on stderr, so that a pipe never sees it."""
         click.echo(clean(text), err=True)
 
@@ -76,14 +89,14 @@ class Screen:
         widths = [max(width(line[at]) for line in lines) for at in range(len(titles))]
         for number, line in enumerate(lines):
             padded = [_pad(cell, widths[at], right=right[at]) for at, cell in enumerate(line)]
-            click.echo(_title(padded) if number == 0 else _coloured(titles, line, padded))
+            click.echo(_title(padded) if number == 0 else _colored(titles, line, padded))
 
     def fields(self, rows: Iterable[tuple[str, object]]) -> None:
         """Names and values, one a line; those without a value are left out."""
         shown = [(name, clean(str(value))) for name, value in rows if value not in (None, "", (), [], {})]
         longest = max((width(name) for name, _ in shown), default=0)
         for name, value in shown:
-            click.echo(click.style(_pad(name, longest), bold=True) + GAP + _coloured([name], [value], [value]))
+            click.echo(click.style(_pad(name, longest), bold=True) + GAP + _colored([name], [value], [value]))
 
     def when(self, text: object) -> str:
         """An instant of the API: `2026-01-31 14:05:00 (in 3m)`, or "-" for never."""
@@ -100,8 +113,8 @@ class Screen:
             return self.moment(instant_us)
         there, here = times.local(instant_us, zone), times.local(instant_us)
         shown, offset = there.isoformat(" ", "seconds")[:19], there.isoformat()[-6:]
-        aside = "" if there.utcoffset() == here.utcoffset() else f", {here:%H:%M} here"
-        return f"{shown} {offset}{aside} ({times.relative(instant_us, self.now_us)})"
+        extra = "" if there.utcoffset() == here.utcoffset() else f", {here:%H:%M} here"
+        return f"{shown} {offset}{extra} ({times.relative(instant_us, self.now_us)})"
 
     def moment(self, instant_us: int) -> str:
         """An instant in microseconds, absolute and relative."""
@@ -148,14 +161,13 @@ def width(text: str) -> int:
     if text.isascii():
         return len(text)
     return sum(
-        0 if unicodedata.combining(letter) else 2 if unicodedata.east_asian_width(letter) in "WF" else 1
-        for letter in text
+        0 if unicodedata.combining(char) else 2 if unicodedata.east_asian_width(char) in "WF" else 1 for char in text
     )
 
 
 def clean(text: str) -> str:
     """Remove characters that could move the cursor or change the terminal. A job's command may hold anything."""
-    return "".join(letter if letter.isprintable() else "�" for letter in text)
+    return "".join(char if char.isprintable() else "�" for char in text)
 
 
 def pairs(values: object) -> str:
@@ -192,10 +204,10 @@ def _title(padded: Sequence[str]) -> str:
     return click.style(GAP.join(padded).rstrip(), bold=True)
 
 
-def _coloured(names: Sequence[str], cells: Sequence[str], padded: Sequence[str]) -> str:
+def _colored(names: Sequence[str], cells: Sequence[str], padded: Sequence[str]) -> str:
     styled = [
-        click.style(shown, fg=COLOURS[word])
-        if name in STATES and (word := cell.partition(" ")[0].rstrip(":,")) in COLOURS
+        click.style(shown, fg=COLORS[word])
+        if name in STATES and (word := cell.partition(" ")[0].rstrip(":,")) in COLORS
         else shown
         for name, cell, shown in zip(names, cells, padded, strict=True)
     ]

@@ -65,8 +65,8 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
     try:
         moment = datetime.fromisoformat(text) if _DATE.match(text) else _named(text.lower(), now, ahead=ahead)
     except (ValueError, OverflowError):
-        said = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
-        raise Failure(f'{option}: "{text}" is not a time. Try: {said} or "2030-01-31 20:00"', USAGE) from None
+        message = "30d, tomorrow, 2030-01-31" if ahead else "2h, yesterday, 2030-01-31"
+        raise Failure(f'{option}: "{text}" is not a time. Try: {message} or "2030-01-31 20:00"', USAGE) from None
     if moment.tzinfo is None:
         moment = moment.replace(tzinfo=here).astimezone(here)
     return iso(int(moment.timestamp()) * SECOND_US + moment.microsecond)
@@ -141,10 +141,10 @@ def duration(length_us: int) -> str:
         return f"{length_us / SECOND_US:.1f}s"
     rest = (length_us + SECOND_US // 2) // SECOND_US
     parts: list[str] = []
-    for seconds, letter in UNITS:
+    for seconds, char in UNITS:
         count, rest = divmod(rest, seconds)
         if count or parts:
-            parts.append(f"{count}{letter}" if count else "")
+            parts.append(f"{count}{char}" if count else "")
     return " ".join(part for part in parts[:2] if part)
 
 

@@ -11,7 +11,7 @@ import click
 
 from meshcron import config, systemd
 from meshcron.cli.base.failures import Failure, from_error
-from meshcron.cli.base.options import prints
+from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster import shipped
 from meshcron.config import KEYS, Config, Key
@@ -79,7 +79,7 @@ def _without_restart(errors: type[MeshcronError]) -> Iterator[None]:
 
 @click.command()
 @click.option("--salvage", is_flag=True, help="Set damaged files aside and keep the intact data.")
-@prints
+@with_screen
 def recover(screen: Screen, /, salvage: bool, **flags: Any) -> None:
     """Bring back a cluster without its majority, or an agent with a damaged database.
 
@@ -89,14 +89,14 @@ def recover(screen: Screen, /, salvage: bool, **flags: Any) -> None:
     Nothing is deleted: damaged files are set aside, and what may be missing is recorded as lost.
     """
     settings = load(flags)
-    from meshcron.main import recover as go_on_alone  # noqa: PLC0415 - as in `up`
+    from meshcron.main import recover as recover_cluster  # noqa: PLC0415 - as in `up`
     from meshcron.main import salvage as salvage_files  # noqa: PLC0415 - as in `up`
 
-    told = salvage_files(settings) if salvage else go_on_alone(settings)
+    report = salvage_files(settings) if salvage else recover_cluster(settings)
     if screen.as_json:
-        screen.data({"report": told.splitlines()})
+        screen.data({"report": report.splitlines()})
     else:
-        click.echo(told)
+        click.echo(report)
 
 
 _with_keys(up, KEYS.values())

@@ -14,7 +14,7 @@ from meshcron import config
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.inputs import input_name, read_input
-from meshcron.cli.base.options import needs_newer_leader, prints, with_client
+from meshcron.cli.base.options import needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.files import SAVE_AS_UTF_8, saved_text, sync_directory
 from meshcron.formats.backup import MAGIC, BadBackup, Reader, file_of, seal_key
@@ -49,7 +49,7 @@ def read_passphrase(file: str) -> str:
 @click.option(
     "--key-file", metavar="FILE", type=click.Path(path_type=Path), help="The cluster key, if this machine has none."
 )
-@prints
+@with_screen
 @with_client
 def backup(client: Client, screen: Screen, file: Path, passphrase_file: str | None, key_file: Path | None) -> None:
     """Save an encrypted copy of the cluster's data in a file.
@@ -74,8 +74,8 @@ def backup(client: Client, screen: Screen, file: Path, passphrase_file: str | No
     taken_at = instant_text(header.taken_wall_us)
     recorded = _record(client, screen, taken_at)
     if screen.as_json:
-        facts = {"file": str(file), "bytes": size, "taken_at": taken_at, "fingerprint": header.fingerprint}
-        screen.data(facts | {"has_key": passphrase is not None, "recorded": recorded})
+        details = {"file": str(file), "bytes": size, "taken_at": taken_at, "fingerprint": header.fingerprint}
+        screen.data(details | {"has_key": passphrase is not None, "recorded": recorded})
         return
     screen.line(f"Saved the backup in {file} ({size:,} bytes).")
     if passphrase is None:
@@ -113,7 +113,7 @@ def _key(client: Client, key_file: Path | None, fingerprint: str) -> ClusterKey:
     else:
         ours = {name: value for name, value in os.environ.items() if name in KEY_VARIABLES}  # a job has many others
         settings = config.load({}, ours, config.config_files({}, ours))
-        found = find_key(settings.key_file, agent.folder if agent else settings.data_dir, os.environ)
+        found = find_key(settings.key_file, agent.directory if agent else settings.data_dir, os.environ)
         key = found.key if found else None
     if key is None or key.fingerprint != fingerprint:
         here = f"{key_file or 'this machine'} has {f'the key {key.fingerprint}' if key else 'none'}"

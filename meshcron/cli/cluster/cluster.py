@@ -8,10 +8,10 @@ from typing import Any
 
 import click
 
-from meshcron.cli.base.client import PASSING_CODES, Client, url_path
+from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import filled, prints, with_client, with_optional_client
+from meshcron.cli.base.options import filled, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.model import DEFAULT_UMASK
@@ -20,7 +20,7 @@ from meshcron.text.cron_environment import UMASK, lacks_umask
 Member = dict[str, Any]
 """A member as the API answers it."""
 
-STATUS_WORDS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
+STATUS_NAMES = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """Serf's numbers."""
 
 NAMES_SHOWN = 5
@@ -31,7 +31,7 @@ SKEW_MS_SHOWN = 50
 
 
 @click.command()
-@prints
+@with_screen
 @with_client
 @click.pass_context
 def status(ctx: click.Context, client: Client, screen: Screen) -> None:
@@ -41,32 +41,35 @@ def status(ctx: click.Context, client: Client, screen: Screen) -> None:
     """
     reason = why_not_ready(client)
     try:
-        page = client.get(url_path(""), patient=not reason)
-        members: list[Member] = client.get(url_path("members"), patient=not reason)
-    except ApiFailure as refusal:
-        if not reason or refusal.code not in PASSING_CODES:
+        overview = client.get(url_path(""), wait_for_leader=not reason)
+        members: list[Member] = client.get(url_path("members"), wait_for_leader=not reason)
+    except ApiFailure as error:
+        if not reason or error.code not in TRANSIENT_CODES:
             raise
         raise Failure(f"not ready: {reason}", NO_AGENT) from None  # without the log it knows no token
     if screen.as_json:
-        screen.data({**page, "ready": not reason, "reason": reason})
+        screen.data({**overview, "ready": not reason, "reason": reason})
     else:
-        _show(client, screen, page, members, reason)
+        _show(client, screen, overview, members, reason)
     ctx.exit(NO_AGENT if reason else 0)
 
 
-def _show(client: Client, screen: Screen, page: dict[str, Any], members: list[Member], reason: str) -> None:
-    mesh = page.get("mesh", {})
+def _show(client: Client, screen: Screen, overview: dict[str, Any], members: list[Member], reason: str) -> None:
+    mesh = overview.get("mesh", {})
     screen.fields(
         [
-            ("agent", f"{page['agent']['name']} (meshcron {page['agent']['version']}) at {client.endpoint.url}"),
+            (
+                "agent",
+                f"{overview['agent']['name']} (meshcron {overview['agent']['version']}) at {client.endpoint.url}",
+            ),
             ("state", f"not ready: {reason}" if reason else "ready"),
             ("scheduling", "; ".join(paused_parts(client, screen, whole=bool(mesh.get("paused"))))),
             ("leader", mesh.get("leader") or "nobody"),
             ("term", mesh.get("term")),
-            ("members", _census(members)),
+            ("members", _member_counts(members)),
             ("jobs", _jobs(client, mesh.get("jobs", 0)) if mesh.get("applied_index") else ""),  # 0: it holds no log
             ("running", sum(int(member.get("running", 0)) for member in members) or "nothing"),
-            ("tags", pairs(page.get("tags"))),
+            ("tags", pairs(overview.get("tags"))),
             ("cluster", mesh.get("cluster")),
             ("fingerprint", mesh.get("fingerprint")),
             ("encrypted", "" if mesh.get("encrypted", True) else "no: anybody on the network can read the mesh"),
@@ -76,13 +79,13 @@ def _show(client: Client, screen: Screen, page: dict[str, Any], members: list[Me
         screen.warning(warning)
     if mesh.get("jobs") and not reason:
         _warn_of_old_imports(client, screen)
-    _hint_at_a_third(screen, members)
+    _suggest_third_machine(screen, members)
 
 
 def _warn_of_old_imports(client: Client, screen: Screen) -> None:
     """Warn of jobs that an older version imported from a crontab without cron's umask."""
     try:
-        jobs = client.call("GET", url_path("export"), query={"source": "crontab"}, patient=False).value
+        jobs = client.call("GET", url_path("export"), query={"source": "crontab"}, wait_for_leader=False).value
     except Failure:  # an older agent, a token that may not see jobs, or no leader at the moment
         return
     if names := [job["name"] for job in jobs if lacks_umask(job.get("umask", ""), job.get("command", ""))]:
@@ -111,10 +114,10 @@ def _stranded(client: Client) -> int:
 def count_stranded(client: Client) -> tuple[int, list[str]]:
     """The number of enabled jobs whose tags no online agent has, and the first of their names. Raises Failure."""
     query: dict[str, str | int] = {"no_agent": "true", "disabled": "false", "_start": 0, "_end": NAMES_SHOWN}
-    answer = client.call("GET", url_path("jobs"), query=query, patient=False)
-    if any("skip_reason" not in job for job in answer.value):  # it knows no such filter, and counts all jobs
+    response = client.call("GET", url_path("jobs"), query=query, wait_for_leader=False)
+    if any("skip_reason" not in job for job in response.value):  # it knows no such filter, and counts all jobs
         raise Failure("the agent that answers has an older version", NO_AGENT)
-    return int(answer.headers.get("X-Total-Count", 0)), [job["name"] for job in answer.value]
+    return int(response.headers.get("X-Total-Count", 0)), [job["name"] for job in response.value]
 
 
 def _warn_of_stranded(client: Client, screen: Screen) -> None:
@@ -124,18 +127,18 @@ def _warn_of_stranded(client: Client, screen: Screen) -> None:
         screen.warning(f"{jobs} that no other agent can run. Try: meshcron ls --no-agent")
 
 
-def _census(members: list[Member]) -> str:
+def _member_counts(members: list[Member]) -> str:
     """`3 (3 alive, 3 voters)`: how many of each state."""
-    counts = {word: sum(_state(member) == word for member in members) for word in STATUS_WORDS.values()}
+    counts = {word: sum(_state(member) == word for member in members) for word in STATUS_NAMES.values()}
     voters = sum(bool(member.get("voter")) for member in members)
     states = [f"{count} {word}" for word, count in counts.items() if count]
     return f"{len(members)} ({', '.join(states)}; {voters} {'voter' if voters == 1 else 'voters'})"
 
 
-def _hint_at_a_third(screen: Screen, members: list[Member]) -> None:
+def _suggest_third_machine(screen: Screen, members: list[Member]) -> None:
     warning = two_machines_warning(len(members), [member["Name"] for member in members if member.get("voter")])
     if warning and not any(_state(member) == "leaving" for member in members):
-        screen.aside(warning)
+        screen.note(warning)
 
 
 def two_machines_warning(count: int, voters: list[str]) -> str:
@@ -151,17 +154,17 @@ def two_machines_warning(count: int, voters: list[str]) -> str:
 def why_not_ready(client: Client) -> str:
     """Why the agent cannot take writes now, "" when it can."""
     try:
-        client.get("/ready", patient=False)
-    except ApiFailure as refusal:
-        if refusal.status != HTTPStatus.SERVICE_UNAVAILABLE:
+        client.get("/ready", wait_for_leader=False)
+    except ApiFailure as error:
+        if error.status != HTTPStatus.SERVICE_UNAVAILABLE:
             raise
-        return refusal.reason
+        return error.reason
     return ""
 
 
 @click.group(cls=Group, invoke_without_command=True)
 @click.pass_context
-@prints
+@with_screen
 @with_optional_client
 def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context) -> None:
     """List the agents of the cluster.
@@ -174,7 +177,7 @@ def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context) -
 
 
 @members.command("ls")
-@prints
+@with_screen
 @with_client
 def list_members(client: Client, screen: Screen) -> None:
     """List the agents of the cluster (the default)."""
@@ -183,24 +186,24 @@ def list_members(client: Client, screen: Screen) -> None:
 
 @members.command("rm")
 @click.argument("name", callback=filled)
-@prints
+@with_screen
 @with_client
 def remove(client: Client, screen: Screen, name: str) -> None:
     """Take an agent out of the cluster for good; the cluster key is still known on its machine."""
     try:
-        answer = client.call("DELETE", url_path("members", name))
-    except ApiFailure as refusal:
-        raise _with_nearest(client, name, refusal) from None
-    _left(screen, answer.value)
+        response = client.call("DELETE", url_path("members", name))
+    except ApiFailure as error:
+        raise _with_nearest(client, name, error) from None
+    _left(screen, response.value)
     if not screen.as_json:
         screen.line("Its machine still knows the cluster key, and may join again with it.")
     _warn_of_stranded(client, screen)
 
 
-def _with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
+def _with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
     """The same error. If the member is unknown, it also suggests the nearest name."""
-    if refusal.status != HTTPStatus.NOT_FOUND:
-        return refusal
+    if error.status != HTTPStatus.NOT_FOUND:
+        return error
     return unknown_member(name, client.get(url_path("members")))
 
 
@@ -212,26 +215,26 @@ def unknown_member(name: str, known: list[Member]) -> Failure:
 
 
 @click.command()
-@prints
+@with_screen
 @with_client
 def leave(client: Client, screen: Screen) -> None:
     """Take the agent on this machine out of its cluster for good."""
     try:
-        answer = client.call("POST", url_path("leave"))
-    except ApiFailure as refusal:
-        if refusal.status != HTTPStatus.FORBIDDEN:
+        response = client.call("POST", url_path("leave"))
+    except ApiFailure as error:
+        if error.status != HTTPStatus.FORBIDDEN:
             raise
-        said = f'{refusal.reason}; "meshcron members rm NAME" on another machine takes this one out as well'
-        raise Failure(said, NOT_ALLOWED) from None
-    _left(screen, answer.value)
+        message = f'{error.reason}; "meshcron members rm NAME" on another machine takes this one out as well'
+        raise Failure(message, NOT_ALLOWED) from None
+    _left(screen, response.value)
     _warn_of_stranded(client, screen)
 
 
-def _left(screen: Screen, answer: Member) -> None:
+def _left(screen: Screen, response: Member) -> None:
     if screen.as_json:
-        screen.data(answer)
+        screen.data(response)
         return
-    name = answer["name"]  # a removed agent is cut off, so it learns of its removal last
+    name = response["name"]  # a removed agent is cut off, so it learns of its removal last
     screen.line(f'{name} is leaving; once it is gone from "meshcron members" on another machine, end its agent')
 
 
@@ -249,8 +252,8 @@ def _list(client: Client, screen: Screen) -> None:
         ],
     )
     if len(found) == 1:
-        screen.aside('one agent only: add the next machine with "meshcron invite"')
-    _hint_at_a_third(screen, found)
+        screen.note('one agent only: add the next machine with "meshcron invite"')
+    _suggest_third_machine(screen, found)
 
 
 def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
@@ -269,7 +272,7 @@ def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
 
 
 def _state(member: Member) -> str:
-    return STATUS_WORDS.get(member["Status"], "unknown")
+    return STATUS_NAMES.get(member["Status"], "unknown")
 
 
 def _role(member: Member) -> str:

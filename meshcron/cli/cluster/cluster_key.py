@@ -21,7 +21,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.local import AgentRecord, recorded
-from meshcron.cli.base.options import needs_newer_leader, prints, with_client
+from meshcron.cli.base.options import needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.agent import load, option
 from meshcron.net.keys import SECRET_BYTES, VARIABLE, ClusterKey, FoundKey, find_key, read_key
@@ -34,7 +34,7 @@ SHOW_KEYS = ("config", "data_dir", "key_file")
 SPREAD_SECONDS = 15.0
 """How long `rotate` waits until all online machines use the new key. Usually that takes less than a second."""
 
-LOOK_SECONDS = 0.25
+POLL_SECONDS = 0.25
 
 Machine = dict[str, Any]
 """An item of `machines` in `GET /v1/cluster-key`."""
@@ -51,7 +51,7 @@ def key() -> None:
 
 @key.command()
 @click.option("--secret", is_flag=True, help="Print the key itself, and nothing else.")
-@prints
+@with_screen
 def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
     """Show the fingerprint of this machine's cluster key.
 
@@ -78,7 +78,7 @@ def _refuse_another(found: FoundKey | None, agent: AgentRecord) -> None:
     ours = found.key.fingerprint if found else ""
     if not agent.runs or not agent.fingerprint or ours == agent.fingerprint:
         return
-    what = f"{found.source} holds another key ({ours})" if found else f"no cluster key in {agent.folder}"
+    what = f"{found.source} holds another key ({ours})" if found else f"no cluster key in {agent.directory}"
     if agent.key_from == VARIABLE:
         remedy = f"it was started with {VARIABLE}: set it to that key, or ask another machine"
     elif found and Path(found.source).absolute() == Path(agent.key_from):
@@ -91,22 +91,22 @@ def _refuse_another(found: FoundKey | None, agent: AgentRecord) -> None:
 
 @key.command()
 @click.option("--file", "file", metavar="FILE", type=click.Path(path_type=Path), help="Write it there (mode 0600).")
-@prints
+@with_screen
 def new(screen: Screen, file: Path | None) -> None:
     """Make a new cluster key and print it.
 
     It is not put to use: give it to each machine as MESHCRON_KEY or --key-file.
     """
-    made = ClusterKey(secrets.token_bytes(SECRET_BYTES))
+    created = ClusterKey(secrets.token_bytes(SECRET_BYTES))
     if file is not None:
-        _write(file, made)
+        _write(file, created)
     if screen.as_json:
-        where = {"file": str(file)} if file else {"key": made.text}
-        screen.data({"fingerprint": made.fingerprint, **where})
+        where = {"file": str(file)} if file else {"key": created.text}
+        screen.data({"fingerprint": created.fingerprint, **where})
     elif file is not None:
-        screen.line(f"wrote {file} (fingerprint {made.fingerprint}); meshcron up --key-file {file}")
+        screen.line(f"wrote {file} (fingerprint {created.fingerprint}); meshcron up --key-file {file}")
     else:
-        screen.line(made.text)
+        screen.line(created.text)
 
 
 @key.command()
@@ -114,7 +114,7 @@ def new(screen: Screen, file: Path | None) -> None:
     "--file", "file", metavar="FILE", type=click.Path(path_type=Path), help="Only re-encrypt the secrets for this key."
 )
 @click.option("--yes", is_flag=True, help="Rotate even if machines are offline, without a question.")
-@prints
+@with_screen
 @with_client
 def rotate(client: Client, screen: Screen, file: Path | None, yes: bool) -> None:
     """Change the cluster key on all machines.
@@ -133,7 +133,7 @@ def rotate(client: Client, screen: Screen, file: Path | None, yes: bool) -> None
         body = {"fingerprint": before["fingerprint"]}
         fingerprint = client.call("POST", url_path("cluster-key", "rotate"), body=body).value["fingerprint"]
     with progress("Waiting for the machines to confirm the new key"):
-        machines = _once_spread(client, fingerprint)
+        machines = _wait_for_machines(client, fingerprint)
     if screen.as_json:
         screen.data({"fingerprint": fingerprint, "previous": before["fingerprint"], "machines": machines})
     else:
@@ -148,8 +148,8 @@ def _confirm_offline(screen: Screen, machines: list[Machine], *, yes: bool) -> N
     names = _offline(machines)
     if not names:
         return
-    screen.aside(f"Offline: {names}. An offline machine gets the new key when it returns.")
-    screen.aside("If one was stolen or is gone for good, remove it first: meshcron members rm NAME")
+    screen.note(f"Offline: {names}. An offline machine gets the new key when it returns.")
+    screen.note("If one was stolen or is gone for good, remove it first: meshcron members rm NAME")
     if yes:
         return
     if sys.stdin is None or not sys.stdin.isatty():
@@ -158,7 +158,7 @@ def _confirm_offline(screen: Screen, machines: list[Machine], *, yes: bool) -> N
         raise Failure("nothing was changed", USAGE)
 
 
-def _once_spread(client: Client, fingerprint: str) -> list[Machine]:
+def _wait_for_machines(client: Client, fingerprint: str) -> list[Machine]:
     """The machines, as soon as all that are online use the new key, or after SPREAD_SECONDS."""
     deadline = time.monotonic() + SPREAD_SECONDS
     while True:
@@ -171,7 +171,7 @@ def _once_spread(client: Client, fingerprint: str) -> list[Machine]:
         else:
             if not _behind(machines, fingerprint) or time.monotonic() >= deadline:
                 return machines
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
 
 
 def _behind(machines: list[Machine], fingerprint: str) -> list[Machine]:
@@ -221,7 +221,7 @@ def _reencrypt(client: Client, screen: Screen, file: Path) -> None:
         )
 
 
-def _write(file: Path, made: ClusterKey) -> None:
+def _write(file: Path, created: ClusterKey) -> None:
     """Create a key file that only its owner can ever read. Never overwrite another key."""
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
@@ -230,7 +230,7 @@ def _write(file: Path, made: ClusterKey) -> None:
     except OSError as error:
         raise Failure(f"cannot write {file} ({error.strerror}); name another file", USAGE) from None
     with os.fdopen(descriptor, "w", encoding="ascii") as stream:
-        stream.write(made.text + "\n")
+        stream.write(created.text + "\n")
         stream.flush()
         os.fsync(stream.fileno())
 

@@ -10,7 +10,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import filled, needs_newer_leader, prints, with_client, with_optional_client
+from meshcron.cli.base.options import filled, needs_newer_leader, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.formats.invitation_code import COMMAND
 
@@ -22,7 +22,7 @@ Invitation = dict[str, Any]
 @click.option("--uses", type=int, metavar="N", help="How many machines may join with it (1).")
 @click.option("--for", "lifetime", metavar="TIME", help="How long it is valid, such as 10m or 2d (1h).")
 @click.pass_context
-@prints
+@with_screen
 @with_optional_client
 def invite(
     connect: Callable[[], Client], screen: Screen, ctx: click.Context, uses: int | None, lifetime: str | None
@@ -34,23 +34,23 @@ def invite(
     if ctx.invoked_subcommand is not None:
         return
     with needs_newer_leader("invitations"):
-        made = connect().call("POST", url_path("invitations"), body={"uses": uses, "expires_in": lifetime}).value
-    if "code" not in made:  # the response to a repeated request
+        created = connect().call("POST", url_path("invitations"), body={"uses": uses, "expires_in": lifetime}).value
+    if "code" not in created:  # the response to a repeated request
         lost = "the invitation was created, but its code was lost on the way"
-        raise Failure(f'{lost}; run "meshcron invite rm {made["id"]}", then invite again', JOB_FAILED)
+        raise Failure(f'{lost}; run "meshcron invite rm {created["id"]}", then invite again', JOB_FAILED)
     if screen.as_json:
-        screen.data(made)
+        screen.data(created)
         return
-    machines = "one machine" if made["uses"] == 1 else f"{made['uses']} machines"
-    screen.aside(f"Invitation {made['id']} admits {machines} until {screen.when(made['expires_at'])}.")
-    screen.aside(
+    machines = "one machine" if created["uses"] == 1 else f"{created['uses']} machines"
+    screen.note(f"Invitation {created['id']} admits {machines} until {screen.when(created['expires_at'])}.")
+    screen.note(
         "Keep it secret. Run this as root on the new machine (the install script of a checkout takes --invite too):"
     )
-    screen.line(f"{COMMAND} {made['code']}")
+    screen.line(f"{COMMAND} {created['code']}")
 
 
 @invite.command("ls")
-@prints
+@with_screen
 @with_client
 def list_(client: Client, screen: Screen) -> None:
     """List the invitations. Their codes are not stored."""
@@ -59,7 +59,7 @@ def list_(client: Client, screen: Screen) -> None:
     if screen.as_json:
         screen.data(invitations)
     elif not invitations:
-        screen.aside('No invitations. Create one with "meshcron invite".')
+        screen.note('No invitations. Create one with "meshcron invite".')
     else:
         screen.table(("ID", "STATE", "USES", "EXPIRES", "USED BY"), [_row(screen, one) for one in invitations])
 
@@ -71,7 +71,7 @@ def _row(screen: Screen, one: Invitation) -> tuple[str, ...]:
 
 @invite.command()
 @click.argument("id_", metavar="ID", callback=filled)
-@prints
+@with_screen
 @with_client
 def rm(client: Client, screen: Screen, id_: str) -> None:
     """Revoke an invitation. Machines that have used it stay in the cluster."""

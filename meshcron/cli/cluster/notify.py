@@ -11,7 +11,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import read_input
-from meshcron.cli.base.options import filled, prints, with_client
+from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import NOTHING, Screen
 from meshcron.domain.model import RESOURCE_BYTES_MAX
 from meshcron.domain.notices import FORMATS, MACHINE_EVENTS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
@@ -56,7 +56,7 @@ def notify() -> None:
 @click.option("--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="HTTP header, repeatable; or @FILE.")
 @click.option("--ca-file", metavar="FILE", help="Certificate (PEM) of the private CA of the mail or web server.")
 @click.option("--replace", is_flag=True, help="Overwrite the receiver of this name.")
-@prints
+@with_screen
 @with_client
 def add(
     client: Client,
@@ -85,15 +85,15 @@ def add(
     body["ca"] = _read(ca_file) if ca_file else None
     sent = {key: value for key, value in body.items() if value is not None}
     path = url_path("notify", name) if replace else url_path("notify")
-    made: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
-    _warn(screen, made)
-    if body["machine_alerts"] and not set(MACHINE_EVENTS) <= set(made["on"]):
+    created: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
+    _warn(screen, created)
+    if body["machine_alerts"] and not set(MACHINE_EVENTS) <= set(created["on"]):
         screen.warning(f"{name}: {NO_MACHINE_ALERTS}. Try: repeat this command with --replace when they do")
     if screen.as_json:
-        screen.data(made)
+        screen.data(created)
         return
-    screen.line(f"{name} is told of {', '.join(made['on']) or 'nothing but the summary'}")
-    screen.aside(f"Try: meshcron notify test {name}")
+    screen.line(f"{name} is told of {', '.join(created['on']) or 'nothing but the summary'}")
+    screen.note(f"Try: meshcron notify test {name}")
 
 
 def _warn(screen: Screen, *receivers: Receiver) -> None:
@@ -130,7 +130,7 @@ def _read(file: str) -> str:
 
 
 @notify.command()
-@prints
+@with_screen
 @with_client
 def ls(client: Client, screen: Screen) -> None:
     """List the receivers, and how the last message to each went."""
@@ -140,9 +140,9 @@ def ls(client: Client, screen: Screen) -> None:
         screen.data(found)
         return
     if not found:
-        screen.aside("nobody is told of failures. Try: meshcron notify add me me@example.org")
+        screen.note("nobody is told of failures. Try: meshcron notify add me me@example.org")
         return
-    rows = [(one["name"], one["kind"], _address(one), _told_of(one), *_last(one, screen)) for one in found]
+    rows = [(one["name"], one["kind"], _address(one), _events(one), *_last(one, screen)) for one in found]
     screen.table(("NAME", "KIND", "TO", "TOLD OF", "STATE", "LAST"), rows)
 
 
@@ -150,9 +150,9 @@ def _address(one: Receiver) -> str:
     return one["to"] or "the owner of each job"
 
 
-def _told_of(one: Receiver) -> str:
-    told = [*one["on"], *([f"summary at {one['digest']}"] if one["digest"] else [])]
-    return ", ".join(told) + ("" if one["every_job"] else " (only of jobs that name it)")
+def _events(one: Receiver) -> str:
+    report = [*one["on"], *([f"summary at {one['digest']}"] if one["digest"] else [])]
+    return ", ".join(report) + ("" if one["every_job"] else " (only of jobs that name it)")
 
 
 def _last(one: Receiver, screen: Screen) -> tuple[str, str]:
@@ -165,7 +165,7 @@ def _last(one: Receiver, screen: Screen) -> tuple[str, str]:
 @notify.command()
 @click.argument("name", callback=filled)
 @click.option("--to", metavar="ADDRESS", help="Send the test to this mail address instead.")
-@prints
+@with_screen
 @with_client
 def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
     """Send a test message from every agent that may lead.
@@ -173,22 +173,22 @@ def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
     Each of them sends notifications while it leads, and may have another firewall. The exit code is 1 where one fails.
     """
     try:
-        answer = client.call("POST", url_path("notify", name, "test"), body={"to": to} if to else {}).value
-    except ApiFailure as refusal:
-        raise _missing(name) if refusal.exit_code == NOT_FOUND else refusal from None
+        response = client.call("POST", url_path("notify", name, "test"), body={"to": to} if to else {}).value
+    except ApiFailure as error:
+        raise _missing(name) if error.exit_code == NOT_FOUND else error from None
     if screen.as_json:
-        screen.data(answer)
+        screen.data(response)
     else:
-        for one in answer["agents"]:
+        for one in response["agents"]:
             how = f"failed: {one['error']}" if one["error"] else f"ok, in {one['ms']} ms"
             screen.line(f"{one['agent']}: {how}")
-    if answer["status"] != "ok":
+    if response["status"] != "ok":
         raise Failure(f"{name} does not get every message", JOB_FAILED)
 
 
 @notify.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled)
-@prints
+@with_screen
 @with_client
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove receivers, and what waits for them.
@@ -200,8 +200,8 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     for name in names:
         try:
             removed.append(client.call("DELETE", url_path("notify", name)).value)
-        except ApiFailure as refusal:
-            if refusal.exit_code != NOT_FOUND:
+        except ApiFailure as error:
+            if error.exit_code != NOT_FOUND:
                 raise
             missing.append(name)
             continue

@@ -11,7 +11,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import too_large
-from meshcron.cli.base.options import filled, needs_newer_leader, prints, with_client
+from meshcron.cli.base.options import filled, needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import NOTHING, Screen
 from meshcron.domain.model import SECRET_BYTES_MAX
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_at_most, saved_text
@@ -33,7 +33,7 @@ def secret() -> None:
 
 @secret.command("set", context_settings={"allow_extra_args": True})
 @click.argument("name", callback=filled)
-@prints
+@with_screen
 @with_client
 def set_(client: Client, screen: Screen, name: str) -> None:
     """Store a secret, or give it a new value.
@@ -72,7 +72,7 @@ def _value(name: str) -> str:
 
 
 @secret.command()
-@prints
+@with_screen
 @with_client
 def ls(client: Client, screen: Screen) -> None:
     """List the secrets and the jobs that use them."""
@@ -84,12 +84,12 @@ def ls(client: Client, screen: Screen) -> None:
         rows = [(each["name"], screen.when(each["changed_at"]), ", ".join(each["jobs"]) or NOTHING) for each in found]
         screen.table(("NAME", "CHANGED", "JOBS"), rows)
     else:
-        screen.aside("there are no secrets. Try: meshcron secret set NAME")
+        screen.note("there are no secrets. Try: meshcron secret set NAME")
 
 
 @secret.command()
 @click.argument("name", callback=filled)
-@prints
+@with_screen
 @with_client
 def rm(client: Client, screen: Screen, name: str) -> None:
     """Remove a secret that no job uses."""

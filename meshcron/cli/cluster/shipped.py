@@ -19,12 +19,12 @@ def configuration() -> str:
 
 def unit(flags: Mapping[str, object]) -> str:
     """The systemd unit that starts this very program, with the flags of this command line."""
-    return unit_for(program(sys.argv[0]), " ".join(map(_unit_word, _written(flags))))
+    return unit_for(program(sys.argv[0]), " ".join(map(_unit_argument, _written(flags))))
 
 
 def unit_for(command: Sequence[str], arguments: str) -> str:
     """The systemd unit that starts `command` as an agent. `arguments` are already quoted for systemd."""
-    words = " ".join([*map(_unit_word, command), "up", arguments]).rstrip()
+    words = " ".join([*map(_unit_argument, command), "up", arguments]).rstrip()
     text = (CONF / "meshcron.service").read_text(encoding="utf-8")
     return re.sub("(?m)^ExecStart=.*$", lambda _: f"ExecStart={words}", text)
 
@@ -49,7 +49,7 @@ def _written(flags: Mapping[str, object]) -> Sequence[str]:
     return words
 
 
-def _unit_word(word: str) -> str:
+def _unit_argument(word: str) -> str:
     """A word of ExecStart (systemd.service(5), Command lines): `%` and `$` are doubled, others are quoted."""
     doubled = word.replace("%", "%%").replace("$", "$$")
     if re.fullmatch(r"[\w/.,:=@%$+-]+", doubled):

@@ -6,7 +6,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
-from meshcron.cli.base.options import filled, needs_newer_leader, prints, with_client
+from meshcron.cli.base.options import filled, needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.cluster.cluster import Member, unknown_member
 from meshcron.text import values
@@ -18,7 +18,7 @@ OFFLINE = "failed"
 @click.argument("machine", callback=filled)
 @click.argument("words", metavar="[KEY=VALUE]...", nargs=-1)
 @click.option("--rm", "remove", is_flag=True, help="Remove these tags. The key alone is enough.")
-@prints
+@with_screen
 @with_client
 def tag(client: Client, screen: Screen, machine: str, words: tuple[str, ...], remove: bool) -> None:
     """Show, set or remove the tags of a machine.
@@ -67,6 +67,6 @@ def _report(screen: Screen, member: Member, removed: list[str]) -> None:
     screen.line(f"Tags of {name}: {pairs(member['Tags']) or 'none'}")
     for key in removed:
         if key in member["Tags"]:
-            screen.aside(f"{key}={member['Tags'][key]} from the configuration of {name} applies again.")
+            screen.note(f"{key}={member['Tags'][key]} from the configuration of {name} applies again.")
     if member["statusText"] == OFFLINE:
-        screen.aside(f"{name} is offline. The tags already apply, and its agent gets them when it is back.")
+        screen.note(f"{name} is offline. The tags already apply, and its agent gets them when it is back.")

@@ -11,7 +11,7 @@ from meshcron.cli.base import local
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, Failure
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import filled, prints, with_client
+from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 
 Token = dict[str, Any]
@@ -30,7 +30,7 @@ def token() -> None:
 
 
 @token.command("list")
-@prints
+@with_screen
 @with_client
 def list_(client: Client, screen: Screen) -> None:
     """List the tokens; their secrets are stored nowhere."""
@@ -51,25 +51,27 @@ def list_(client: Client, screen: Screen) -> None:
 @click.argument("name", callback=filled)
 @click.option("--role", type=click.Choice(ROLES), default="viewer", show_default=True, help="What it may do.")
 @click.option("--expires", "expires_in", metavar="TIME", help="How long the token is valid, such as 90d (for ever).")
-@prints
+@with_screen
 @with_client
 def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | None) -> None:
     """Make a token and print its secret, this once."""
-    asked = {"name": name, "role": role, "expires_in": expires_in}
-    made: Token = client.call("POST", url_path("tokens"), body={k: v for k, v in asked.items() if v is not None}).value
-    if "token" not in made:  # the answer to a repeated request describes the same token, but has no secret
+    requested = {"name": name, "role": role, "expires_in": expires_in}
+    created: Token = client.call(
+        "POST", url_path("tokens"), body={k: v for k, v in requested.items() if v is not None}
+    ).value
+    if "token" not in created:  # the answer to a repeated request describes the same token, but has no secret
         lost = f'token "{name}" was made but its secret was lost on the way'
         raise Failure(f"{lost}; meshcron token rm {name}, then add it again", JOB_FAILED)
     if screen.as_json:
-        screen.data(made)
+        screen.data(created)
         return
-    screen.line(made["token"])
-    screen.aside(f'token "{name}" ({role}): keep the line above, it is not shown again')
+    screen.line(created["token"])
+    screen.note(f'token "{name}" ({role}): keep the line above, it is not shown again')
 
 
 @token.command()
 @click.argument("names", metavar="NAME|ID...", nargs=-1, required=True, callback=filled)
-@prints
+@with_screen
 @with_client
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove tokens, so that the API refuses them.
@@ -98,7 +100,7 @@ def _find(tokens: list[Token], wanted: str) -> Token | None:
 
 
 @token.command()
-@prints
+@with_screen
 @with_client
 def netrc(client: Client, screen: Screen) -> None:
     """Print the lines for ~/.netrc that let "curl -n" talk to this agent.

@@ -14,7 +14,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure
 from meshcron.cli.base.local import LOOPBACK_HOSTS
-from meshcron.cli.base.options import prints, with_client
+from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
 
 SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
@@ -23,7 +23,7 @@ SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
 
 @click.command()
 @click.option("--open/--no-open", "opens", default=None, help="Open a browser, or print the link only.")
-@prints
+@with_screen
 @with_client
 def ui(client: Client, screen: Screen, opens: bool | None) -> None:
     """Open the web page, signed in with your token.
@@ -31,21 +31,21 @@ def ui(client: Client, screen: Screen, opens: bool | None) -> None:
     The link signs in whoever opens it first, within a minute. Without a screen it is only printed.
     """
     try:
-        answer = client.call("POST", url_path("login-links"), patient=False).value
-    except ApiFailure as refusal:
-        if refusal.status == HTTPStatus.FORBIDDEN:
-            said = "the token of this machine opens no page, because the machine only runs jobs"
+        response = client.call("POST", url_path("login-links"), wait_for_leader=False).value
+    except ApiFailure as error:
+        if error.status == HTTPStatus.FORBIDDEN:
+            message = "the token of this machine opens no page, because the machine only runs jobs"
             remedy = 'run "meshcron ui" on another machine, or give a token with --token-file or MESHCRON_TOKEN'
-            raise Failure(f"{said}; {remedy}", NOT_ALLOWED) from None
-        if refusal.status != HTTPStatus.NOT_FOUND:
+            raise Failure(f"{message}; {remedy}", NOT_ALLOWED) from None
+        if error.status != HTTPStatus.NOT_FOUND:
             raise
-        said = f"the agent at {client.endpoint.url} has no web page; upgrade meshcron on its machine"
-        raise Failure(said, NOT_FOUND) from None
-    direct = client.endpoint.url + answer["path"]
-    page = answer.get("page_url") if client.local_agent(client.endpoint.url) else None
-    url = page + answer["path"] if page else direct
+        message = f"the agent at {client.endpoint.url} has no web page; upgrade meshcron on its machine"
+        raise Failure(message, NOT_FOUND) from None
+    direct = client.endpoint.url + response["path"]
+    page = response.get("page_url") if client.local_agent(client.endpoint.url) else None
+    url = page + response["path"] if page else direct
     if screen.as_json:
-        screen.data({"url": url, "valid_seconds": answer["valid_seconds"]})
+        screen.data({"url": url, "valid_seconds": response["valid_seconds"]})
         return
     screen.line(url)
     if opens is None:
@@ -56,4 +56,4 @@ def ui(client: Client, screen: Screen, opens: bool | None) -> None:
     if place.hostname in LOOPBACK_HOSTS:
         host = f"[{place.hostname}]" if ":" in str(place.hostname) else place.hostname
         tunnel = f"ssh -L {place.port}:{host}:{place.port} {shlex.quote(socket.gethostname())}"
-        screen.aside(f"this link works on this machine only. From another one, first: {tunnel}")
+        screen.note(f"this link works on this machine only. From another one, first: {tunnel}")

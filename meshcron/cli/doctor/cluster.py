@@ -20,24 +20,26 @@ NTP_REMEDY = 'enable time synchronization on {}, for example with "timedatectl s
 
 def check_clocks(report: Diagnosis) -> Iterator[Finding]:
     """Compare the clocks of all machines that the agent hears."""
-    heard = [one for one in report.machines if one.clock_ahead_ms is not None]
-    wrong = [one for one in heard if one.clock_error_ms]
-    offsets_ms = [one.clock_ahead_ms or 0 for one in heard]
+    reporting = [one for one in report.machines if one.clock_ahead_ms is not None]
+    wrong = [one for one in reporting if one.clock_error_ms]
+    offsets_ms = [one.clock_ahead_ms or 0 for one in reporting]
     spread = times.duration(1000 * (max(offsets_ms, default=0) - min(offsets_ms, default=0)))
     for one in wrong:
         error = f"{times.duration(1000 * abs(one.clock_error_ms))} {'ahead of' if one.clock_error_ms > 0 else 'behind'}"
         message = f"the clock of {one.name} is {error} the cluster's time"
         yield Finding("clocks", "problem", message, NTP_REMEDY.format(one.name))
     if not report.clocks_agree:
-        message = f"the clocks of {listed(one.name for one in heard)} differ by up to {spread}, and no majority agrees"
+        message = (
+            f"the clocks of {listed(one.name for one in reporting)} differ by up to {spread}, and no majority agrees"
+        )
         yield Finding("clocks", "problem", message, NTP_REMEDY.format("all machines"))
-    elif len(heard) < 2:
+    elif len(reporting) < 2:
         yield Finding("clocks", "not_checked", "there is no other clock to compare with")
         return
     elif not wrong:
-        yield Finding("clocks", "ok", f"the clocks of {len(heard)} machines differ by at most {spread}")
-    if unheard := [one.name for one in report.machines if one.clock_ahead_ms is None]:
-        yield Finding("clocks", "not_checked", f"no heartbeat from {listed(unheard)}")
+        yield Finding("clocks", "ok", f"the clocks of {len(reporting)} machines differ by at most {spread}")
+    if silent := [one.name for one in report.machines if one.clock_ahead_ms is None]:
+        yield Finding("clocks", "not_checked", f"no heartbeat from {listed(silent)}")
 
 
 def check_versions(report: Diagnosis, installed: str | None) -> Iterator[Finding]:
@@ -87,7 +89,7 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
     """Whether the last notification to each receiver arrived. This sends nothing."""
     failing = list(from_warnings(report, "receivers", "problem", "meshcron notify ls"))
     yield from failing
-    receivers = client.get(url_path("notify"), patient=False)
+    receivers = client.get(url_path("notify"), wait_for_leader=False)
     if not receivers:
         message = "there is no receiver, so nobody is notified of failures"
         yield Finding("receivers", "warning", message, "meshcron notify add NAME ADDRESS")
@@ -116,7 +118,7 @@ def check_jobs(report: Diagnosis, client: Client) -> Iterator[Finding]:
 
 def check_backup(client: Client, now_us: int) -> Iterator[Finding]:
     """The age of the last backup."""
-    mesh = client.get(url_path(""), patient=False)["mesh"]
+    mesh = client.get(url_path(""), wait_for_leader=False)["mesh"]
     remedy = "meshcron backup FILE, and keep the file on another machine"
     last_us = times.read(mesh.get("last_backup"))
     if "last_backup" not in mesh or not mesh["applied_index"]:

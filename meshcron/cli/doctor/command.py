@@ -14,7 +14,7 @@ import msgspec
 from meshcron.cli.base import local
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NO_AGENT, NOT_ALLOWED, ApiFailure, Failure
-from meshcron.cli.base.options import prints, with_optional_client
+from meshcron.cli.base.options import with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.doctor import cluster, machine, network
 from meshcron.cli.doctor.findings import CHECKS, Finding, from_warnings, show
@@ -29,7 +29,7 @@ from meshcron.version import version
 
 
 @click.command()
-@prints
+@with_screen
 @with_optional_client
 @click.pass_context
 def doctor(ctx: click.Context, _connect: Callable[[], Client], screen: Screen) -> None:
@@ -42,7 +42,7 @@ def doctor(ctx: click.Context, _connect: Callable[[], Client], screen: Screen) -
     The exit code is 0 without problems (warnings do not count), and 1 with problems. If it finds no problem but the
     agent gives no report, the code is 4, or 5 without permission.
     """
-    given = local.Given(ctx.params["url"], ctx.params["token_file"], ctx.params["data_dir"], os.environ)
+    given = local.ConnectionOptions(ctx.params["url"], ctx.params["token_file"], ctx.params["data_dir"], os.environ)
     examination = Examination(given, screen.now_us)
     with progress("checking"):
         findings = examination.run()
@@ -53,7 +53,7 @@ def doctor(ctx: click.Context, _connect: Callable[[], Client], screen: Screen) -
 class Examination:
     """One run of all checks."""
 
-    def __init__(self, given: local.Given, now_us: int) -> None:
+    def __init__(self, given: local.ConnectionOptions, now_us: int) -> None:
         self._given = given
         self._now_us = now_us
         self._url = given.url or given.environment.get("MESHCRON_URL", "").strip()
@@ -76,14 +76,14 @@ class Examination:
 
     def _agent(self) -> Iterator[Finding]:
         record = self._record
-        if not (self._url or record.runs or _is_hidden(record.folder)):
-            yield from machine.check_stopped_agent(self._settings, record.folder, is_service=self._is_service)
+        if not (self._url or record.runs or _is_hidden(record.directory)):
+            yield from machine.check_stopped_agent(self._settings, record.directory, is_service=self._is_service)
             return
-        access = local.find(self._given._replace(data_dir=record.folder))
+        access = local.find(self._given._replace(data_dir=record.directory))
         self._is_local = not self._url or record.reached_by(access.url)
         self._client = Client(access)
         try:
-            self._report = msgspec.convert(self._client.get(url_path("diagnosis"), patient=False), Diagnosis)
+            self._report = msgspec.convert(self._client.get(url_path("diagnosis"), wait_for_leader=False), Diagnosis)
         except msgspec.ValidationError:
             yield self._other_version()
         except Failure as failure:
@@ -111,7 +111,7 @@ class Examination:
             yield from from_warnings(report, "configuration", "warning", "change that setting, then restart the agent")
         if self._is_local:
             yield self._configuration
-            yield machine.check_disk(self._record.folder)
+            yield machine.check_disk(self._record.directory)
         elif report:
             warnings = list(from_warnings(report, "disk", "problem", machine.DISK_REMEDY))
             yield from warnings or [Finding("disk", "ok", f"the disk of {report.name} has free space")]
@@ -173,7 +173,7 @@ class Examination:
                 yield Finding(name, "not_checked", _reason(failure))
 
 
-def _data_dir(given: local.Given) -> tuple[Path, bool]:
+def _data_dir(given: local.ConnectionOptions) -> tuple[Path, bool]:
     """The data directory, and whether it is that of the systemd service."""
     is_named = given.data_dir is not None or bool(given.environment.get("MESHCRON_DATA_DIR", "").strip())
     found = ROOT_DATA_DIR

@@ -63,8 +63,8 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
     """This machine's cluster key, and what is wrong with it."""
     named = Path(record.key_from) if record.runs and record.key_from not in {"", VARIABLE} else None
     try:
-        found = find_key(named or (settings.key_file if settings else None), record.folder, os.environ)
-        has_started = (record.folder / LOCAL_FILE).exists()
+        found = find_key(named or (settings.key_file if settings else None), record.directory, os.environ)
+        has_started = (record.directory / LOCAL_FILE).exists()
     except (StartRefused, OSError) as error:
         if isinstance(error, OSError) or isinstance(error.__context__, PermissionError):
             return None, Finding("key", "not_checked", "the key file is not readable", "run this command as root")

@@ -72,16 +72,16 @@ def check_ports(report: Diagnosis | None, survey: Survey | None) -> Iterator[Fin
         return
     if unknown := [one.name for one in members if not one.outbound]:
         yield Finding("ports", "not_checked", f"connections to {listed(unknown)}: the address is not known")
-    if unasked := [one.name for one in members if len(one.inbound) < PORTS and not _failures(one.inbound)]:
+    if not_requested := [one.name for one in members if len(one.inbound) < PORTS and not _failures(one.inbound)]:
         why = "offline, cut off, an older version, or not connected to this machine in a large cluster"
-        yield Finding("ports", "not_checked", f"connections from {listed(unasked)}: {why}")
-    if not (found or unknown or unasked):
+        yield Finding("ports", "not_checked", f"connections from {listed(not_requested)}: {why}")
+    if not (found or unknown or not_requested):
         yield Finding("ports", "ok", f"all ports are open to and from {counted(len(members), 'other machine')}")
 
 
 def _outbound(member: MachineReport, *, announced: bool) -> Iterator[Finding]:
-    answers = any(one.state in {"open", "wrong_key"} for one in member.outbound)
-    is_running = announced or answers or member.leader or member.clock_ahead_ms is not None
+    responses = any(one.state in {"open", "wrong_key"} for one in member.outbound)
+    is_running = announced or responses or member.leader or member.clock_ahead_ms is not None
     target = f"{member.name} ({listed(member.addresses)})" if member.addresses else member.name
     if member.sometimes_offline and member.outbound and not is_running:
         yield Finding("ports", "not_checked", f"connections to {member.name}: offline (sometimes_offline is set)")

@@ -14,7 +14,7 @@ import click
 
 from meshcron.cli.base.client import Client, largest_field, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import NAME, job_names, prints, with_client
+from meshcron.cli.base.options import NAME, job_names, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import NEVER
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
@@ -40,9 +40,9 @@ ERRORS_MAX = 20
 VALUE_CHARS_MAX = 100
 """The longest value that a difference shows."""
 
-COLOURS = {"create": "green", "change": "yellow", "delete": "red"}
+COLORS = {"create": "green", "change": "yellow", "delete": "red"}
 
-BY_MEANS_OF = """\b
+EXAMPLES = """\b
 meshcron export > jobs.yaml
 meshcron apply -f jobs.yaml --dry-run
 meshcron apply -f jobs/ --prune
@@ -72,14 +72,14 @@ def _yaml(jobs: Sequence[Job]) -> str:
     return "jobs:\n" + "\n".join(yaml_text.write([job]) for job in jobs)
 
 
-@click.command(epilog=BY_MEANS_OF)
+@click.command(epilog=EXAMPLES)
 @click.argument("more", metavar="[FILE|DIR]...", nargs=-1)
 @click.option("-f", "--file", "files", metavar="FILE|DIR", multiple=True, help="YAML, JSON, TOML; - = standard input.")
 @click.option("--prune", is_flag=True, help="Delete jobs that an earlier apply made and that are in no file.")
 @click.option("--source", default=SOURCE, metavar="NAME", help="Name of these files. --prune keeps other sources.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
 @click.option("--yes", is_flag=True, help="Delete without a question.")
-@prints
+@with_screen
 @with_client
 def apply(
     client: Client,
@@ -101,26 +101,26 @@ def apply(
     known = _named_once(read_jobs(paths, screen.warning))
     if not source:
         raise click.UsageError("--source needs a name")
-    gone = _gone(client, list(known.values()), source) if prune else []
-    jobs = _in_order(client, known, set(gone))
+    pruned = _prunable(client, list(known.values()), source) if prune else []
+    jobs = _in_order(client, known, set(pruned))
     changes = planned(client, jobs, source)
-    if gone and not (jobs or yes or dry_run):
-        said = f"these files hold no job, and --prune would delete all {len(gone)} of this source"
-        raise Failure(f"{said}. If that is right, add --yes", USAGE)
-    plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in gone)]
+    if pruned and not (jobs or yes or dry_run):
+        message = f"these files hold no job, and --prune would delete all {len(pruned)} of this source"
+        raise Failure(f"{message}. If that is right, add --yes", USAGE)
+    plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in pruned)]
     if screen.as_json:
         screen.data(plan)
     else:
         show(screen, plan)
     _warn_of_mistakes(client, screen, known, changes)
     if dry_run:
-        screen.aside(f"nothing was changed. Without --dry-run: {summary(plan)}")
+        screen.note(f"nothing was changed. Without --dry-run: {summary(plan)}")
         return
-    if gone and not yes and sys.stdin.isatty() and not click.confirm(f"delete {len(gone)} jobs?", err=True):
+    if pruned and not yes and sys.stdin.isatty() and not click.confirm(f"delete {len(pruned)} jobs?", err=True):
         raise Failure("nothing was changed", INTERRUPTED)
     store(client, jobs, changes, source)
-    for at in range(0, len(gone), SENT_JOBS_MAX):
-        body = {"jobs": [], "source": source, "prune": gone[at : at + SENT_JOBS_MAX]}
+    for at in range(0, len(pruned), SENT_JOBS_MAX):
+        body = {"jobs": [], "source": source, "prune": pruned[at : at + SENT_JOBS_MAX]}
         client.call("POST", url_path("apply"), body=body)
     if not screen.as_json:
         screen.line(summary(plan))
@@ -138,7 +138,7 @@ def _warn_of_mistakes(client: Client, screen: Screen, known: Mapping[str, FileJo
             found += [advice.Advice("", f"{job['name']}: {text}") for text in advice.agent_warnings(change)]
             found += advice.likely_mistakes(job, job, members)
             if user := job.get("run_as_user"):
-                screen.aside(f"{file.place('run_as_user')}: {advice.run_as_note(user)}")
+                screen.note(f"{file.place('run_as_user')}: {advice.run_as_note(user)}")
         for each in found:
             screen.warning(
                 f"{file.place(each.field)}: {each.text}" + (f"; did you mean {each.meant}?" if each.meant else "")
@@ -169,33 +169,33 @@ def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:
     found: dict[str, FileJob] = {}
     for job in jobs:
         if before := found.get(job.body["name"]):
-            said = f"{job.place('name')}: the job {job.body['name']!r} is defined in {before.place()}, too"
-            raise Failure(f"{said}. Remove one", USAGE)
+            message = f"{job.place('name')}: the job {job.body['name']!r} is defined in {before.place()}, too"
+            raise Failure(f"{message}. Remove one", USAGE)
         found[job.body["name"]] = job
     return found
 
 
-def _in_order(client: Client, known: Mapping[str, FileJob], gone: set[str]) -> list[FileJob]:
+def _in_order(client: Client, known: Mapping[str, FileJob], pruned: set[str]) -> list[FileJob]:
     """The jobs, parents first.
 
     Raises Failure for a cycle or a missing parent. The agent cannot check this, because no single request has all jobs.
     """
     parents = {name: parent_names(job.body) for name, job in known.items()}
-    if gone or any(parents.values()):
+    if pruned or any(parents.values()):
         parents = {job["name"]: parent_names(job) for job in client.get(url_path("export"))} | parents
     for name, above in parents.items():
-        if name not in gone and above & gone:
+        if name not in pruned and above & pruned:
             place = f"{known[name].place('parent_jobs')}: " if name in known else ""
-            said = f"{place}{name} runs after {min(above & gone)}, which --prune would delete"
-            raise Failure(f"{said}. Change or delete {name} first. Nothing was changed", USAGE)
+            message = f"{place}{name} runs after {min(above & pruned)}, which --prune would delete"
+            raise Failure(f"{message}. Change or delete {name} first. Nothing was changed", USAGE)
     try:
         ordered = TopologicalSorter({name: sorted(above) for name, above in parents.items()}).static_order()
         return [known[name] for name in ordered if name in known]
     except CycleError as error:
         name = next(name for name in error.args[1] if name in known)
-        said = f"{known[name].place('parent_jobs')}: {name}: parent_jobs: the job would run after itself"
-        circle = _short(" -> ".join(error.args[1]))
-        raise Failure(f"{said}. Remove one link of {circle}. Nothing was changed", USAGE) from None
+        message = f"{known[name].place('parent_jobs')}: {name}: parent_jobs: the job would run after itself"
+        cycle = _short(" -> ".join(error.args[1]))
+        raise Failure(f"{message}. Remove one link of {cycle}. Nothing was changed", USAGE) from None
 
 
 def parents_first(bodies: Mapping[str, Job]) -> list[str]:
@@ -251,11 +251,11 @@ def checked(client: Client, jobs: Sequence[FileJob], source: str) -> tuple[list[
             continue
         name, why = job.body["name"], f"makes the job larger than {JOB_BYTES_MAX >> 10} KiB"
         error = {"name": _short(name), "field": largest_field(job.body), "message": why, "hint": "shorten it"}
-        errors.append((name, _said(job, error)))
+        errors.append((name, _error_message(job, error)))
     for chunk in _chunks(sendable):
-        answer = client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source) | {"dry_run": True}).value
-        changes += answer["changes"]
-        errors += [(error["name"], _said(chunk[error["index"]], error)) for error in answer["errors"]]
+        response = client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source) | {"dry_run": True}).value
+        changes += response["changes"]
+        errors += [(error["name"], _error_message(chunk[error["index"]], error)) for error in response["errors"]]
     return changes, errors
 
 
@@ -278,16 +278,16 @@ def store(client: Client, jobs: Sequence[FileJob], changes: Sequence[Job], sourc
         client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source))
 
 
-def _said(job: FileJob, error: Job) -> str:
-    said = f"{job.place(error['field'])}: {error['name'] or 'a job'}: {error['field']}: {error['message']}"
-    return said + (f"{'' if said.endswith('?') else '.'} Try: {error['hint']}" if error["hint"] else "")
+def _error_message(job: FileJob, error: Job) -> str:
+    message = f"{job.place(error['field'])}: {error['name'] or 'a job'}: {error['field']}: {error['message']}"
+    return message + (f"{'' if message.endswith('?') else '.'} Try: {error['hint']}" if error["hint"] else "")
 
 
-def _gone(client: Client, jobs: Sequence[FileJob], source: str) -> list[str]:
+def _prunable(client: Client, jobs: Sequence[FileJob], source: str) -> list[str]:
     """The jobs of this source that are in no file, children first."""
-    made = {job["name"]: job for job in client.get(url_path("export"), {"source": source})}
+    created = {job["name"]: job for job in client.get(url_path("export"), {"source": source})}
     names = {job.body["name"] for job in jobs}
-    return [name for name in reversed(parents_first(made)) if name not in names]
+    return [name for name in reversed(parents_first(created)) if name not in names]
 
 
 def show(screen: Screen, plan: Sequence[Job]) -> None:
@@ -295,7 +295,7 @@ def show(screen: Screen, plan: Sequence[Job]) -> None:
     for change in plan:
         if change["action"] == "same":
             continue
-        click.echo(click.style(change["action"], fg=COLOURS[change["action"]]) + f" {change['name']}")
+        click.echo(click.style(change["action"], fg=COLORS[change["action"]]) + f" {change['name']}")
         for key, (before, after) in change["fields"].items():
             for line in _difference(key, before, after):
                 screen.line(f"  {line}")
@@ -338,7 +338,7 @@ EDIT_HEAD = """\
 
 @click.command()
 @NAME
-@prints
+@with_screen
 @with_client
 def edit(client: Client, screen: Screen, name: str) -> None:
     """Change a job in your editor, as YAML.
@@ -347,8 +347,8 @@ def edit(client: Client, screen: Screen, name: str) -> None:
     """
     try:
         etag = client.call("GET", url_path("jobs", name)).headers.get("ETag", "")
-    except ApiFailure as refusal:
-        raise with_nearest(client, name, refusal) from None
+    except ApiFailure as error:
+        raise with_nearest(client, name, error) from None
     [job] = client.get(url_path("export"), {"name": [name]})
     text = first = EDIT_HEAD.format(name=name) + yaml_text.write(job)
     while True:
@@ -356,12 +356,12 @@ def edit(client: Client, screen: Screen, name: str) -> None:
         if text == first:
             raise Failure("nothing was changed", INTERRUPTED)
         try:
-            answer = _stored(client, screen, name, text, etag)
+            response = _stored(client, screen, name, text, etag)
         except Failure as failure:
             _try_again(failure, name, text)
             continue
-        screen.data(answer) if screen.as_json else screen.line(f'changed "{name}"')
-        advice.warn(client, screen, answer, {}, ())
+        screen.data(response) if screen.as_json else screen.line(f'changed "{name}"')
+        advice.warn(client, screen, response, {}, ())
         return
 
 
@@ -372,8 +372,8 @@ def _stored(client: Client, screen: Screen, name: str, text: str, etag: str) -> 
     planned(client, jobs, "")
     try:
         return client.call("PUT", url_path("jobs", name), body=jobs[0].body, headers={"If-Match": etag}).value
-    except ApiFailure as refusal:
-        raise with_nearest(client, name, refusal) from None
+    except ApiFailure as error:
+        raise with_nearest(client, name, error) from None
 
 
 def _try_again(failure: Failure, name: str, text: str) -> None:

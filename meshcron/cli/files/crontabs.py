@@ -158,15 +158,17 @@ def _package_of(file: str) -> str:
     return ""
 
 
-def is_crons(one: Crontab) -> bool:
+def is_read_by_cron(one: Crontab) -> bool:
     """Whether cron itself reads this place. Any other file is a copy."""
     return one.place.startswith(LISTED) or _user_of(one.place) is not None
 
 
 def _user_of(place: str) -> str | None:
     """The user whose crontab lies at a path; "" = the system's, None = cron does not look there."""
-    folder, _, name = place.rpartition("/")
-    return "" if place == CRONTAB_FILE or folder == CRON_D else name if folder in {*SPOOLS, BUSYBOX_SPOOL} else None
+    directory, _, name = place.rpartition("/")
+    return (
+        "" if place == CRONTAB_FILE or directory == CRON_D else name if directory in {*SPOOLS, BUSYBOX_SPOOL} else None
+    )
 
 
 def _script(files: str) -> str:
@@ -212,17 +214,17 @@ def write_back(one: Crontab, text: str) -> None:
         _crontab(["crontab", *shlex.split(one.place.removeprefix(LISTED)), "-"], data, JOB_FAILED)
         return
     path = Path(one.place).resolve()
-    beside = path.with_name(f".{path.name}.meshcron")  # cron reads no file with a dot
+    temporary = path.with_name(f".{path.name}.meshcron")  # cron reads no file with a dot
     try:
-        write_new(beside, data)
-        shutil.copymode(path, beside)
+        write_new(temporary, data)
+        shutil.copymode(path, temporary)
         about = path.stat()
-        os.chown(beside, about.st_uid, about.st_gid)
-        _copy_attributes(path, beside)
-        beside.replace(path)
+        os.chown(temporary, about.st_uid, about.st_gid)
+        _copy_attributes(path, temporary)
+        temporary.replace(path)
     except OSError as error:
         with suppress(OSError):
-            beside.unlink()
+            temporary.unlink()
         raise Failure(f"{path}: {error.strerror}; the crontab is as it was", JOB_FAILED) from None
 
 
@@ -246,9 +248,9 @@ def _copy_attributes(source: Path, target: Path) -> None:
 def on_all_machines(client: Client) -> list[Crontab]:
     """The crontabs of every agent, with a warning for each that cannot be asked. The agents print them in a run. An
     agent that is not root prints only what its user may read."""
-    command = _script(" ".join([SYSTEM, *(f"{folder}/*" for folder in SPOOLS)]))
-    answer = client.call("POST", url_path("exec"), body={"command": command, "all": True})
-    job, run_id = answer.value["name"], answer.headers.get("X-Meshcron-Run", "")
+    command = _script(" ".join([SYSTEM, *(f"{directory}/*" for directory in SPOOLS)]))
+    response = client.call("POST", url_path("exec"), body={"command": command, "all": True})
+    job, run_id = response.value["name"], response.headers.get("X-Meshcron-Run", "")
     while True:
         run = client.call("GET", url_path("runs", run_id))
         if run.headers.get(OVER) == "true":
@@ -264,16 +266,16 @@ def on_all_machines(client: Client) -> list[Crontab]:
             found += _printed(b"".join(client.output(job, execution["id"])), agent, "")[1]
         except Failure as failure:
             raise Failure(f"{agent}: {failure}", USAGE) from None
-    asked = {execution["node_name"] for execution in run.value}
+    requested = {execution["node_name"] for execution in run.value}
     for member in client.get(url_path("members")):
-        if member["Name"] not in asked:
+        if member["Name"] not in requested:
             warn(f"{member['Name']} is left out: its status is {member['statusText']}")
     return found
 
 
-def warn(said: str) -> None:
+def warn(message: str) -> None:
     """Print a warning."""
-    click.echo(click.style(f"warning: {clean(said)}", fg="red"), err=True)
+    click.echo(click.style(f"warning: {clean(message)}", fg="red"), err=True)
 
 
 def _printed(output: bytes, agent: str, zone: str, dialect: str = "") -> tuple[Crontab, list[Crontab]]:
@@ -288,7 +290,7 @@ def _printed(output: bytes, agent: str, zone: str, dialect: str = "") -> tuple[C
     contents: dict[str, bytes] = {}
     for line in lines:
         try:
-            owner, mode, links, stranger, content, place = line.split(" ", 5)
+            owner, mode, links, unknown_user, content, place = line.split(" ", 5)
             data = base64.b64decode(content, validate=True)
         except ValueError:
             raise Failure("the crontabs were not printed whole. Import each file by its name", JOB_FAILED) from None
@@ -300,7 +302,7 @@ def _printed(output: bytes, agent: str, zone: str, dialect: str = "") -> tuple[C
         elif not user and (not CRON_D_NAME.fullmatch(name) if cron == "debian" else CRONIE_SKIPS.search(name)):
             warn(f"{place} on {agent} is left out: cron reads no file with such a name")
         else:
-            ignored = _distrust(cron, user, owner, int(mode, 8), links, stranger)
+            ignored = _why_ignored(cron, user, owner, int(mode, 8), links, unknown_user)
             found.append(replace(machine, place=place, text=_decoded(place, data), user=user, ignored=ignored))
     environment = _environment(contents, cron, agent)
     return replace(machine, environment=environment), [replace(one, environment=environment) for one in found]
@@ -319,7 +321,7 @@ def _environment(contents: dict[str, bytes], cron: str, agent: str) -> dict[str,
     return found
 
 
-def _distrust(cron: str, user: str, owner: str, mode: int, links: str, stranger: str) -> str:
+def _why_ignored(cron: str, user: str, owner: str, mode: int, links: str, unknown_user: str) -> str:
     """Why cron ignores a file whose lines may all be right; "" = it does not."""
     if cron == "busybox":
         if not user:
@@ -335,4 +337,4 @@ def _distrust(cron: str, user: str, owner: str, mode: int, links: str, stranger:
         return f"its mode is {mode:o} and not {600 if user else 644}"
     if links != "1":
         return "it has a second hard link"
-    return f"the machine has no user {stranger[:40]!r}" if stranger and not user else ""
+    return f"the machine has no user {unknown_user[:40]!r}" if unknown_user and not user else ""

@@ -16,7 +16,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.inputs import read_input, too_large
-from meshcron.cli.base.options import prints, with_client
+from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.files.apply import checked, parent_names, parents_first, show, store, summary
 from meshcron.cli.files.job_files import FILE_BYTES_MAX, FileJob, decoded
@@ -53,7 +53,7 @@ DOWNLOAD_SECONDS = 30.0
 @click.argument("source", metavar="URL|FILE")
 @click.option("--tz", metavar="ZONE", help="The time zone of Dkron's server, for jobs that name none (UTC).")
 @click.option("--dry-run", is_flag=True, help="Only show what would be added.")
-@prints
+@with_screen
 @with_client
 def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_run: bool) -> None:
     """Take over the jobs of Dkron, from its address or from a file.
@@ -123,7 +123,7 @@ def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job], 
     for difference, names in affected.items():
         screen.warning(f"{_listed(names)}: {difference}")
     if bodies:
-        screen.aside("unlike Dkron, meshcron catches up on a missed run. To skip it: meshcron set JOB --catch-up skip")
+        screen.note("unlike Dkron, meshcron catches up on a missed run. To skip it: meshcron set JOB --catch-up skip")
 
 
 def _differences(body: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[str]:
@@ -154,7 +154,7 @@ def _print_enable_command(client: Client, screen: Screen, found: Sequence[dict[s
     disabled = {job["name"] for job in client.get(url_path("export"), {"source": DKRON}) if job.get("disabled")}
     if names := [job["name"] for job in found if job["name"] in disabled and not job.get("disabled")]:
         dashes = ["--"] if any(name.startswith("-") for name in names) else []
-        screen.aside(f"the jobs are disabled. Stop Dkron, then: meshcron enable {shlex.join([*dashes, *names])}")
+        screen.note(f"the jobs are disabled. Stop Dkron, then: meshcron enable {shlex.join([*dashes, *names])}")
 
 
 def _from_dkron(job: dict[str, Any], zone: str = "") -> dict[str, Any]:
@@ -170,8 +170,8 @@ def _dkron_jobs(source: str) -> list[dict[str, Any]]:
     if source.startswith(("http://", "https://")):
         url = source.rstrip("/") + ("" if re.search(r"/jobs/?$|/v1/jobs[/?]", source) else "/v1/jobs")
         try:
-            with urllib.request.urlopen(url, timeout=DOWNLOAD_SECONDS) as answer:  # noqa: S310 - http, as checked
-                text = read_at_most(answer, FILE_BYTES_MAX).decode("utf-8", "replace")
+            with urllib.request.urlopen(url, timeout=DOWNLOAD_SECONDS) as response:  # noqa: S310 - http, as checked
+                text = read_at_most(response, FILE_BYTES_MAX).decode("utf-8", "replace")
         except FileTooLarge:
             raise too_large(url, FILE_BYTES_MAX, "a list of jobs") from None
         except (OSError, ValueError, http.client.HTTPException) as error:

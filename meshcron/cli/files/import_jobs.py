@@ -13,11 +13,11 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import sending
-from meshcron.cli.base.options import prints, with_client
+from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.files.crontabs import (
     Crontab,
-    is_crons,
+    is_read_by_cron,
     on_all_machines,
     on_this_machine,
     warn,
@@ -60,7 +60,7 @@ def import_() -> None:
 @click.option("--take-over", is_flag=True, help="Let meshcron run the jobs, and comment them out in the crontab.")
 @click.option("--give-back", is_flag=True, help="Undo --take-over: restore the lines, and disable their jobs.")
 @click.option("--yes", is_flag=True, help="Do it without a question.")
-@prints
+@with_screen
 @with_client
 def crontab(
     client: Client,
@@ -101,15 +101,15 @@ def crontab(
     else:
         found = on_this_machine(file, user, system=system, agent=name, zone=tz or "", dialect=dialect or "")
     if agent:  # a copy of a crontab may come from a machine with other variables
-        found = [one if is_crons(one) else replace(one, environment=None) for one in found]
+        found = [one if is_read_by_cron(one) else replace(one, environment=None) for one in found]
     if give_back:
         give_back_lines(client, screen, found, dry_run=dry_run, yes=yes)
     else:
         found = without_packaged(found) if system and not file else found
-        _move_in(client, screen, found, dry_run=dry_run, yes=yes, take_over=take_over, all_agents=all_agents)
+        _import_crontabs(client, screen, found, dry_run=dry_run, yes=yes, take_over=take_over, all_agents=all_agents)
 
 
-def _move_in(
+def _import_crontabs(
     client: Client,
     screen: Screen,
     found: Sequence[Crontab],
@@ -142,14 +142,14 @@ def _move_in(
     plans = _import(client, found, dry_run=False, take_over=take_over)
     if take_over:
         count = sum(_take_over(client, each, plan) for each, plan in zip(found, plans, strict=True))
-        screen.aside(f"{count} taken over: enabled in meshcron, and commented out in the crontab")
+        screen.note(f"{count} taken over: enabled in meshcron, and commented out in the crontab")
     else:
         how = (
             "--take-over on each machine, with --system or --user"
             if all_agents
             else "the same command with --take-over"
         )
-        screen.aside(f"{new} added, disabled: cron still runs them. To let meshcron run them, use {how}")
+        screen.note(f"{new} added, disabled: cron still runs them. To let meshcron run them, use {how}")
 
 
 def _ask(question: str) -> None:
@@ -170,8 +170,10 @@ def _import(
         taken = [*used, *(line["job"]["name"] for plan in plans for line in plan if line["job"])]
         body |= {"crontab": one.text.encode(errors="replace").decode(), "taken": taken, "take_over": take_over}
         with sending(one.place):
-            answer = client.call("POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None)
-        plans.append(answer.value["lines"])
+            response = client.call(
+                "POST", url_path("import"), body=body, query={"dry_run": "true"} if dry_run else None
+            )
+        plans.append(response.value["lines"])
     return plans
 
 
@@ -182,11 +184,11 @@ def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dic
         screen.line(f"{one.place} on {one.agent} ({about}):" + ("" if listed else " no jobs"))
         if listed:
             screen.table(("LINE", "", "JOB", "WHEN", "COMMAND"), [_row(one, line) for line in listed])
-        said: dict[str, list[str]] = {}
+        message: dict[str, list[str]] = {}
         for line in listed:
             for remark in line["remarks"]:
-                said.setdefault(remark, []).append(str(line["line"]))
-        for remark, numbers in said.items():
+                message.setdefault(remark, []).append(str(line["line"]))
+        for remark, numbers in message.items():
             screen.line(f"  line{'s' * (len(numbers) > 1)} {', '.join(numbers)}: {remark}")
         screen.line("")
     if not found:
@@ -219,7 +221,7 @@ def _take_over(client: Client, one: Crontab, plan: Iterable[dict[str, Any]]) -> 
             warn(f"cron keeps line {number} of {one.place} and the rest; {name} may run in both. Repeat the command")
             raise
         enabled.append(number)
-    if not is_crons(one):
+    if not is_read_by_cron(one):
         warn(f"cron does not read {one.place}. If it is a copy, remove the lines from the real crontab, too")
     return len(taken)
 
@@ -258,7 +260,7 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
     elif rows:
         screen.table(("FILE", "LINE", "JOB"), rows)
     else:
-        screen.aside("no line was taken over here. For other crontabs, use --user NAME or --system")
+        screen.note("no line was taken over here. For other crontabs, use --user NAME or --system")
     for place, number, name in rows:
         if not name:
             warn(f"{place}:{number}: no job matches this line. If you changed its job, disable that, or it runs twice")
@@ -268,11 +270,11 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
         _ask("restore these lines in the crontab, and disable their jobs?")
     for one, new, lines in zip(found, restored, jobs, strict=True):
         _restore(client, one, new.text, filter(None, lines.values()))
-    copies = [one.place for one in found if not is_crons(one)]
+    copies = [one.place for one in found if not is_read_by_cron(one)]
     for place in copies:
         warn(f"cron does not read {place}. If it is a copy, restore the lines in the real crontab, too")
     outcome = "restored in the file, and disabled in meshcron" if copies else "cron runs them again"
-    screen.aside(f"{len(rows)} given back: {outcome}")
+    screen.note(f"{len(rows)} given back: {outcome}")
 
 
 def _jobs_of(client: Client, found: Sequence[Crontab], numbers: Sequence[Sequence[int]]) -> list[dict[int, str]]:

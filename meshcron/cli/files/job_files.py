@@ -51,7 +51,7 @@ class FileJob(NamedTuple):
         return f"{self.file}:{line}" if line else self.file
 
 
-class Wrong(Failure):
+class FileError(Failure):
     """A file that cannot be read, with its place."""
 
     def __init__(self, place: str, why: str, remedy: str = "") -> None:
@@ -59,7 +59,7 @@ class Wrong(Failure):
 
 
 def read_jobs(paths: Iterable[str], warn: Warn | None = None) -> list[FileJob]:
-    """The jobs of files, of all such files in folders, and of standard input (`-`). Raises Wrong."""
+    """The jobs of files, of all such files in folders, and of standard input (`-`). Raises FileError."""
     return [job for path in paths for name, data in _files(path) for job in parse(name, data, warn)]
 
 
@@ -69,32 +69,32 @@ def _files(path: str) -> Iterator[tuple[str, bytes]]:
     if path != STDIN and given.is_dir():
         found = [str(each) for each in sorted(given.rglob("*")) if _is_job_file(each, given)]
     if not found:
-        raise Wrong(path, f"no file in this folder ends in {', '.join(SUFFIXES)}")
+        raise FileError(path, f"no file in this folder ends in {', '.join(SUFFIXES)}")
     for file in found:
         try:
             yield input_name(file), read_input(file, FILE_BYTES_MAX, "a job file")
         except OSError as error:
-            raise Wrong(file, f"cannot be read: {error.strerror}") from None
+            raise FileError(file, f"cannot be read: {error.strerror}") from None
 
 
-def _is_job_file(file: Path, folder: Path) -> bool:
-    hidden = any(part.startswith(".") for part in file.relative_to(folder).parts)
+def _is_job_file(file: Path, directory: Path) -> bool:
+    hidden = any(part.startswith(".") for part in file.relative_to(directory).parts)
     return file.suffix.lower() in SUFFIXES and not hidden and file.is_file()
 
 
 def decoded(file: str, data: bytes) -> str:
-    """The text of a file. Raises Wrong with the first line that is not UTF-8."""
+    """The text of a file. Raises FileError with the first line that is not UTF-8."""
     try:
         return saved_text(data)
     except ValueError as error:
         before, wrong, _ = data.decode(errors="replace").partition("\ufffd")
         line = before.count("\n") + 1 if wrong else 1
         why = str(error).partition(" at byte")[0]
-        raise Wrong(f"{file}:{line}", why, f"{SAVE_AS_UTF_8[0].upper()}{SAVE_AS_UTF_8[1:]}") from None
+        raise FileError(f"{file}:{line}", why, f"{SAVE_AS_UTF_8[0].upper()}{SAVE_AS_UTF_8[1:]}") from None
 
 
 def parse(file: str, data: bytes, warn: Warn | None = None) -> list[FileJob]:
-    """The jobs in the bytes of a file. The suffix decides the format; the default is YAML. Raises Wrong."""
+    """The jobs in the bytes of a file. The suffix decides the format; the default is YAML. Raises FileError."""
     text = re.sub(r"\r\n?", "\n", decoded(file, data))
     read = {".json": _json, ".toml": _toml}.get(Path(file).suffix.lower())
     return read(file, text) if read else _yaml(file, text, warn)
@@ -104,7 +104,7 @@ def _yaml(file: str, text: str, warn: Warn | None) -> list[FileJob]:
     try:
         documents = yaml_text.read(text, warn=(lambda line, why: warn(f"{file}:{line}: {why}")) if warn else None)
     except yaml_text.YamlError as error:
-        raise Wrong(f"{file}:{error.line}", error.why, error.remedy) from None
+        raise FileError(f"{file}:{error.line}", error.why, error.remedy) from None
     return [job for value, lines in documents if value is not None for job in _jobs(file, value, lines)]
 
 
@@ -115,13 +115,13 @@ def _json(file: str, text: str) -> list[FileJob]:
         value = json.loads(text, object_pairs_hook=_unique)
     except json.JSONDecodeError as error:
         why = f"is not JSON: {error.msg} at column {error.colno}"
-        raise Wrong(
+        raise FileError(
             f"{file}:{error.lineno}", why, "Use double quotes, no comments, and no comma before } or ]"
         ) from None
     except ValueError as error:
-        raise Wrong(file, str(error), "Name each key once") from None
+        raise FileError(file, str(error), "Name each key once") from None
     except RecursionError:
-        raise Wrong(file, "is nested too deeply", SHAPE) from None
+        raise FileError(file, "is nested too deeply", SHAPE) from None
     return _jobs(file, value, yaml_text.json_lines(text))
 
 
@@ -138,7 +138,7 @@ def _toml(file: str, text: str) -> list[FileJob]:
         value = toml_text.read(text)
     except ValueError as error:
         line = re.search(r"line (\d+)", str(error))
-        raise Wrong(
+        raise FileError(
             f"{file}:{line[1]}" if line else file, f"is not TOML: {error}", 'Write each line as key = "text"'
         ) from None
     return _jobs(file, _plain(value) or None, _toml_lines(text))
@@ -179,7 +179,7 @@ def _jobs(file: str, value: Any, lines: dict[str, int]) -> list[FileJob]:
     if isinstance(value, dict) and "jobs" in value:
         if unknown := [key for key in value if key != "jobs" and not str(key).startswith("x-")]:
             place = lines.get(str(unknown[0]), 1)
-            raise Wrong(
+            raise FileError(
                 f"{file}:{place}", f"{unknown[0]!r} is not allowed next to jobs", "Move it into a job, or remove it"
             )
         value, at = value["jobs"], "jobs"
@@ -193,14 +193,14 @@ def _jobs(file: str, value: Any, lines: dict[str, int]) -> list[FileJob]:
     if value is None:
         return []
     if not isinstance(value, list):
-        raise Wrong(f"{file}:{lines.get(at, 1)}", "this is not a job", SHAPE[0].upper() + SHAPE[1:])
+        raise FileError(f"{file}:{lines.get(at, 1)}", "this is not a job", SHAPE[0].upper() + SHAPE[1:])
     return [_job(file, body, f"{at}.{index}".lstrip("."), lines) for index, body in enumerate(value)]
 
 
 def _job(file: str, body: Any, at: str, lines: dict[str, int]) -> FileJob:
     if not isinstance(body, dict):
-        raise Wrong(f"{file}:{lines.get(at, 1)}", "this is not a job", "A job has a name, a schedule and a command")
+        raise FileError(f"{file}:{lines.get(at, 1)}", "this is not a job", "A job has a name, a schedule and a command")
     job = FileJob(file, body, at, lines)
     if not isinstance(body.get("name"), str):
-        raise Wrong(job.place("name"), "a job has no name", "Add a line such as name: backup")
+        raise FileError(job.place("name"), "a job has no name", "Add a line such as name: backup")
     return job

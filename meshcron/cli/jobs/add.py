@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli.base.client import ApiResponse, Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import filled, prints, with_client
+from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.advice import say_stored, warn
 from meshcron.cli.jobs.job_options import command_line, default_zone, given_fields, one_of, settings
@@ -69,7 +69,7 @@ class _CountsWords(click.Command):
 @settings
 @click.option("--run-now", is_flag=True, help="Also run the job once now.")
 @click.option("--replace", is_flag=True, help="Overwrite the job of this name, and reset all other settings.")
-@prints
+@with_screen
 @with_client
 def add(
     client: Client,
@@ -117,7 +117,7 @@ def add(
         holds_from = answer.headers.get(HOLDS_FROM, "") if replace else ""
         say_stored(screen, "stored" if replace else "added", answer.value, holds_from)
         if command and sys.stdout is not None and not sys.stdout.isatty():  # `> file` may belong to the command
-            screen.aside(f"the command is: {job['command']}")
+            screen.note(f"the command is: {job['command']}")
     if dropped := _dropped(before or {}, answer.value, job):
         screen.warning(f'reset the settings you left out: {dropped}. "meshcron set {name}" keeps such settings')
     warn(client, screen, answer.value, job, command)

@@ -66,12 +66,12 @@ def _when(screen: Screen, job: Job) -> str:
         schedule = parse_job(job)
     except InvalidSchedule:  # an agent of another version knows more
         return str(job["schedule"])
-    said = spoken(schedule, screen.now_us)
+    message = spoken(schedule, screen.now_us)
     here = local_zone(os.environ) or "ZONE"
-    unasked = not job["timezone"] and schedule.timezone == DEFAULT_TIMEZONE and "TZ=" not in job["schedule"]
-    if unasked and " here" in said and zone_matters(schedule, screen.now_us):
-        said += f"; for local time add --tz {here}"
-    return said
+    not_requested = not job["timezone"] and schedule.timezone == DEFAULT_TIMEZONE and "TZ=" not in job["schedule"]
+    if not_requested and " here" in message and zone_matters(schedule, screen.now_us):
+        message += f"; for local time add --tz {here}"
+    return message
 
 
 def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence[str]) -> None:
@@ -80,7 +80,7 @@ def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence
         screen.warning(text)
     _warn_of_operators(screen, job, command)
     if user := typed.get("run_as_user"):
-        screen.aside(run_as_note(user))
+        screen.note(run_as_note(user))
     members = client.get(url_path("members")) if job["tags"] or typed.get("parent_jobs") else []
     for advice in (*likely_mistakes(job, typed, members), *unmatched_tags(job, members)):
         screen.warning(advice.text + (f". Try: {advice.command}" if advice.command else ""))
@@ -104,8 +104,8 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
             continue
         effect, remedy = CRONTAB_VARIABLES[name]
         quoted = [shlex.quote(str(text)) for text in (job["name"], env[name], job["command"])]
-        try_this = remedy.format(job=quoted[0], value=quoted[1], command=quoted[2])
-        yield Advice(f"env.{name}", f"{name} is a plain variable here: {effect}", try_this)
+        suggestion = remedy.format(job=quoted[0], value=quoted[1], command=quoted[2])
+        yield Advice(f"env.{name}", f"{name} is a plain variable here: {effect}", suggestion)
     if r"\%" in job["command"]:
         yield Advice("command", r"\% is how a crontab writes %. Here the command gets both characters; write % alone")
     count = sum(member["Status"] != LEFT for member in members)
@@ -121,8 +121,8 @@ def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None
         return
     if found:
         whole = " ".join(word if word in OPERATORS else shlex.quote(word) for word in command)
-        try_this = f"meshcron set {shlex.quote(job['name'])} -- {shlex.quote(whole)}"
-        screen.warning(f'"{found[0]}" is a plain word here; quote the whole command. Try: {try_this}')
+        suggestion = f"meshcron set {shlex.quote(job['name'])} -- {shlex.quote(whole)}"
+        screen.warning(f'"{found[0]}" is a plain word here; quote the whole command. Try: {suggestion}')
 
 
 def unmatched_tags(job: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[Advice]:
@@ -143,10 +143,12 @@ def unmatched_tags(job: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[A
         f" --clear {shlex.quote(f'tag.{wrong}')}" if wrong != key else ""
     )
     count = tag_and_count(job["tags"].get(wrong, ""))[1]
-    asked = ", ".join(missing) if missing else f"all of {', '.join(f'{key}={value}' for key, value in wanted.items())}"
-    said = tag_warning.message(f'"{job["name"]}"', asked, ", ".join(there))
+    requested = (
+        ", ".join(missing) if missing else f"all of {', '.join(f'{key}={value}' for key, value in wanted.items())}"
+    )
+    message = tag_warning.message(f'"{job["name"]}"', requested, ", ".join(there))
     suffix = f":{count}" if count else ""
     if close:
-        yield Advice("tags", said, f"{remedy} --tag {shlex.quote(close)}{suffix}", close + suffix)
+        yield Advice("tags", message, f"{remedy} --tag {shlex.quote(close)}{suffix}", close + suffix)
     else:
-        yield Advice("tags", said)
+        yield Advice("tags", message)

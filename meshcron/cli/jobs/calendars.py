@@ -10,7 +10,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import input_name, read_input, sending
-from meshcron.cli.base.options import filled, prints, with_client
+from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 
 FILE_BYTES_MAX = 1024 * 1024
@@ -30,7 +30,7 @@ def calendar() -> None:
 @calendar.command("set")
 @NAME
 @click.argument("file", callback=filled)
-@prints
+@with_screen
 @with_client
 def set_(client: Client, screen: Screen, name: str, file: str) -> None:
     """Store the days of FILE: iCalendar (.ics), or a date on each line.
@@ -39,25 +39,25 @@ def set_(client: Client, screen: Screen, name: str, file: str) -> None:
     """
     try:
         with sending(file):
-            answer = client.call("PUT", url_path("calendars", name), body={"text": _text(file)}).value
-    except ApiFailure as refusal:
-        field, _, problem = str(refusal).partition(": ")
+            response = client.call("PUT", url_path("calendars", name), body={"text": _text(file)}).value
+    except ApiFailure as error:
+        field, _, problem = str(error).partition(": ")
         if field != "text":
             raise
-        raise Failure(f"{input_name(file)}: {problem}", refusal.exit_code) from None
+        raise Failure(f"{input_name(file)}: {problem}", error.exit_code) from None
     if screen.as_json:
-        screen.data(answer)
+        screen.data(response)
         return
-    days = answer["days"]
+    days = response["days"]
     screen.line(f'"{name}" has {len(days)} {"entry" if len(days) == 1 else "entries"}, to {days[-1]["to"]}')
-    for warning in answer.get("warnings", ()):
+    for warning in response.get("warnings", ()):
         screen.warning(warning)
-    if not answer["jobs"]:
-        screen.aside(f"no job skips it yet. Try: meshcron set JOB --skip {name}")
+    if not response["jobs"]:
+        screen.note(f"no job skips it yet. Try: meshcron set JOB --skip {name}")
 
 
 @calendar.command()
-@prints
+@with_screen
 @with_client
 def ls(client: Client, screen: Screen) -> None:
     """List the calendars."""
@@ -68,12 +68,12 @@ def ls(client: Client, screen: Screen) -> None:
         rows = [(one["name"], len(one["days"]), one["days"][-1]["to"], ", ".join(one["jobs"])) for one in found]
         screen.table(("NAME", "ENTRIES", "LAST DAY", "JOBS"), rows)
     else:
-        screen.aside("no calendars yet. Try: meshcron calendar set holidays FILE")
+        screen.note("no calendars yet. Try: meshcron calendar set holidays FILE")
 
 
 @calendar.command()
 @NAME
-@prints
+@with_screen
 @with_client
 def show(client: Client, screen: Screen, name: str) -> None:
     """Print the days of a calendar, as "calendar set" reads them."""
@@ -88,18 +88,18 @@ def show(client: Client, screen: Screen, name: str) -> None:
 
 @calendar.command()
 @NAME
-@prints
+@with_screen
 @with_client
 def rm(client: Client, screen: Screen, name: str) -> None:
     """Remove a calendar that no job skips."""
     try:
-        answer = client.call("DELETE", url_path("calendars", name)).value
-    except ApiFailure as refusal:
-        if refusal.status != HTTPStatus.NOT_FOUND:
+        response = client.call("DELETE", url_path("calendars", name)).value
+    except ApiFailure as error:
+        if error.status != HTTPStatus.NOT_FOUND:
             raise
         raise Failure(f'no calendar named "{name}"; "meshcron calendar ls" lists them', NOT_FOUND) from None
     if screen.as_json:
-        screen.data(answer)
+        screen.data(response)
     else:
         screen.line(f'removed the calendar "{name}"')
 

@@ -12,7 +12,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
-from meshcron.cli.base.options import NAME, filled, job_names, pair, prints, with_client
+from meshcron.cli.base.options import NAME, filled, job_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import NOTHING, Screen, pairs
 from meshcron.cli.base.times import NEVER, read
 from meshcron.cli.jobs.pauses import paused_job
@@ -69,7 +69,7 @@ TIMES = frozenset({"next", "last_success", "last_error", "starts_at", "expires_a
 @click.option("--status", metavar="STATUS", help="Only jobs with this last status: success, failed, untriggered.")
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs that no agent can run: none that is alive has their tags.")
-@prints
+@with_screen
 @with_client
 def ls(
     client: Client,
@@ -115,7 +115,7 @@ def ls(
         if paused:
             screen.warning("all schedules are paused. Try: meshcron resume")
     else:
-        screen.aside("no job matches these filters. Try: meshcron ls" if query or status else FIRST_JOB)
+        screen.note("no job matches these filters. Try: meshcron ls" if query or status else FIRST_JOB)
 
 
 def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> set[str]:
@@ -202,7 +202,7 @@ def last_run(screen: Screen, job: Job) -> str:
 
 @click.command()
 @NAME
-@prints
+@with_screen
 @with_client
 def show(client: Client, screen: Screen, name: str) -> None:
     """Show the details of one job."""
@@ -227,7 +227,7 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
     """Every key that has a value, in the order of the API: the keys that a user sets come first."""
     rows: list[tuple[str, object]] = []
     for key, value in job.items():
-        if key in SHOWN_ELSEWHERE or _says_nothing(value):
+        if key in SHOWN_ELSEWHERE or _is_empty(value):
             continue
         if key in TIMES:
             rows.append((key, screen.when(value)))
@@ -240,10 +240,10 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
     return rows
 
 
-def _says_nothing(value: object) -> bool:
+def _is_empty(value: object) -> bool:
     """Whether a value is empty, zero or "never", or is an object with only such values."""
     if isinstance(value, dict):
-        return all(map(_says_nothing, value.values()))
+        return all(map(_is_empty, value.values()))
     return value in ("", NEVER, "0s", None, False, 0) or value == []
 
 
@@ -251,8 +251,8 @@ def get_job(client: Client, name: str) -> Job:
     """One job. Raises Failure with the nearest name where there is none."""
     try:
         job: Job = client.get(url_path("jobs", name))
-    except ApiFailure as refusal:
-        raise with_nearest(client, name, refusal) from None
+    except ApiFailure as error:
+        raise with_nearest(client, name, error) from None
     return job
 
 
@@ -260,24 +260,24 @@ def find_job(client: Client, name: str) -> Job | None:
     """One job, None where there is none."""
     try:
         job: Job = client.get(url_path("jobs", name))
-    except ApiFailure as refusal:
-        if refusal.exit_code != NOT_FOUND:
+    except ApiFailure as error:
+        if error.exit_code != NOT_FOUND:
             raise
         return None
     return job
 
 
-def with_nearest(client: Client, name: str, refusal: ApiFailure) -> Failure:
+def with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
     """The same error. If the job is unknown, it also suggests the nearest name."""
-    if refusal.exit_code != NOT_FOUND:
-        return refusal
+    if error.exit_code != NOT_FOUND:
+        return error
     close = nearest(name, [str(job["name"]) for job in client.get(url_path("jobs"))])
-    return Failure(f'no job named "{name}", did you mean "{close}"?', NOT_FOUND) if close else refusal
+    return Failure(f'no job named "{name}", did you mean "{close}"?', NOT_FOUND) if close else error
 
 
 @click.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled, shell_complete=job_names)
-@prints
+@with_screen
 @with_client
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove jobs and their history.
@@ -289,18 +289,18 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     missing: dict[str, ApiFailure] = {}
     for name in names:
         try:
-            answer = client.call("DELETE", url_path("jobs", name))
-        except ApiFailure as refusal:
-            if refusal.exit_code != NOT_FOUND:
+            response = client.call("DELETE", url_path("jobs", name))
+        except ApiFailure as error:
+            if error.exit_code != NOT_FOUND:
                 raise
-            missing[name] = refusal
+            missing[name] = error
             continue
-        removed.append(answer.value)
+        removed.append(response.value)
         if not screen.as_json:
-            still_open = answer.headers.get("X-Meshcron-Open", "")
+            still_open = response.headers.get("X-Meshcron-Open", "")
             screen.line(f'removed "{name}"' + _still_open(still_open))
             for execution_id in _ids(still_open):
-                screen.aside(f"to end it: meshcron kill {shlex.quote(execution_id)}")
+                screen.note(f"to end it: meshcron kill {shlex.quote(execution_id)}")
     if screen.as_json:
         screen.data(removed)
     _raise_missing(client, missing)
@@ -323,7 +323,7 @@ def several(command: Callable[..., None]) -> Callable[..., None]:
 
 @click.command()
 @click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled, shell_complete=job_names)
-@prints
+@with_screen
 @with_client
 def toggle(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Disable an enabled job, enable a disabled one."""
@@ -332,7 +332,7 @@ def toggle(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
 
 @click.command()
 @several
-@prints
+@with_screen
 @with_client
 def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
     """Let jobs run on their schedule."""
@@ -341,7 +341,7 @@ def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) 
 
 @click.command()
 @several
-@prints
+@with_screen
 @with_client
 def disable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
     """Keep jobs from running on their schedule.
@@ -351,7 +351,7 @@ def disable(client: Client, screen: Screen, names: tuple[str, ...], every: bool)
     chosen = _chosen(client, names, every=every, disabled=False)
     _switch(client, screen, chosen, True)
     if every and 0 < len(chosen) <= UNDO_MAX and not screen.as_json:
-        screen.aside(f"to enable these again: meshcron enable {shlex.join(chosen)}")
+        screen.note(f"to enable these again: meshcron enable {shlex.join(chosen)}")
 
 
 def _chosen(client: Client, names: tuple[str, ...], *, every: bool, disabled: bool) -> tuple[str, ...]:
@@ -374,10 +374,10 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
     for name in names:
         try:
             job, still_open = _switched(client, name, disabled)
-        except ApiFailure as refusal:
-            if refusal.exit_code != NOT_FOUND:
+        except ApiFailure as error:
+            if error.exit_code != NOT_FOUND:
                 raise
-            missing[name] = refusal
+            missing[name] = error
             continue
         jobs.append(job)
         for text in job.get("warnings", ()):
@@ -407,12 +407,12 @@ def _switched(client: Client, name: str, disabled: bool | None) -> tuple[Job, st
         tries_left -= 1
         revision = {"If-Match": read_job.headers["ETag"]}
         try:
-            answer = client.call("POST", url_path("jobs", name, "toggle"), headers=revision)
-        except ApiFailure as refusal:
-            if refusal.status != HTTPStatus.PRECONDITION_FAILED or not tries_left:
+            response = client.call("POST", url_path("jobs", name, "toggle"), headers=revision)
+        except ApiFailure as error:
+            if error.status != HTTPStatus.PRECONDITION_FAILED or not tries_left:
                 raise
         else:
-            return answer.value, answer.headers.get("X-Meshcron-Open", "")
+            return response.value, response.headers.get("X-Meshcron-Open", "")
 
 
 def _still_open(header: str) -> str:

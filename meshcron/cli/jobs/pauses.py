@@ -12,12 +12,12 @@ import click
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import filled, job_names, pair, prints, with_client
+from meshcron.cli.base.options import filled, job_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import FACT_PREFIX
 from meshcron.domain.pauses import Paused
 
-FOR_GOOD = "9999-12-31T23:59:59Z"
+INDEFINITE = "9999-12-31T23:59:59Z"
 """The `paused_until` of a job whose pause has no end."""
 
 NAMED_MAX = 3
@@ -36,7 +36,7 @@ AGENT = click.option("--agent", metavar="NAME", callback=filled, help="Only this
 @AGENT
 @click.option("--for", "length", metavar="TIME", help="End the pause after this time, such as 2h.")
 @click.option("--until", metavar="TIME", help="End the pause then, such as 14:00, tomorrow, 2030-01-31.")
-@prints
+@with_screen
 @with_client
 def pause(
     client: Client,
@@ -64,15 +64,15 @@ def pause(
     elif until:
         end = {"until": times.instant("--until", until, screen.now_us, ahead=True, utc=screen.utc)}
     _before_change(client, names, tags, needs_body=bool(names or tags or end))
-    answer = _change(client, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
-    if not (names or tags or answer.get("allow_new_jobs")):
+    response = _change(client, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
+    if not (names or tags or response.get("allow_new_jobs")):
         screen.warning("the cluster refuses new jobs during this pause, because an agent is older or offline")
     if screen.as_json:
-        screen.data(answer)
+        screen.data(response)
         return
     which = "".join(f" {shlex.quote(word)}" for word in (*names, *_tag_options(tags)))
-    for said in _said(screen, answer, names, tags):
-        screen.line(f'{said}; "meshcron resume{which}" ends that')
+    for message in _describe_pause(screen, response, names, tags):
+        screen.line(f'{message}; "meshcron resume{which}" ends that')
     members = client.get(url_path("members")) if tags else []
     for tag in _tag_words(tags):
         if not _selected([tag], members):
@@ -83,23 +83,23 @@ def pause(
 @NAMES
 @TAGS
 @AGENT
-@prints
+@with_screen
 @with_client
 def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], agent: str | None) -> None:
     """Let jobs run on their schedules again, after "meshcron pause"."""
     tags = _with_agent(tags, agent)
     before = _before_change(client, names, tags, needs_body=bool(names or tags))
-    answer = _change(client, "unpause", names, tags, {})
+    response = _change(client, "unpause", names, tags, {})
     members = client.get(url_path("members")) if tags else []
     unknown = [tag for tag in _tag_words(tags) if tag not in _paused_tags(before) and not _selected([tag], members)]
     if screen.as_json:
-        screen.data(answer)
+        screen.data(response)
     else:
         known = [tag for tag in _tag_words(tags) if tag not in unknown]
-        for line in _resumed_tags(known, members, before, answer) if tags else _resumed_jobs(names, before, answer):
+        for line in _resumed_tags(known, members, before, response) if tags else _resumed_jobs(names, before, response):
             screen.line(line)
-        if rest := list(_parts(screen, answer)):
-            screen.aside(f"still paused: {'; '.join(rest)}")
+        if rest := list(_parts(screen, response)):
+            screen.note(f"still paused: {'; '.join(rest)}")
     if unknown:
         raise Failure(
             f'no pause and no machine has {", ".join(unknown)}; "meshcron status" lists the pauses', NOT_FOUND
@@ -159,7 +159,7 @@ def _before_change(client: Client, names: tuple[str, ...], tags: dict[str, str],
     """Check the request, and return what is paused now. Raises Failure if the agent is too old for the request."""
     if names and tags:
         raise click.UsageError("name jobs or give --tag or --agent, not both", click.get_current_context())
-    pauses = _read_pauses(client, patient=True)
+    pauses = _read_pauses(client, wait_for_leader=True)
     if needs_body and not pauses:  # an older agent would ignore the body, and pause everything
         raise Failure("this agent can only pause the whole cluster. Try: upgrade meshcron there", USAGE)
     return pauses
@@ -171,24 +171,26 @@ def _change(
     """Pause or resume, and return what is paused afterwards."""
     bodies: list[dict[str, object]] = [{"tag": tag} | options for tag in _tag_words(tags)]
     bodies = bodies or [({"jobs": names} if names else {}) | options]
-    answer: dict[str, Any] = {}
+    response: dict[str, Any] = {}
     for body in bodies:
-        answer = client.call("POST", url_path(verb), body=body or None).value
-    return answer
+        response = client.call("POST", url_path(verb), body=body or None).value
+    return response
 
 
-def _said(screen: Screen, answer: dict[str, Any], names: tuple[str, ...], tags: dict[str, str]) -> Iterator[str]:
+def _describe_pause(
+    screen: Screen, response: dict[str, Any], names: tuple[str, ...], tags: dict[str, str]
+) -> Iterator[str]:
     """Describe which of the requested parts are paused."""
     if names:
-        found = [one for one in answer["jobs"] if one["job"] in names]
+        found = [one for one in response["jobs"] if one["job"] in names]
         named = ", ".join(f'"{one["job"]}"' for one in found)
         yield f"{named} {'is' if len(found) == 1 else 'are'} paused{_until(screen, found[0] if found else {})}"
     elif tags:
-        for one in answer["tags"]:
+        for one in response["tags"]:
             if one["tag"] in _tag_words(tags):
                 yield f"machines with {one['tag']} are paused{_until(screen, one)}"
     else:
-        yield f"all schedules are paused{_until(screen, answer)}"
+        yield f"all schedules are paused{_until(screen, response)}"
 
 
 def _tag_words(tags: dict[str, str]) -> list[str]:
@@ -199,10 +201,10 @@ def _tag_options(tags: dict[str, str]) -> list[str]:
     return [word for tag in _tag_words(tags) for word in ("--tag", tag)]
 
 
-def _read_pauses(client: Client, *, patient: bool) -> dict[str, Any]:
+def _read_pauses(client: Client, *, wait_for_leader: bool) -> dict[str, Any]:
     """What is paused; {} if the agent is too old to list pauses."""
     try:
-        pauses: dict[str, Any] = client.get(url_path("pause"), patient=patient)
+        pauses: dict[str, Any] = client.get(url_path("pause"), wait_for_leader=wait_for_leader)
     except ApiFailure as error:
         if error.status not in {HTTPStatus.NOT_FOUND, HTTPStatus.METHOD_NOT_ALLOWED}:
             raise
@@ -213,7 +215,7 @@ def _read_pauses(client: Client, *, patient: bool) -> dict[str, Any]:
 def _active_pauses(client: Client, screen: Screen) -> dict[str, Any]:
     """What is paused; {} and a warning if the token may not see that, or the cluster has no leader."""
     try:
-        return _read_pauses(client, patient=False)
+        return _read_pauses(client, wait_for_leader=False)
     except Failure as error:
         screen.warning(f"paused machines and jobs are not shown: {error}")
         return {}
@@ -226,18 +228,18 @@ def paused_members(client: Client, screen: Screen, members: list[dict[str, Any]]
 
 def paused_parts(client: Client, screen: Screen, *, whole: bool) -> list[str]:
     """The paused parts, for `status`. `whole` means that the whole cluster is paused; every agent reports that."""
-    answer = _active_pauses(client, screen)
-    if answer.get("paused") is not whole:
-        answer = {"paused": whole}
-    return list(_parts(screen, answer))
+    response = _active_pauses(client, screen)
+    if response.get("paused") is not whole:
+        response = {"paused": whole}
+    return list(_parts(screen, response))
 
 
-def _parts(screen: Screen, answer: dict[str, Any]) -> Iterator[str]:
-    if answer.get("paused"):
-        yield f"paused for the whole cluster{_until(screen, answer)}{_by(answer)}"
-    for one in answer.get("tags", ()):
+def _parts(screen: Screen, response: dict[str, Any]) -> Iterator[str]:
+    if response.get("paused"):
+        yield f"paused for the whole cluster{_until(screen, response)}{_by(response)}"
+    for one in response.get("tags", ()):
         yield f"paused on machines with {one['tag']}{_until(screen, one)}{_by(one)}"
-    jobs = answer.get("jobs", ())
+    jobs = response.get("jobs", ())
     if len(jobs) > NAMED_MAX:
         yield f"{len(jobs)} jobs are paused"
     else:
@@ -254,7 +256,7 @@ def paused_job(screen: Screen, job: dict[str, Any]) -> str:
 
 def _until(screen: Screen, one: dict[str, Any]) -> str:
     until = one.get("until")
-    return f" until {screen.when(until)}" if until and until != FOR_GOOD else ""
+    return f" until {screen.when(until)}" if until and until != INDEFINITE else ""
 
 
 def _by(one: dict[str, Any]) -> str:

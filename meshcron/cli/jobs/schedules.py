@@ -10,7 +10,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import Failure
-from meshcron.cli.base.options import filled, job_names, prints, with_optional_client
+from meshcron.cli.base.options import filled, job_names, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import iso, read
 from meshcron.cli.jobs.job_options import default_zone
@@ -37,7 +37,7 @@ COUNT = click.option(
 ZONE = click.option("--tz", metavar="ZONE", default="", help="Time zone of the schedule, such as Europe/Berlin (UTC).")
 
 
-def _one_word(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]) -> str:
+def _single_argument(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]) -> str:
     """Click callback: a schedule or name that is one word of the shell."""
     (text,) = filled(ctx, param, words)[:1]
     if len(words) > 1:
@@ -47,11 +47,11 @@ def _one_word(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]
 
 @click.command("next")
 @click.argument(
-    "schedule", metavar="SCHEDULE|NAME", nargs=-1, required=True, callback=_one_word, shell_complete=job_names
+    "schedule", metavar="SCHEDULE|NAME", nargs=-1, required=True, callback=_single_argument, shell_complete=job_names
 )
 @COUNT
 @ZONE
-@prints
+@with_screen
 @with_optional_client
 def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str) -> None:
     """Show when a job or a schedule fires next.
@@ -69,11 +69,11 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
 
 
 @click.command()
-@click.argument("schedule", nargs=-1, required=True, callback=_one_word)
+@click.argument("schedule", nargs=-1, required=True, callback=_single_argument)
 @COUNT
 @ZONE
 @click.option("--job", "name", metavar="NAME", default="", help="The job's name. It decides the values of H and ~.")
-@prints
+@with_screen
 @with_optional_client
 def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str, name: str) -> None:
     """Say in words what a schedule means, or when a job runs.
@@ -183,4 +183,4 @@ def _print_ticks(screen: Screen, ticks: list[int], why_none: str, timezone: str)
         for tick in ticks:
             screen.line(screen.moment_in(timezone, tick))
     else:
-        screen.aside(why_none)
+        screen.note(why_none)

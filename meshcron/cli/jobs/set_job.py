@@ -10,7 +10,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean, nearest
-from meshcron.cli.base.options import NAME, prints, with_client
+from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.advice import say_stored, warn
@@ -56,7 +56,7 @@ def _typed_schedule(ctx: click.Context, param: click.Parameter, words: tuple[str
 @click.option(
     "--clear", multiple=True, metavar="OPTION", help="Put back to its default: tz, tag, env.NAME (repeatable)."
 )
-@prints
+@with_screen
 @with_client
 @click.pass_context
 def set_(
@@ -79,7 +79,7 @@ def set_(
     changes: Job = given_fields(fields, payload_file, screen)
     if schedule is not None:
         refuse_other_words(schedule)
-        refuse_command_in(schedule, name, is_there=True)
+        refuse_command_in(schedule, name, exists=True)
         changes |= {"schedule": schedule} | day_rule(schedule)
     if COMMAND in ctx.meta:
         changes["command"] = command_line(ctx.meta[COMMAND])

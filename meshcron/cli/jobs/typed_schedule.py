@@ -38,11 +38,11 @@ def is_name(text: str) -> bool:
     return not text.startswith("@") and len(text.split()) == 1
 
 
-def refuse_command_in(text: str, name: str = "NAME", *, is_there: bool = False) -> None:
-    """Raise Failure where a line of a crontab stands in place of a schedule. `is_there`: the job is to be changed."""
+def refuse_command_in(text: str, name: str = "NAME", *, exists: bool = False) -> None:
+    """Raise Failure where a line of a crontab stands in place of a schedule. `exists`: the job is to be changed."""
     if found := split_line(text):
-        said = f'"{found[1]}" is not part of a schedule; put the command after --'
-        raise Failure(f"{said}. Try: {_right_line(name, *found, is_there=is_there)}", USAGE)
+        message = f'"{found[1]}" is not part of a schedule; put the command after --'
+        raise Failure(f"{message}. Try: {_right_line(name, *found, exists=exists)}", USAGE)
 
 
 def refuse_without_quotes(words: tuple[str, ...], name: str) -> None:
@@ -51,12 +51,12 @@ def refuse_without_quotes(words: tuple[str, ...], name: str) -> None:
         return
     found = split_line(" ".join(words))  # a shell may have put the names of files in place of each *
     if found:
-        try_this = _right_line(name, *found)
+        suggestion = _right_line(name, *found)
     elif FIELD.fullmatch(words[0]) or words[0].lower() in {"@every", "@at"}:
-        try_this = f"meshcron add {name} {EXAMPLE} -- COMMAND"
+        suggestion = f"meshcron add {name} {EXAMPLE} -- COMMAND"
     else:
         return
-    raise Failure(f"put the schedule in quotes. Try: {try_this}", USAGE)
+    raise Failure(f"put the schedule in quotes. Try: {suggestion}", USAGE)
 
 
 def refuse_pieces(command: str, words: tuple[str, ...]) -> NoReturn:
@@ -78,14 +78,14 @@ def refuse_without_name(words: tuple[str, ...]) -> None:
 
 def refuse_other_words(text: str) -> None:
     """Raise Failure where somebody says in words when a job is to run: `daily`, `5m`, `every 5 minutes`."""
-    said = text.strip().lower()
-    every = EVERY.fullmatch(said)
-    if is_name(text) and is_schedule(f"@{said}"):
-        meant = f"@{said}"
+    message = text.strip().lower()
+    every = EVERY.fullmatch(message)
+    if is_name(text) and is_schedule(f"@{message}"):
+        meant = f"@{message}"
     elif every:
         meant = f"'@every {every[1] or 1}{every[2][0]}'"
-    elif durations.microseconds(said) and not said.isdigit():
-        meant = f"'@every {said}'"
+    elif durations.microseconds(message) and not message.isdigit():
+        meant = f"'@every {message}'"
     elif is_name(text):
         meant = f"{EXAMPLE}, @daily or '@every 1h'"
     else:
@@ -93,13 +93,13 @@ def refuse_other_words(text: str) -> None:
     raise Failure(f'schedule: "{text}" is not a schedule. Try: {meant}', USAGE)
 
 
-def _right_line(name: str, schedule: str, command: str, *, is_there: bool = False) -> str:
+def _right_line(name: str, schedule: str, command: str, *, exists: bool = False) -> str:
     """What to type instead. A line of /etc/crontab has a user before the command."""
     user, _, rest = command.partition(" ")
     option = ""
     if rest and _is_user(user):
         option, command = f" --user {user}", rest.lstrip()
-    verb = f"set {name} --schedule" if is_there else f"add {name}"
+    verb = f"set {name} --schedule" if exists else f"add {name}"
     return f"meshcron {verb} {shlex.quote(schedule)}{option} -- {shlex.quote(command)}"
 
 

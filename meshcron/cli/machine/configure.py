@@ -13,7 +13,7 @@ from meshcron import config
 from meshcron.cli.base import local
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import DATA_DIR, prints
+from meshcron.cli.base.options import DATA_DIR, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.machine import running_config, service
 from meshcron.cli.machine.running_config import Running, Unknown
@@ -61,7 +61,7 @@ def config_() -> None:
 
 @config_.command("list")
 @_locating
-@prints
+@with_screen
 def list_(screen: Screen, /, file: str | None, data_dir: Path | None) -> None:
     """List every key with its value and the source of that value."""
     target = _target(file, data_dir)
@@ -76,7 +76,7 @@ def list_(screen: Screen, /, file: str | None, data_dir: Path | None) -> None:
 @config_.command()
 @click.argument("key", shell_complete=_key_names)
 @_locating
-@prints
+@with_screen
 def get(screen: Screen, /, key: str, file: str | None, data_dir: Path | None) -> None:
     """Print the value of a key. A list has one item on each line."""
     name, target = config.file_key(_spelled(key)).name, _target(file, data_dir)
@@ -92,7 +92,7 @@ def get(screen: Screen, /, key: str, file: str | None, data_dir: Path | None) ->
 @config_.command("set")
 @click.argument("words", metavar="KEY VALUE... | KEY=VALUE...", nargs=-1, required=True, shell_complete=_key_names)
 @_locating
-@prints
+@with_screen
 def set_(screen: Screen, /, words: tuple[str, ...], file: str | None, data_dir: Path | None) -> None:
     """Check a value, save it, and say whether the running agent uses it.
 
@@ -111,7 +111,7 @@ def set_(screen: Screen, /, words: tuple[str, ...], file: str | None, data_dir: 
 @config_.command()
 @click.argument("keys", metavar="KEY...", nargs=-1, required=True, shell_complete=_key_names)
 @_locating
-@prints
+@with_screen
 def unset(screen: Screen, /, keys: tuple[str, ...], file: str | None, data_dir: Path | None) -> None:
     """Restore the defaults of keys."""
     _change(screen, _target(file, data_dir), dict.fromkeys(map(_spelled, keys)))
@@ -152,7 +152,7 @@ def _target(file: str | None, data_dir: Path | None) -> Target:
         return _service_target()
     environment = {**os.environ, config.KEYS["config"].variable: str(named or "")}
     try:
-        directory = local.data_dir(local.Given(None, None, data_dir, environment))
+        directory = local.data_dir(local.ConnectionOptions(None, None, data_dir, environment))
     except MeshcronError:  # the command may be about to repair the file
         directory = _stored_data_dir(named or config.DEFAULT_FILE)
     agent = running_config.find(directory)
@@ -228,10 +228,10 @@ def _shown(value: object) -> str:
 
 def _note_differences(screen: Screen, target: Target, rows: Sequence[Row]) -> None:
     if isinstance(target.agent, Unknown):
-        screen.aside(f"Cannot tell what the agent uses: {target.agent.why}.")
+        screen.note(f"Cannot tell what the agent uses: {target.agent.why}.")
     for row in rows:
         if row.state in ("needs_restart", "needs_reload"):
-            screen.aside(f"{row.key}: {_effect(row, target)}")
+            screen.note(f"{row.key}: {_effect(row, target)}")
 
 
 def _effect(row: Row, target: Target) -> str:

@@ -10,7 +10,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
-from meshcron.cli.base.options import prints
+from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.machine import join, layout, service, unit
 from meshcron.version import version
@@ -20,7 +20,7 @@ from meshcron.version import version
 @click.option("--invite", metavar="CODE", help='Join the cluster of "meshcron invite" (- reads standard input).')
 @click.option("--no-start", is_flag=True, help="Enable the service, but do not start or restart it.")
 @click.option("--replace-unit", is_flag=True, help="Replace a unit that was edited. A copy is kept.")
-@prints
+@with_screen
 def install(screen: Screen, /, invite: str | None, no_start: bool, replace_unit: bool) -> None:
     """Install or upgrade the system service, and start it.
 
@@ -50,8 +50,8 @@ def install(screen: Screen, /, invite: str | None, no_start: bool, replace_unit:
 def _check_machine(*, no_start: bool) -> None:
     """Refuse a machine that cannot run the service. While an image is built, systemd is there but does not run."""
     if not service.has_systemd() and not (no_start and shutil.which("systemctl")):
-        said = "systemd does not run on this machine, so no service was installed"
-        raise Failure(f'{said}. Let your init system or container run "meshcron up"', USAGE)
+        message = "systemd does not run on this machine, so no service was installed"
+        raise Failure(f'{message}. Let your init system or container run "meshcron up"', USAGE)
     service.require_root("install")
     if layout.UNIT.is_char_device():
         raise Failure("the service is masked. Try: systemctl unmask meshcron", USAGE)
@@ -94,7 +94,7 @@ def _write_unit(screen: Screen, program: Sequence[str], *, replace_unit: bool) -
     else:
         copy = layout.save_unit(old)
         layout.write(layout.UNIT, new, stat.S_IMODE(layout.UNIT.stat().st_mode))
-        screen.aside(f"Updated {layout.UNIT}. The previous unit is {copy}.")
+        screen.note(f"Updated {layout.UNIT}. The previous unit is {copy}.")
 
 
 def _report_not_started(screen: Screen) -> None:
@@ -108,11 +108,11 @@ def _report_not_started(screen: Screen) -> None:
 
 def _report(screen: Screen, client: Client) -> None:
     """Confirm that the service runs this version, and print the next steps."""
-    page, machines = client.get(url_path("")), len(client.get(url_path("members")))
-    name, started = page["agent"]["name"], page["agent"]["version"]
+    overview, machines = client.get(url_path("")), len(client.get(url_path("members")))
+    name, started = overview["agent"]["name"], overview["agent"]["version"]
     if started != version():
-        said = f"the service runs meshcron {started}, not {version()}: its ExecStart names another program"
-        raise Failure(f'{said}. "systemctl cat meshcron" shows where to correct it', JOB_FAILED)
+        message = f"the service runs meshcron {started}, not {version()}: its ExecStart names another program"
+        raise Failure(f'{message}. "systemctl cat meshcron" shows where to correct it', JOB_FAILED)
     if screen.as_json:
         screen.data({"version": started, "ready": True, "name": name, "machines": machines})
         return
@@ -120,7 +120,7 @@ def _report(screen: Screen, client: Client) -> None:
     screen.line(f"Installed meshcron {started}. {name} is ready, and is {cluster}.")
     steps = [
         ("Add a machine:", "meshcron invite" if machines == 1 else ""),
-        ("Add a job:", "" if page.get("mesh", {}).get("jobs") else "meshcron add hello @hourly -- echo hello"),
+        ("Add a job:", "" if overview.get("mesh", {}).get("jobs") else "meshcron add hello @hourly -- echo hello"),
         ("Open the web UI:", "meshcron ui"),
     ]
     screen.fields(steps)

@@ -14,7 +14,7 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
 from meshcron.cli.base.inputs import STDIN, read_input
 from meshcron.cli.base.local import recorded
-from meshcron.cli.base.options import prints
+from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.agent import load, option
 from meshcron.cli.machine import service
@@ -29,7 +29,7 @@ INPUT_BYTES_MAX = 16 * 1024
 
 @click.command()
 @click.argument("code")
-@prints
+@with_screen
 def join(screen: Screen, /, code: str, **flags: Any) -> None:
     """Join the cluster that invited this machine.
 
@@ -45,8 +45,8 @@ def join(screen: Screen, /, code: str, **flags: Any) -> None:
     if given := [config.KEYS[name].flag for name, value in flags.items() if value and name != "data_dir"]:
         raise Failure(f'the service would not use {given[0]}; change its setting with "meshcron config set"', USAGE)
     client = join_with_service(invitation)
-    page = client.get(url_path(""))
-    name, machines = page["agent"]["name"], page["mesh"]["members"]
+    overview = client.get(url_path(""))
+    name, machines = overview["agent"]["name"], overview["mesh"]["members"]
     if screen.as_json:
         screen.data({"name": name, "member": True, "machines": machines})
     else:
@@ -88,8 +88,8 @@ def join_with_service(code: InvitationCode) -> Client:
         service.start()
         client = service.wait_until_ready(report=lambda reason: update(f"Joining: {reason}"))
     if not code.is_for(client.get(url_path(""))["mesh"]["cluster"]):
-        said = "this machine has the cluster key, but the agent is in another cluster"
-        raise Failure(f'{said}; run "meshcron doctor", then this command again', JOB_FAILED)
+        message = "this machine has the cluster key, but the agent is in another cluster"
+        raise Failure(f'{message}; run "meshcron doctor", then this command again', JOB_FAILED)
     return client
 
 
@@ -97,7 +97,7 @@ def _use_of_running_cluster(code: InvitationCode) -> str:
     """What shows that the running agent is in another cluster that is in use, so that it is not even stopped."""
     mesh: Mapping[str, Any] = {}
     with suppress(Failure):  # the data directory is checked in any case
-        mesh = service.client().get(url_path(""), patient=False)["mesh"]
+        mesh = service.client().get(url_path(""), wait_for_leader=False)["mesh"]
     if not mesh or code.is_for(mesh["cluster"]):
         return ""
     return "it has other machines" if mesh["members"] > 1 else "it has jobs" if mesh["jobs"] else ""
@@ -113,7 +113,7 @@ def _join_without_service(screen: Screen, code: InvitationCode, settings: config
     from meshcron.runtime.invitations import newcomer  # noqa: PLC0415 - as above
 
     if (record := recorded(settings.data_dir)).runs:
-        raise Failure(f"an agent is running in {record.folder} (pid {record.pid}); stop it first", USAGE)
+        raise Failure(f"an agent is running in {record.directory} (pid {record.pid}); stop it first", USAGE)
     with progress("Contacting the cluster"):
         newcomer.accept(settings, os.environ, code)
     if screen.as_json:

@@ -57,8 +57,8 @@ def program() -> list[str]:
     """The command that starts this program, without symbolic links. Raises Failure if it is only in a cache."""
     for directory in Path(sys.prefix).parents:
         if (directory / "CACHEDIR.TAG").exists():  # uv and pipx mark their caches
-            said = f"this program is in the cache {directory}, which may be deleted at any time"
-            raise Failure(f'{said}. Install it first, with "pipx install" or "uv tool install"', USAGE)
+            message = f"this program is in the cache {directory}, which may be deleted at any time"
+            raise Failure(f'{message}. Install it first, with "pipx install" or "uv tool install"', USAGE)
     return shipped.program(str(Path(sys.argv[0]).resolve()))
 
 

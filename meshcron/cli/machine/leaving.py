@@ -8,7 +8,7 @@ from http import HTTPStatus
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.base.screen import progress
-from meshcron.cli.cluster.cluster import STATUS_WORDS, Member, why_not_ready
+from meshcron.cli.cluster.cluster import STATUS_NAMES, Member, why_not_ready
 from meshcron.formats.messages import REMOVED
 
 LEAVE_SECONDS = 11 * 60
@@ -20,11 +20,11 @@ FORCE = 'To remove the service without leaving the cluster, use "meshcron uninst
 def is_last(client: Client, name: str) -> bool:
     """Whether no other machine would remain. Raises Failure if the others are offline, and so cannot take over."""
     members: list[Member] = client.get(url_path("members"))
-    others = {one["Name"]: STATUS_WORDS.get(one["Status"]) for one in members if one["Name"] != name}
+    others = {one["Name"]: STATUS_NAMES.get(one["Status"]) for one in members if one["Name"] != name}
     staying = sorted(other for other, state in others.items() if state != "leaving")
     if staying and "alive" not in others.values():
-        said = f"no other machine is online to take over. Start {', '.join(staying)}"
-        raise Failure(f'{said}, or remove each with "meshcron members rm NAME". {FORCE}', NO_AGENT)
+        message = f"no other machine is online to take over. Start {', '.join(staying)}"
+        raise Failure(f'{message}, or remove each with "meshcron members rm NAME". {FORCE}', NO_AGENT)
     return not staying
 
 
@@ -32,10 +32,10 @@ def leave(client: Client, name: str) -> None:
     """Leave the cluster, and wait until it no longer needs this agent. Raises Failure."""
     try:
         client.call("POST", url_path("leave"))
-    except ApiFailure as refusal:
+    except ApiFailure as error:
         elsewhere = f'Run "meshcron members rm {name}" on another machine. '
-        remedy = elsewhere * (refusal.status == HTTPStatus.FORBIDDEN) + FORCE
-        raise Failure(f"cannot leave the cluster: {refusal.reason}. {remedy}", refusal.exit_code) from None
+        remedy = elsewhere * (error.status == HTTPStatus.FORBIDDEN) + FORCE
+        raise Failure(f"cannot leave the cluster: {error.reason}. {remedy}", error.exit_code) from None
     deadline = time.monotonic() + LEAVE_SECONDS
     with progress("Leaving the cluster") as update:
         while waiting := _waits_for(client, name):
@@ -55,7 +55,7 @@ def _waits_for(client: Client, name: str) -> str:
     if REMOVED in reason:
         return ""
     try:
-        [own] = [one for one in client.get(url_path("members"), patient=False) if one["Name"] == name]
+        [own] = [one for one in client.get(url_path("members"), wait_for_leader=False) if one["Name"] == name]
     except (ApiFailure, ValueError):
         return "the leader"
     if own.get("voter") or own.get("leader"):

@@ -13,7 +13,7 @@ from typing import Any, BinaryIO
 import click
 
 from meshcron.cli.base.failures import JOB_FAILED, USAGE, Failure
-from meshcron.cli.base.options import prints
+from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen, progress
 from meshcron.cli.cluster.agent import load, option
 from meshcron.cli.cluster.backup import read_passphrase
@@ -39,7 +39,7 @@ TOKENS_WARNING = 'tokens that were revoked after the backup work again; check "m
 @click.option("--key-file", metavar="FILE", type=click.Path(path_type=Path), help="The cluster key of the backup.")
 @click.option("--as-new-cluster", is_flag=True, help="For a drill: a separate cluster, paused and silent.")
 @click.option("--yes", "-y", is_flag=True, help="Do not ask. Required without a terminal.")
-@prints
+@with_screen
 def restore(
     screen: Screen,
     /,
@@ -78,8 +78,8 @@ def restore(
     started = _start(screen, settings)
     if screen.as_json:
         counts = {name: plan.counts.get(name, 0) for name in COUNTED}
-        facts = {"taken_at": instant_text(plan.taken_wall_us), "fingerprint": work.fingerprint, "started": started}
-        screen.data(facts | counts | {"data_dir": str(settings.data_dir), "set_aside": aside and str(aside)})
+        details = {"taken_at": instant_text(plan.taken_wall_us), "fingerprint": work.fingerprint, "started": started}
+        screen.data(details | counts | {"data_dir": str(settings.data_dir), "set_aside": aside and str(aside)})
     elif as_new_cluster:
         screen.line('The cluster is paused and sends no notifications until "meshcron resume".')
 
@@ -107,21 +107,21 @@ def _opened(file: Path) -> BinaryIO:
 
 
 def _show(screen: Screen, plan: RestorePlan, settings: Config, *, as_new_cluster: bool) -> None:
-    say = screen.aside if screen.as_json else screen.line
-    say(f"Backup of cluster {plan.cluster[:12]}, taken on {plan.taken_on} at {screen.moment(plan.taken_wall_us)}")
-    say("  " + ", ".join(f"{name}: {plan.counts.get(name, 0):,}" for name in COUNTED))
-    say("Plan:")
+    show = screen.note if screen.as_json else screen.line
+    show(f"Backup of cluster {plan.cluster[:12]}, taken on {plan.taken_on} at {screen.moment(plan.taken_wall_us)}")
+    show("  " + ", ".join(f"{name}: {plan.counts.get(name, 0):,}" for name in COUNTED))
+    show("Plan:")
     if plan.replaces_data:
-        say(f"  - Set the current data in {settings.data_dir} aside.")
+        show(f"  - Set the current data in {settings.data_dir} aside.")
     if as_new_cluster:
-        say(f"  - Create a new cluster in {settings.data_dir}, with a new key and no other machines.")
-        say('  - Pause it, and send no notifications until "meshcron resume".')
+        show(f"  - Create a new cluster in {settings.data_dir}, with a new key and no other machines.")
+        show('  - Pause it, and send no notifications until "meshcron resume".')
     else:
-        say(f"  - Restore the cluster into {settings.data_dir}, with the key {plan.fingerprint} and one voter.")
-        say(f"  - Remove the old machines: {', '.join(plan.removed)}. None of them answered. They must be off.")
+        show(f"  - Restore the cluster into {settings.data_dir}, with the key {plan.fingerprint} and one voter.")
+        show(f"  - Remove the old machines: {', '.join(plan.removed)}. None of them answered. They must be off.")
         if plan.kept:
-            say(f"  - Keep the workers: {', '.join(plan.kept)}.")
-    say('  - Record unfinished runs, and all runs due since the backup, as "lost: recovered". They do not run again.')
+            show(f"  - Keep the workers: {', '.join(plan.kept)}.")
+    show('  - Record unfinished runs, and all runs due since the backup, as "lost: recovered". They do not run again.')
     screen.warning(TOKENS_WARNING)
 
 
@@ -134,9 +134,9 @@ def _confirm() -> None:
 
 def _start(screen: Screen, settings: Config) -> bool:
     """Start the service if it uses the restored directory. Otherwise say how to start the agent."""
-    say = screen.aside if screen.as_json else screen.line
+    show = screen.note if screen.as_json else screen.line
     if not service.manages(settings.data_dir):
-        say(f"Start the agent with: meshcron up --data-dir {shlex.quote(str(settings.data_dir))}")
+        show(f"Start the agent with: meshcron up --data-dir {shlex.quote(str(settings.data_dir))}")
         return False
     try:
         with progress("Starting the service") as report:
@@ -144,7 +144,7 @@ def _start(screen: Screen, settings: Config) -> bool:
             service.wait_until_ready(report=report)
     except Failure as failure:
         raise Failure(f"the backup is restored, but {failure}", failure.exit_code) from None
-    say("The service is running and ready.")
+    show("The service is running and ready.")
     return True
 
 

@@ -17,7 +17,7 @@ import click
 from meshcron import config
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NO_AGENT, NOT_ALLOWED, USAGE, Failure
-from meshcron.cli.base.local import Given, find, recorded
+from meshcron.cli.base.local import ConnectionOptions, find, recorded
 from meshcron.cli.cluster import agent, shipped
 from meshcron.cli.cluster.cluster import why_not_ready
 from meshcron.cli.machine import layout, unit
@@ -97,7 +97,9 @@ def wait_until_ready(seconds: float = READY_SECONDS, report: Callable[[str], Non
         try:
             connected = client()
             if not (reason := why_not_ready(connected)):
-                connected.get(url_path("members"), patient=False)  # a new member's token may not be committed yet
+                connected.get(
+                    url_path("members"), wait_for_leader=False
+                )  # a new member's token may not be committed yet
                 return connected
         except Failure as failure:
             reason = str(failure)
@@ -112,7 +114,7 @@ def client() -> Client:
     directory = data_dir()
     if not (pid := main_pid()) or recorded(directory).pid != pid:
         raise Failure(f"the agent has not written {directory / AGENT_FILE} yet", NO_AGENT)
-    return Client(find(Given(None, None, directory, {})))
+    return Client(find(ConnectionOptions(None, None, directory, {})))
 
 
 def data_dir() -> Path:
@@ -197,6 +199,6 @@ def _flags(arguments: list[str]) -> dict[str, object]:
     try:
         parsed = agent.up.make_context("up", arguments).params
     except click.UsageError as error:
-        said = f"ExecStart of {NAME} is wrong: {error.format_message()}"
-        raise Failure(f'{said} Correct it with "systemctl edit --full meshcron"', USAGE) from None
+        message = f"ExecStart of {NAME} is wrong: {error.format_message()}"
+        raise Failure(f'{message} Correct it with "systemctl edit --full meshcron"', USAGE) from None
     return {name: value for name, value in parsed.items() if name in config.KEYS}

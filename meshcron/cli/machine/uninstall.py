@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, NO_AGENT, NOT_FOUND, Failure
-from meshcron.cli.base.options import prints
+from meshcron.cli.base.options import with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.cluster.cluster import why_not_ready
 from meshcron.cli.files import crontabs
@@ -25,7 +25,7 @@ from meshcron.formats.messages import REMOVED
 @click.option("--purge", is_flag=True, help="Also delete the data, the key, the configuration and /opt/meshcron.")
 @click.option("--yes", is_flag=True, help="Purge without asking.")
 @click.option("--force", is_flag=True, help="Do not contact the cluster: neither leave it nor disable any job.")
-@prints
+@with_screen
 def uninstall(screen: Screen, /, purge: bool, yes: bool, force: bool) -> None:
     """Leave the cluster, and remove the system service.
 
@@ -71,8 +71,8 @@ def _client(data: Path) -> Client | None:
     if not service.running():
         if not (data / LOCAL_FILE).exists():
             return None
-        said = 'the agent is stopped, so it cannot leave its cluster. Start it with "systemctl start meshcron"'
-        raise Failure(f"{said}. {leaving.FORCE}", NO_AGENT)
+        message = 'the agent is stopped, so it cannot leave its cluster. Start it with "systemctl start meshcron"'
+        raise Failure(f"{message}. {leaving.FORCE}", NO_AGENT)
     client = service.client()
     if (reason := why_not_ready(client)) and REMOVED not in reason:
         raise Failure(f"the agent is not ready, so it cannot leave its cluster: {reason}. {leaving.FORCE}", NO_AGENT)

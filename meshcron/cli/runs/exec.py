@@ -9,7 +9,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import ON, RAW, needs_newer_leader, pair, prints, secret_forms, with_client
+from meshcron.cli.base.options import ON, RAW, needs_newer_leader, pair, secret_forms, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.job_options import command_line
 from meshcron.cli.runs.executions import kill_lines
@@ -31,7 +31,7 @@ PLACES = "--tag role=web, --on web2, or --all"
 @click.option("--cwd", metavar="DIR", help="Run in this folder.")
 @click.option("--timeout", metavar="TIME", help="Kill the command after this time, such as 10m.")
 @RAW
-@prints
+@with_screen
 @with_client
 @click.pass_context
 def exec_(
@@ -59,8 +59,8 @@ def exec_(
     where = {"tags": tags} if tags else {"agents": agents} if agents else {"all": True}
     body = {"command": command_line(command), **where, **{key: value for key, value in settings.items() if value}}
     with needs_newer_leader("exec"):
-        answer = client.call("POST", url_path("exec"), body=body)
-    job, run_id = answer.value, answer.headers.get("X-Meshcron-Run", "")
+        response = client.call("POST", url_path("exec"), body=body)
+    job, run_id = response.value, response.headers.get("X-Meshcron-Run", "")
     try:
         executions = follow(client, screen, job, run_id, raw=raw, named=True)
     except KeyboardInterrupt:
@@ -76,15 +76,15 @@ def _is_terminal() -> bool:
 
 def _interrupted(client: Client, name: str, run_id: str) -> str:
     """Ask the user whether to kill the command. Returns what happened to the command."""
-    goes_on = f"the command is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it"
+    still_running = f"the command is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it"
     if not _is_terminal():
-        return goes_on
+        return still_running
     try:
         if not click.confirm("\nKill it on all machines?", err=True):
-            return goes_on
+            return still_running
         killed = client.call("POST", url_path("runs", run_id, "kill")).value
     except click.Abort:
-        return goes_on
+        return still_running
     except ApiFailure:  # it has ended by itself meanwhile
         return "it had ended already"
     return "\n".join(kill_lines(killed, name)) or "it had ended already"

@@ -12,7 +12,7 @@ import click
 
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import ID, NAME, RAW, filled, job_names, prints, with_client
+from meshcron.cli.base.options import ID, NAME, RAW, filled, job_names, with_client, with_screen
 from meshcron.cli.base.screen import NOTHING, Screen, write
 from meshcron.cli.base.times import duration, instant, read
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
@@ -50,7 +50,7 @@ SHOWN_MAX = 1000
 EXECUTION_ID = re.compile(r"\d{10,21}-.+")
 """The form of an execution's id: its second, its number and its agent."""
 
-LOOKED_AT = 100
+PAGE_SIZE = 100
 """How many executions are read at once to find the last one that started. It is usually among the first few."""
 
 MS_US = 1000
@@ -67,7 +67,7 @@ MS_US = 1000
 @click.option("--problems", is_flag=True, help="Only those that did not end well, or did not start.")
 @click.option("--agent", metavar="NAME", help="Only those of this agent.")
 @click.option("--since", metavar="TIME", help='Only those due since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".')
-@prints
+@with_screen
 @with_client
 def history(
     client: Client,
@@ -84,12 +84,12 @@ def history(
     The list covers all jobs, or the job that you name.
     """
     job = get_job(client, name) if name else {}
-    asked = {
+    requested = {
         "job": name,
         "agent": agent,
         "since": instant("--since", since, screen.now_us, utc=screen.utc) if since is not None else None,
     }
-    filters = {key: value for key, value in asked.items() if value}
+    filters = {key: value for key, value in requested.items() if value}
     wanted = tuple(dict.fromkeys(statuses + (PROBLEMS if problems else ())))
     no_output = {"output_size_limit": 0} if screen.as_json else {}
     found = _newest(client, {**filters, "_start": 0, "_end": count, **no_output}, wanted)[:count]
@@ -101,9 +101,9 @@ def history(
             [_row(screen, each) for each in found],
         )
     elif wanted or agent or since:
-        screen.aside(f"no run matches these filters. Try: meshcron history{f' {name}' if name else ''}")
+        screen.note(f"no run matches these filters. Try: meshcron history{f' {name}' if name else ''}")
     else:
-        screen.aside(f"nothing has run yet: {_before_first_run(job, name or 'NAME')}")
+        screen.note(f"nothing has run yet: {_before_first_run(job, name or 'NAME')}")
 
 
 def _before_first_run(job: Job, name: str) -> str:
@@ -135,14 +135,14 @@ def _row(screen: Screen, execution: Execution) -> tuple[object, ...]:
         execution["node_name"],
         execution["status"],
         ending(execution),
-        _took(screen, execution),
+        _duration(screen, execution),
         execution["trigger"],
         execution["id"],
         _reason(execution),
     )
 
 
-def _took(screen: Screen, execution: Execution) -> str:
+def _duration(screen: Screen, execution: Execution) -> str:
     """How long it ran, or has run so far. The duration of a lost execution is unknown."""
     started_us = read(execution["started_at"])
     if started_us is None or execution["status"] == "lost":
@@ -172,7 +172,7 @@ def ending(execution: Execution) -> str:
 @ID
 @click.option("-f", "--follow", is_flag=True, help="Print new output until the execution ends.")
 @RAW
-@prints
+@with_screen
 @with_client
 def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
     """Print what an execution wrote.
@@ -206,20 +206,20 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
     """
     awaited = lost = ""
     start, found = 0, list[Execution]()
-    while start == 0 or len(found) == LOOKED_AT:
-        found = executions(client, name, {"_start": start, "_end": start + LOOKED_AT, "_order": "DESC"})
+    while start == 0 or len(found) == PAGE_SIZE:
+        found = executions(client, name, {"_start": start, "_end": start + PAGE_SIZE, "_order": "DESC"})
         for execution in found:
             if _lost_before_start(execution):
                 lost = lost or execution["id"]
             elif execution["status"] not in NOT_STARTED:
                 if lost:
-                    screen.aside(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
+                    screen.note(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
                 if awaited:
-                    screen.aside(f"{awaited} has not started yet; {execution['id']} wrote:")
+                    screen.note(f"{awaited} has not started yet; {execution['id']} wrote:")
                 return _of_run(client, screen, execution, follow=follow)
             if execution["trigger"] == "manual" and execution["status"] in OPEN:
                 awaited = awaited or execution["id"]
-        start += LOOKED_AT
+        start += PAGE_SIZE
     if lost:
         raise Failure(f'"{name}" has no output: {lost} is lost. Try: meshcron history {name}', NOT_FOUND)
     raise Failure(f'"{name}" has not run yet; {_before_first_run(get_job(client, name), name)}', NOT_FOUND)
@@ -252,7 +252,7 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
     chosen = next((each for each in started if each["status"] in wanted), newest)
     others = ", ".join(f"{each['node_name']} {each['status']}" for each in started if each["id"] != chosen["id"])
     state = f"{chosen['node_name']} ({chosen['status']})"
-    screen.aside(f"output of {state}; also ran: {others}. Try: meshcron history {newest['job_name']}")
+    screen.note(f"output of {state}; also ran: {others}. Try: meshcron history {newest['job_name']}")
     return str(chosen["id"])
 
 
@@ -267,15 +267,15 @@ def executions(client: Client, name: str, query: dict[str, str | int]) -> list[E
     """Executions of a job, without their output. Raises Failure with the nearest name where there is no such job."""
     try:
         found: list[Execution] = client.get(url_path("jobs", name, "executions"), {**query, "output_size_limit": 0})
-    except ApiFailure as refusal:
-        raise with_nearest(client, name, refusal) from None
+    except ApiFailure as error:
+        raise with_nearest(client, name, error) from None
     return found
 
 
 @click.command()
 @NAME
 @ID
-@prints
+@with_screen
 @with_client
 def kill(client: Client, screen: Screen, name: str, execution_id: str | None) -> None:
     """Kill the running executions of a job.
@@ -285,28 +285,28 @@ def kill(client: Client, screen: Screen, name: str, execution_id: str | None) ->
     """
     if _is_id_alone(client, name, execution_id):
         name, execution_id = _job_of(client, name), name
-    answers = [_kill_one(client, name, execution_id)] if execution_id else _kill_runs(client, name)
+    responses = [_kill_one(client, name, execution_id)] if execution_id else _kill_runs(client, name)
     if screen.as_json:
-        screen.data(answers)
+        screen.data(responses)
         return
-    for answer in answers:
-        for line in kill_lines(answer, name):
+    for response in responses:
+        for line in kill_lines(response, name):
             screen.line(line)
-        if not answer["executions"]:
-            waited = f"gave up run {answer['run_id']}, which waited"
+        if not response["executions"]:
+            waited = f"gave up run {response['run_id']}, which waited"
             screen.line(f"{execution_id} has ended; its retry was given up" if execution_id else waited)
 
 
-def kill_lines(answer: Killed, name: str) -> list[str]:
+def kill_lines(response: Killed, name: str) -> list[str]:
     """What happens to each execution of a killed run."""
-    offline = answer.get("offline", {})  # older agents omit it
+    offline = response.get("offline", {})  # older agents omit it
     return [
         f"cannot signal {target} of job {name}: {offline[target]} is down or unreachable. If it stays offline, the run "
         "is recorded as lost within 2 minutes, which frees its lock. If the program still runs when the machine "
         "returns, it is killed then"
         if target in offline
         else f"sent TERM to {target} of job {name}; KILL follows in 10 s if it still runs"
-        for target in answer["executions"]
+        for target in response["executions"]
     ]
 
 
@@ -321,8 +321,8 @@ def _job_of(client: Client, execution_id: str) -> str:
             str(each["job_name"]) for each in client.get(url_path("history"), query) if each["id"] == execution_id
         }
     if len(names) > 1:
-        said = f"the jobs {', '.join(sorted(names))} each have an execution {execution_id}; nothing was killed"
-        raise Failure(f"{said}. Try: meshcron kill JOB {execution_id}", USAGE)
+        message = f"the jobs {', '.join(sorted(names))} each have an execution {execution_id}; nothing was killed"
+        raise Failure(f"{message}. Try: meshcron kill JOB {execution_id}", USAGE)
     if names:
         return names.pop()
     raise Failure(f'no execution {execution_id} is running; "meshcron history" shows what ran', NOT_FOUND)
@@ -336,12 +336,12 @@ def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
     """Kill one execution. Raises Failure if it has ended and no retry waits."""
     try:
         killed: Killed = client.call("POST", url_path("executions", name, execution_id, "kill")).value
-    except ApiFailure as refusal:
-        if refusal.code == "unknown_job":
-            raise with_nearest(client, name, refusal) from None
-        if refusal.status != HTTPStatus.CONFLICT:
+    except ApiFailure as error:
+        if error.code == "unknown_job":
+            raise with_nearest(client, name, error) from None
+        if error.status != HTTPStatus.CONFLICT:
             raise
-        raise Failure(f'{refusal.reason}; "meshcron history {name}" shows how', NOT_FOUND) from None
+        raise Failure(f'{error.reason}; "meshcron history {name}" shows how', NOT_FOUND) from None
     return killed
 
 
@@ -352,18 +352,18 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
     """
     try:
         runs: list[Killed] = client.get(url_path("jobs", name, "runs"))
-    except ApiFailure as refusal:
+    except ApiFailure as error:
         left = [each["id"] for each in client.get(url_path("busy")) if each["job_name"] == name]
-        if refusal.code == "unknown_job" and left:
-            said = f'the job "{name}" was removed, and {len(left)} of its executions still run'
-            raise Failure(f"{said}. Try: meshcron kill {left[0]}", NOT_FOUND) from None
-        raise with_nearest(client, name, refusal) from None
+        if error.code == "unknown_job" and left:
+            message = f'the job "{name}" was removed, and {len(left)} of its executions still run'
+            raise Failure(f"{message}. Try: meshcron kill {left[0]}", NOT_FOUND) from None
+        raise with_nearest(client, name, error) from None
     killed: list[Killed] = []
     for run in sorted(runs, key=lambda run: bool(run["executions"])):
         try:
             killed.append(client.call("POST", url_path("runs", run["run_id"], "kill")).value)
-        except ApiFailure as refusal:
-            if refusal.exit_code != NOT_FOUND:
+        except ApiFailure as error:
+            if error.exit_code != NOT_FOUND:
                 raise  # not found: it has ended by itself meanwhile
     if not killed:
         raise Failure(f'nothing of "{name}" is running; "meshcron history {name}" shows what ran', NOT_FOUND)

@@ -6,9 +6,9 @@ import time
 
 import click
 
-from meshcron.cli.base.client import OVER, PASSING_CODES, ApiResponse, Client, url_path
+from meshcron.cli.base.client import OVER, TRANSIENT_CODES, ApiResponse, Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, ApiFailure, Failure
-from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, prints, with_client
+from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, write
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import Job, with_nearest
@@ -16,7 +16,7 @@ from meshcron.cli.runs.executions import OPEN, SKIPPED, Execution, last_attempts
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.domain.reasons import explained
 
-LOOK_SECONDS = 0.1
+POLL_SECONDS = 0.1
 """The pause between two polls of a run. Output seems to appear at once, and the agent gets ten reads a second."""
 
 
@@ -26,7 +26,7 @@ LOOK_SECONDS = 0.1
 @RAW
 @click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Add to the environment (repeatable).")
 @ON
-@prints
+@with_screen
 @with_client
 @click.pass_context
 def run(
@@ -46,30 +46,30 @@ def run(
     that is not 0 counts.
     """
     try:
-        answer = _start(client, name, env, agents)
-    except ApiFailure as refusal:
-        raise with_nearest(client, name, refusal) from None
-    run_id = answer.headers.get("X-Meshcron-Run", "")
-    for text in answer.value.get("warnings", ()):
+        response = _start(client, name, env, agents)
+    except ApiFailure as error:
+        raise with_nearest(client, name, error) from None
+    run_id = response.headers.get("X-Meshcron-Run", "")
+    for text in response.value.get("warnings", ()):
         screen.warning(text)
     if not wait:
         skipped = _skipped(client, run_id)
         if screen.as_json:
-            screen.data({**answer.value, "run_id": run_id})
+            screen.data({**response.value, "run_id": run_id})
         elif skipped:
             raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
-        elif waits := answer.value.get("wait_reason"):
+        elif waits := response.value.get("wait_reason"):
             screen.line(f'"{name}" waits: {waits}')
         else:
             screen.line(f'"{name}" was started; meshcron output {name} -f shows what it writes')
         ctx.exit(JOB_FAILED if skipped else 0)
-    if waits := answer.value.get("wait_reason"):
-        screen.aside(f'"{name}" waits: {waits}')
+    if waits := response.value.get("wait_reason"):
+        screen.note(f'"{name}" waits: {waits}')
     try:
-        executions = follow(client, screen, answer.value, run_id, raw=raw)
+        executions = follow(client, screen, response.value, run_id, raw=raw)
     except KeyboardInterrupt:
-        said = f'"{name}" is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it'
-        raise Failure(said, INTERRUPTED) from None
+        message = f'"{name}" is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it'
+        raise Failure(message, INTERRUPTED) from None
     if screen.as_json:
         screen.data(executions)
     ctx.exit(exit_code(executions))
@@ -102,35 +102,35 @@ def follow(client: Client, screen: Screen, job: Job, run_id: str, *, raw: bool, 
     each line begins with the agent's name, even if there is only one agent.
     """
     printer = _Printer(client, screen, job["name"], raw=raw, named=named)
-    give_up = 0.0
+    deadline = 0.0
     while True:
         try:
-            executions, over = _look(client, printer, run_id)
-            give_up = 0.0
+            executions, over = _poll(client, printer, run_id)
+            deadline = 0.0
         except Failure as failure:
             if failure.exit_code == NOT_FOUND and job.get("ephemeral"):
-                screen.aside(f'"{job["name"]}" was removed: an ephemeral job is removed after it succeeds')
+                screen.note(f'"{job["name"]}" was removed: an ephemeral job is removed after it succeeds')
                 return []
-            give_up = _outlast(client, failure, give_up, job["name"])
+            deadline = _wait_for_agent(client, failure, deadline, job["name"])
             continue
         if over:
             return last_attempts(executions)
-        time.sleep(LOOK_SECONDS)
+        time.sleep(POLL_SECONDS)
 
 
-def _look(client: Client, printer: _Printer, run_id: str) -> tuple[list[Execution], bool]:
+def _poll(client: Client, printer: _Printer, run_id: str) -> tuple[list[Execution], bool]:
     """Print the new output of a run. Returns its executions, and whether the run is over."""
-    answer = client.call("GET", url_path("runs", run_id), patient=False)
-    executions: list[Execution] = answer.value
+    response = client.call("GET", url_path("runs", run_id), wait_for_leader=False)
+    executions: list[Execution] = response.value
     for execution in executions:
         printer.catch_up(execution, several=len({each["node_name"] for each in executions}) > 1)
-    return executions, answer.headers.get(OVER) == "true"
+    return executions, response.headers.get(OVER) == "true"
 
 
-def _outlast(client: Client, failure: Failure, give_up: float, name: str) -> float:
-    """Like `Client.outlast`, but the error also says that the run goes on."""
+def _wait_for_agent(client: Client, failure: Failure, deadline: float, name: str) -> float:
+    """Like `Client.wait_for_agent`, but the error also says that the run goes on."""
     try:
-        return client.outlast(failure, give_up)
+        return client.wait_for_agent(failure, deadline)
     except Failure:
         if failure.exit_code == NOT_FOUND:
             raise
@@ -150,7 +150,7 @@ class _Printer:
         self._raw = raw
         self._cleaner = Cleaner(raw=raw)
         self._offsets: dict[str, int] = {}
-        self._said: set[str] = set()
+        self._finished: set[str] = set()
 
     def catch_up(self, execution: Execution, *, several: bool) -> None:
         """Print the new output of one execution. With several agents, each line begins with the agent's name.
@@ -158,16 +158,16 @@ class _Printer:
         If an agent does not show its output, the other outputs and the end of the run do not wait for it.
         """
         name = execution["id"]
-        if name in self._said:
+        if name in self._finished:
             return
         ended = execution["status"] not in OPEN
         content, offset, missing = b"", self._offsets.get(name, 0), False
         if read(execution["started_at"]) is not None:
             try:
-                for piece, behind in self._client.pieces(self._job, name, offset):
-                    content, offset = content + piece, behind
-            except ApiFailure as refusal:
-                if refusal.code not in PASSING_CODES:
+                for chunk, next_offset in self._client.output_chunks(self._job, name, offset):
+                    content, offset = content + chunk, next_offset
+            except ApiFailure as error:
+                if error.code not in TRANSIENT_CODES:
                     raise
                 missing = True
             self._offsets[name] = offset
@@ -178,11 +178,11 @@ class _Printer:
         else:
             self._write_lines(execution, content, ended=ended)
         if ended:
-            self._said.add(name)
+            self._finished.add(name)
             if missing:
                 later = f"meshcron output {self._job} {name} may show it later"
-                self._screen.aside(f"{execution['node_name']}: the rest of the output is not available; {later}")
-            self._say_ending(execution)
+                self._screen.note(f"{execution['node_name']}: the rest of the output is not available; {later}")
+            self._report_result(execution)
 
     def _write_lines(self, execution: Execution, content: bytes, *, ended: bool) -> None:
         """Print only whole lines, so that two agents never share a line. An incomplete line waits for its end."""
@@ -195,12 +195,12 @@ class _Printer:
             cleaner = Cleaner(raw=self._raw)
             write(prefix + cleaner.clean(line.rstrip(b"\r\n")) + cleaner.end() + b"\n")
 
-    def _say_ending(self, execution: Execution) -> None:
+    def _report_result(self, execution: Execution) -> None:
         status = execution["status"]
         if status != "success":
             where = execution["node_name"] or "no agent"
             reason = f" ({explained(execution['reason'])})" if execution["reason"] else ""
-            self._screen.aside(f"{where}: {status}{reason}, attempt {execution['attempt']}")
+            self._screen.note(f"{where}: {status}{reason}, attempt {execution['attempt']}")
 
 
 def exit_code(executions: list[Execution]) -> int:

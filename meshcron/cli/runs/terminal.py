@@ -13,7 +13,7 @@ SEQUENCE = re.compile(
 )
 """An escape sequence as a whole (ECMA-48, 5.3 to 5.6)."""
 
-COLOUR = re.compile(rb"\x1b\[[0-9;:]*m")
+COLOR = re.compile(rb"\x1b\[[0-9;:]*m")
 HIDDEN = re.compile(rb"[\[;]0*8[;m]")
 """The colour code that hides text."""
 
@@ -38,33 +38,33 @@ class Cleaner:
     def __init__(self, *, raw: bool) -> None:
         self._raw = raw or not _on_a_terminal()
         self._held = b""
-        self._coloured = False
+        self._colored = False
 
-    def clean(self, piece: bytes) -> bytes:
+    def clean(self, chunk: bytes) -> bytes:
         """Clean a piece, together with the bytes that were held back from the previous piece."""
         if self._raw:
-            return piece
-        piece, self._held = self._held + piece, b""
-        begun = BEGUN.search(piece)
+            return chunk
+        chunk, self._held = self._held + chunk, b""
+        begun = BEGUN.search(chunk)
         if begun and len(begun[0]) < HELD_BYTES_MAX:
-            piece, self._held = piece[: begun.start()], begun[0]
-        return self._cleaned(piece)
+            chunk, self._held = chunk[: begun.start()], begun[0]
+        return self._cleaned(chunk)
 
     def end(self) -> bytes:
         """The bytes that are still held back, and a colour reset, so that the user's prompt does not turn red."""
         rest, self._held = self._cleaned(self._held), b""
-        return rest + (RESET if self._coloured else b"")
+        return rest + (RESET if self._colored else b"")
 
-    def _cleaned(self, piece: bytes) -> bytes:
+    def _cleaned(self, chunk: bytes) -> bytes:
         kept = []
         at = 0
-        for found in SEQUENCE.finditer(piece):
-            kept.append(_plain(piece[at : found.start()]))
+        for found in SEQUENCE.finditer(chunk):
+            kept.append(_plain(chunk[at : found.start()]))
             at = found.end()
-            if COLOUR.fullmatch(found[0]) and not HIDDEN.search(found[0]):
+            if COLOR.fullmatch(found[0]) and not HIDDEN.search(found[0]):
                 kept.append(found[0])
-                self._coloured = found[0] not in {RESET, b"\x1b[m"}
-        return b"".join([*kept, _plain(piece[at:])])
+                self._colored = found[0] not in {RESET, b"\x1b[m"}
+        return b"".join([*kept, _plain(chunk[at:])])
 
 
 def _on_a_terminal() -> bool:

@@ -147,14 +147,14 @@ def test_a_moment_without_a_leader_is_waited_out(agent: Any, client: Client) -> 
 
 def test_no_leader_for_good_is_code_4(agent: Any, client: Client, monkeypatch: pytest.MonkeyPatch) -> None:
     """Patience ends; the impatient do not wait at all."""
-    monkeypatch.setattr(module, "PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(module, "LEADER_WAIT_SECONDS", 0.0)
     agent.will_answer("GET", "/v1/jobs", *[refused(503, "no_leader", "no leader at the moment; try again")] * 2)
     with pytest.raises(ApiFailure) as raised:
         client.get(url_path("jobs"))
     assert str(raised.value) == 'no leader at the moment; try again; "meshcron doctor" finds the cause'
     assert raised.value.exit_code == 4
     with pytest.raises(ApiFailure):
-        client.get(url_path("jobs"), patient=False)
+        client.get(url_path("jobs"), wait_for_leader=False)
 
 
 @pytest.mark.parametrize(
@@ -248,8 +248,8 @@ def test_what_there_is_by_pieces(script: Any) -> None:
     """Until one is empty or the last, or from an older agent all at once; each with where the next begins."""
     server = script(piece(b"one\n", "false", 4), piece(b"[gap]", "false", 99), piece(b"", "false", 99), chunked(b"two"))
     client = Client(ApiAccess(server.url, "t"))
-    assert list(client.pieces("a", "7-x")) == [(b"one\n", 4), (b"[gap]", 99), (b"", 99)]
-    assert list(client.pieces("a", "7-x", 99)) == [(b"two", 102)]
+    assert list(client.output_chunks("a", "7-x")) == [(b"one\n", 4), (b"[gap]", 99), (b"", 99)]
+    assert list(client.output_chunks("a", "7-x", 99)) == [(b"two", 102)]
     assert [line.split(b" ")[1].partition(b"?")[2] for line in server.asked] == [
         b"offset=0&piece=true",
         b"offset=4&piece=true",
@@ -272,7 +272,7 @@ def test_a_quiet_job_is_followed_on(script: Any, monkeypatch: pytest.MonkeyPatch
     def with_short_timeout(connection: http.client.HTTPConnection) -> http.client.HTTPResponse:
         """The server sends each response in one segment, so the short timeout can expire only after all of it."""
         sock = connection.sock
-        assert sock.gettimeout() == module.ANSWER_SECONDS
+        assert sock.gettimeout() == module.RESPONSE_SECONDS
         response = getresponse(connection)
         sock.settimeout(0.001)
         return response
@@ -280,7 +280,7 @@ def test_a_quiet_job_is_followed_on(script: Any, monkeypatch: pytest.MonkeyPatch
     monkeypatch.setattr(http.client.HTTPConnection, "getresponse", with_short_timeout)
     quiet = chunked(b"one\n", ended=False), chunked(ended=False), chunked(ended=False)
     server = script(*quiet, chunked(b"two\n"), hold=True)
-    monkeypatch.setattr(module, "PATIENCE_SECONDS", 0.0)
+    monkeypatch.setattr(module, "LEADER_WAIT_SECONDS", 0.0)
     assert b"".join(Client(ApiAccess(server.url, "t")).output("a", "7-x", follow=True)) == b"one\ntwo\n"
 
 

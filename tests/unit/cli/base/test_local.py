@@ -10,11 +10,13 @@ from pathlib import Path
 import pytest
 
 from meshcron.cli.base.failures import Failure
-from meshcron.cli.base.local import URL_DEFAULT, ApiAccess, Given, find, find_again, no_token
+from meshcron.cli.base.local import URL_DEFAULT, ApiAccess, ConnectionOptions, find, find_again, no_token
 
 
-def given(folder: Path, url: str | None = None, token_file: Path | None = None, **environment: str) -> Given:
-    return Given(url, token_file, folder, environment)
+def given(
+    folder: Path, url: str | None = None, token_file: Path | None = None, **environment: str
+) -> ConnectionOptions:
+    return ConnectionOptions(url, token_file, folder, environment)
 
 
 def an_agent(folder: Path, url: str = "http://127.0.0.1:1234", token: str = "local-secret", pid: int = 0) -> None:
@@ -40,18 +42,18 @@ def test_an_agent_of_this_machine_is_found_by_its_files(tmp_path: Path) -> None:
 def test_the_data_directory_may_come_from_the_environment_or_the_file(tmp_path: Path) -> None:
     """MESHCRON_DATA_DIR, or data_dir in the file that MESHCRON_CONFIG names."""
     an_agent(tmp_path)
-    by_variable = Given(None, None, None, {"MESHCRON_DATA_DIR": str(tmp_path)})
+    by_variable = ConnectionOptions(None, None, None, {"MESHCRON_DATA_DIR": str(tmp_path)})
     assert find(by_variable).url == "http://127.0.0.1:1234"
     file = tmp_path / "m.toml"
     file.write_text(f'data_dir = "{tmp_path}"\n', encoding="utf-8")
-    assert find(Given(None, None, None, {"MESHCRON_CONFIG": str(file)})).url == "http://127.0.0.1:1234"
+    assert find(ConnectionOptions(None, None, None, {"MESHCRON_CONFIG": str(file)})).url == "http://127.0.0.1:1234"
 
 
 @pytest.mark.parametrize("by_flag", [True, False], ids=["--data-dir", "MESHCRON_DATA_DIR"])
 def test_a_named_directory_without_an_agent_is_refused(tmp_path: Path, by_flag: bool) -> None:
     """It led to whatever agent is at the default address. A URL beats it, as ever."""
     folder = tmp_path / "typo"
-    asked = given(folder) if by_flag else Given(None, None, None, {"MESHCRON_DATA_DIR": str(folder)})
+    asked = given(folder) if by_flag else ConnectionOptions(None, None, None, {"MESHCRON_DATA_DIR": str(folder)})
     rest = f'start one with "meshcron up --data-dir {folder}", or name another directory or --url'
     with pytest.raises(Failure) as raised:
         find(asked)

@@ -40,7 +40,7 @@ def test_fields_leave_out_what_is_empty(capsys: pytest.CaptureFixture[str]) -> N
     assert capsys.readouterr().out == "name  a\nruns  0\n"
 
 
-def test_states_alone_are_coloured(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_states_alone_are_colored(monkeypatch: pytest.MonkeyPatch) -> None:
     """Not a setting with the same word, nor a job of that name."""
     shown: list[str] = []
     monkeypatch.setattr("click.echo", shown.append)

@@ -23,7 +23,7 @@ def status(*machines: dict[str, object]) -> Reply:
 
 @pytest.fixture(autouse=True)
 def rotates(agent: Any, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(cluster_key, "LOOK_SECONDS", 0)
+    monkeypatch.setattr(cluster_key, "POLL_SECONDS", 0)
     agent.will_answer(*ROTATE, Reply(200, {"fingerprint": "new"}))
 
 

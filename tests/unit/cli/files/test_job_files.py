@@ -10,7 +10,7 @@ from hypothesis import given, seed
 from hypothesis import strategies as st
 
 from meshcron.cli.files.apply import _yaml
-from meshcron.cli.files.job_files import Wrong, parse, read_jobs
+from meshcron.cli.files.job_files import FileError, parse, read_jobs
 from meshcron.text import yaml_text
 
 JOB = {"name": "backup", "schedule": "0 3 * * *", "command": "pg_dumpall", "tags": {"role": "db"}}
@@ -107,7 +107,7 @@ def test_words_mean_what_they_say() -> None:
     ],
 )
 def test_a_slip_is_named_with_its_line(file: str, text: str, says: str) -> None:
-    with pytest.raises(Wrong, match=says):
+    with pytest.raises(FileError, match=says):
         parse(file, text.encode())
 
 
@@ -122,16 +122,16 @@ def test_the_place_of_a_field(file: str) -> None:
 
 
 def test_a_file_in_another_encoding() -> None:
-    with pytest.raises(Wrong, match=r"is saved as UTF-16\. Save it as UTF-8"):
+    with pytest.raises(FileError, match=r"is saved as UTF-16\. Save it as UTF-8"):
         parse("f.yaml", YAML.encode("utf-16"))
-    with pytest.raises(Wrong, match=r"f\.yaml:6: is not UTF-8\. Save it as UTF-8"):
+    with pytest.raises(FileError, match=r"f\.yaml:6: is not UTF-8\. Save it as UTF-8"):
         parse("f.yaml", YAML.replace("db", "büro").encode("latin-1"))
 
 
 def test_a_few_aliases_that_name_billions() -> None:
     """Quickly refused."""
     levels = "".join(f"x-{n}: &a{n} [{', '.join([f'*a{n - 1}'] * 9)}]\n" for n in range(1, 12))
-    with pytest.raises(Wrong, match="Use fewer aliases"):
+    with pytest.raises(FileError, match="Use fewer aliases"):
         parse("f.yaml", f"x-0: &a0 [1]\n{levels}jobs: []\n".encode())
 
 
@@ -142,7 +142,7 @@ def test_a_folder(tmp_path: Path) -> None:
     for file, name in (("b/1.yml", "one"), ("a.json", "two"), (".git/x.yaml", "three"), ("README.md", "four")):
         (tmp_path / file).write_text(f'{{"name": "{name}"}}')
     assert [job.body["name"] for job in read_jobs([str(tmp_path)])] == ["two", "one"]
-    with pytest.raises(Wrong, match="cannot be read: No such file"):
+    with pytest.raises(FileError, match="cannot be read: No such file"):
         read_jobs([str(tmp_path / "none.yaml")])
 
 
@@ -164,7 +164,7 @@ def test_any_text_is_read_or_refused(text: str) -> None:
     for file in FILES:
         try:
             parse(file, text.encode("utf-8", "replace"))
-        except Wrong as wrong:
+        except FileError as wrong:
             assert str(wrong).startswith(file)
 
 
@@ -186,10 +186,10 @@ def test_an_export_of_several_jobs_is_read_again(commands: list[str]) -> None:
     "command", ["[ -f x ] && y", "{ a; b; } > log", '"$HOME/bin/x" --now', "'/opt/a b' c", "> /tmp/log", "[ -f x"]
 )
 def test_a_command_that_begins_like_yaml_syntax(command: str) -> None:
-    with pytest.raises(Wrong, match=r"f\.yaml:3: .*Put the whole value in single quotes"):
+    with pytest.raises(FileError, match=r"f\.yaml:3: .*Put the whole value in single quotes"):
         parse("f.yaml", f"jobs:\n- name: a\n  command: {command}\n  owner: me\n".encode())
 
 
 def test_wrong_indentation_after_a_quoted_value_keeps_its_hint() -> None:
-    with pytest.raises(Wrong, match="Indent all keys"):
+    with pytest.raises(FileError, match="Indent all keys"):
         parse("f.yaml", b"- name: 'a'\n owner: [me]\n")

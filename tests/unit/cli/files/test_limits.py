@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.cli.files.job_files import Wrong, parse
+from meshcron.cli.files.job_files import FileError, parse
 from tests.unit.cli.conftest import TOKEN
 
 COSTLY = {
@@ -30,7 +30,7 @@ def test_a_costly_file_takes_little_cpu_time(file: str) -> None:
     make, error = COSTLY[file]
     data = make().encode()
     began = time.process_time()
-    with pytest.raises(Wrong, match=error):
+    with pytest.raises(FileError, match=error):
         parse(file, data)
     assert time.process_time() - began < 2
 
@@ -76,7 +76,7 @@ def test_endless_input(agent: Any, tmp_path: Path, words: str, error: str) -> No
     ids=["in one job", "in many jobs", "as a key"],
 )
 def test_aliases_of_a_large_text(uses: str) -> None:
-    with pytest.raises(Wrong, match="Use fewer aliases"):
+    with pytest.raises(FileError, match="Use fewer aliases"):
         parse("f.yaml", f"x-big: &big {'x' * 2**20}\n{uses}".encode())
 
 
@@ -95,7 +95,7 @@ DOTS = "a." * 2000 + "a"
     ids=["key", "table", "inline", "quoted", "nested"],
 )
 def test_a_toml_key_with_many_parts(text: str) -> None:
-    with pytest.raises(Wrong, match="nested too deeply"):
+    with pytest.raises(FileError, match="nested too deeply"):
         parse("f.toml", f'name = "a"\n{text}'.encode())
 
 

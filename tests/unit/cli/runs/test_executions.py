@@ -10,7 +10,7 @@ import pytest
 from meshcron.api.runs.executions import WAITING
 from meshcron.cli.base.times import iso
 from meshcron.cli.runs import executions
-from meshcron.cli.runs.executions import LOOKED_AT, OPEN, STATUSES, kill_lines
+from meshcron.cli.runs.executions import OPEN, PAGE_SIZE, STATUSES, kill_lines
 from meshcron.domain.model import Status
 
 NEVER = "0001-01-01T00:00:00Z"
@@ -139,7 +139,7 @@ def test_output_is_the_jobs_own_bytes(cli: Any, agent: Any) -> None:
 
 
 @pytest.mark.parametrize("status", ["skipped", "armed", "waiting"])
-@pytest.mark.parametrize("before", [LOOKED_AT - 1, LOOKED_AT, 2 * LOOKED_AT + 1])
+@pytest.mark.parametrize("before", [PAGE_SIZE - 1, PAGE_SIZE, 2 * PAGE_SIZE + 1])
 def test_output_of_what_started_long_ago(cli: Any, agent: Any, status: str, before: int) -> None:
     """It runs on while tick after tick is skipped, or every agent has its next ones armed. Where it is none of the
     job's, the search ends with the list."""

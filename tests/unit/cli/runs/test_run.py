@@ -41,7 +41,7 @@ def job(**more: Any) -> dict[str, Any]:
 @pytest.fixture(autouse=True)
 def no_pause(monkeypatch: pytest.MonkeyPatch) -> None:
     """The stories need no time between two looks."""
-    monkeypatch.setattr(run, "LOOK_SECONDS", 0.0)
+    monkeypatch.setattr(run, "POLL_SECONDS", 0.0)
 
 
 def script(agent: Any, *looks: Callable[[], object]) -> None:
