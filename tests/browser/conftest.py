@@ -41,8 +41,8 @@ def agent(tmp_path_factory: pytest.TempPathFactory) -> Iterator[RealAgent]:
     running.stop()
 
 
-@pytest.fixture(scope="session")
-def chromium() -> Iterator[Browser]:
+@contextmanager
+def launched() -> Iterator[Browser]:
     """The system's Chromium. Its headless shell is preferred, because it has no user interface to draw."""
     program = next(filter(None, map(shutil.which, ("chromium-headless-shell", "chromium", "chromium-browser"))), None)
     assert program, "needs chromium. Try: apt-get install chromium-headless-shell"
@@ -50,6 +50,12 @@ def chromium() -> Iterator[Browser]:
         browser = playwright.chromium.launch(executable_path=program, args=["--no-sandbox"])
         yield browser
         browser.close()
+
+
+@pytest.fixture(scope="session")
+def chromium() -> Iterator[Browser]:
+    with launched() as browser:
+        yield browser
 
 
 def link(folder: Path) -> str:
