@@ -17,6 +17,8 @@ INNER = {"domain", "formats", "errors", "text.durations"}
 
 ROOMS: dict[str, set[str]] = {
     "__init__": set(),
+    "cache": set(),
+    "pacing": set(),
     "errors": set(),
     "files": set(),
     "version": set(),
@@ -26,15 +28,15 @@ ROOMS: dict[str, set[str]] = {
     "formats": {"formats", "domain", "errors"},
     "text": {"text", "domain", "errors"},
     "config": {"text.toml_text", "text.values", "errors", "files"},
-    "service": {"service", "domain", "errors", "vault"},
+    "service": {"service", "domain", "errors", "vault", "cache", "pacing"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},
     "net": INNER | {"net", "files"},
     "runtime": INNER
     | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}
-    | {"systemd", "text.receivers", "text.values"},
+    | {"cache", "pacing", "systemd", "text.receivers", "text.values"},
     "api": INNER
-    | {"api", "service", "files", "vault", "text.tag_warning"}
+    | {"api", "service", "cache", "pacing", "files", "vault", "text.tag_warning"}
     | {
         "text.cron_environment",
         "text.crontab",
@@ -49,6 +51,8 @@ ROOMS: dict[str, set[str]] = {
         "web",
         "api",
         "service",
+        "cache",
+        "pacing",
         "text.headers",
         "text.cron_environment",
         "text.crontab",

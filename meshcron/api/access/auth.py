@@ -12,7 +12,6 @@ from collections.abc import Callable
 from ipaddress import IPv6Address, ip_address, ip_network
 from typing import Literal
 
-from msgspec import Struct
 from tornado.httputil import HTTPHeaders
 
 from meshcron.api.access.proxy import Proxies
@@ -20,6 +19,7 @@ from meshcron.api.access.session import Tickets
 from meshcron.api.access.settings import ApiSettings
 from meshcron.domain.model import RANKS, Role, Token
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
+from meshcron.service.caller import ANONYMOUS, Caller
 from meshcron.service.forwarder import USER_HEADER
 from meshcron.text.values import is_loopback
 
@@ -44,20 +44,6 @@ SECRET_BYTES = 32
 
 IPV6_SITE_BITS = 64
 """An IPv6 host owns its whole /64, so that is what counts as one address."""
-
-
-class Caller(Struct, frozen=True):
-    """An authenticated caller. `actor` is the name and address for the audit log."""
-
-    role: Role
-    token_id: str
-    actor: str
-    user: str = ""
-    """The name of a person whom a reverse proxy has signed in."""
-
-    def may(self, need: Need) -> bool:
-        """Whether the caller has at least the needed role."""
-        return need == "open" or RANKS.index(self.role) >= RANKS.index(need)
 
 
 class Throttle:
@@ -167,7 +153,7 @@ class Authenticator:
     def _anybody(self, remote_ip: str) -> Caller:
         if not self._settings.trust_lan and not is_loopback(remote_ip):
             raise Forbidden("authentication is off, so only this machine may call; --trust-lan opens it to all")
-        return Caller(role="admin", token_id="", actor=f"anybody@{remote_ip}")
+        return Caller(role="admin", token_id="", actor=f"{ANONYMOUS}@{remote_ip}")
 
     def via(self, header: str | None) -> str:
         """The node id of the agent that forwarded a request, or "" for a direct request. A VIA_HEADER without our

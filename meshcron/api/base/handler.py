@@ -12,17 +12,19 @@ from types import TracebackType
 from typing import TYPE_CHECKING, ClassVar
 
 from msgspec import Struct
+from msgspec.structs import replace
 from tornado.http1connection import HTTP1Connection
 from tornado.iostream import StreamClosedError
 from tornado.web import HTTPError, RequestHandler
 
-from meshcron.api.access.auth import Caller, Need
+from meshcron.api.access.auth import Need
 from meshcron.api.base.local import LocalConnection
 from meshcron.api.schema.bodies import JsonObject, parse_object, printable
 from meshcron.api.schema.query import Query
 from meshcron.api.schema.views import encode
 from meshcron.domain.audit import VIA
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
+from meshcron.service.caller import Caller
 from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER
 
 if TYPE_CHECKING:
@@ -232,6 +234,13 @@ class Handler(RequestHandler):
         agent = next((one.name for one in self.context.service.members() if one.node_id == via), via)
         address = self.request.headers.get(ADDRESS_HEADER, "")
         return f"{caller.actor.rpartition('@')[0]}@{address if ADDRESS.fullmatch(address) else 'unknown'}{VIA}{agent}"
+
+    @property
+    def caller(self) -> Caller:
+        """The caller to pass to an action (service/actions). Not available on a route that needs no token."""
+        caller = self.clearance.caller
+        assert caller is not None
+        return replace(caller, actor=self.actor) if self.clearance.via else caller
 
     @property
     def key(self) -> str:

@@ -9,10 +9,11 @@ import msgspec
 import pytest
 
 from meshcron.api.access import auth
-from meshcron.api.access.auth import WRONG_TOKENS_MAX, Authenticator, Caller, Throttle, secret_of, token_hash
+from meshcron.api.access.auth import WRONG_TOKENS_MAX, Authenticator, Throttle, secret_of, token_hash
 from meshcron.api.access.settings import ApiSettings
 from meshcron.domain.model import RANKS
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
+from meshcron.service.caller import Caller
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
 
 SETTINGS = ApiSettings(agent="agent1", allowed_hosts=frozenset(), node_id=NODE_ID)
