@@ -9,9 +9,9 @@ import re
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from types import TracebackType
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any, ClassVar, cast
 
-from msgspec import Struct
+from msgspec import Struct, to_builtins
 from msgspec.structs import replace
 from tornado.http1connection import HTTP1Connection
 from tornado.iostream import StreamClosedError
@@ -19,6 +19,8 @@ from tornado.web import HTTPError, RequestHandler
 
 from meshcron.api.access.auth import Need
 from meshcron.api.base.local import LocalConnection
+from meshcron.api.base.operation import Item, Listing, Operation
+from meshcron.api.base.parameters import KEY_CHARS_MAX
 from meshcron.api.schema.bodies import JsonObject, parse_object, printable
 from meshcron.api.schema.query import Query
 from meshcron.api.schema.views import encode
@@ -35,9 +37,6 @@ log = logging.getLogger("meshcron.api")
 
 LIST_SLICE = 200
 """Items of a list made and sent in one turn of the loop, which also schedules: about 2 ms."""
-
-KEY_CHARS_MAX = 256
-"""Characters of an Idempotency-Key; a UUID has 36."""
 
 PASSED_ON = (
     "Authorization",
@@ -74,9 +73,12 @@ class AuthResult(Struct, frozen=True):
 
 
 class Handler(RequestHandler):
-    """Handles one path. `NEEDS` maps each method to the role that it requires. Other methods are refused."""
+    """Handles one path. An API handler declares each HTTP method with `@operation`."""
 
+    OPERATIONS: ClassVar[Mapping[str, Operation]] = {}
+    """HTTP method -> its declaration."""
     NEEDS: ClassVar[Mapping[str, Need]] = {}
+    """HTTP method -> the required role. Other methods get 405. Derived from `OPERATIONS`; only web pages set it."""
     LOCAL: ClassVar[bool] = False
     """True: the path is about this agent, so its requests are never forwarded."""
     TAKES_FORMS: ClassVar[bool] = False
@@ -84,6 +86,17 @@ class Handler(RequestHandler):
 
     context: Context
     clearance: AuthResult
+
+    def __init_subclass__(cls) -> None:
+        """Collects the operations. An undeclared method that overrides a declared one does not inherit its role."""
+        super().__init_subclass__()
+        methods = {name: getattr(cls, name.lower(), None) for name in cls.SUPPORTED_METHODS}
+        declared = {name: found for name, method in methods.items() if (found := getattr(method, "operation", None))}
+        if declared or cls.OPERATIONS:
+            if "NEEDS" in vars(cls):
+                raise TypeError(f"{cls.__name__} has operations, so it must not set NEEDS")
+            cls.OPERATIONS = declared
+            cls.NEEDS = {name: one.role for name, one in declared.items()}
 
     # Tornado's hooks
 
@@ -270,6 +283,19 @@ class Handler(RequestHandler):
     def optional_body(self) -> JsonObject:
         """The JSON object of the body; empty where there is no body."""
         return parse_object(self.request.body) if self.request.body.strip() else {}
+
+    def respond(self, value: object) -> Awaitable[None] | None:
+        """Sends the return value of an operation. None means that the method has written its own response."""
+        if isinstance(value, Listing):
+            return self.show_list(value.slices, value.total)
+        if value is not None:
+            self.finish(encode(to_builtins(value) if isinstance(value, Struct) else value, self.pretty))
+        return None
+
+    def table(self, rows: Sequence[Item]) -> Listing[Item]:
+        """The requested page of a short list of objects, sorted by any column (react-admin sorts by `id`)."""
+        chosen: Sequence[Any] = self.query.page().of_rows(cast("Sequence[JsonObject]", rows))
+        return Listing((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))
 
     def show(self, value: JsonObject, status: int = HTTPStatus.OK) -> None:
         """Answers with one value."""

@@ -2,32 +2,52 @@
 
 from __future__ import annotations
 
-from http import HTTPStatus
-from typing import ClassVar
+from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.access import auth
 from meshcron.api.base.handler import Handler
-from meshcron.api.schema import forms, views
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import IDEMPOTENCY_KEY, LOCATION, PAGE
+from meshcron.api.schema import forms
 from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.json_types import Duration, Name, Named, Time, about, one_of
 from meshcron.domain.commands import PutToken, RevokeToken
-from meshcron.domain.model import Token
+from meshcron.domain.model import ROLES, Role, Token
 from meshcron.errors import InvalidRequest
+from meshcron.text.times import instant_text
+
+
+class TokenJson(Named):
+    role: Role
+    created_at: Time
+    expires_at: Time
+    node_id: Annotated[str, about("The only agent on which the token is valid, or empty.")]
+    token: NotRequired[Annotated[str, about("The secret. Only the response to POST has it.")]]
+
+
+class TokenInput(TypedDict):
+    name: Name
+    role: Annotated[str, one_of(*ROLES)]
+    expires_at: NotRequired[Time]
+    expires_in: NotRequired[Duration]
 
 
 class TokensHandler(Handler):
-    """`GET`, `POST /v1/tokens`."""
+    @operation(Section.SECRETS, "admin", "List the tokens", *PAGE)
+    def get(self) -> Listing[TokenJson]:
+        return self.table([token_json(each) for each in self.context.service.tokens()])
 
-    NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
-
-    async def get(self) -> None:
-        """Every token, oldest first, without its secret or hash."""
-        await self.show_table([views.token(each) for each in self.context.service.tokens()])
-
-    async def post(self) -> None:
-        """Creates a token. Only this answer holds its secret, as `token`."""
+    @operation(Section.SECRETS, "admin", "Create a token", IDEMPOTENCY_KEY, LOCATION, body=TokenInput, statuses=(201,))
+    async def post(self) -> TokenJson:
         stored, secret = await make(self, self.body())
         self.set_header("Location", f"/v1/tokens/{stored.id}")
-        self.show(views.token(stored) | ({"token": secret} if secret else {}), HTTPStatus.CREATED)
+        return token_json(stored, secret)
+
+
+class TokenHandler(Handler):
+    @operation(Section.SECRETS, "admin", "Revoke a token", IDEMPOTENCY_KEY)
+    async def delete(self, token_id: str) -> TokenJson:
+        return token_json(await self.context.service.revoke_token(RevokeToken(id=token_id, actor=self.actor), self.key))
 
 
 async def make(handler: Handler, body: JsonObject) -> tuple[Token, str]:
@@ -51,12 +71,16 @@ async def make(handler: Handler, body: JsonObject) -> tuple[Token, str]:
     return stored, secret if stored.sha256 == token.sha256 else ""
 
 
-class TokenHandler(Handler):
-    """`DELETE /v1/tokens/{id}`."""
-
-    NEEDS: ClassVar = {"DELETE": "admin"}
-
-    async def delete(self, token_id: str) -> None:
-        """Revokes the token, so that requests with it are refused."""
-        revoked = await self.context.service.revoke_token(RevokeToken(id=token_id, actor=self.actor), self.key)
-        self.show(views.token(revoked))
+def token_json(token: Token, secret: str = "") -> TokenJson:
+    """A token without its hash."""
+    result: TokenJson = {
+        "id": token.id,
+        "name": token.name,
+        "role": token.role,
+        "created_at": instant_text(token.created_wall_us),
+        "expires_at": instant_text(token.expires_wall_us),
+        "node_id": token.node_id,
+    }
+    if secret:
+        result["token"] = secret
+    return result

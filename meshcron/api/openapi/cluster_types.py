@@ -8,7 +8,6 @@ from meshcron.api.cluster import notify, secrets
 from meshcron.api.openapi.job_types import (
     Duration,
     JobTick,
-    Mistake,
     Name,
     Outcomes,
     Texts,
@@ -18,22 +17,11 @@ from meshcron.api.openapi.job_types import (
 )
 from meshcron.api.schema import views
 from meshcron.domain.invitations import InvitationState
-from meshcron.domain.model import ROLES, SECRET_BYTES_MAX, Role
+from meshcron.domain.model import SECRET_BYTES_MAX
 from meshcron.domain.notices import FORMATS, RECEIVER_EVENTS
 
 Kind = Annotated[str, one_of(*notify.KINDS)]
 Outcome = Literal["ok", "failed"]
-
-
-class Problem(Mistake):
-    code: Annotated[str, about("A word for programs, such as unknown_job.")]
-
-
-class Error(TypedDict):
-    """The answer to every request that fails."""
-
-    error: Problem
-    message: str
 
 
 class Member(TypedDict):
@@ -302,21 +290,6 @@ class KeyInput(TypedDict):
 class DataKeys(TypedDict):
     keys: int
     others: Annotated[int, about("Keys that a third cluster key protects. They stay as they are.")]
-
-
-class Token(Named):
-    role: Role
-    created_at: Time
-    expires_at: Time
-    node_id: Annotated[str, about("The only agent on which the token is valid, or empty.")]
-    token: NotRequired[Annotated[str, about("The secret. Only the answer to POST shows it.")]]
-
-
-class TokenInput(TypedDict):
-    name: Name
-    role: Annotated[str, one_of(*ROLES)]
-    expires_at: NotRequired[Time]
-    expires_in: NotRequired[Duration]
 
 
 class Invitation(TypedDict):

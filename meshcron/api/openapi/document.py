@@ -1,74 +1,92 @@
-"""Builds the OpenAPI document of the routes. An agent imports this package only when somebody asks for it."""
+"""Derives the OpenAPI document from the handlers. An agent imports this module only when the document is requested."""
 
 from __future__ import annotations
 
 import re
-from functools import cache
+from collections.abc import Mapping
+from functools import cache, reduce
 from http import HTTPStatus
-from typing import Any, get_args
+from operator import or_
+from types import NoneType, UnionType
+from typing import Any, Union, get_args, get_origin, get_type_hints
 
 import msgspec
 
-from meshcron.api.access.auth import Need
+from meshcron.api.base.operation import JSON, Listing, Operation, Section
+from meshcron.api.base.parameters import Parameter
 from meshcron.api.base.router import Router
-from meshcron.api.openapi.cluster_types import Error
-from meshcron.api.openapi.operations import JSON, SECTIONS, Operation
-from meshcron.api.openapi.parameters import ANSWER_HEADERS, QUERY, REQUEST_HEADERS, REQUIRED
+from meshcron.api.openapi.operations import undeclared
+from meshcron.api.schema.json_types import ErrorJson, Texts
 from meshcron.text.times import NEVER
 
 Json = dict[str, Any]
 
 INTRODUCTION = (
-    "Any agent answers for the whole cluster. Send a token as Bearer, or as the password of Basic. "
+    "Any agent responds for the whole cluster. Send a token as Bearer, or as the password of Basic authentication. "
     f"Times are RFC 3339 in UTC, and {NEVER} means never. Durations are written like 1h30m. "
-    "Add ?pretty to indent an answer."
+    "Add ?pretty to indent a response."
 )
 
-REFUSALS = {
-    "4XX": ("Refused", "The request is wrong or not allowed. The error names the field and the remedy."),
-    "503": ("Unavailable", "The cluster cannot do this now. Only after outcome_unknown may a write have happened."),
+ERRORS = {
+    "4XX": ("Refused", "The request is invalid or not allowed. The error names the field and suggests a fix."),
+    "503": ("Unavailable", "The cluster is unavailable. A write may have been applied only after outcome_unknown."),
 }
-"""The errors of every operation: status -> name and meaning."""
+"""The error responses of every operation: status -> name and description."""
 
 WITHOUT_BODY = frozenset({HTTPStatus.NO_CONTENT, HTTPStatus.NOT_MODIFIED})
+
+SCHEMAS = "#/components/schemas/"
 
 
 @cache
 def document(router: Router, version: str) -> Json:
     """The description of the routes. Callers share the result, and must not change it."""
-    handlers, builder = dict(router.routes), _Builder()
+    builder = _Builder()
     paths: Json = {}
-    for section, operations in SECTIONS.items():
-        for request, operation in operations.items():
-            method, path = request.split()
-            if path in handlers:
-                described = builder.operation(request, operation, handlers[path].NEEDS[method])
-                paths.setdefault(path, {})[method.lower()] = {"tags": [section], **described}
-    refusals = {name: {"description": text, "content": builder.content(Error)} for name, text in REFUSALS.values()}
+    for path, handler in router.routes:
+        for method, operation in (handler.OPERATIONS or undeclared(path, handler.NEEDS)).items():
+            paths.setdefault(path, {})[method.lower()] = builder.operation(method, path, operation)
+    errors = {name: {"description": text, "content": builder.content(ErrorJson)} for name, text in ERRORS.values()}
     schemes = {name: {"type": "http", "scheme": name} for name in ("bearer", "basic")}
     return {
         "openapi": "3.1.0",
         "info": {"title": "meshcron", "version": version, "description": INTRODUCTION},
-        "tags": [{"name": section} for section in SECTIONS],
+        "tags": [{"name": section.value} for section in Section],
         "security": [{name: []} for name in schemes],
         "paths": paths,
-        "components": {"schemas": builder.fill(), "responses": refusals, "securitySchemes": schemes},
+        "components": {"schemas": builder.fill(), "responses": errors, "securitySchemes": schemes},
     }
 
 
-def _add_items(part: object) -> None:
-    """Gives every array `items`. msgspec omits them for `list[Any]`, and client generators then drop the whole type."""
+def _response_type(operation: Operation) -> object:
+    """The type of an operation's JSON, from its return annotation. None is a response without JSON."""
+    returned = get_type_hints(operation.function, include_extras=True)["return"]
+    if get_origin(returned) in {Union, UnionType}:
+        returned = reduce(or_, (kind for kind in get_args(returned) if kind is not NoneType))
+    return list.__class_getitem__(get_args(returned)) if get_origin(returned) is Listing else returned
+
+
+def _public_name(name: str) -> str:
+    """The name of a schema without its module, which msgspec adds if two classes have the same name."""
+    return name.rpartition(".")[2].removesuffix("Json")
+
+
+def _normalize(part: object) -> None:
+    """Makes references use public names, and gives every array `items`. msgspec omits `items` for `list[Any]`, and
+    client generators then drop the whole type."""
     if isinstance(part, dict):
-        if part.get("type") == "array" and not part.get("items"):  # a tuple has `false`, which they refuse
+        if part.get("type") == "array" and not part.get("items"):  # a tuple has `false`, which they reject
             part["items"] = {}
+        if "$ref" in part:
+            part["$ref"] = SCHEMAS + _public_name(part["$ref"].removeprefix(SCHEMAS))
         part = list(part.values())
     if isinstance(part, list):
         for inner in part:
-            _add_items(inner)
+            _normalize(inner)
 
 
 class _Builder:
-    """Makes parts of the document. Their schemas stay empty until `fill`, so that msgspec reads each type once."""
+    """Builds parts of the document. Their schemas stay empty until `fill`, so that msgspec reads each type once."""
 
     def __init__(self) -> None:
         self._schemas: list[tuple[object, Json]] = []
@@ -76,47 +94,49 @@ class _Builder:
     def fill(self) -> Json:
         """Fills all schemas, and returns the named schemas that they refer to."""
         kinds = [kind for kind, _ in self._schemas]
-        made, named = msgspec.json.schema_components(kinds, ref_template="#/components/schemas/{name}")
-        _add_items([*made, named])
+        made, named = msgspec.json.schema_components(kinds, ref_template=SCHEMAS + "{name}")
+        _normalize([*made, named])
         for (_, empty), schema in zip(self._schemas, made, strict=True):
             empty.update(schema)
-        return named
+        return {_public_name(name): schema | {"title": _public_name(name)} for name, schema in named.items()}
 
-    def operation(self, request: str, operation: Operation, need: Need) -> Json:
+    def operation(self, method: str, path: str, operation: Operation) -> Json:
         in_path = [
             {"name": name, "in": "path", "required": True, "schema": {"type": "string", "minLength": 1}}
-            for name in re.findall(r"{(\w+)}", request)
+            for name in re.findall(r"{(\w+)}", path)
         ]
-        others = [self._parameter(name) for name in operation.uses.split() if name not in ANSWER_HEADERS]
+        others = [self._parameter(one) for one in operation.parameters if one.location != "response"]
         described: Json = {
-            "operationId": "_".join(re.findall(r"\w+", request.replace("/v1/", "").lower())),
+            "tags": [operation.section.value],
+            "operationId": "_".join(re.findall(r"\w+", f"{method} {path.replace('/v1/', '')}".lower())),
             "summary": operation.summary,
-            "description": "Needs no token." if need == "open" else f"Needs the role {need}.",
+            "description": "Requires no token." if operation.role == "open" else f"Requires the role {operation.role}.",
             "parameters": in_path + others,
-            "responses": {str(status): self._answer(operation, status) for status in operation.statuses}
-            | {status: {"$ref": f"#/components/responses/{name}"} for status, (name, _) in REFUSALS.items()},
+            "responses": {str(int(status)): self._response(operation, status) for status in operation.statuses}
+            | {status: {"$ref": f"#/components/responses/{name}"} for status, (name, _) in ERRORS.items()},
         }
         if operation.body is not None:
-            described["requestBody"] = {"required": operation.needs_body, "content": self.content(operation.body)}
-        if need == "open":
+            described["requestBody"] = {"required": operation.is_body_required, "content": self.content(operation.body)}
+        if operation.role == "open":
             described["security"] = []
         return described
 
     def content(self, kind: object) -> Json:
-        kinds = kind if isinstance(kind, dict) else {JSON: kind}
+        kinds = kind if isinstance(kind, Mapping) else {JSON: kind}
         return {media_type: self._schema(each) for media_type, each in kinds.items()}
 
-    def _answer(self, operation: Operation, status: int) -> Json:
-        names = [name for name in operation.uses.split() if name in ANSWER_HEADERS]
-        headers = {name: self._schema(ANSWER_HEADERS[name]) for name in names}
-        answer: Json = {"description": HTTPStatus(status).phrase, "headers": headers}
-        return answer if status in WITHOUT_BODY else answer | {"content": self.content(operation.answer)}
+    def _response(self, operation: Operation, status: int) -> Json:
+        headers = {one.name: self._schema(one.kind) for one in operation.parameters if one.location == "response"}
+        response: Json = {"description": HTTPStatus(status).phrase, "headers": headers}
+        if status in WITHOUT_BODY:
+            return response
+        return response | {"content": self.content(operation.produces or _response_type(operation))}
 
-    def _parameter(self, key: str) -> Json:
-        if key in REQUEST_HEADERS:
-            return {"name": key, "in": "header", **self._schema(REQUEST_HEADERS[key])}
-        found = {"name": key.partition(":")[0], "in": "query", "required": key in REQUIRED, **self._schema(QUERY[key])}
-        is_map = dict[str, str] in get_args(QUERY[key])
+    def _parameter(self, parameter: Parameter) -> Json:
+        found = {"name": parameter.name, "in": parameter.location, **self._schema(parameter.kind)}
+        if parameter.location == "query":
+            found["required"] = parameter.is_required
+        is_map = Texts in get_args(parameter.kind) or dict[str, str] in get_args(parameter.kind)
         return found | {"style": "deepObject", "explode": True} if is_map else found
 
     def _schema(self, kind: object) -> Json:

@@ -1,13 +1,18 @@
-"""What each route takes and answers. A new route gets one entry here; its role comes from the handler's `NEEDS`."""
+"""Describes the handlers that do not use `@operation` yet. Add nothing here."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Annotated, Any, NamedTuple
 
+from meshcron.api.access.auth import Need
+from meshcron.api.base import operation as declared
+from meshcron.api.base.parameters import Parameter
 from meshcron.api.cluster.audit import AuditEntry
 from meshcron.api.cluster.cluster_key import Fingerprint, KeyStatus
 from meshcron.api.openapi import cluster_types as cluster
 from meshcron.api.openapi import job_types as job
+from meshcron.api.openapi.parameters import ANSWER_HEADERS, QUERY, REQUEST_HEADERS, REQUIRED
 from meshcron.domain.diagnosis import Diagnosis
 
 JSON = "application/json"
@@ -143,9 +148,6 @@ SECTIONS: dict[str, dict[str, Operation]] = {
         "POST /v1/secrets-key": Operation("Prepare for a new cluster key", cluster.DataKeys, body=cluster.KeyInput),
         "GET /v1/cluster-key": Operation("Show which cluster key each machine uses", KeyStatus),
         "POST /v1/cluster-key/rotate": Operation("Rotate the cluster key", Fingerprint, body=Fingerprint),
-        "GET /v1/tokens": Operation("List the tokens", list[cluster.Token], PAGE),
-        "POST /v1/tokens": Operation("Make a token", cluster.Token, f"{WRITE} Location", cluster.TokenInput, (201,)),
-        "DELETE /v1/tokens/{id}": Operation("Revoke a token", cluster.Token, WRITE),
         "POST /v1/login-links": Operation("Make a link that signs in once", cluster.LoginLink, statuses=(201,)),
     },
     "Cluster": {
@@ -181,3 +183,31 @@ SECTIONS: dict[str, dict[str, Operation]] = {
         "GET /ready": Operation("Check that this agent can take writes", cluster.Health),
     },
 }
+
+
+def undeclared(path: str, needs: Mapping[str, Need]) -> dict[str, declared.Operation]:
+    """The entries of a path, as declarations."""
+    return {
+        method: declared.Operation(
+            declared.Section(section),
+            need,
+            one.summary,
+            tuple(map(_parameter, one.uses.split())),
+            one.body,
+            one.needs_body,
+            one.statuses,
+            one.answer if isinstance(one.answer, dict) else {JSON: one.answer},
+            undeclared,
+        )
+        for section, operations in SECTIONS.items()
+        for method, need in needs.items()
+        if (one := operations.get(f"{method} {path}"))
+    }
+
+
+def _parameter(key: str) -> Parameter:
+    if key in ANSWER_HEADERS:
+        return Parameter(key, ANSWER_HEADERS[key], "response")
+    if key in REQUEST_HEADERS:
+        return Parameter(key, REQUEST_HEADERS[key], "header")
+    return Parameter(key.partition(":")[0], QUERY[key], is_required=key in REQUIRED)

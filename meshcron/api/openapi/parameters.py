@@ -6,7 +6,7 @@ from typing import Annotated, Literal
 
 from msgspec import Meta
 
-from meshcron.api.base import handler, job_list
+from meshcron.api.base import job_list, parameters
 from meshcron.api.cluster import audit, cluster
 from meshcron.api.jobs import jobs, upcoming
 from meshcron.api.openapi.job_types import Duration, ExecutionStatus, Name, Texts, Time, about, one_of
@@ -64,7 +64,9 @@ QUERY: dict[str, object] = {
 REQUIRED = frozenset({"schedule"})
 
 REQUEST_HEADERS: dict[str, object] = {
-    "Idempotency-Key": Annotated[str, about("A repeated write happens once."), Meta(max_length=handler.KEY_CHARS_MAX)],
+    "Idempotency-Key": Annotated[
+        str, about("A repeated write happens once."), Meta(max_length=parameters.KEY_CHARS_MAX)
+    ],
     "If-Match": Annotated[str, about("The job must have this ETag.")],
     "If-None-Match": Annotated[str, about("The job must not have this ETag. * is any.")],
     "Last-Event-ID": Annotated[str, about("Go on after this event.")],

@@ -10,7 +10,7 @@ import ujson
 from meshcron.api.schema import notify_rule
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import JobView
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, Token, run_group
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, run_group
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
@@ -255,18 +255,6 @@ def status(agent: AgentView, members: list[MemberView]) -> JsonObject:
         "serf": {key: _word(value) for key, value in mesh.items()},
         "tags": agent.tags,
         "mesh": mesh | times | {"warnings": agent.warnings},
-    }
-
-
-def token(found: Token) -> JsonObject:
-    """A token without its hash."""
-    return {
-        "id": found.id,
-        "name": found.name,
-        "role": found.role,
-        "created_at": instant_text(found.created_wall_us),
-        "expires_at": instant_text(found.expires_wall_us),
-        "node_id": found.node_id,
     }
 
 

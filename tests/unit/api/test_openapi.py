@@ -12,7 +12,6 @@ import pytest
 
 from meshcron.api import routes as app
 from meshcron.api.openapi.job_types import JobInput
-from meshcron.api.openapi.operations import SECTIONS
 from meshcron.api.schema import forms
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
@@ -20,8 +19,10 @@ from tests.unit.api.described import ROUTES, check, strict_document
 
 
 def test_every_route_is_described_once() -> None:
-    """A new route needs an entry in meshcron/api/openapi/operations.py."""
-    described = [request for operations in SECTIONS.values() for request in operations]
+    """Every method that a caller can use appears in the document."""
+    described = [
+        f"{method.upper()} {path}" for path, methods in strict_document()["paths"].items() for method in methods
+    ]
     assert sorted(described) == sorted(f"{method} {path}" for path, handler in ROUTES for method in handler.NEEDS)
 
 
@@ -37,7 +38,7 @@ def test_every_parameter_and_field_is_described() -> None:
 def test_the_document_names_roles_and_operations(viewer: Client) -> None:
     """The roles are those of the handlers. A generator of clients finds one name for each operation."""
     paths = viewer("GET", "/v1/openapi.json").json["paths"]
-    assert paths["/v1/tokens"]["get"]["description"] == "Needs the role admin."
+    assert paths["/v1/tokens"]["get"]["description"] == "Requires the role admin."
     assert [path for path, methods in paths.items() if "security" in methods.get("get", ())] == ["/health", "/ready"]
     names = [operation["operationId"] for methods in paths.values() for operation in methods.values()]
     assert len(set(names)) == len(names)

@@ -9,7 +9,8 @@ import msgspec
 import pytest
 
 from meshcron.api.access.settings import ApiSettings
-from meshcron.api.base.handler import KEY_CHARS_MAX, LIST_SLICE
+from meshcron.api.base.handler import LIST_SLICE
+from meshcron.api.base.parameters import KEY_CHARS_MAX
 from meshcron.service.forwarder import VIA_HEADER
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster

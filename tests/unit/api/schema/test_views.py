@@ -10,6 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from meshcron.api.cluster.tokens import token_json
 from meshcron.api.schema import views
 from meshcron.domain.model import SECOND_US, Execution, Status, Token
 from meshcron.text.times import NEVER
@@ -154,7 +155,7 @@ def test_status_page() -> None:
 
 def test_token_has_no_hash() -> None:
     """Neither the secret nor its hash is ever shown."""
-    shown = views.token(Token(id="i", name="n", role="viewer", sha256="abc", created_wall_us=SECOND_US))
+    shown = token_json(Token(id="i", name="n", role="viewer", sha256="abc", created_wall_us=SECOND_US))
     assert "abc" not in str(shown)
     assert shown["expires_at"] == NEVER
 

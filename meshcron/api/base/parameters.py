@@ -1,0 +1,60 @@
+"""Describes query parameters and headers. The shared ones are here; the others are next to their handler."""
+
+from __future__ import annotations
+
+from typing import Annotated, Literal, NamedTuple
+
+from msgspec import Meta
+
+from meshcron.api.schema.json_types import Texts, Time, about
+
+KEY_CHARS_MAX = 256
+"""The maximum length of an Idempotency-Key. A UUID has 36 characters."""
+
+
+class Parameter(NamedTuple):
+    """A query parameter, a request header or a response header. `kind` is its type, usually with `about`."""
+
+    name: str
+    kind: object
+    location: Literal["query", "header", "response"] = "query"
+    is_required: bool = False
+
+
+START = Parameter("_start", Annotated[int, about("The index of the first item, starting at 0.", 0)])
+END = Parameter("_end", Annotated[int, about("The index of the first item after the page.", 0)])
+TOTAL_COUNT = Parameter("X-Total-Count", Annotated[int, about("The length of the whole list.")], "response")
+PAGE = (
+    START,
+    END,
+    Parameter("_sort", Annotated[str, about("The column to sort by.")]),
+    Parameter("_order", Literal["ASC", "DESC"]),
+    TOTAL_COUNT,
+)
+
+TAGS = Parameter("tags", Annotated[Texts, about("Written as tags[KEY]=VALUE.")])
+
+IDEMPOTENCY_KEY = Parameter(
+    "Idempotency-Key",
+    Annotated[
+        str, about("A write that is repeated with the same key is applied once."), Meta(max_length=KEY_CHARS_MAX)
+    ],
+    "header",
+)
+LOCATION = Parameter("Location", Annotated[str, about("The path of the stored object.")], "response")
+
+IF_MATCH = Parameter("If-Match", Annotated[str, about("The job must have this ETag.")], "header")
+IF_NONE_MATCH = Parameter(
+    "If-None-Match", Annotated[str, about("The job must not have this ETag. * matches any ETag.")], "header"
+)
+ETAG = Parameter("ETag", Annotated[str, about("The revision of the job.")], "response")
+RUN_ID = Parameter("X-Meshcron-Run", Annotated[str, about("The ID of the new run.")], "response")
+JOB_EDIT = (
+    IDEMPOTENCY_KEY,
+    IF_MATCH,
+    IF_NONE_MATCH,
+    ETAG,
+    Parameter("X-Meshcron-From", Annotated[Time, about("The first tick to which the change applies.")], "response"),
+    Parameter("X-Meshcron-Open", Annotated[str, about("The executions that are still open.")], "response"),
+)
+"""The headers of a request that changes a job."""
