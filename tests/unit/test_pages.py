@@ -15,8 +15,8 @@ PAGES = [
 LINK = re.compile(r"\]\((?!\w+:)([^)\s#]*)#?([^)\s]*)\)")
 """A link to a file, to a heading, or both. Addresses such as https://... are left out."""
 
-CITATION = re.compile(r"\b(API|CLI|SCHEDULES|SECURITY)\.md,\s+([A-Z][^.:;)`]+|point \d+)")
-"""What a comment or docstring names of a page, as in "api.md, Who may"."""
+CITATION = re.compile(r"\b(api|cli|schedules|security)\.md,\s+([A-Z][^.:;)`]+|point \d+)")
+"""What a comment or docstring names of a page, as in "api.md, Permissions"."""
 
 
 def anchors(page: Path) -> set[str]:
@@ -38,7 +38,7 @@ def test_each_link_leads_to_a_file_and_a_heading() -> None:
 
 
 def test_each_section_that_the_code_names_is_there() -> None:
-    """A reader of "api.md, Who may" finds that heading."""
+    """A reader of "api.md, Permissions" finds that heading."""
     missing = []
     for file in [*(ROOT / "meshcron").rglob("*.py"), *(ROOT / "tests").rglob("*.py")]:
         for page, named in CITATION.findall(file.read_text(encoding="utf-8")):
