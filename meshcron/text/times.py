@@ -64,17 +64,3 @@ def with_midnight(text: str, zone: str) -> str:
         return datetime.fromisoformat(text).replace(tzinfo=ZoneInfo(zone or "UTC")).isoformat()
     except (ValueError, OSError, ZoneInfoNotFoundError):  # reported when the instant or the zone is checked
         return f"{text}T00:00:00Z"
-
-
-@lru_cache(maxsize=256)  # most jobs keep the defaults
-def duration_text(us: int) -> str:
-    """A duration as Go writes it: `1h30m0s`, `1.5s`, `20ms`, `0s`."""
-    if us < SECOND_US:
-        return "0s" if us == 0 else f"{us // 1000}ms" if us % 1000 == 0 else f"{us}us"
-    minutes, rest_us = divmod(us, 60 * SECOND_US)
-    hours, minutes = divmod(minutes, 60)
-    whole, fraction = divmod(rest_us, SECOND_US)
-    seconds = f"{whole}.{fraction:06d}".rstrip("0") if fraction else str(whole)
-    if hours:
-        return f"{hours}h{minutes}m{seconds}s"
-    return f"{minutes}m{seconds}s" if minutes else f"{seconds}s"

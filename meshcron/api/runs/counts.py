@@ -17,7 +17,8 @@ from meshcron.errors import InvalidRequest
 from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
 from meshcron.service.timeline import Window
-from meshcron.text.times import duration_text, instant_text
+from meshcron.text.durations import go_format
+from meshcron.text.times import instant_text
 
 STEP_DEFAULT = "30m"
 
@@ -130,5 +131,5 @@ def _asked(query: Query, now_us: int) -> tuple[Window, int]:
     least_us = -(-(until_us - since_us) // (ROWS_MAX - 1) // SECOND_US) * SECOND_US
     if step_us < least_us:
         why = f"is too short: the answer would have more than {ROWS_MAX} rows"
-        raise InvalidRequest("step", why, f"{duration_text(least_us)} or longer, or a later since")
+        raise InvalidRequest("step", why, f"{go_format(least_us)} or longer, or a later since")
     return Window(since_us, until_us), step_us

@@ -16,7 +16,8 @@ from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import Explained
-from meshcron.text.times import NEVER, duration_text, instant_text
+from meshcron.text.durations import go_format
+from meshcron.text.times import NEVER, instant_text
 
 MEMBER_STATUS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
 """serf's numbers in words."""
@@ -89,7 +90,7 @@ def definition(job: Job) -> JsonObject:
         "tags": job.tags or {},
         "metadata": own_metadata(job),
         "retries": job.retries,
-        "retry_delay": duration_text(job.retry_delay_us),
+        "retry_delay": go_format(job.retry_delay_us),
         "retry_backoff": job.retry_backoff,
         "retry_on": job.retry_on,
         "parent_job": job.parent_jobs[0] if job.parent_jobs else "",
@@ -100,10 +101,10 @@ def definition(job: Job) -> JsonObject:
         "lock": job.lock,
         "on_lost": job.on_lost,
         "catch_up": job.catch_up,
-        "start_deadline": duration_text(job.start_deadline_us),
+        "start_deadline": go_format(job.start_deadline_us),
         "executor": job.executor,
         "executor_config": executor_config(job),
-        "timeout": duration_text(job.timeout_us),
+        "timeout": go_format(job.timeout_us),
         "env": job.env or {},
         "cwd": job.cwd,
         "umask": job.umask,
@@ -122,7 +123,7 @@ def definition(job: Job) -> JsonObject:
         "blackout": job.blackout,
         "skip": job.skip,
         "weeks": job.weeks or None,
-        "jitter": duration_text(job.jitter) if job.jitter else None,
+        "jitter": go_format(job.jitter) if job.jitter else None,
         "starts_at": instant_text(job.starts_at_wall_us),
         "expires_at": instant_text(job.expires_at_wall_us),
     }
@@ -138,7 +139,7 @@ def executor_config(job: Job) -> dict[str, str]:
     if job.run_as_user:
         config["su"] = job.run_as_user
     if job.timeout_us:
-        config["timeout"] = duration_text(job.timeout_us)
+        config["timeout"] = go_format(job.timeout_us)
     if job.payload:
         config["payload"] = base64.b64encode(job.payload.encode()).decode()
     config.update(job.executor_config or {})

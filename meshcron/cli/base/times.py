@@ -31,8 +31,6 @@ _ZONE = re.compile(r"[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+)+")
 LOCALTIME = Path("/etc/localtime")
 """A link to the file of the machine's zone (localtime(5))."""
 
-UNITS = ((86400, "d"), (3600, "h"), (60, "m"), (1, "s"))
-"""Seconds in a unit and its letter, largest first."""
 
 SECOND_US = 1_000_000
 DAY_US = 86_400 * SECOND_US
@@ -133,19 +131,7 @@ def relative(instant_us: int, now_us: int) -> str:
     return f"in {span}" if distance_us > 0 else f"{span} ago"
 
 
-def duration(length_us: int) -> str:
-    """A length in its two largest units: `350ms`, `1.5s`, `42s`, `3m 5s`, `2d 4h`."""
-    if length_us < SECOND_US:
-        return f"{length_us // 1000}ms"
-    if length_us < 10 * SECOND_US and length_us % SECOND_US >= SECOND_US // 10:
-        return f"{length_us / SECOND_US:.1f}s"
-    rest = (length_us + SECOND_US // 2) // SECOND_US
-    parts: list[str] = []
-    for seconds, char in UNITS:
-        count, rest = divmod(rest, seconds)
-        if count or parts:
-            parts.append(f"{count}{char}" if count else "")
-    return " ".join(part for part in parts[:2] if part)
+duration = durations.compact
 
 
 def iso(instant_us: int) -> str:

@@ -7,7 +7,7 @@ from calendar import monthrange, timegm
 from typing import Final
 
 from meshcron.core.schedule.cron import CronToken
-from meshcron.text.durations import UNITS_NS, parts
+from meshcron.text.durations import UNITS_NS, in_words, parts
 
 SECOND_US: Final = 1_000_000
 
@@ -101,9 +101,4 @@ def _check(token: CronToken, start: int, noun: str, value: int, allowed: range) 
 
 def period_words(period_us: int) -> str:
     """A period in words, such as `Every 1 hour 30 minutes`."""
-    seconds, pieces = period_us // SECOND_US, []
-    for noun, size in (("day", 86_400), ("hour", 3_600), ("minute", 60), ("second", 1)):
-        count, seconds = divmod(seconds, size)
-        if count:
-            pieces.append(f"{count} {noun}{'s' if count > 1 else ''}")
-    return "Every " + " ".join(pieces)
+    return f"Every {in_words(period_us)}"

@@ -16,6 +16,7 @@ from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.model import SECOND_US, Status
 from meshcron.domain.notices import MACHINE_EVENTS, EventType, Message, Notice, no_success
 from meshcron.domain.reasons import explained
+from meshcron.text.durations import short
 
 SAID_OF_ONE: Mapping[EventType, str] = MappingProxyType(
     {
@@ -178,7 +179,7 @@ class Words:
         if notice.occasion == "failure" and (error := excerpt_of(notice.output_tail).error):
             yield f"Error: {one_line(error)}"
         if notice.started_wall_us and notice.finished_wall_us:
-            yield f"When: {stamp(began, zone)}, for {span(notice.finished_wall_us - began)}"
+            yield f"When: {stamp(began, zone)}, for {short(notice.finished_wall_us - began)}"
         else:
             yield f"When: {stamp(began, zone)}"
         if notice.count > 1:
@@ -219,7 +220,7 @@ def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     if notice.occasion == "machine_down":
         yield f"No contact since: {when}"
     elif notice.occasion == "machine_up":
-        took = f", after {span(notice.at_wall_us - notice.started_wall_us)}" if notice.started_wall_us else ""
+        took = f", after {short(notice.at_wall_us - notice.started_wall_us)}" if notice.started_wall_us else ""
         yield f"When: {when}{took}"
         if notice.reason:
             yield f"{notice.reason.capitalize()}."
@@ -302,16 +303,6 @@ def stamp(wall_us: int, zone: tzinfo) -> str:
     """`Fri 18 Dec, 02:00 CET`."""
     local = datetime.fromtimestamp(wall_us // SECOND_US, UTC).astimezone(zone)
     return f"{local:%a} {local.day} {local:%b, %H:%M} {local.tzname()}"
-
-
-def span(us: int) -> str:
-    """A duration to its two largest parts: `12 s`, `3 min 20 s`, `1 h 5 min`."""
-    seconds = max(0, round(us / SECOND_US))
-    minutes, seconds = divmod(seconds, 60)
-    hours, minutes = divmod(minutes, 60)
-    parts = [(hours, "h"), (minutes, "min"), (seconds, "s")]
-    shown = [f"{count} {unit}" for count, unit in parts if count][:2]
-    return " ".join(shown) or "less than 1 s"
 
 
 def ordinal(count: int) -> str:

@@ -16,7 +16,7 @@ from meshcron.api.schema import http_jobs
 from meshcron.api.schema.bodies import JsonObject, printable
 from meshcron.domain.model import Job, on_one_agent, tag_and_count
 from meshcron.errors import InvalidRequest
-from meshcron.text.times import duration_text
+from meshcron.text.durations import go_format
 from meshcron.web.widgets.where import HOST, SYSTEM
 
 Texts = dict[str, str]
@@ -239,7 +239,7 @@ def _on_a_line(env: Mapping[str, str] | None) -> list[tuple[str, str]]:
 
 def _duration(us: int) -> str:
     """`1h30m`, without the parts that are 0; "" for none."""
-    return _ZERO_PARTS.sub("", duration_text(us)) if us else ""
+    return _ZERO_PARTS.sub("", go_format(us)) if us else ""
 
 
 def _number(text: str | None) -> int | str | None:

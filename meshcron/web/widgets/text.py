@@ -8,15 +8,11 @@ from meshcron.api.schema.bodies import printable
 from meshcron.domain.model import DAY_US, SECOND_US, Job
 from meshcron.domain.pauses import FOR_GOOD_US, Paused
 from meshcron.errors import InvalidRequest
+from meshcron.text.durations import ALMOST_AN_HOUR_US, rounded, short
 from meshcron.web.widgets.markup import Markup, join, tag
 
 KIB = 1024
 
-ALMOST_AN_HOUR_US = 3570 * SECOND_US
-"""From here on minutes would round to 60."""
-
-LONG_HOURS = 10
-"""Durations of at least this many hours are shown without minutes."""
 
 WEEKDAY_US = 5 * DAY_US
 """Up to this far ahead, the weekday is enough to name a day."""
@@ -98,27 +94,9 @@ class Times:
         return tag("time", said, datetime=f"{self.local(wall_us):%Y-%m-%dT%H:%M:%S%z}", title=self.full(wall_us))
 
 
-def span(us: int) -> str:
-    """A duration to its first one or two parts: `850 ms`, `12 s`, `3 min`, `1 h 05 min`, `4 days`."""
-    if us < SECOND_US:
-        return f"{us // 1000} ms"
-    seconds = round(us / SECOND_US)
-    if seconds < 60:
-        return f"{seconds} s"
-    if us < ALMOST_AN_HOUR_US:
-        return f"{round(seconds / 60)} min"
-    if us < DAY_US:
-        hours, minutes = divmod(round(seconds / 60), 60)
-        return f"{hours} h" if minutes == 0 or hours >= LONG_HOURS else f"{hours} h {minutes:02d} min"
-    days = round(seconds / 86400)
-    return plural(days, "day")
-
-
-def took(us: int) -> str:
-    """A duration for a column, where all have the same form: `0:12`, `23:24`, `1:05:00`."""
-    minutes, seconds = divmod(max(1, round(us / SECOND_US)), 60)
-    hours, minutes = divmod(minutes, 60)
-    return f"{hours}:{minutes:02d}:{seconds:02d}" if hours else f"{minutes}:{seconds:02d}"
+span = rounded
+took = short
+"""The duration formatters, under the names that the templates use."""
 
 
 def size(count: int) -> str:

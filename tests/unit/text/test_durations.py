@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.text.durations import UNITS_NS, DurationPart, microseconds, parts
+from meshcron.text.durations import UNITS_NS, DurationPart, microseconds, parts, short
 
 
 @pytest.mark.parametrize(
@@ -88,3 +88,26 @@ def test_parts_cover_the_text(text: str) -> None:
     assert text.startswith("".join(part.text for part in found))
     assert all(part.digits for part in found[:-1])
     assert [part.at for part in found] == [sum(len(one.text) for one in found[:n]) for n in range(len(found))]
+
+
+@pytest.mark.parametrize(
+    ("given_us", "text"),
+    [
+        (-5, "0 ms"),
+        (20_400, "20 ms"),
+        (999_600, "1 s"),
+        (3_240_000, "3.2 s"),
+        (9_960_000, "10 s"),
+        (42_400_000, "42 s"),
+        (59_600_000, "1 min"),
+        (250_000_000, "4 min 10 s"),
+        (3_599_600_000, "1 h"),
+        (3_605_000_000, "1 h"),
+        (3_940_000_000, "1 h 6 min"),
+        (86_390_000_000, "1 d"),
+        (187_500_000_000, "2 d 4 h"),
+    ],
+)
+def test_short(given_us: int, text: str) -> None:
+    """A duration is rounded to two units at most, and rounding carries over into the next unit."""
+    assert short(given_us) == text

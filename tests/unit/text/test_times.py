@@ -8,7 +8,8 @@ from hypothesis import strategies as st
 
 from meshcron.api.schema.fields import duration
 from meshcron.domain.model import SECOND_US
-from meshcron.text.times import LAST, NEVER, WALL_US_MAX, duration_text, instant_text, instant_us
+from meshcron.text.durations import go_format
+from meshcron.text.times import LAST, NEVER, WALL_US_MAX, instant_text, instant_us
 
 DAY_US = 86_400 * SECOND_US
 
@@ -103,10 +104,10 @@ def test_instants_read_back(wall_us: int) -> None:
 )
 def test_duration_text(us: int, text: str) -> None:
     """As Go writes it."""
-    assert duration_text(us) == text
+    assert go_format(us) == text
 
 
 @given(st.integers(0, 365 * DAY_US))
 def test_durations_read_back(us: int) -> None:
     """What is shown is what is read."""
-    assert duration(duration_text(us), "timeout") == us
+    assert duration(go_format(us), "timeout") == us

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.domain.notices import EventType, Message, Notice
-from meshcron.runtime.notify.text import Words, headline, ordinal, plain, span
+from meshcron.runtime.notify.text import Words, headline, ordinal, plain
 
 NOW_US = 1_893_456_000 * SECOND_US
 """2030-01-01T00:00:00Z."""
@@ -109,15 +109,8 @@ def test_output_is_shown_without_control_sequences() -> None:
     assert plain("\x1b]0;title\x07\x1b[1;31mred\x1b[0m\tand\x08 more\r") == "red     and more"
 
 
-def test_spans_and_ordinals() -> None:
+def test_ordinals() -> None:
     """As people write them."""
-    assert [span(seconds * SECOND_US) for seconds in (0, 12, 60, 80, 3900)] == [
-        "less than 1 s",
-        "12 s",
-        "1 min",
-        "1 min 20 s",
-        "1 h 5 min",
-    ]
     assert [ordinal(count) for count in (2, 3, 4, 11, 12, 21, 113)] == [
         "2nd",
         "3rd",

@@ -37,8 +37,8 @@ def test_span(us: int, said: str) -> None:
 
 
 def test_took() -> None:
-    """Durations of a column have one form; a run of a moment took a second."""
-    assert [took(us * SECOND_US) for us in (0, 12, 1404, 3900)] == ["0:01", "0:12", "23:24", "1:05:00"]
+    """The duration of a run has its units."""
+    assert [took(us * SECOND_US) for us in (0, 12, 1404, 3900)] == ["0 ms", "12 s", "23 min 24 s", "1 h 5 min"]
 
 
 def test_near_times_are_relative_and_far_ones_absolute() -> None:
