@@ -10,15 +10,12 @@ import hashlib
 import re
 from collections import Counter
 from collections.abc import Iterable, Mapping
-from decimal import Decimal
 from enum import StrEnum
 from typing import Literal
 
 from msgspec import Struct, field
 
 from meshcron.domain.notices import NotifyRule
-
-_SIZE = re.compile(r"\s*([0-9]{1,15}(?:\.[0-9]{1,6})?)\s*([KMGT]?)(I?)B?\s*", re.IGNORECASE)
 
 SECOND_US = 1_000_000
 MINUTE_US = 60 * SECOND_US
@@ -440,15 +437,6 @@ def on_one_agent(tags: Mapping[str, str], systems: Iterable[str]) -> dict[str, s
         key = min(tags)
         return {**tags, key: f"{tag_and_count(tags[key])[0]}:1"}
     return {f"{FACT_PREFIX}os": f"{system}:1" for system, _ in Counter(systems).most_common(1)}
-
-
-def size_bytes(text: str) -> int:
-    """The number of bytes in a size such as `50MB`, `512MiB`, `1.5g` or `1048576`; 0 where the text is not a size."""
-    found = _SIZE.fullmatch(text)
-    if not found:
-        return 0
-    number, prefix, binary = found.groups()
-    return int(Decimal(number) * (1024 if binary else 1000) ** " KMGT".index(prefix.upper() or " "))
 
 
 class Condition(Struct, frozen=True, array_like=True):

@@ -21,6 +21,7 @@ from msgspec import Struct
 
 from meshcron.errors import InvalidRequest
 from meshcron.text import durations
+from meshcron.text.sizes import size_bytes
 
 NAME_BYTES_MAX = 128
 """Agent names have the same limit as job names."""
@@ -34,7 +35,6 @@ TAGS_BYTES_MAX = 64 * 1024
 PORT_MAX = 65535
 """Ports have 16 bits."""
 
-SIZE_UNITS_BYTES = {"": 1, "B": 1, "KB": 10**3, "MB": 10**6, "GB": 10**9, "KiB": 2**10, "MiB": 2**20, "GiB": 2**30}
 SWITCH_WORDS = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false": False, "no": False, "off": False}
 
 Reader = Callable[[str, object], Any]
@@ -148,11 +148,11 @@ def duration(low_us: int, high_us: int) -> Reader:
 
 
 def size(place: str, value: object) -> int:
-    """A size such as `10MiB`, `500KB`, or a number of bytes: at least one byte."""
-    found = re.fullmatch(r"\s*([0-9]{1,15})\s*([A-Za-z]*)\s*", str(value))
-    if isinstance(value, bool) or not found or found[2] not in SIZE_UNITS_BYTES or int(found[1]) == 0:
+    """Parse a size of at least one byte, such as `10MiB`, `1.5GB` or a plain number of bytes."""
+    count = size_bytes(str(value))
+    if not count:
         raise InvalidRequest(place, f"{value!r} is not a size", "bytes, or a number with its unit, such as 10MiB")
-    return int(found[1]) * SIZE_UNITS_BYTES[found[2]]
+    return count
 
 
 def agent_name(place: str, value: object) -> str:

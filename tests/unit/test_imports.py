@@ -12,7 +12,7 @@ from pathlib import Path
 ROOT = Path(__file__).parents[2]
 FILES = sorted((ROOT / "meshcron").rglob("*.py"))
 
-INNER = {"domain", "formats", "errors", "text.durations"}
+INNER = {"domain", "formats", "errors", "text.durations", "text.sizes", "text.times"}
 """What everybody may import: plain values, which import nothing of ours but each other."""
 
 ROOMS: dict[str, set[str]] = {

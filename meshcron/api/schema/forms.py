@@ -17,10 +17,11 @@ from msgspec import Struct
 from meshcron.api.schema import fields, http_jobs, notify_rule, views
 from meshcron.api.schema.bodies import JsonObject, merge_patch, printable
 from meshcron.api.schema.fields import Check
-from meshcron.domain.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role, size_bytes
+from meshcron.domain.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.service.job_metadata import keep_marks
 from meshcron.text import values
+from meshcron.text.sizes import size_bytes
 from meshcron.text.times import with_midnight
 
 RETRIES_MAX = 1000

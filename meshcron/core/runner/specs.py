@@ -10,9 +10,10 @@ import msgspec
 from msgspec.structs import replace
 
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US, Job, Launch, Limits, SealedSecret, Spec, size_bytes
+from meshcron.domain.model import SECOND_US, Job, Launch, Limits, SealedSecret, Spec
 from meshcron.formats.messages import Order
 from meshcron.formats.rows import Drop, SpecRow
+from meshcron.text.sizes import size_bytes
 
 SPEC_KEPT_US = 3600 * SECOND_US
 """How long a Spec is kept that no order needs. The next order brings it again."""

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 
 from meshcron.core.runner.specs import spec_of
-from meshcron.domain.model import Job, Limits, size_bytes
+from meshcron.domain.model import Job, Limits
+from meshcron.text.sizes import size_bytes
 
 
 @pytest.mark.parametrize(
@@ -22,6 +23,7 @@ from meshcron.domain.model import Job, Limits, size_bytes
         ("", 0),
         ("-5MB", 0),
         ("5 apples", 0),
+        ("5\u212aB", 0),
     ],
 )
 def test_sizes(text: str, size: int) -> None:
