@@ -43,7 +43,6 @@ ROOMS: dict[str, set[str]] = {
         "text.crontab_schedules",
         "text.dkron",
         "text.receivers",
-        "text.times",
         "text.values",
     },
     "web": INNER
@@ -57,7 +56,6 @@ ROOMS: dict[str, set[str]] = {
         "text.cron_environment",
         "text.crontab",
         "text.receivers",
-        "text.times",
         "text.yaml_text",
     },
     "wiring": INNER
@@ -72,7 +70,6 @@ ROOMS: dict[str, set[str]] = {
         "text.crontab",
         "text.dkron",
         "text.headers",
-        "text.times",
         "text.toml_text",
         "text.values",
         "text.yaml_text",

@@ -11,11 +11,7 @@ from zoneinfo import ZoneInfo
 
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.text import durations
-
-NEVER = "0001-01-01T00:00:00Z"
-"""How the API writes "never"."""
-
-INSTANT = re.compile(r"(\d{4}-\d\d-\d\dT\d\d:\d\d:\d\d)(\.\d{1,9})?Z")
+from meshcron.text.times import instant_us as parse_instant
 
 _DATE = re.compile(r"\d{4}-")
 
@@ -38,15 +34,10 @@ DAY_US = 86_400 * SECOND_US
 
 def read(text: object) -> int | None:
     """An instant of the API in microseconds since 1970. None for "never", and for a value that is not an instant."""
-    found = INSTANT.fullmatch(text) if isinstance(text, str) and text != NEVER else None
-    if found is None:
-        return None
     try:
-        whole = datetime.fromisoformat(found[1]).replace(tzinfo=UTC)
+        return (parse_instant(text) or None) if isinstance(text, str) else None
     except ValueError:
         return None
-    fraction = (found[2] or ".0")[1:7].ljust(6, "0")
-    return int(whole.timestamp()) * SECOND_US + int(fraction)
 
 
 def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bool = False) -> str:

@@ -16,12 +16,12 @@ from meshcron.cli.base.client import Client, largest_field, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, job_names, with_client, with_screen
 from meshcron.cli.base.screen import Screen
-from meshcron.cli.base.times import NEVER
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
 from meshcron.cli.jobs import advice
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
 from meshcron.domain.model import JOB_BYTES_MAX
 from meshcron.text import yaml_text
+from meshcron.text.times import NEVER
 
 SOURCE = "files"
 """The source of jobs whose files name none."""

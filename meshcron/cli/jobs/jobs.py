@@ -14,9 +14,10 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.options import NAME, filled, job_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import NOTHING, Screen, pairs
-from meshcron.cli.base.times import NEVER, read
+from meshcron.cli.base.times import read
 from meshcron.cli.jobs.pauses import paused_job
 from meshcron.domain.results import FAILURES
+from meshcron.text.times import NEVER
 
 Job = dict[str, Any]
 """A job as the API answers it."""

@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-import re
-from calendar import monthrange, timegm
 from typing import Final
 
 from meshcron.core.schedule.cron import CronToken
+from meshcron.text import times
 from meshcron.text.durations import UNITS_NS, in_words, parts
 
 SECOND_US: Final = 1_000_000
@@ -29,10 +28,6 @@ _SECOND_NS: Final = 1_000_000_000
 # A century. The sum of an instant and a period stays a possible time. robfig's own bound is 292 years.
 PERIOD_SECONDS_MAX: Final = 36_525 * 86_400
 
-_RFC3339: Final = re.compile(
-    r"([0-9]{4})-([0-9]{2})-([0-9]{2})[Tt ]([0-9]{2}):([0-9]{2}):([0-9]{2})(?:\.([0-9]+))?"
-    r"(?:[Zz]|([+-])([0-9]{2}):([0-9]{2}))"
-)
 _RFC3339_HINT: Final = "RFC 3339 with an offset, such as 2030-01-31T18:00:00Z or 2030-01-31T18:00:00+01:00"
 
 
@@ -70,33 +65,13 @@ def _whole_period_us(token: CronToken, total_ns: int) -> int:
 def read_instant(token: CronToken) -> int:
     """An RFC 3339 time as an instant, in microseconds. A part of a second is rounded up, so that nothing runs early.
     Raises InvalidSchedule for anything else, also for a time without an offset and for second 60."""
-    match = _RFC3339.fullmatch(token.text)
-    if match is None:
+    try:
+        found = times.parse(token.text, strict=True)
+    except times.OutOfRange as error:
+        CronToken("", token.column + error.at).refuse(str(error), _RFC3339_HINT)
+    if found is None:
         token.refuse(f"{token.shown!r} is not a time" if token.text else "the time is missing", _RFC3339_HINT)
-    year, month, day, hour, minute, second = (int(match.group(index)) for index in range(1, 7))
-    _check(token, match.start(1), "year", year, range(1, 10000))
-    _check(token, match.start(2), "month", month, range(1, 13))
-    _check(token, match.start(3), "day", day, range(1, monthrange(year, month)[1] + 1))
-    _check(token, match.start(4), "hour", hour, range(24))
-    _check(token, match.start(5), "minute", minute, range(60))
-    _check(token, match.start(6), "second", second, range(60))
-    instant = timegm((year, month, day, hour, minute, second)) - _offset_s(token, match)
-    return (instant + bool((match.group(7) or "").strip("0"))) * SECOND_US
-
-
-def _offset_s(token: CronToken, match: re.Match[str]) -> int:
-    if match.group(8) is None:
-        return 0
-    hours, minutes = int(match.group(9)), int(match.group(10))
-    _check(token, match.start(9), "hour of the offset", hours, range(24))
-    _check(token, match.start(10), "minute of the offset", minutes, range(60))
-    return (hours * 3600 + minutes * 60) * (-1 if match.group(8) == "-" else 1)
-
-
-def _check(token: CronToken, start: int, noun: str, value: int, allowed: range) -> None:
-    if value not in allowed:
-        at = CronToken("", token.column + start)
-        at.refuse(f"{noun} {value} is not {allowed.start}-{allowed.stop - 1}", _RFC3339_HINT)
+    return (found.unix_seconds + bool(found.fraction.strip("0"))) * SECOND_US
 
 
 def period_words(period_us: int) -> str:

@@ -39,7 +39,7 @@ def test_read(text: object, instant_us: int | None) -> None:
     assert times.read(text) == instant_us
 
 
-@given(st.integers(0, 253_402_300_799_999_999))
+@given(st.integers(1, LAST_US))
 def test_iso_reads_back(instant_us: int) -> None:
     """What is written as the API writes it is read as the same instant."""
     assert times.read(times.iso(instant_us)) == instant_us

@@ -8,7 +8,8 @@ from typing import Any
 
 import pytest
 
-from meshcron.cli.base.times import NEVER, iso
+from meshcron.cli.base.times import iso
+from meshcron.text.times import NEVER
 from tests.unit.cli.conftest import Reply, make_job
 
 NO_AGENT = {"MESHCRON_URL": "http://127.0.0.1:1"}
