@@ -19,6 +19,7 @@ from urllib.parse import urlsplit
 import platformdirs
 from msgspec import Struct
 
+from meshcron.domain.model import ROLES, Role
 from meshcron.errors import InvalidRequest, StartRefused
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_file, saved_text
 from meshcron.text import toml_text, values
@@ -51,9 +52,6 @@ ORPHAN_AGE_US_MAX = 365 * 86_400 * 10**6
 EVERYWHERE = ("0.0.0.0", "::")
 """The wildcard addresses: a socket bound to one listens on all addresses."""
 
-Role = Literal["viewer", "operator", "editor", "admin"]
-ROLES: tuple[Role, ...] = ("viewer", "operator", "editor", "admin")
-"""The roles for users that a reverse proxy has signed in."""
 
 SLOTS_MAX = 10_000
 """Processes at once; more would meet the system's own limits on processes and open files first."""

@@ -35,15 +35,10 @@ from meshcron.errors import InvalidRequest
 from meshcron.formats.ledger_messages import generation_number
 from meshcron.formats.messages import Endpoint, MemberInfo, Profile
 from meshcron.runtime.calendars.reader import CalendarReader
-from meshcron.service.cluster_views import AgentView, MemberView
+from meshcron.service.cluster_views import ALIVE, FAILED, LEAVING, AgentView, MemberView
 from meshcron.service.sources import Explained
 from meshcron.text.values import Address
 from meshcron.version import version
-
-ALIVE = 1
-LEAVING = 2
-FAILED = 4
-"""Serf's numbers for a member that is heard, for one that was asked to go, and for one that is not heard."""
 
 _PAGE = re.compile(r"(?P<scheme>https?)://(?P<host>[\w.-]*|\[[0-9a-f:.]+\]):(?P<port>[0-9]{1,5})", re.ASCII)
 

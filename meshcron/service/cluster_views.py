@@ -9,8 +9,9 @@ from msgspec import Struct
 from meshcron.domain.model import Condition, has_tags, without_counts
 
 ALIVE = 1
+LEAVING = 2
 FAILED = 4
-"""Status of a member that runs jobs, and of one that is not heard (serf's numbers)."""
+"""The status of a member that is online, is leaving the cluster, or is offline. The numbers are Serf's."""
 
 
 class MemberView(Struct, frozen=True, kw_only=True):

@@ -24,7 +24,7 @@ from meshcron.text import durations
 from meshcron.text.sizes import size_bytes
 
 NAME_BYTES_MAX = 128
-"""Agent names have the same limit as job names."""
+"""Size limit of the name of an agent or a job, in UTF-8."""
 
 TAG_BYTES_MAX = 255
 """The limit for a whole `K=V`. Tags travel in every heartbeat and name topics, so a longer tag is a mistake."""

@@ -27,7 +27,7 @@ ROOMS: dict[str, set[str]] = {
     "domain": {"domain"},
     "formats": {"formats", "domain", "errors"},
     "text": {"text", "domain", "errors"},
-    "config": {"text.toml_text", "text.values", "errors", "files"},
+    "config": {"domain.model", "text.toml_text", "text.values", "errors", "files"},
     "service": {"service", "domain", "errors", "vault", "cache", "pacing"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},

@@ -17,6 +17,7 @@ from meshcron.api.schema.query import Paging, Query
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import Status
 from meshcron.errors import InvalidRequest
+from meshcron.formats.api_constants import UNTRIGGERED
 from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
@@ -27,8 +28,6 @@ SLICE = 2000
 READ_SLICE = 25
 """Jobs looked at in one turn of the loop where the last run of each may be on the disk."""
 
-UNTRIGGERED = "untriggered"
-"""The query value for a job that has no status yet ("")."""
 
 STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))
 """The values of the status filter: the outcome of the last run, `running`, or UNTRIGGERED."""

@@ -10,8 +10,8 @@ from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoM
 from prometheus_client.metrics_core import Metric
 from prometheus_client.registry import Collector
 
-from meshcron.api.schema.views import MEMBER_STATUS
 from meshcron.domain.model import SECOND_US
+from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.service.cluster_views import AgentView, MemberView
 
 __all__ = ["CONTENT_TYPE_LATEST", "exposition"]

@@ -31,6 +31,7 @@ from meshcron.domain.notices import (
     ReceiverTestResult,
 )
 from meshcron.errors import Conflict, InvalidRequest, NotFound
+from meshcron.formats.api_constants import NO_RECEIVERS, RECEIVER_KINDS
 from meshcron.formats.entries import ResourcePut
 from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.service.cluster_views import FAILED
@@ -38,11 +39,6 @@ from meshcron.service.keyring import Keyring, LockedReceiver, resource_of
 from meshcron.service.service import Service
 from meshcron.text import receivers
 from meshcron.text.times import instant_text
-
-KINDS = ("mail", "webhook", "ping", "apprise")
-
-NOBODY = "none"
-"""What the command line calls an empty list of receivers."""
 
 PING_OCCASIONS = ("success", "failure", "missed")
 """The default occasions of a ping. A ping reports whether the last run succeeded."""
@@ -179,8 +175,8 @@ def _all_speak(service: Service, protocol: int) -> bool:
 
 def _new_name(value: object) -> str:
     name = fields.name(value, "name")
-    if name == NOBODY:
-        raise InvalidRequest("name", f"{NOBODY!r} stands for nobody in --notify", "choose another name")
+    if name == NO_RECEIVERS:
+        raise InvalidRequest("name", f"{NO_RECEIVERS!r} stands for nobody in --notify", "choose another name")
     return name
 
 
@@ -242,7 +238,7 @@ def receiver_form(body: JsonObject, stored: Receiver | None = None) -> Receiver:
         raise InvalidRequest(
             "to", "is missing", 'an address or a URL; the kind "mail" alone tells the owner of each job'
         )
-    kind: Any = fields.choice(*KINDS)(given.get("kind") or receivers.kind_of(to), "kind")
+    kind: Any = fields.choice(*RECEIVER_KINDS)(given.get("kind") or receivers.kind_of(to), "kind")
     if stored and stored.kind == kind and to == receivers.redacted_address(stored):
         to = stored.to
     receiver = Receiver(

@@ -20,6 +20,7 @@ from meshcron.api.schema.bodies import JsonObject, kind
 from meshcron.domain.commands import DeleteJob, JobView, PutJob
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
+from meshcron.formats.api_constants import MANUALLY
 from meshcron.service.job_metadata import source_of, with_source
 from meshcron.service.service import Service
 
@@ -55,7 +56,7 @@ def compact(job: Job) -> JsonObject:
     written: JsonObject = {key: value for key, value in shown.items() if key not in DERIVED and value != _DEFAULTS[key]}
     for key in DURATIONS & written.keys():
         written[key] = re.sub(r"(?<=h)0m$", "", re.sub(r"(?<=[hm])0s$", "", str(written[key])))
-    if job.parent_jobs and job.schedule == forms.WITHOUT_SCHEDULE:
+    if job.parent_jobs and job.schedule == MANUALLY:
         del written["schedule"]
     if job.executor_config:
         written["executor_config"] = job.executor_config

@@ -4,7 +4,7 @@ from typing import Annotated, Literal, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from meshcron.api.cluster import notify, secrets
+from meshcron.api.cluster import secrets
 from meshcron.api.openapi.job_types import (
     Duration,
     JobTick,
@@ -15,12 +15,12 @@ from meshcron.api.openapi.job_types import (
     about,
     one_of,
 )
-from meshcron.api.schema import views
 from meshcron.domain.invitations import InvitationState
 from meshcron.domain.model import SECRET_BYTES_MAX
 from meshcron.domain.notices import FORMATS, RECEIVER_EVENTS
+from meshcron.formats.api_constants import MEMBER_STATUS, RECEIVER_KINDS
 
-Kind = Annotated[str, one_of(*notify.KINDS)]
+Kind = Annotated[str, one_of(*RECEIVER_KINDS)]
 Outcome = Literal["ok", "failed"]
 
 
@@ -39,7 +39,7 @@ class Member(TypedDict):
     DelegateMax: int
     DelegateCur: int
     id: str
-    statusText: Annotated[str, one_of(*views.MEMBER_STATUS.values(), "unknown")]
+    statusText: Annotated[str, one_of(*MEMBER_STATUS.values(), "unknown")]
     voter: bool
     leader: bool
     version: str

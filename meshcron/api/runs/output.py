@@ -7,11 +7,11 @@ from http import HTTPStatus
 from typing import TYPE_CHECKING, ClassVar
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.runs.runs import OVER
 from meshcron.api.schema import fields, views
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.model import Execution
 from meshcron.errors import NoLeader
+from meshcron.formats.api_constants import OFFSET, OVER
 from meshcron.service.service import COMMIT_WAIT_SECONDS
 from meshcron.service.sources import OutputChunk
 
@@ -28,8 +28,6 @@ LOOK_SECONDS_MAX = 0.5
 COMMENT_SECONDS = 15.0
 """An event stream gets a comment after this much silence. Otherwise proxies consider it dead."""
 
-OFFSET = "X-Meshcron-Offset"
-"""The header with the offset of the next piece of output. It is sent with `X-Meshcron-Over`."""
 
 ENDED = "0"
 """The prefix for the id of the `end` event. The id is still the offset as a number, but differs from every `output` id.

@@ -16,6 +16,7 @@ from meshcron.api.schema import fields, forms
 from meshcron.domain.commands import JobResponse, RunJob, StopRun
 from meshcron.domain.model import Job
 from meshcron.errors import Forbidden, InvalidRequest, UnknownJob
+from meshcron.formats.api_constants import OVER
 
 WAIT_SECONDS_MAX = 3600.0
 """The limit of `?wait=`. No client holds a connection open for longer."""
@@ -30,8 +31,6 @@ LOOK_SECONDS_MAX = 0.5
 DISK_SECONDS = 10.0
 """How long an answer waits until the end of a run is on disk. A write takes milliseconds."""
 
-OVER = "X-Meshcron-Over"
-"""The header that says whether a run or an output has ended and is shown to its end."""
 
 INTERPRETED = re.compile(
     r"LD_|DYLD_|GCONV_|BASH_|PYTHON|PERL|RUBY|NODE_|_?JAVA_|JDK_|CLASSPATH$|LUA_|PHP|TCL|GIT_|OPENSSL_|XDG_|HOME$"

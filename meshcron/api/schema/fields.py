@@ -17,6 +17,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.text import values
 from meshcron.text.receivers import MAIL_ADDRESS
 from meshcron.text.times import instant_us
+from meshcron.text.values import NAME_BYTES_MAX
 
 T = TypeVar("T")
 Check = Callable[[object, str], T]
@@ -28,8 +29,6 @@ TEXT_CHARS_MAX = 1024 * 1024
 """The most characters of a command, payload or environment value: as many as a body may have. The real limit is the
 size of the whole job (413)."""
 
-NAME_BYTES_MAX = 128
-"""A job's name in UTF-8."""
 
 ITEMS_MAX = 256
 """Entries of one map or list of a job."""

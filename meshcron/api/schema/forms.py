@@ -19,6 +19,7 @@ from meshcron.api.schema.bodies import JsonObject, merge_patch, printable
 from meshcron.api.schema.fields import Check
 from meshcron.domain.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
+from meshcron.formats.api_constants import MANUALLY
 from meshcron.service.job_metadata import keep_marks
 from meshcron.text import values
 from meshcron.text.sizes import size_bytes
@@ -52,8 +53,6 @@ WEEKS_MAX = 52
 RUN_ENV_BYTES_MAX = 16 * 1024
 """Names and values that a manual run adds: they travel with every order of the run."""
 
-WITHOUT_SCHEDULE = "@manually"
-"""The default schedule of a job that runs after its parents."""
 
 EXECUTORS = ("shell", "http")
 """Executors this version can run."""
@@ -484,7 +483,7 @@ def _whole_job(job: Job, name: str | None) -> Job:
     if not job.schedule.strip():
         if not job.parent_jobs:
             raise MissingField("schedule", 'e.g. "0 30 * * * *", "@every 10s", or a parent_job')
-        job = msgspec.structs.replace(job, schedule=WITHOUT_SCHEDULE)
+        job = msgspec.structs.replace(job, schedule=MANUALLY)
     if job.executor == "http":
         job = http_jobs.checked(job)
     elif not job.command.strip():

@@ -11,6 +11,7 @@ from meshcron.api.schema import notify_rule
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, run_group
+from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
@@ -18,9 +19,6 @@ from meshcron.service.seen import seen_of
 from meshcron.service.sources import Explained
 from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER, instant_text
-
-MEMBER_STATUS = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
-"""serf's numbers in words."""
 
 PROTOCOL = {
     "ProtocolMin": 1,

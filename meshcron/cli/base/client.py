@@ -16,6 +16,7 @@ from urllib.parse import quote, urlencode, urlsplit
 from meshcron.cli.base import failures, local
 from meshcron.cli.base.failures import NO_AGENT, ApiFailure, Failure
 from meshcron.cli.base.local import ApiAccess
+from meshcron.formats.api_constants import OFFSET, OVER
 from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
 
@@ -37,9 +38,6 @@ RETRY_SECONDS = 0.2
 TRANSIENT_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
 """The codes of temporary errors. A repeated write carries the same Idempotency-Key, so that it happens once."""
 
-OVER = "X-Meshcron-Over"
-OFFSET = "X-Meshcron-Offset"
-"""Headers of a run, or of a piece of an output: whether nothing more will come, and where the next piece begins."""
 
 CHUNK_BYTES = 64 * 1024
 """The largest piece of an output that is read at once."""

@@ -10,6 +10,7 @@ from pathlib import Path
 from zoneinfo import ZoneInfo
 
 from meshcron.cli.base.failures import USAGE, Failure
+from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.text import durations
 from meshcron.text.times import instant_us as parse_instant
 
@@ -26,10 +27,6 @@ _ZONE = re.compile(r"[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+)+")
 
 LOCALTIME = Path("/etc/localtime")
 """A link to the file of the machine's zone (localtime(5))."""
-
-
-SECOND_US = 1_000_000
-DAY_US = 86_400 * SECOND_US
 
 
 def read(text: object) -> int | None:

@@ -15,13 +15,12 @@ from meshcron.cli.base.options import filled, with_client, with_optional_client,
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.model import DEFAULT_UMASK
+from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.text.cron_environment import UMASK, lacks_umask
 
 Member = dict[str, Any]
 """A member as the API answers it."""
 
-STATUS_NAMES = {1: "alive", 2: "leaving", 3: "left", 4: "failed"}
-"""Serf's numbers."""
 
 NAMES_SHOWN = 5
 """The most job names in a warning."""
@@ -129,7 +128,7 @@ def _warn_of_stranded(client: Client, screen: Screen) -> None:
 
 def _member_counts(members: list[Member]) -> str:
     """`3 (3 alive, 3 voters)`: how many of each state."""
-    counts = {word: sum(_state(member) == word for member in members) for word in STATUS_NAMES.values()}
+    counts = {word: sum(_state(member) == word for member in members) for word in MEMBER_STATUS.values()}
     voters = sum(bool(member.get("voter")) for member in members)
     states = [f"{count} {word}" for word, count in counts.items() if count]
     return f"{len(members)} ({', '.join(states)}; {voters} {'voter' if voters == 1 else 'voters'})"
@@ -272,7 +271,7 @@ def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
 
 
 def _state(member: Member) -> str:
-    return STATUS_NAMES.get(member["Status"], "unknown")
+    return MEMBER_STATUS.get(member["Status"], "unknown")
 
 
 def _role(member: Member) -> str:

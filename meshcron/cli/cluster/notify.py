@@ -17,12 +17,11 @@ from meshcron.domain.model import RESOURCE_BYTES_MAX
 from meshcron.domain.notices import FORMATS, MACHINE_EVENTS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
 from meshcron.errors import InvalidRequest
 from meshcron.files import SAVE_AS_UTF_8, saved_text
+from meshcron.formats.api_constants import RECEIVER_KINDS
 from meshcron.text.headers import header_lines
 
 Receiver = dict[str, Any]
 """A receiver as the API answers it."""
-
-KINDS = ("mail", "webhook", "ping", "apprise")
 
 
 @click.group(cls=Group)
@@ -36,7 +35,9 @@ def notify() -> None:
 @notify.command()
 @click.argument("name", callback=filled)
 @click.argument("to", required=False, callback=filled)
-@click.option("--kind", type=click.Choice(KINDS), help="What TO is (an address: mail; http: webhook; else apprise).")
+@click.option(
+    "--kind", type=click.Choice(RECEIVER_KINDS), help="What TO is (an address: mail; http: webhook; else apprise)."
+)
 @click.option(
     "--on",
     type=click.Choice(RECEIVER_EVENTS),

@@ -13,12 +13,10 @@ from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen
+from meshcron.domain.model import ROLES
 
 Token = dict[str, Any]
 """A token as the API answers it."""
-
-ROLES = ("viewer", "operator", "editor", "admin")
-"""Weakest first."""
 
 
 @click.group(cls=Group)

@@ -18,12 +18,13 @@ import click
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.cli.base.client import OVER, RETRY_SECONDS, Client, url_path
+from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.inputs import read_input, too_large
 from meshcron.cli.base.screen import clean
 from meshcron.cli.files.job_files import decoded
 from meshcron.files import write_new
+from meshcron.formats.api_constants import OVER
 from meshcron.text import cron_environment
 from meshcron.text.crontab import TAKEN_OVER
 

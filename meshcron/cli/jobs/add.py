@@ -15,7 +15,7 @@ from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.advice import say_stored, warn
 from meshcron.cli.jobs.job_options import command_line, default_zone, given_fields, one_of, settings
-from meshcron.cli.jobs.jobs import MANUALLY, Job, find_job
+from meshcron.cli.jobs.jobs import Job, find_job
 from meshcron.cli.jobs.request_options import (
     PREFIX,
     as_arguments,
@@ -32,6 +32,7 @@ from meshcron.cli.jobs.typed_schedule import (
     refuse_without_name,
     refuse_without_quotes,
 )
+from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import durations
 
 EXAMPLES = """\b

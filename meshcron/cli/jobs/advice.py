@@ -11,11 +11,12 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import nearest
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import local_zone
-from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, MANUALLY, Job, when_it_runs, where
+from meshcron.cli.jobs.jobs import EVERY_AGENT, LEFT, Job, when_it_runs, where
 from meshcron.cli.jobs.typed_schedule import parse_job, spoken, zone_matters
 from meshcron.core.schedule.schedule import DEFAULT_TIMEZONE
 from meshcron.domain.model import has_tags, tag_and_count, without_counts
 from meshcron.errors import InvalidSchedule
+from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import tag_warning
 
 CRONTAB_VARIABLES = {

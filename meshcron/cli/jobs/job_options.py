@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
-from meshcron.cli.base.inputs import read_input, too_large
+from meshcron.cli.base.inputs import STDIN, read_input, too_large
 from meshcron.cli.base.options import pair, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
@@ -27,7 +27,6 @@ OS_FACT = "meshcron.os"
 NAME_FACT = "meshcron.host"
 """The tag with an agent's name."""
 
-STDIN = "-"
 
 ZONE_VARIABLE = "MESHCRON_JOB_TIMEZONE"
 

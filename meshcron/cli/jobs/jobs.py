@@ -17,6 +17,7 @@ from meshcron.cli.base.screen import NOTHING, Screen, pairs
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.pauses import paused_job
 from meshcron.domain.results import FAILURES
+from meshcron.formats.api_constants import MANUALLY, UNTRIGGERED
 from meshcron.text.times import NEVER
 
 Job = dict[str, Any]
@@ -42,14 +43,10 @@ WAITING = "waiting"
 NO_AGENT = "no online agent has its tags"
 """The state of a job whose next tick will be skipped."""
 
-UNTRIGGERED = "untriggered"
-"""How a filter names jobs that never ran."""
 
 NAMED_MAX = 3
 """The maximum number of agents that a table cell names. More agents are only counted."""
 
-MANUALLY = "@manually"
-"""The schedule of a job that runs after others, or only when somebody asks."""
 
 FIRST_JOB = "no jobs yet: meshcron add hello '@every 10s' -- echo hello"
 

@@ -6,8 +6,7 @@ from typing import Any
 
 import click
 
-NOBODY = "none"
-"""Stands for no receiver at all."""
+from meshcron.formats.api_constants import NO_RECEIVERS
 
 
 def _rule(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
@@ -26,8 +25,8 @@ def _rule(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -
             rule[key] = int(content)
         else:
             rule[key] = [*rule.get(key, []), *words]
-    if NOBODY in rule.get("to", []):
-        rule["to"] = [name for name in rule["to"] if name != NOBODY]
+    if NO_RECEIVERS in rule.get("to", []):
+        rule["to"] = [name for name in rule["to"] if name != NO_RECEIVERS]
     return rule
 
 

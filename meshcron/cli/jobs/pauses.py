@@ -14,10 +14,11 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import filled, job_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen
-from meshcron.domain.model import FACT_PREFIX
+from meshcron.domain.model import FACT_PREFIX, SECOND_US
 from meshcron.domain.pauses import Paused
+from meshcron.text.times import LAST
 
-INDEFINITE = "9999-12-31T23:59:59Z"
+INDEFINITE = LAST
 """The `paused_until` of a job whose pause has no end."""
 
 NAMED_MAX = 3
@@ -60,7 +61,7 @@ def pause(
         span_us = times.length_us(length)
         if not span_us:
             raise Failure(f'--for: "{length}" is not a length of time. Try: 30m, 2h or 3d', USAGE)
-        end = {"for": span_us / times.SECOND_US}
+        end = {"for": span_us / SECOND_US}
     elif until:
         end = {"until": times.instant("--until", until, screen.now_us, ahead=True, utc=screen.utc)}
     _before_change(client, names, tags, needs_body=bool(names or tags or end))

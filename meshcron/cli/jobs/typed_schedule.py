@@ -12,6 +12,7 @@ from meshcron.cli.base import times
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.core.schedule.schedule import CronSchedule, Schedule, crontab_days_matter, parse
 from meshcron.core.schedule.words import day_words, time_of_day
+from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidSchedule
 from meshcron.text import durations
 
@@ -29,7 +30,7 @@ WORDS_MAX = 7
 ANY_NAME = "x"
 """A job name for `H`. Any name works if only the form of a schedule is checked."""
 
-HALF_A_YEAR_US = 182 * 86_400 * times.SECOND_US
+HALF_A_YEAR_US = 182 * 86_400 * SECOND_US
 """The time from summer to winter. The local clocks may change within it."""
 
 

@@ -8,7 +8,8 @@ from http import HTTPStatus
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.base.screen import progress
-from meshcron.cli.cluster.cluster import STATUS_NAMES, Member, why_not_ready
+from meshcron.cli.cluster.cluster import Member, why_not_ready
+from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.formats.messages import REMOVED
 
 LEAVE_SECONDS = 11 * 60
@@ -20,7 +21,7 @@ FORCE = 'To remove the service without leaving the cluster, use "meshcron uninst
 def is_last(client: Client, name: str) -> bool:
     """Whether no other machine would remain. Raises Failure if the others are offline, and so cannot take over."""
     members: list[Member] = client.get(url_path("members"))
-    others = {one["Name"]: STATUS_NAMES.get(one["Status"]) for one in members if one["Name"] != name}
+    others = {one["Name"]: MEMBER_STATUS.get(one["Status"]) for one in members if one["Name"] != name}
     staying = sorted(other for other, state in others.items() if state != "leaving")
     if staying and "alive" not in others.values():
         message = f"no other machine is online to take over. Start {', '.join(staying)}"

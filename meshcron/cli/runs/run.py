@@ -6,7 +6,7 @@ import time
 
 import click
 
-from meshcron.cli.base.client import OVER, TRANSIENT_CODES, ApiResponse, Client, url_path
+from meshcron.cli.base.client import TRANSIENT_CODES, ApiResponse, Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen, write
@@ -15,6 +15,7 @@ from meshcron.cli.jobs.jobs import Job, with_nearest
 from meshcron.cli.runs.executions import OPEN, SKIPPED, Execution, last_attempts
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.domain.reasons import explained
+from meshcron.formats.api_constants import OVER
 
 POLL_SECONDS = 0.1
 """The pause between two polls of a run. Output seems to appear at once, and the agent gets ten reads a second."""

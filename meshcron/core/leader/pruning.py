@@ -7,7 +7,7 @@ from meshcron.core.catalog.state.state import JobState
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.formats import entries
 
 PRUNE_EVERY_US = 6 * 3600 * SECOND_US
@@ -19,7 +19,6 @@ SPREAD_HISTORY = 10
 """A job's history is pruned when it exceeds its limit by a tenth, and by at least this many records: pruning has its
 price, too."""
 
-DAY_US = 86_400 * SECOND_US
 
 COMMANDS_KEPT = 500
 """How many commands that somebody ran by hand keep their history. Each is a job that no list shows."""

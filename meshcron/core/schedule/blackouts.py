@@ -8,18 +8,14 @@ from functools import lru_cache
 
 from msgspec import Struct
 
-from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
+from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_ORDINAL, EPOCH_WEEKDAY, wall_clock
+from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
-
-SECOND_US = 1_000_000
 
 WEEKDAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 
 EXAMPLES = "Mon-Fri 08:00-18:00, 22:00-06:00 or 2026-12-24..2027-01-02"
 
-_EPOCH = date(1970, 1, 1).toordinal()
-_THURSDAY = 3
-"""The weekday of 1970-01-01, where Monday is 0."""
 
 _TIMES = re.compile(r"(.*?)\s*\b(\d{1,2}):(\d\d)-(\d{1,2}):(\d\d)", re.ASCII)
 _DATES = re.compile(r"(\d{4}-\d\d-\d\d)(?:(?:\.\.|-|/)(\d{4}-\d\d-\d\d))?", re.ASCII)
@@ -48,7 +44,7 @@ class BlackoutWindow(Struct, frozen=True):
         return day * DAY_S + self.end if self._is_on(day - 1) and second < self.end else None
 
     def _is_on(self, day: int) -> bool:
-        return self.first <= day <= self.last and (day + _THURSDAY) % 7 in self.weekdays
+        return self.first <= day <= self.last and (day + EPOCH_WEEKDAY) % 7 in self.weekdays
 
 
 def blackout_end(texts: tuple[str, ...], timezone: str, wall_us: int) -> tuple[str, int] | None:
@@ -107,7 +103,7 @@ def _seconds(hour: str, minute: str, text: str) -> int:
 
 def _day(word: str, text: str) -> int:
     try:
-        return date.fromisoformat(word).toordinal() - _EPOCH
+        return date.fromisoformat(word).toordinal() - EPOCH_ORDINAL
     except ValueError:
         raise _wrong(text, f"has no such day as {word}") from None
 

@@ -14,10 +14,10 @@ from functools import lru_cache
 from msgspec import Struct
 
 from meshcron.core.schedule.date_lists import EXAMPLES, read_date_list
-from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
+from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_ORDINAL, wall_clock
+from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
 
-SECOND_US = 1_000_000
 NAME_CHARS_MAX = 60
 """Characters of the name of a day that are kept."""
 
@@ -26,8 +26,6 @@ ENDS_SOON = timedelta(days=30)
 
 Days = tuple[date, date, str]
 """The first and the last day, and their name."""
-
-_EPOCH = date(1970, 1, 1).toordinal()
 
 
 class Calendar(Struct, frozen=True):
@@ -65,7 +63,11 @@ def days_body(found: list[Days]) -> str:
 def read_body(body: str) -> Calendar:
     """A stored calendar."""
     days = [
-        (date.fromisoformat(first).toordinal() - _EPOCH, date.fromisoformat(last).toordinal() - _EPOCH, name)
+        (
+            date.fromisoformat(first).toordinal() - EPOCH_ORDINAL,
+            date.fromisoformat(last).toordinal() - EPOCH_ORDINAL,
+            name,
+        )
         for first, last, name in json.loads(body)
     ]
     return Calendar(*(tuple(column) for column in zip(*days, strict=True))) if days else Calendar((), (), ())
@@ -83,13 +85,13 @@ def holiday_end(body: str, timezone: str, wall_us: int) -> tuple[str, int] | Non
 
 def day_of(wall_us: int) -> date:
     """The date of an instant in UTC."""
-    return date.fromordinal(_EPOCH + wall_us // SECOND_US // DAY_S)
+    return date.fromordinal(EPOCH_ORDINAL + wall_us // SECOND_US // DAY_S)
 
 
 def running_out(name: str, body: str, wall_us: int) -> str:
     """A warning if a calendar has reached its last day, or will soon; else ""."""
     lasts, today = read_body(body).lasts, day_of(wall_us)
-    if not lasts or (last := date.fromordinal(_EPOCH + lasts[-1])) - today > ENDS_SOON:
+    if not lasts or (last := date.fromordinal(EPOCH_ORDINAL + lasts[-1])) - today > ENDS_SOON:
         return ""
     return (
         f"the calendar {name!r} {'ended' if last < today else 'ends'} on {last}: jobs that use it skip no later day. "

@@ -175,7 +175,7 @@ _SPREAD = re.compile(r"[Hh~](?:\(([^()-]*)-([^()-]*)\))?")
 _LAST_WEEKDAY = re.compile(r"[Ll]([0-9A-Za-z]+)|([0-9]+|[A-Za-z]{3})[Ll]")
 _NEAREST_WEEKDAY = re.compile(r"[0-9]*[Ww][0-9]*|[Ll][Ww]|[Ww][Ll]")
 
-_SHOWN_CHARACTERS_MAX = 40
+SHOWN_CHARACTERS_MAX = 40
 
 # Most schedules have the same few fields. As they are kept, a schedule is read in 15 us instead of 50. The longest take
 # 30 kB.
@@ -201,8 +201,8 @@ class CronToken:
 
     @property
     def shown(self) -> str:
-        long = len(self.text) > _SHOWN_CHARACTERS_MAX
-        return self.text[:_SHOWN_CHARACTERS_MAX] + "..." if long else self.text
+        long = len(self.text) > SHOWN_CHARACTERS_MAX
+        return self.text[:SHOWN_CHARACTERS_MAX] + "..." if long else self.text
 
 
 def read_fields(text: str, column: int = 1, *, name: str = "") -> CronFields:

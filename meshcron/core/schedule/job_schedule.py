@@ -7,12 +7,10 @@ from hashlib import sha256
 
 from meshcron.core.schedule.schedule import Schedule, parse
 from meshcron.core.schedule.schedule_forms import period_words
-from meshcron.core.schedule.wall_clock import DAY_S, wall_clock
+from meshcron.core.schedule.wall_clock import DAY_S, EPOCH_WEEKDAY, wall_clock
 from meshcron.domain.model import SECOND_US, Job
 
 WEEK_DAYS = 7
-_THURSDAY = 3
-"""The weekday of 1970-01-01, where Monday is 0."""
 
 _WEEKS_MAX = 1000
 """So many weeks that do not count are passed in one search. A schedule with fewer ticks has none."""
@@ -26,7 +24,7 @@ def job_schedule(job: Job, anchor_us: int) -> Schedule:
     about = found.text, found.timezone, found.kind, found.follows_wall_clock
     if job.weeks > 1:
         day = wall_clock(found.timezone).reading(job.starts_at_wall_us // SECOND_US) // DAY_S
-        found = EveryFewWeeks(*about, found, job.weeks, day - (day + _THURSDAY) % WEEK_DAYS)
+        found = EveryFewWeeks(*about, found, job.weeks, day - (day + EPOCH_WEEKDAY) % WEEK_DAYS)
     return Later(*about, found, job.jitter, job.name) if job.jitter else found
 
 

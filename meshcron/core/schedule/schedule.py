@@ -20,7 +20,7 @@ from typing import Final, Literal
 from croniter import croniter
 
 from meshcron.core.schedule.cron import CronToken, read_fields
-from meshcron.core.schedule.schedule_forms import NICKNAMES, SECOND_US, period_words, read_instant, read_period
+from meshcron.core.schedule.schedule_forms import NICKNAMES, period_words, read_instant, read_period
 from meshcron.core.schedule.wall_clock import (
     DAY_S,
     END_S,
@@ -32,6 +32,7 @@ from meshcron.core.schedule.wall_clock import (
     wall_clock,
 )
 from meshcron.core.schedule.words import clock_values, cron_words
+from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidSchedule
 
 TEXT_CHARACTERS_MAX: Final = 256

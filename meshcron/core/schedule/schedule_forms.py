@@ -5,10 +5,9 @@ from __future__ import annotations
 from typing import Final
 
 from meshcron.core.schedule.cron import CronToken
+from meshcron.domain.model import SECOND_US
 from meshcron.text import times
 from meshcron.text.durations import UNITS_NS, in_words, parts
-
-SECOND_US: Final = 1_000_000
 
 NICKNAMES: Final = {
     "@yearly": "0 0 1 1 *",

@@ -8,11 +8,12 @@ offset, some readings never appear (a gap, in spring), and some appear twice (an
 from __future__ import annotations
 
 import re
-from datetime import datetime, tzinfo
+from datetime import date, datetime, tzinfo
 from functools import lru_cache
 from typing import Final, NamedTuple, Protocol
 from zoneinfo import ZoneInfo
 
+from meshcron.core.schedule.cron import SHOWN_CHARACTERS_MAX
 from meshcron.errors import InvalidSchedule
 
 DAY_S = 86_400
@@ -23,7 +24,10 @@ _ZONE_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_+-]{0,31}(?:/[A-Za-z0-9_+-]{1,31}){
 _ZONE_REFUSED = re.compile(r"(?:right/|posix/|localtime$|posixrules$|Factory$)")
 
 _HINT = "a name of the tz database, such as Europe/Berlin or UTC"
-_SHOWN_CHARACTERS_MAX = 40
+EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
+
+EPOCH_WEEKDAY = 3
+"""The weekday of 1970-01-01, where Monday is 0."""
 
 # The tz database has 599 names, and a cluster uses a few of them. One clock takes a few kilobytes.
 _CLOCKS_MAX = 128
@@ -98,7 +102,7 @@ def wall_clock(name: str) -> WallClock:
     Raises InvalidSchedule(field="timezone"), with column 0, for an unknown name, and for one that means another zone on
     each machine.
     """
-    shown = ascii(name if len(name) <= _SHOWN_CHARACTERS_MAX else name[:_SHOWN_CHARACTERS_MAX] + "...")
+    shown = ascii(name if len(name) <= SHOWN_CHARACTERS_MAX else name[:SHOWN_CHARACTERS_MAX] + "...")
     if _ZONE_REFUSED.match(name):
         raise InvalidSchedule(f"{shown} does not mean the same on every agent", _HINT, field="timezone")
     zone = _load(name)

@@ -25,8 +25,7 @@ from tornado.tcpclient import TCPClient
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.notify import Undelivered, tls
 from meshcron.text.receivers import check_web_url
-
-PORTS = {"http": 80, "https": 443}
+from meshcron.text.values import WEB_PORTS
 
 LOOKUP_SECONDS = 3.0
 """The timeout for resolving a name that the proxy connects to. A network with a proxy often has no public DNS."""
@@ -104,14 +103,14 @@ def _in_networks(url: SplitResult, no_proxy: str) -> bool:
 
 async def connect(url: SplitResult, proxy: SplitResult | None, resolver: CheckedResolver, ca: str) -> IOStream:
     """A connection for a request to this URL. Raises Undelivered, or one of FAILURES."""
-    host, port = url.hostname or "", url.port or PORTS[url.scheme]
+    host, port = url.hostname or "", url.port or WEB_PORTS[url.scheme]
     context = await asyncio.to_thread(tls.context, ca) if url.scheme == "https" else None
     if proxy is None:
         stream = await TCPClient(resolver).connect(host, port)
     else:
         await resolver.check_all(host)
         try:
-            stream = await TCPClient().connect(proxy.hostname or "", proxy.port or PORTS["http"])
+            stream = await TCPClient().connect(proxy.hostname or "", proxy.port or WEB_PORTS["http"])
         except FAILURES as error:
             raise Undelivered(explained(error, proxy, "the proxy ")) from None
     if context is None:

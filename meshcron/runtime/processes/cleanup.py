@@ -14,7 +14,7 @@ from typing import Protocol
 
 import structlog
 
-from meshcron.domain.model import Execution
+from meshcron.domain.model import MINUTE_US, Execution
 from meshcron.runtime.processes.folder import Remains
 
 SWEEP_SECONDS = 3600.0
@@ -38,7 +38,6 @@ PAUSE_SECONDS = 0.02
 AFTER_CAP = 0.9
 """A sweep for the cap shrinks the total to this share of it, so that the next output does not start another sweep."""
 
-MINUTE_US = 60_000_000
 
 log = structlog.get_logger("meshcron")
 

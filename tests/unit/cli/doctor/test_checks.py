@@ -12,6 +12,7 @@ from meshcron.cli.base import times
 from meshcron.cli.doctor import cluster, network
 from meshcron.cli.doctor.findings import CHECKS
 from meshcron.domain.diagnosis import AgentWarning, Diagnosis, MachineReport, PortResult
+from meshcron.domain.model import DAY_US
 from meshcron.runtime.doctor.survey import Neighbor, Survey
 from tests.unit.cli.conftest import Reply, make_job, refused
 
@@ -135,7 +136,7 @@ def doctor(cli, agent, tmp_path):
 
 @pytest.mark.parametrize(("days", "status"), [(1, "ok"), (8, "warning"), (None, "warning")])
 def test_the_age_of_the_backup(doctor, agent, now_us, days, status):
-    agent.mesh["last_backup"] = days and times.iso(now_us - days * times.DAY_US)
+    agent.mesh["last_backup"] = days and times.iso(now_us - days * DAY_US)
     code, findings = doctor()
     assert (code, findings["backup"][0]) == (0, status)
 
