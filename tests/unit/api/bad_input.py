@@ -62,7 +62,7 @@ BAD_FIELDS: list[tuple[str, object]] = [
     *[("success_exit_codes.0", [bad]) for bad in (-1, 256, "0", True, None)],
     *[("nice", bad) for bad in (-1, 20, "0", 0.5)],
     *[("limits", bad) for bad in (1, [], "1G")],
-    *[("limits.memory", {"memory": bad}) for bad in (-1, 2**60, "1G", True)],
+    *[("limits.memory", {"memory": bad}) for bad in (-1, 2**60, "1 apple", True)],
     *[("limits.processes", {"processes": bad}) for bad in (-1, 2**30, "1")],
     *[("history", bad) for bad in (1, [])],
     *[("history.runs", {"runs": bad}) for bad in (0, -1, 10**9, "5")],
