@@ -5,17 +5,17 @@ A page refreshes every few seconds, and most jobs do not change in that time.
 
 from __future__ import annotations
 
-import asyncio
 from bisect import bisect_left
 from collections.abc import Sequence
-from typing import Generic, TypeVar
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from meshcron.cache import Cache
 from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
+from meshcron.pacing import paced
 from meshcron.service.last_run import LastRuns
 from meshcron.service.seen import seen_of
 from meshcron.service.service import Service
@@ -43,8 +43,6 @@ QUARTER_US = 15 * MINUTE_US
 
 SETTLED_US = 2 * QUARTER_US
 """After this time the execution count of a quarter hour hardly changes."""
-
-Value = TypeVar("Value")
 
 
 class ComingTicks(Struct, frozen=True):
@@ -83,44 +81,20 @@ class Older(Struct, frozen=True):
     """How far back they reach."""
 
 
-class Memory(Generic[Value]):
-    """An LRU cache of values by name. Each value is stored with `made_of`, the inputs that it was computed from."""
-
-    def __init__(self, most: int) -> None:
-        self._most = most
-        self._values: dict[str, tuple[object, Value]] = {}
-
-    def get(self, name: str, made_of: object) -> Value | None:
-        """The cached value; None if it is missing or its inputs have changed."""
-        found = self._values.pop(name, None)
-        if found is None or found[0] != made_of:
-            return None
-        self._values[name] = found
-        return found[1]
-
-    def put(self, name: str, made_of: object, value: Value) -> Value:
-        """Stores a value and returns it."""
-        self._values[name] = (made_of, value)
-        if len(self._values) > self._most:
-            del self._values[next(iter(self._values))]
-        return value
-
-
 class JobCache:
     """The jobs of one agent's cluster, as the pages and the API show them."""
 
     def __init__(self, service: Service, last_runs: LastRuns) -> None:
         self._service = service
         self.last_runs = last_runs
-        self._runs: Memory[list[RunSummary]] = Memory(JOBS_MAX)
-        self._ahead: Memory[ComingTicks] = Memory(JOBS_MAX)
-        self.older: Memory[Older] = Memory(LONG_PASTS_MAX)
-        self.pictures: Memory[str] = Memory(LONG_PASTS_MAX)
+        self._runs: Cache[str, list[RunSummary]] = Cache(JOBS_MAX)
+        self._ahead: Cache[str, ComingTicks] = Cache(JOBS_MAX)
+        self.older: Cache[str, Older] = Cache(LONG_PASTS_MAX)
+        self.pictures: Cache[str, str] = Cache(LONG_PASTS_MAX)
         """The rendered day chart of each job."""
-        self._frequent: dict[tuple[str, str], bool] = {}
-        self._quarters: dict[int, int] = {}
-        self._jobs: tuple[object, Sequence[JobAttributes], Sequence[JobAttributes]] | None = None
-        """The log index of the last scan, all jobs, and the jobs that need attention."""
+        self._frequent: Cache[tuple[str, str], bool] = Cache(SCHEDULES_MAX)
+        self._quarters: Cache[int, int] = Cache(2 * DAY_US // QUARTER_US)
+        self._jobs: Cache[None, tuple[Sequence[JobAttributes], Sequence[JobAttributes]]] = Cache(1)
 
     def jobs(self) -> Sequence[JobAttributes]:
         """Every job, by name."""
@@ -133,11 +107,11 @@ class JobCache:
     def _looked(self) -> tuple[Sequence[JobAttributes], Sequence[JobAttributes]]:
         """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
         index = self._service.index(), self._service.index_on_disk()
-        if self._jobs is None or self._jobs[0] != index:
+        if (known := self._jobs.get(None, index)) is None:
             found = self._service.all_job_attributes()
             needing = [facts for facts in found if self.needs_attention(facts)]
-            self._jobs = index, found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)
-        return self._jobs[1:]
+            known = self._jobs.put(None, index, (found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)))
+        return known
 
     def state(self, facts: JobAttributes) -> str:
         """The state of a job in a word (web/widgets/states.py)."""
@@ -158,10 +132,11 @@ class JobCache:
 
     async def load_results(self) -> None:
         """Reads the results that `needing` will ask for, so that the loop can schedule in between."""
-        for facts in self._service.all_job_attributes():
-            if not self.last_runs.is_known(facts) and self._service.job_attributes(facts.job.name) is not None:
+        async for facts in paced(
+            [one for one in self._service.all_job_attributes() if not self.last_runs.is_known(one)]
+        ):
+            if self._service.job_attributes(facts.job.name) is not None:
                 self.last_runs.of(facts)
-                await asyncio.sleep(0)
 
     def runs(self, facts: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
@@ -207,11 +182,8 @@ class JobCache:
     def is_frequent(self, job: Job) -> bool:
         """Whether a job runs every few minutes. Jobs with the same schedule share the answer."""
         schedule = (job.schedule, job.timezone)
-        if schedule not in self._frequent:
-            if len(self._frequent) >= SCHEDULES_MAX:
-                self._frequent.clear()
-            self._frequent[schedule] = self._explained(job, 0).is_frequent
-        return self._frequent[schedule]
+        known = self._frequent.get(schedule)
+        return self._frequent.put(schedule, None, self._explained(job, 0).is_frequent) if known is None else known
 
     def coming(self, facts: JobAttributes, now_us: int, until_us: int) -> Sequence[int]:
         """The ticks of a job between `now_us` and `until_us`."""
@@ -273,28 +245,26 @@ class JobCache:
 
     def knows_the_day(self, now_us: int) -> bool:
         """Whether most counts for `quarters` are already cached."""
-        return (now_us - SETTLED_US) // QUARTER_US in self._quarters
+        return self._quarters.get((now_us - SETTLED_US) // QUARTER_US) is not None
 
     async def count_the_day(self, now_us: int) -> None:
         """Fills the caches for `quarters` and `needing` step by step, so that the loop can schedule in between."""
         await self.load_results()
-        for quarter in range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US):
-            if quarter not in self._quarters:
-                self._quarters[quarter] = self._count(quarter)
-                await asyncio.sleep(0)
+        async for quarter in paced(range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US)):
+            self._count(quarter)
 
     def quarters(self, now_us: int) -> list[int]:
         """How many executions were due in each quarter hour of the last 24 hours, oldest first."""
         last = now_us // QUARTER_US
         first = (now_us - DAY_US) // QUARTER_US + 1
-        for quarter in range(first, last + 1):
-            if quarter not in self._quarters or quarter * QUARTER_US > now_us - SETTLED_US:
-                self._quarters[quarter] = self._count(quarter)
-        self._quarters = {quarter: self._quarters[quarter] for quarter in range(first, last + 1)}
-        return list(self._quarters.values())
+        settled = (now_us - SETTLED_US) // QUARTER_US
+        return [self._count(quarter, refresh=quarter > settled) for quarter in range(first, last + 1)]
 
-    def _count(self, quarter: int) -> int:
-        return self._service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
+    def _count(self, quarter: int, *, refresh: bool = False) -> int:
+        if not refresh and (known := self._quarters.get(quarter)) is not None:
+            return known
+        count = self._service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
+        return self._quarters.put(quarter, None, count)
 
 
 def _as_seen(run: RunSummary, facts: JobAttributes) -> RunSummary:

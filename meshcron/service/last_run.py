@@ -7,6 +7,7 @@ from contextlib import suppress
 
 from msgspec import Struct
 
+from meshcron.cache import Cache
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import Attempt, decisive, worst
 from meshcron.errors import UnknownExecution
@@ -36,7 +37,7 @@ class LastRuns:
 
     def __init__(self, service: Service) -> None:
         self._service = service
-        self._known: dict[int, tuple[object, LastRun, int]] = {}
+        self._known: Cache[int, tuple[LastRun, int]] = Cache(KNOWN_MAX)
 
     def of(self, facts: JobAttributes) -> LastRun:
         """The last run of a job. The result is cached until the job's counters change, as they do after every run."""
@@ -48,12 +49,11 @@ class LastRuns:
 
     def is_known(self, facts: JobAttributes) -> bool:
         """Whether the other methods need no disk access for this job."""
-        known = self._known.get(facts.uid)
-        return not facts.error_count or (known is not None and known[0] == _counters(facts))
+        return not facts.error_count or self._known.get(facts.uid, _counters(facts)) is not None
 
     def _read(self, facts: JobAttributes) -> tuple[LastRun, int]:
-        if facts.error_count and self.is_known(facts):
-            return self._known[facts.uid][1:]
+        if facts.error_count and (known := self._known.get(facts.uid, _counters(facts))):
+            return known
         runs = self._finished_runs(facts.uid) if facts.error_count else iter(())
         executions = next(runs, None)
         if not executions:
@@ -64,9 +64,7 @@ class LastRuns:
             succeeded_us = max(map(_ended_us, next(successes, ())), default=0)
         ended_us = max(facts.last_success_wall_us, facts.last_error_wall_us)
         if any(_ended_us(each) == ended_us for each in executions):  # else the disk is a write behind the counters
-            if len(self._known) >= KNOWN_MAX:
-                self._known.clear()
-            self._known[facts.uid] = _counters(facts), found, succeeded_us
+            self._known.put(facts.uid, _counters(facts), (found, succeeded_us))
         return found, succeeded_us
 
     def _last_success_is_partial(self, last: list[Execution]) -> bool:

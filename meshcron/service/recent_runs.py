@@ -5,13 +5,13 @@ The newest runs come from job_cache.py. Older runs are read in batches, and cach
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Iterable, Iterator
 
 from msgspec.structs import replace
 
 from meshcron.domain.model import Execution
 from meshcron.domain.results import FAILURES
+from meshcron.pacing import paced
 from meshcron.service.job_cache import RUNS_MAX, JobCache, Older
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import OPEN, RunSummary, runs_of
@@ -47,7 +47,7 @@ async def _read(job_cache: JobCache, facts: JobAttributes, since_us: int, now_us
     found: list[RunSummary] = []
     piece: list[Execution] = []
     rest: list[Execution] = []
-    for offset in range(0, READ_MAX, RUNS_MAX):
+    async for offset in paced(range(0, READ_MAX, RUNS_MAX)):
         known = {one.id for one in piece}  # new executions shift the offsets, so some are read twice
         piece = job_cache.executions(facts, offset)
         is_last = len(piece) < RUNS_MAX or piece[-1].scheduled_wall_us < since_us
@@ -55,7 +55,6 @@ async def _read(job_cache: JobCache, facts: JobAttributes, since_us: int, now_us
         found += (replace(run, parts=()) for run in runs_of(whole, now_us))
         if is_last:
             break
-        await asyncio.sleep(0)  # the loop also schedules
     return found
 
 

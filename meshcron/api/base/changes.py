@@ -31,8 +31,9 @@ CLIENTS_MAX = 1000
 NAMED_MAX = 50
 """The most events of one kind in a second. If more objects changed, one event without a name replaces them all."""
 
-SLICE = 50
-"""Clients written to in one turn of the loop, which also schedules: about 2 ms."""
+CLIENTS_PER_BATCH = 50
+"""How many clients get a message in one loop iteration: about 2 ms. This is a count and not a time budget, so that
+`close` cannot overtake a message that is still being sent."""
 
 
 class Subscriber(Protocol):
@@ -93,8 +94,8 @@ class Changes:
         """Ends all streams when the agent stops."""
         self.clients_max = 0
         clients = list(self._clients)
-        for at in range(0, len(clients), SLICE):
-            for client in clients[at : at + SLICE]:
+        for at in range(0, len(clients), CLIENTS_PER_BATCH):
+            for client in clients[at : at + CLIENTS_PER_BATCH]:
                 client.end()
             await asyncio.sleep(0)
 
@@ -143,10 +144,10 @@ class Changes:
         self._tell(list(self._clients), message)
 
     def _tell(self, clients: Sequence[Subscriber], message: bytes) -> None:
-        for client in clients[:SLICE]:
+        for client in clients[:CLIENTS_PER_BATCH]:
             client.tell(message)
-        if len(clients) > SLICE:
-            asyncio.get_running_loop().call_soon(self._tell, clients[SLICE:], message)
+        if len(clients) > CLIENTS_PER_BATCH:
+            asyncio.get_running_loop().call_soon(self._tell, clients[CLIENTS_PER_BATCH:], message)
 
     def _end_revoked(self) -> None:
         """Ends the streams whose token has expired or was revoked."""

@@ -2,31 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
-import math
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Hashable, Mapping, Sequence
+from functools import partial
 from itertools import chain
 from operator import itemgetter
-from typing import Any, NamedTuple
+from typing import Any
 
 from msgspec.structs import replace
 
 from meshcron.api.schema import fields, views
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.query import Paging, Query
+from meshcron.cache import SharedResults
 from meshcron.domain.commands import JobView
 from meshcron.domain.model import Status
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import UNTRIGGERED
+from meshcron.pacing import Turnstile, batches, paced
 from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 
-SLICE = 2000
-"""Jobs looked at in one turn of the loop: 1-2 ms."""
+UNCACHED_MAX = 2000
+"""A search through at most this many jobs takes 1-2 ms, and is not cached."""
 
-READ_SLICE = 25
-"""Jobs looked at in one turn of the loop where the last run of each may be on the disk."""
+UNCACHED_STATES_MAX = 25
+"""The same limit for a search by `state`, which may read the last run of each job from disk."""
 
 
 STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))
@@ -75,39 +76,24 @@ KEPT_MAX = 8
 """The most cached results. With 100,000 jobs each result takes 1 MB."""
 
 
-class CachedNames(NamedTuple):
-    """The job names that a query found, and when this result expires (by the monotonic clock)."""
-
-    names: list[str]
-    until: float
-
-
-NOT_FOUND = CachedNames([], -math.inf)
-"""The search for the answer was interrupted."""
-
-
 class JobLists:
     """Finds the jobs that a query asks for.
 
-    A page sorted by name reads only its own jobs. Any other order, and any filter, must scan all jobs. If there is more
-    than one slice of jobs, equal queries at about the same time share one result.
+    A page sorted by name reads only its own jobs. Any other order, and any filter, must scan all jobs. If there are
+    many jobs, equal queries at about the same time share one result.
     """
 
     def __init__(
         self, service: Service, last_runs: LastRuns, monotonic: Callable[[], float], wall_clock_us: Callable[[], int]
     ) -> None:
         self._service = service
-        self._monotonic = monotonic
         self._wall_clock_us = wall_clock_us
-        self._kept: dict[object, asyncio.Future[CachedNames]] = {}
+        self._results: SharedResults[Hashable, list[str]] = SharedResults(
+            KEPT_MAX, monotonic, lambda seconds: (1 + SHARE) * seconds
+        )
         self._last_runs = last_runs
-        self._turn = asyncio.Lock()
-
-    async def turn(self) -> None:
-        """Waits until a reader of a long list may continue. The loop does its other work between any two slices, so a
-        tick waits for only one slice, however many readers there are."""
-        async with self._turn:
-            await asyncio.sleep(0)
+        self.turnstile = Turnstile()
+        """All readers of long lists pass it between batches, so a due run waits for only one."""
 
     def show(self, view: JobView) -> JsonObject:
         """Renders a job for an answer, including the fields that come from its executions."""
@@ -154,50 +140,26 @@ class JobLists:
         wanted, names = self._filter(query), self._service.job_names()
         if wanted is None and _by_name(page):
             return _part(names, page), len(names)
-        size = READ_SLICE if "state" in query else SLICE
-        if len(names) <= size:
-            found = await self._find(wanted, page, size)
+        search = partial(self._find, wanted, page)
+        if len(names) <= (UNCACHED_STATES_MAX if "state" in query else UNCACHED_MAX):
+            found = await search()
         else:
-            # The cache key includes the number of jobs, so adding or deleting a job starts a new search.
-            found = await self._shared((query.without(PAGING), len(names)), wanted, page, size)
-        return found.names[page.start : page.end], len(found.names)
+            # The number of jobs is the version, so adding or deleting a job starts a new search.
+            found = await self._results.get(query.without(PAGING), len(names), search)
+        return found[page.start : page.end], len(found)
 
-    async def _shared(self, question: object, wanted: Test | None, page: Paging, size: int) -> CachedNames:
-        """The result of a query. Equal queries share one search until its result expires."""
-        while (known := self._kept.get(question)) is not None:
-            if known.done() and self._monotonic() >= known.result().until:
-                break
-            if (found := await asyncio.shield(known)) is not NOT_FOUND:
-                return found
-        self._kept.pop(question, None)
-        answer = self._kept[question] = asyncio.get_running_loop().create_future()
-        if len(self._kept) > KEPT_MAX:
-            del self._kept[next(iter(self._kept))]
-        found = NOT_FOUND
-        try:
-            found = await self._find(wanted, page, size)
-        finally:
-            answer.set_result(found)  # if this search failed, the next reader searches again
-        return found
-
-    async def _find(self, wanted: Test | None, page: Paging, size: int) -> CachedNames:
-        """Filters and sorts all jobs, slice by slice."""
-        began = self._monotonic()
-        names, slices = self._service.job_names(), list[list[tuple[Any, str]]]()
-        for at in range(0, len(names), size):
-            slices.append(self._sorted(names[at : at + size], wanted, page))
-            await asyncio.sleep(0)
-        # Each slice is in order already, which makes this sort a merge: 2 ms for 20,000 jobs.
-        ordered = sorted(chain(*slices), key=itemgetter(0), reverse=page.descending)
-        now = self._monotonic()
-        return CachedNames([name for _, name in ordered], now + SHARE * (now - began))
-
-    def _sorted(self, names: Sequence[str], wanted: Test | None, page: Paging) -> list[tuple[Any, str]]:
-        """Filters one slice of jobs, and returns sorted pairs of sort key and name."""
+    async def _find(self, wanted: Test | None, page: Paging) -> list[str]:
+        """The names of all jobs that pass the filter, in the requested order."""
         key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
-        some = [(name, facts) for name in names if (facts := self._service.job_attributes(name)) is not None]
-        keys = [(key(facts), name) for name, facts in some if wanted is None or wanted(facts)]
-        return sorted(keys, key=itemgetter(0), reverse=page.descending)
+        names, named = self._service.job_names(), self._service.job_attributes
+        pairs = (
+            (key(facts), name) if (facts := named(name)) is not None and (wanted is None or wanted(facts)) else None
+            for name in names
+        )
+        in_order = partial(sorted, key=itemgetter(0), reverse=page.descending)
+        parts = [in_order(filter(None, batch)) async for batch in paced(batches(pairs))]
+        # Each part is already sorted, which makes the last sort a merge: 2 ms for 20,000 jobs.
+        return [name for _, name in in_order(chain(*parts))]
 
     def _filter(self, query: Query) -> Test | None:
         """The test for the filters of a query; None if there are no filters."""

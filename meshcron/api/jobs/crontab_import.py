@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 import re
 import shlex
 from collections.abc import Iterable
@@ -18,6 +17,7 @@ from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import PutJob
 from meshcron.domain.model import SECOND_US, Job
 from meshcron.errors import Conflict, InvalidRequest
+from meshcron.pacing import paced
 from meshcron.service.job_metadata import with_source
 from meshcron.text import crontab
 from meshcron.text.crontab import Line
@@ -121,12 +121,11 @@ class ImportPlan:
         elif "\r\n" in self._text:
             of_file.append("cron takes a Windows line end for a part of the command; meshcron drops it")
         found: list[Planned] = []
-        for line in lines:
+        async for line in paced(lines):
             try:
                 found.append(self._line(line, of_file, misread.get(line.number)))
             except InvalidRequest as error:  # such as a job for 31 February, which cron takes and never runs
                 found.append(Planned(line.number, "error", {}, (f"meshcron does not take this job: {error}",)))
-            await asyncio.sleep(0)
         return found
 
     async def store(self, lines: Iterable[Planned], actor: str) -> list[Planned]:

@@ -21,15 +21,13 @@ from meshcron.domain.commands import DeleteJob, JobView, PutJob
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
 from meshcron.formats.api_constants import MANUALLY
+from meshcron.pacing import batches, paced
 from meshcron.service.job_metadata import source_of, with_source
 from meshcron.service.service import Service
 
 SET_MAX = 200
 """The most jobs in one request. `meshcron apply` splits larger sets into several requests."""
 
-EXPORT_SLICE = 50
-CHECK_SLICE = 25
-"""How many jobs are exported, or checked, in one turn of the loop."""
 
 DERIVED = frozenset({"id", "parent_job", "executor_config", "executor", "paused_by"})
 """Keys of a definition that repeat another key, that the agent sets, or that `compact` handles separately."""
@@ -112,11 +110,8 @@ class ExportHandler(Handler):
         """Lists the jobs by name. `?name=` selects single jobs; `?source=` selects what `apply` made from a source."""
         source, service = self.query.text("source"), self.context.service
         names = sorted({fields.name(name, "name") for name in self.query.all("name")}) or service.job_names()
-        slices = (
-            [compact(view.job) for view in service.jobs(names[at : at + EXPORT_SLICE]) if _is_of(view, source)]
-            for at in range(0, len(names), EXPORT_SLICE)
-        )
-        await self.show_list(slices)
+        jobs = (compact(view.job) if _is_of(view, source) else None for name in names for view in service.jobs([name]))
+        await self.show_list([job for job in batch if job is not None] for batch in batches(jobs))
 
 
 def _is_of(view: JobView, source: str | None) -> bool:
@@ -138,10 +133,8 @@ class ApplyHandler(Handler):
         prune = fields.items(body.get("prune") or [], "prune", fields.name)
         service, names = self.context.service, {name for one in bodies if isinstance(name := one.get("name"), str)}
         jobs = JobSet(service, source, {*known, *names})
-        for at, one in enumerate(bodies):
+        async for at, one in paced(enumerate(bodies)):
             jobs.add(at, one)
-            if at % CHECK_SLICE == CHECK_SLICE - 1:
-                await asyncio.sleep(0)
         jobs.refuse_circles()
         gone = {view.job.name for view in service.jobs(prune) if source and _is_of(view, source)} - names
         jobs.refuse_orphans(gone)

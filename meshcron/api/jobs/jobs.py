@@ -26,16 +26,10 @@ from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.commands import DeleteJob
+from meshcron.pacing import batches
 from meshcron.service.timeline import usual_us
 
-SLICE = 25
-"""Jobs of a list that are shown in one turn of the loop: about 1 ms, since each job asks the disk for its last skipped
-tick. A tick takes several turns."""
-
-
 RECENT_MAX = 100
-RECENT_SLICE = 4
-"""Jobs looked at in one turn of the loop where the runs of each are read, too."""
 
 
 class JobsHandler(Handler):
@@ -47,13 +41,9 @@ class JobsHandler(Handler):
         """The jobs, filtered, sorted and paged."""
         service, lists = self.context.service, self.context.job_lists
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0
-        size = RECENT_SLICE if recent else SLICE
         chosen, total = await lists.choose(self.query)
-        slices = (
-            [lists.show(view) | self._recent(view.job.name, recent) for view in service.jobs(chosen[at : at + size])]
-            for at in range(0, len(chosen), size)
-        )
-        await self.show_list(slices, total)
+        jobs = (lists.show(view) | self._recent(name, recent) for name in chosen for view in service.jobs([name]))
+        await self.show_list(batches(jobs), total)
 
     def _recent(self, name: str, most: int) -> JsonObject:
         """The extra fields that the job list of the web page shows: the schedule in words, and the last runs."""
@@ -75,7 +65,7 @@ class JobsHandler(Handler):
         """Flushes the output, then waits for this reader's turn among all readers of job lists."""
         if not await super().sent():
             return False
-        await self.context.job_lists.turn()
+        await self.context.job_lists.turnstile.wait()
         return True
 
     async def post(self) -> None:

@@ -11,16 +11,19 @@ from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import current, signed
-from meshcron.api.jobs.job_sets import CHECK_SLICE, JobSet, Wanted
+from meshcron.api.jobs.job_sets import JobSet, Wanted
 from meshcron.api.schema.bodies import JsonObject, parse_object, printable
 from meshcron.api.schema.views import encode
 from meshcron.domain.commands import PutJob
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
+from meshcron.pacing import paced
 from meshcron.text import dkron
 
 JOBS_MAX = 1000
 """Jobs of one file. The largest body holds about 800 as `GET /v1/jobs` shows them."""
+
+CONCURRENT_WRITES = 25
 
 HOW = "save the answer of GET /v1/jobs, and send it with curl -F file=@backup.json"
 EXPORTS = "meshcron apply takes the files of meshcron export"
@@ -35,19 +38,17 @@ class RestoreHandler(Handler):
         """Answers as Dkron does: with a JSON string that holds a JSON array."""
         jobs = await self._checked(_items(_file(self.request.body)))
         for group in jobs.changed():
-            for at in range(0, len(group), CHECK_SLICE):
-                await asyncio.gather(*map(self._store, group[at : at + CHECK_SLICE]))
+            for at in range(0, len(group), CONCURRENT_WRITES):
+                await asyncio.gather(*map(self._store, group[at : at + CONCURRENT_WRITES]))
         self.finish(encode(encode([f"success create {one.name}" for one in jobs.changes]).decode()))
 
     async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:
         bodies = []
-        for at, item in enumerate(items):
+        async for at, item in paced(enumerate(items)):
             bodies.append(_body(at, item))
-            await asyncio.sleep(0)  # the loop also schedules
         jobs = JobSet(self.context.service, "", {str(body.get("name")) for body in bodies})
-        for at, body in enumerate(bodies):
+        async for at, body in paced(enumerate(bodies)):
             jobs.add(at, body)
-            await asyncio.sleep(0)
         jobs.refuse_circles()
         for error in jobs.errors:
             raise _wrong(*(str(error[key]) for key in ("index", "name", "field", "message", "hint")))

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Callable
 from itertools import islice
 from typing import ClassVar, NamedTuple
@@ -11,6 +10,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.model import HOUR_US, Job, lowest_count
+from meshcron.pacing import paced
 from meshcron.service.cluster_views import fitting
 from meshcron.service.job_cache import JobCache
 from meshcron.service.timeline import usual_us
@@ -27,9 +27,6 @@ START_MAX = 10_000
 """The limit of `_start`. All ticks before the page must be computed, and the loop also has to schedule."""
 
 NEXT_DEFAULT = 5
-
-SLICE = 10
-"""Jobs whose schedules are looked at in one turn of the loop: up to 3 ms."""
 
 
 class Tick(NamedTuple):
@@ -52,14 +49,12 @@ async def next_ticks(
     comes = [facts for facts in job_cache.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
     comes.sort(key=lambda facts: facts.next_wall_us or 0)
     found: list[Tick] = []
-    for at, facts in enumerate(comes):
+    async for facts in paced(comes):
         if len(found) >= most and (facts.next_wall_us or 0) >= found[-1].at_us:
             break
         if not facts.job.disabled and wanted(facts.job):
             ticks = islice(job_cache.coming(facts, now_us, until_us), same_job_max or most)
             found = sorted([*found, *(Tick(at_us, facts.job.name) for at_us in ticks)])[:most]
-        if at % SLICE == 0:
-            await asyncio.sleep(0)
     return found
 
 
@@ -77,10 +72,9 @@ class UpcomingHandler(Handler):
         most = min(TICKS_DEFAULT if page.length is None else page.length, TICKS_MAX)
         ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
         usual_ms: dict[str, int] = {}
-        for name in {tick.name for tick in ticks[page.start :]}:
+        async for name in paced({tick.name for tick in ticks[page.start :]}):
             facts = self.context.service.job_attributes(name)
             usual_ms[name] = usual_us(job_cache.runs(facts, now_us)) // 1000 if facts else 0
-            await asyncio.sleep(0)  # the loop also schedules
         shown: list[JsonObject] = [
             {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
             for tick in ticks[page.start :]

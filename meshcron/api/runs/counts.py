@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-import asyncio
+import itertools
 from collections import Counter
+from collections.abc import Iterator, Mapping
 from typing import ClassVar
 
 from msgspec import Struct
@@ -14,6 +15,7 @@ from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US, HOUR_US, SECOND_US, Status
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
+from meshcron.pacing import paced
 from meshcron.service.last_run import LastRuns
 from meshcron.service.service import Service
 from meshcron.service.timeline import Window
@@ -25,11 +27,12 @@ STEP_DEFAULT = "30m"
 ROWS_MAX = 1000
 DAYS_MAX = 90
 
-SLICE_US = HOUR_US
-"""The time span that is counted in one turn of the loop."""
 
-READ_SLICE = 1000
-"""Executions that did not go well, read in one turn of the loop. All jobs may have failed at once."""
+SPAN_US = HOUR_US
+"""The longest time span that one database query counts."""
+
+PAGE_ROWS = 1000
+"""How many unsuccessful executions one database query reads. All jobs may have failed at once."""
 
 AMISS = tuple(status for status in Status if status.final and status is not Status.SUCCESS)
 
@@ -59,32 +62,36 @@ class Counting:
 
     async def count(self) -> list[Count]:
         """Counts each interval. Intervals begin at multiples of `step_us`, so the first may begin before the window."""
-        step_us, until_us = self._step_us, self._window.to_us
-        open_ones = Counter(tick_us // step_us * step_us for tick_us in self._service.open_ticks())
+        step_us = self._step_us
+        unfinished = Counter(tick_us // step_us * step_us for tick_us in self._service.open_ticks())
+        starts = range(self._window.from_us // step_us * step_us, self._window.to_us, step_us)
+        totals = {from_us: Counter[str]() for from_us in starts}
+        async for from_us, counted in paced((start, one) for start in starts for one in self._read(start)):
+            totals[from_us].update(counted)
         found = []
-        for from_us in range(self._window.from_us // step_us * step_us, until_us, step_us):
-            sums = Counter[str]()
-            end_us = min(from_us + step_us, until_us)
-            for begin_us in range(from_us, end_us, SLICE_US):
-                await self._add(sums, begin_us, min(begin_us + SLICE_US, end_us))
+        for from_us, sums in totals.items():
             failed, mended, skipped = sums["failed"], sums["mended"], sums["skipped"]
-            good = sums["due"] - failed - mended - skipped - sums["killed"] - open_ones[from_us]
+            good = sums["due"] - failed - mended - skipped - sums["killed"] - unfinished[from_us]
             found.append(Count(from_us=from_us, success=max(0, good), failed=failed, mended=mended, skipped=skipped))
         return found
 
-    async def _add(self, sums: Counter[str], since_us: int, until_us: int) -> None:
-        """Adds a time span to `sums`. An index gives the total; only unsuccessful executions are read one by one."""
-        due = self._service.count_due(since_us, until_us)
-        sums["due"] += due
-        for status in AMISS if due else ():
-            offset, ended = 0, [(0, 0)] * READ_SLICE
-            while len(ended) == READ_SLICE:
-                ended = self._service.failed_executions(status, since_us, until_us, offset, READ_SLICE)
-                sums.update(self._word(status, uid, finished_us) for uid, finished_us in ended)
-                offset += len(ended)
-                if ended:
-                    await asyncio.sleep(0)  # the loop also schedules
-        await asyncio.sleep(0)
+    def _read(self, from_us: int) -> Iterator[Mapping[str, int]]:
+        """Yields the partial counts of one interval, one database query at a time.
+
+        An index gives the total. Only unsuccessful executions are read row by row.
+        """
+        end_us = min(from_us + self._step_us, self._window.to_us)
+        for since_us in range(from_us, end_us, SPAN_US):
+            until_us = min(since_us + SPAN_US, end_us)
+            due = self._service.count_due(since_us, until_us)
+            yield {"due": due}
+            for status in AMISS if due else ():
+                for offset in itertools.count(0, PAGE_ROWS):
+                    ended = self._service.failed_executions(status, since_us, until_us, offset, PAGE_ROWS)
+                    if ended:
+                        yield Counter(self._word(status, uid, finished_us) for uid, finished_us in ended)
+                    if len(ended) < PAGE_ROWS:
+                        break
 
     def _word(self, status: Status, uid: int, finished_us: int) -> str:
         if status not in FAILURES:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from itertools import islice
 from typing import ClassVar
@@ -14,6 +13,7 @@ from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US
 from meshcron.errors import InvalidRequest
+from meshcron.pacing import paced
 from meshcron.service.job_cache import QUARTER_US, JobCache
 from meshcron.service.recent_runs import runs_since
 from meshcron.service.sources import JobAttributes
@@ -58,7 +58,6 @@ def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes
 
 async def day_of(job_cache: JobCache, facts: JobAttributes, window: Window, now_us: int) -> JobDay:
     """The day of one job."""
-    await asyncio.sleep(0)  # the loop also schedules
     runs = await runs_since(job_cache, facts, window.from_us, now_us)
     oldest_us = runs[-1].due_us if runs else 0
     return JobDay(
@@ -94,7 +93,10 @@ class DayHandler(Handler):
         first, others = jobs_of_day(job_cache, window)
         length = min(JOBS_DEFAULT if page.length is None else page.length, JOBS_MAX)
         chosen = [*first, *others][page.start : page.start + length]
-        rows = [_row(facts.job.name, await day_of(job_cache, facts, window, now_us), now_us) for facts in chosen]
+        rows = [
+            _row(facts.job.name, await day_of(job_cache, facts, window, now_us), now_us)
+            async for facts in paced(chosen)
+        ]
         await self.show_list(([row] for row in rows), len(first) + len(others))
 
 

@@ -6,16 +6,19 @@ from collections.abc import Callable, Iterator, Sequence
 from operator import itemgetter
 from typing import Any
 
-from meshcron.api.base.handler import LIST_SLICE
 from meshcron.api.schema import views
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.query import Paging
 from meshcron.domain.model import Execution, Selection
 from meshcron.errors import InvalidRequest
+from meshcron.pacing import batches
 from meshcron.service.service import Service
 
 NATURAL = frozenset({"id", "started_at", "scheduled_at", "group", "run_id"})
 """Columns that need no sorting: executions are stored in the order in which they were decided."""
+
+PAGE_ROWS = 200
+"""How many executions one database query reads."""
 
 SORTED_MAX = 1000
 """The most executions that can be sorted by another column. A job usually keeps 100 runs."""
@@ -28,12 +31,8 @@ Read = Callable[[int, int], tuple[list[Execution], int]]
 
 
 def slices(service: Service, executions: Sequence[Execution], limit: int | None) -> Iterator[list[JsonObject]]:
-    """Renders executions of any jobs, `LIST_SLICE` at a time."""
-    for at in range(0, len(executions), LIST_SLICE):
-        yield [
-            views.execution(each, service.job_name(each.uid), output_limit=limit)
-            for each in executions[at : at + LIST_SLICE]
-        ]
+    """Renders executions of any jobs, in batches."""
+    return batches(views.execution(each, service.job_name(each.uid), output_limit=limit) for each in executions)
 
 
 def of_job(
@@ -63,7 +62,7 @@ def _paged(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iter
 
 
 def _slice(read: Read, page: Paging, offset: int) -> tuple[list[Execution], int]:
-    return read(offset, LIST_SLICE if page.end is None else max(0, min(LIST_SLICE, page.end - offset)))
+    return read(offset, PAGE_ROWS if page.end is None else max(0, min(PAGE_ROWS, page.end - offset)))
 
 
 def _pages(
@@ -73,7 +72,7 @@ def _pages(
     while some:
         yield [views.execution(each, name, output_limit=limit) for each in some]
         offset += len(some)
-        some = _slice(read, page, offset)[0] if len(some) == LIST_SLICE else []
+        some = _slice(read, page, offset)[0] if len(some) == PAGE_ROWS else []
 
 
 def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[JsonObject]], int]:

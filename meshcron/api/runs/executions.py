@@ -8,8 +8,9 @@ from itertools import count
 from typing import TYPE_CHECKING, ClassVar
 
 from meshcron.api.base import job_writes
-from meshcron.api.base.handler import LIST_SLICE, Handler
+from meshcron.api.base.handler import Handler
 from meshcron.api.runs import execution_list
+from meshcron.api.runs.execution_list import PAGE_ROWS
 from meshcron.api.runs.output import piece
 from meshcron.api.runs.runs import kill
 from meshcron.api.schema import fields, views
@@ -17,6 +18,7 @@ from meshcron.api.schema.query import Query
 from meshcron.domain.commands import ClearHistory, StopRun
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status
 from meshcron.errors import Conflict, InvalidRequest, NoLeader, UnknownExecution, UnknownJob
+from meshcron.pacing import paced
 from meshcron.service.service import Service
 
 if TYPE_CHECKING:
@@ -171,12 +173,11 @@ async def _armed(service: Service, filters: dict[str, object], query: Query, mos
     """The newest executions that are armed or waiting, as the query asks. Both are stored as armed."""
     word = query.text("status")
     found: list[Execution] = []
-    for offset in count(0, LIST_SLICE):
-        some = service.history(filters=filters, offset=offset, limit=LIST_SLICE)
+    async for offset in paced(count(0, PAGE_ROWS)):
+        some = service.history(filters=filters, offset=offset, limit=PAGE_ROWS)
         found += [each for each in some if views.execution_status(each) == word]
-        if len(some) < LIST_SLICE or len(found) >= most:
+        if len(some) < PAGE_ROWS or len(found) >= most:
             break
-        await asyncio.sleep(0)
     return found[:most]
 
 

@@ -16,6 +16,7 @@ from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job, Status
 from meshcron.domain.pauses import FOR_GOOD_US
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
+from meshcron.pacing import paced
 from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.job_cache import JobCache
 from meshcron.service.last_success import LastSuccess, last_success
@@ -231,7 +232,7 @@ class OverviewPage(Page):
         first, others = jobs_of_day(job_cache, window)
         chosen = others[: max(0, ROWS_MAX - len(first))]
         rows = []
-        for facts in [*first[:ROWS_MAX], *sorted(chosen, key=lambda facts: facts.job.name)]:
+        async for facts in paced([*first[:ROWS_MAX], *sorted(chosen, key=lambda facts: facts.job.name)]):
             found = await day_of(job_cache, facts, window, now_us)
             bad = sum(run.status in FAILURES for run in found.runs)
             made_of = now_us // MINUTE_US, found  # a minute is less than a pixel

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron.api.base.changes import COMMENT, COMMENT_TURNS, NAMED_MAX, SLICE, Changes
+from meshcron.api.base.changes import CLIENTS_PER_BATCH, COMMENT, COMMENT_TURNS, NAMED_MAX, Changes
 from meshcron.errors import NoEvents
 from meshcron.formats.rows import Drop, DropHistory, ExecutionRow, JobStateRow, MetaRow, Row
 from tests.unit import virtual_time
@@ -206,7 +206,7 @@ def test_many_clients_are_told_piece_by_piece() -> None:
     """The loop does other things in between; there is a limit, and at the end everybody hears of it."""
 
     async def story(scene: Scene) -> None:
-        more = [Listener() for _ in range(2 * SLICE)]
+        more = [Listener() for _ in range(2 * CLIENTS_PER_BATCH)]
         scene.changes.clients_max = len(more) + 1
         for one in more:
             scene.changes.add(one)
@@ -214,7 +214,7 @@ def test_many_clients_are_told_piece_by_piece() -> None:
             scene.changes.add(Listener())
         scene.changes.written([scene.run()])
         scene.changes.turn()
-        assert sum(bool(one.heard) for one in more) == SLICE - 1
+        assert sum(bool(one.heard) for one in more) == CLIENTS_PER_BATCH - 1
         for _ in range(3):
             await asyncio.sleep(0)
         assert all(one.heard == scene.listener.heard for one in more)

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import time
 from collections.abc import Sequence
 from itertools import pairwise
+from unittest.mock import patch
 
 import msgspec
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from meshcron import pacing
 from meshcron.api.base import job_list
 from meshcron.api.base.job_list import COLUMNS, JobLists
 from meshcron.api.schema.query import Query
@@ -115,8 +118,7 @@ def test_slices_change_nothing(retries: list[int], descending: bool, start: int,
     whole = sorted(
         (cluster.views[name] for name in sorted(cluster.views)), key=lambda view: view.job.retries, reverse=descending
     )
-    job_list.SLICE, kept = 7, job_list.SLICE
-    try:
+    with patch.object(pacing, "perf_counter", itertools.count(0, pacing.BUDGET_SECONDS / 7).__next__):
         names, total = chosen(
             cluster,
             _sort="retries",
@@ -124,32 +126,31 @@ def test_slices_change_nothing(retries: list[int], descending: bool, start: int,
             _start=str(start),
             _end=str(start + length),
         )
-    finally:
-        job_list.SLICE = kept
     assert total == len(retries)
     assert names == [view.job.name for view in whole[start : start + length]]
 
 
 def test_many_jobs_leave_the_loop_free() -> None:
-    """While twenty slices are chosen from, the loop turns at least as often."""
+    """The search takes more than twenty time budgets, and the event loop runs after each."""
     cluster, turns = FakeCluster(), 0
     blank = cluster.add_job("a")
-    cluster.views = {f"{n:05d}": blank for n in range(20 * job_list.SLICE)}
+    cluster.views = {f"{n:05d}": blank for n in range(20 * job_list.UNCACHED_MAX)}
 
-    async def count() -> None:
+    async def count_turns() -> None:
         nonlocal turns
         while True:
             turns += 1
             await asyncio.sleep(0)
 
     async def both() -> None:
-        counting = asyncio.get_running_loop().create_task(count())
+        counting = asyncio.get_running_loop().create_task(count_turns())
         await JobLists(cluster.service(), LastRuns(cluster.service()), time.monotonic, int).choose(
             Query({"_sort": [b"retries"]})
         )
         counting.cancel()
 
-    asyncio.run(both())
+    with patch.object(pacing, "perf_counter", itertools.count(0, pacing.BUDGET_SECONDS / 1900).__next__):
+        asyncio.run(both())
     assert turns >= 20
 
 
@@ -157,7 +158,7 @@ def test_readers_share_what_takes_long() -> None:
     """A hundred pages that show 20,000 jobs by their next run ask every few seconds: the jobs are looked through once
     for all who ask while the answer is fresh. A job that is added shows at once."""
     cluster = FakeCluster()
-    for number in range(job_list.SLICE + 1):
+    for number in range(job_list.UNCACHED_MAX + 1):
         cluster.add_job(f"{number:05d}", retries=number % 7)
     service, looks, now = cluster.service(), 0, 100.0
 
@@ -204,7 +205,7 @@ def test_readers_of_whole_lists_take_turns() -> None:
 
         async def reader(number: int) -> None:
             while True:
-                await lists.turn()
+                await lists.turnstile.wait()
                 shown[number] += 1
 
         readers = [asyncio.create_task(reader(number)) for number in range(len(shown))]

@@ -52,7 +52,7 @@ def test_another_step(admin: Client) -> None:
 
 def test_all_jobs_failed_at_once(admin: Client, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
     """They are read in pages."""
-    monkeypatch.setattr(counts, "READ_SLICE", 4)
+    monkeypatch.setattr(counts, "PAGE_ROWS", 4)
     for _ in range(10):
         ended(cluster, "broken", 70, Status.TIMEOUT)
     assert admin("GET", "/v1/history/counts").json[44] == row("2030-01-01T01:00:00Z", 0, 10, 0, 0)

@@ -8,8 +8,8 @@ from typing import Any
 
 import pytest
 
-from meshcron.api.base.handler import LIST_SLICE
 from meshcron.api.runs import executions
+from meshcron.api.runs.execution_list import PAGE_ROWS
 from meshcron.api.runs.executions import OUTPUT_SHOWN_MAX
 from meshcron.domain.commands import StopRun
 from meshcron.domain.model import SECOND_US, Execution, Status
@@ -82,10 +82,10 @@ def test_numbers_sort_as_numbers(admin: Client, cluster: FakeCluster) -> None:
 def test_long_history(admin: Client, cluster: FakeCluster) -> None:
     """More than a slice is read page by page and comes whole; sorted by another column there is a limit."""
     cluster.add_job("a")
-    for _ in range(2 * LIST_SLICE + 1):
+    for _ in range(2 * PAGE_ROWS + 1):
         cluster.add_execution("a")
-    assert len(admin("GET", "/v1/executions/a").json) == 2 * LIST_SLICE + 1
-    assert len(admin("GET", f"/v1/executions/a?_start=1&_end={LIST_SLICE + 6}").json) == LIST_SLICE + 5
+    assert len(admin("GET", "/v1/executions/a").json) == 2 * PAGE_ROWS + 1
+    assert len(admin("GET", f"/v1/executions/a?_start=1&_end={PAGE_ROWS + 6}").json) == PAGE_ROWS + 5
     for _ in range(1000):
         cluster.add_execution("a")
     answer = admin("GET", "/v1/executions/a?_sort=status")
@@ -97,7 +97,7 @@ def test_a_list_that_breaks_in_the_middle_looks_broken(
 ) -> None:
     """The job is deleted while its history is sent: half a list has no proper end."""
     cluster.add_job("a")
-    for _ in range(2 * LIST_SLICE + 1):
+    for _ in range(2 * PAGE_ROWS + 1):
         cluster.add_execution("a")
     read = cluster.executions
 
@@ -319,11 +319,11 @@ def test_waiting_is_found_among_many(admin: Client, cluster: FakeCluster) -> Non
     cluster.add_job("a")
     waiting = [cluster.add_execution("a", Status.ARMED, started_wall_us=0) for _ in range(5)]
     cluster.waiting = {each.id: "all slots are in use" for each in waiting}
-    for _ in range(3 * LIST_SLICE):
+    for _ in range(3 * PAGE_ROWS):
         cluster.add_execution("a", Status.ARMED, started_wall_us=0)
     found = admin("GET", "/v1/history?status=waiting&_start=1&_end=4").json
     assert [each["id"] for each in found] == [waiting[at].public_id for at in (3, 2, 1)]
-    assert len(admin("GET", f"/v1/history?status=armed&_start=0&_end={LIST_SLICE + 5}").json) == LIST_SLICE + 5
+    assert len(admin("GET", f"/v1/history?status=armed&_start=0&_end={PAGE_ROWS + 5}").json) == PAGE_ROWS + 5
 
 
 def test_busy(admin: Client, cluster: FakeCluster, history: list[str]) -> None:
