@@ -10,14 +10,14 @@ HOME = "/ui/"
 
 
 def page_url(*parts: str, **query: object) -> str:
-    """`/ui/` and the parts, each percent-encoded whole; a parameter that is empty is left out."""
+    """The URL of a page, from its path segments. Empty parameters are omitted."""
     given = {name: value for name, value in query.items() if value not in (None, "", False)}
     path = HOME + "/".join(_part(part) for part in parts)
     return f"{path}?{urlencode(given)}" if given else path
 
 
 def _part(part: str) -> str:
-    """Percent-encodes a path segment. A segment of only dots is encoded too, or it would lead to another folder."""
+    """Percent-encodes a path segment. A segment of only dots is encoded too, or it would lead to another directory."""
     return quote(part, safe="") if part.strip(".") else part.replace(".", "%2E")
 
 
@@ -32,11 +32,11 @@ def run_url(run_id: str, execution_id: str = "") -> str:
 
 
 def output_url(name: str, execution_id: str, **query: object) -> str:
-    """The output of an execution, at the API."""
+    """The API URL of the output of an execution."""
     path = f"/v1/jobs/{_part(name)}/executions/{_part(execution_id)}/output"
     return f"{path}?{urlencode(query)}" if query else path
 
 
 def job_link(name: str) -> Markup:
-    """A job's name, which leads to its page."""
+    """The name of a job as a link to its page."""
     return tag("a", name, href=job_url(name), title=name)

@@ -1,6 +1,6 @@
 """Shows the state of a job or run as an icon, a word and a colour.
 
-The text colour means done, blue means running, ochre is a warning that can wait, and red needs attention.
+Green is success, blue is running, ochre is a warning, red needs attention, and grey did not run.
 """
 
 from __future__ import annotations
@@ -12,28 +12,34 @@ from meshcron.web.widgets.markup import Markup, join, tag
 
 WORDS = MappingProxyType(
     {
-        "ok": "ok",
-        "success": "ok",
+        "ok": "OK",
+        "success": "OK",
         "failed": "failed",
         "timeout": "timed out",
         "lost": "lost",
         "running": "running",
-        "armed": "starts",
-        "waiting": "late",
+        "armed": "starting",
+        "waiting": "waiting",
         "late": "late",
         "skipped": "skipped",
-        "disabled": "off",
+        "disabled": "disabled",
+        "paused": "paused",
         "killed": "killed",
-        "new": "never ran",
+        "new": "not run yet",
+        "offline": "machine offline",
+        "unrunnable": "no matching machine",
     }
 )
-"""State -> what the page calls it."""
+"""The label of each state. `offline` is a run that had started when its machine went offline."""
 
 _TONES = MappingProxyType(
     {
         "waiting": "warn",
         "late": "warn",
+        "offline": "warn",
+        "unrunnable": "act",
         "running": "run",
+        "paused": "off",
         "armed": "off",
         "skipped": "off",
         "disabled": "off",
@@ -48,7 +54,7 @@ _SHAPES = MappingProxyType(
         "warn": Markup('<path d="M6 1.5v6M6 9.8v.7"/>'),
         "run": Markup('<path d="M3 1.8l7 4.2-7 4.2z"/>'),
         "off": Markup('<path d="M2 6h8"/>'),
-        "ok": Markup('<circle cx="6" cy="6" r="2"/>'),
+        "ok": Markup('<path d="M2 6.5l2.8 2.8L10 3"/>'),
     }
 )
 """Each colour has its own shape, so that colour is never the only signal."""

@@ -14,6 +14,9 @@ from meshcron.web.widgets.markup import Markup, join, tag
 KIB = 1024
 
 
+WITHOUT_ZONE = ("@at", "@every", "@reboot")
+"""Schedules that mean the same in every time zone."""
+
 WEEKDAY_US = 5 * DAY_US
 """Up to this far ahead, the weekday is enough to name a day."""
 
@@ -99,6 +102,13 @@ took = short
 """The duration formatters, under the names that the templates use."""
 
 
+def exit_text(exit_code: int | None, signal: int | None = None) -> str:
+    """How a process ended: `exit 11`, `signal 9`; "" if there was no process."""
+    if signal is not None:
+        return f"signal {signal}"
+    return "" if exit_code is None else f"exit {exit_code}"
+
+
 def size(count: int) -> str:
     """A number of bytes, rounded: `850 bytes`, `10 MiB`, `1.5 GiB`."""
     if count < KIB:
@@ -113,10 +123,18 @@ def plural(count: int, noun: str, nouns: str = "") -> str:
 
 
 def schedule_words(words: str, job: Job) -> str:
-    """The schedule of a job in words, with its time zone where it names a time of day."""
+    """The schedule of a job in words, with its time zone if that matters: `At 02:30 (UTC)`."""
+    words, zone = schedule_and_zone(words, job)
+    return f"{words} ({zone})" if zone else words
+
+
+def schedule_and_zone(words: str, job: Job) -> tuple[str, str]:
+    """The schedule of a job in words, and its time zone. The zone is "" unless the words name a time or a day."""
     if job.parent_jobs and job.schedule == "@manually":
-        return f"After {', '.join(job.parent_jobs)}"
-    return f"{words}, {job.timezone} time" if job.timezone and ":" in words else words
+        return f"After {', '.join(job.parent_jobs)}", ""
+    has_zone = (":" in words or "," in words) and not any(kind in job.schedule for kind in WITHOUT_ZONE)
+    prefix_zone = "".join(job.schedule.split()[:1]).partition("TZ=")[2]
+    return words, (prefix_zone or job.timezone or "UTC") if has_zone else ""
 
 
 def end_of_pause(text: str, times: Times) -> int:

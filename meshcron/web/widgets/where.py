@@ -11,28 +11,28 @@ HOST = f"{FACT_PREFIX}host"
 SYSTEM = f"{FACT_PREFIX}os"
 
 NAMED_MAX = 4
-"""A sentence names at most this many agents. For more, it gives their number."""
+"""A sentence names at most this many machines. For more, it gives their number."""
 
 
 def wanted(job: Job) -> str:
     """For a column: `role=web`, `one of role=db`, `all`."""
-    tags, count = _own_tags(job), lowest_count(job.tags)
+    tags, count = tags_text(job), lowest_count(job.tags)
     if tags:
         return f"{_some(count)} of {tags}" if count else tags
     return f"any {_some(count)}" if count else "all"
 
 
 def found(job: Job, members: Sequence[MemberView]) -> str:
-    """In a sentence: `on one of db1, db2`, `on all 3 agents`, `on no agent: none has role=gpu`."""
+    """For a sentence: `on one of db1, db2`, `on all 3 machines`, `on no machine: none that is online has role=gpu`."""
     alive = sum(member.status == ALIVE for member in members)
     fit = [member.name for member in fitting(job.tags, members)]
     count = lowest_count(job.tags)
     if not fit:
-        return f"on no agent: none that is up has {_own_tags(job)}"
-    names = ", ".join(fit) if len(fit) <= NAMED_MAX else f"{len(fit)} agents"
+        return f"on no machine: none that is online has {tags_text(job)}"
+    names = ", ".join(fit) if len(fit) <= NAMED_MAX else f"{len(fit)} machines"
     if count and count < len(fit):
         return f"on {_some(count)} of {names}"
-    return f"on all {alive} agents" if len(fit) == alive > 1 else f"on {names}"
+    return f"on all {alive} machines" if len(fit) == alive > 1 else f"on {names}"
 
 
 def waiting_for(machines: Collection[str]) -> str:
@@ -41,8 +41,8 @@ def waiting_for(machines: Collection[str]) -> str:
     return f"waiting for {names}" if machines else ""
 
 
-def _own_tags(job: Job) -> str:
-    """The job's tags as text, without the operating system tag, which only means "any agent"."""
+def tags_text(job: Job) -> str:
+    """The job's tags as text, without the operating system tag, which only means "any machine"."""
     tags = without_counts(job.tags)
     return " ".join(value if key == HOST else f"{key}={value}" for key, value in tags.items() if key != SYSTEM)
 

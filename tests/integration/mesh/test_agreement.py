@@ -35,7 +35,7 @@ PAUSED = "three"
 
 WORST_FIRST = ("failed", "timeout", "killed", "success", "skipped")
 FAILED = {"failed", "timeout"}
-STATUS = r'<span class="status \w+"><svg.*?</svg>([a-z ]+)<'
+STATUS = r'<span class="status \w+"><svg.*?</svg>([A-Za-z ]+)<'
 WAIT_SECONDS = 90.0
 
 

@@ -56,7 +56,7 @@ def test_a_skipped_tick_is_not_the_time_of_the_last_success(admin, cluster, reas
     cluster.add_job("backup")
     run(cluster, "backup", "r1", one=Status.SUCCESS)
     miss(cluster, Status.SKIPPED, reason)
-    assert last_cell(admin) == "ok 1 h ago"
+    assert last_cell(admin) == "OK 1 h ago"
 
 
 def test_a_run_is_not_listed_as_ok_on_the_machine_that_missed_it(admin, cluster):
@@ -68,6 +68,6 @@ def test_a_run_is_not_listed_as_ok_on_the_machine_that_missed_it(admin, cluster)
 
 def test_jobs_names_the_lock_that_a_first_run_waits_for(admin, cluster, monkeypatch):
     cluster.add_job("backup", lock="db")
-    assert last_cell(admin) == "never ran"
+    assert last_cell(admin) == "not run yet"
     monkeypatch.setattr(cluster, "lock_waits", lambda _uid: {"r1": "lock db is held by report on db1"})
     assert last_cell(admin) == "waiting for lock db"

@@ -12,12 +12,12 @@ from meshcron.web.pages import agents
 from tests.unit.api.test_last_run import run
 from tests.unit.web.test_pages import page, words
 
-SHOWN = {"success": "ok", "failed": "failed", "timeout": "timed out", "lost": "lost", "killed": "killed"}
+SHOWN = {"success": "OK", "failed": "failed", "timeout": "timed out", "lost": "lost", "killed": "killed"}
 WORST_FIRST = ("failed", "timeout", "lost", "killed", "success")
 
 
 def listed_state(admin):
-    return re.search(r'class="last"><span class="status \w+"><svg.*?</svg>([a-z ]+)<', page(admin, "/ui/jobs"))[1]
+    return re.search(r'class="last"><span class="status \w+"><svg.*?</svg>([A-Za-z ]+)<', page(admin, "/ui/jobs"))[1]
 
 
 @pytest.mark.parametrize(("first", "last"), [*product(WORST_FIRST, ["success", "killed"]), ("success", "failed")])

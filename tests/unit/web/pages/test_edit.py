@@ -134,7 +134,7 @@ def test_preview(admin: Browser, cluster: FakeCluster) -> None:
     assert "every day, as in a crontab 00:00 Tue 1 Jan" in said
     assert "It runs on one of agent1, agent2" in said
     said = words(admin.post("/ui/new", **form | {"tags": "role=gpu"}).body.decode())
-    assert "It runs on no agent: none that is up has role=gpu" in said
+    assert "It runs on no machine: none that is online has role=gpu" in said
     said = words(admin.post("/ui/new", **form | {"tags": "gpu"}).body.decode())
     assert "&#x27;gpu&#x27; is not a tag." in said
     assert "The tags have an error" in said

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Job
-from meshcron.web.widgets.text import Times, plural, schedule_words, span, took
+from meshcron.web.widgets.text import Times, exit_text, plural, schedule_words, span, took
 
 NOW_US = 1_797_559_920 * SECOND_US
 """Friday, 18 December 2026, 03:12 in Berlin."""
@@ -54,6 +54,10 @@ def test_due() -> None:
     assert [BERLIN.due(NOW_US), BERLIN.due(NOW_US + 10 * SECOND_US)] == ["03:12", "03:12:10"]
 
 
+def test_exit_text() -> None:
+    assert [exit_text(11), exit_text(0), exit_text(None, 9), exit_text(None)] == ["exit 11", "exit 0", "signal 9", ""]
+
+
 def test_plural() -> None:
     """Numbers agree with their noun."""
     assert [plural(1, "job"), plural(0, "job"), plural(2922, "run")] == ["1 job", "0 jobs", "2,922 runs"]
@@ -62,8 +66,12 @@ def test_plural() -> None:
 def test_schedule_in_words() -> None:
     """A time of day comes with its zone. A job that follows others says so."""
     job = Job(name="a", schedule="30 2 * * *", timezone="Europe/Berlin")
-    assert schedule_words("At 02:30", job) == "At 02:30, Europe/Berlin time"
-    assert schedule_words("At 02:30", replace(job, timezone="")) == "At 02:30"
+    assert schedule_words("At 02:30", job) == "At 02:30 (Europe/Berlin)"
+    assert schedule_words("At 02:30", replace(job, timezone="")) == "At 02:30 (UTC)"
+    assert schedule_words("At 02:30", replace(job, schedule="CRON_TZ=Asia/Tokyo 30 2 * * *")).endswith("(Asia/Tokyo)")
+    assert schedule_words("Every hour, only on Monday", replace(job, timezone="")).endswith("(UTC)")
+    once = "Once, at 2030-01-01T02:30:00Z"
+    assert schedule_words(once, replace(job, schedule="@at 2030-01-01T02:30:00Z")) == once
     assert schedule_words("Every 10 seconds", job) == "Every 10 seconds"
     after = replace(job, schedule="@manually", parent_jobs=("backup", "dump"))
     assert schedule_words("Only when asked to", after) == "After backup, dump"
