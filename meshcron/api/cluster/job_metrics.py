@@ -46,7 +46,7 @@ async def job_metrics(service: Service, lists: JobLists) -> bytes:
             for name, labels, value in _samples(view, service.run_counts(view.uid), failed=failed):
                 family = name.removesuffix("_sum").removesuffix("_count")
                 texts[family] += f'meshcron_{name}{{job_name="{view.job.name}"{labels}}} {value}\n'.encode()
-        await lists.turn()
+        await lists.turnstile.wait()
     return b"".join(texts.values())
 
 
