@@ -10,8 +10,9 @@ from meshcron.domain.model import Condition, has_tags, without_counts
 
 ALIVE = 1
 LEAVING = 2
+LEFT = 3
 FAILED = 4
-"""The status of a member that is online, is leaving the cluster, or is offline. The numbers are Serf's."""
+"""The status of a member that runs jobs, that has left permanently, or that is offline. The numbers are Serf's."""
 
 
 class MemberView(Struct, frozen=True, kw_only=True):

@@ -85,7 +85,7 @@ class JobCache:
     """The jobs of one agent's cluster, as the pages and the API show them."""
 
     def __init__(self, service: Service, last_runs: LastRuns) -> None:
-        self._service = service
+        self.service = service
         self.last_runs = last_runs
         self._runs: Cache[str, list[RunSummary]] = Cache(JOBS_MAX)
         self._ahead: Cache[str, ComingTicks] = Cache(JOBS_MAX)
@@ -106,16 +106,16 @@ class JobCache:
 
     def _looked(self) -> tuple[Sequence[JobAttributes], Sequence[JobAttributes]]:
         """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
-        index = self._service.index(), self._service.index_on_disk()
+        index = self.service.index(), self.service.index_on_disk()
         if (known := self._jobs.get(None, index)) is None:
-            found = self._service.all_job_attributes()
+            found = self.service.all_job_attributes()
             needing = [facts for facts in found if self.needs_attention(facts)]
             known = self._jobs.put(None, index, (found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)))
         return known
 
     def state(self, facts: JobAttributes) -> str:
         """The state of a job in a word (web/widgets/states.py)."""
-        if self._service.job_status(facts) == "running":
+        if self.service.job_status(facts) == "running":
             return "running"
         if facts.job.disabled:
             return "disabled"
@@ -133,9 +133,9 @@ class JobCache:
     async def load_results(self) -> None:
         """Reads the results that `needing` will ask for, so that the loop can schedule in between."""
         async for facts in paced(
-            [one for one in self._service.all_job_attributes() if not self.last_runs.is_known(one)]
+            [one for one in self.service.all_job_attributes() if not self.last_runs.is_known(one)]
         ):
-            if self._service.job_attributes(facts.job.name) is not None:
+            if self.service.job_attributes(facts.job.name) is not None:
                 self.last_runs.of(facts)
 
     def runs(self, facts: JobAttributes, now_us: int) -> list[RunSummary]:
@@ -150,7 +150,7 @@ class JobCache:
 
     def executions(self, facts: JobAttributes, offset: int) -> list[Execution]:
         """RUNS_MAX executions of a job, newest first."""
-        return self._service.executions(facts.job.name, newest_first=True, offset=offset, limit=RUNS_MAX)[0]
+        return self.service.executions(facts.job.name, newest_first=True, offset=offset, limit=RUNS_MAX)[0]
 
     def whole_run(self, some: Sequence[Execution], agent: str = "") -> Sequence[Execution]:
         """All executions of a run of which a filter has found `some`; with `agent`, those on that machine.
@@ -158,13 +158,13 @@ class JobCache:
         The result of a run must not be computed from a part of it.
         """
         try:
-            return [one for one in self._service.run(some[0].run_id) if agent in {"", one.agent}] or some
+            return [one for one in self.service.run(some[0].run_id) if agent in {"", one.agent}] or some
         except UnknownExecution:  # it was just pruned
             return some
 
     def lacks_some(self, facts: JobAttributes) -> bool:
         """Whether older executions of a job are gone from its history."""
-        _, kept = self._service.executions(facts.job.name, newest_first=True, limit=1)
+        _, kept = self.service.executions(facts.job.name, newest_first=True, limit=1)
         return facts.success_count + facts.error_count > kept
 
     def begun(self, facts: JobAttributes, now_us: int) -> list[RunSummary]:
@@ -190,7 +190,7 @@ class JobCache:
         next_us = facts.next_wall_us
         if facts.job.disabled or not next_us or next_us >= until_us:
             return []
-        if (real := self._service.coming(facts.job, TICKS_MAX)) is not None:
+        if (real := self.service.coming(facts.job, TICKS_MAX)) is not None:
             return [tick for tick in real if now_us < tick < until_us]
         ticks = self.ahead(facts.job, until_us).between(now_us, until_us)
         if ticks and "@every" in facts.job.schedule:
@@ -204,7 +204,7 @@ class JobCache:
         next_us = facts.next_wall_us
         if facts.job.disabled or not next_us:
             return []
-        if (real := self._service.coming(facts.job, count)) is not None:
+        if (real := self.service.coming(facts.job, count)) is not None:
             return list(real)
         ahead = self.ahead(facts.job, now_us)
         step_us = ahead.step_us
@@ -233,11 +233,11 @@ class JobCache:
             return ComingTicks(job.schedule, (), complete=True)
 
     def _explain(self, job: Job, count: int) -> Explained:
-        return self._service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
+        return self.service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
 
     def mended(self, run: RunSummary, name: str) -> RunSummary:
         """Marks a failed run as mended if a later run succeeded, or if a user marked the failure as seen."""
-        facts = self._service.job_attributes(name)
+        facts = self.service.job_attributes(name)
         if facts is None or run.status not in FAILURES:
             return run
         good = self.last_runs.succeeded_us(facts) > run.finished_us > 0
@@ -263,7 +263,7 @@ class JobCache:
     def _count(self, quarter: int, *, refresh: bool = False) -> int:
         if not refresh and (known := self._quarters.get(quarter)) is not None:
             return known
-        count = self._service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
+        count = self.service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
         return self._quarters.put(quarter, None, count)
 
 

@@ -258,6 +258,10 @@ class Service:
             raise UnknownJob(name)
         return view
 
+    def find_job(self, name: object) -> JobView | None:
+        """One job, or None. `name` may be unvalidated input."""
+        return self._catalog.job_view(name) if isinstance(name, str) else None
+
     def run_counts(self, uid: int) -> RunCounts:
         """How the runs of a job have ended since this agent started."""
         return self._cluster.run_counts(uid)

@@ -4,29 +4,29 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Sequence
+from functools import partial
 from http import HTTPStatus
 from urllib.parse import quote
 
-import msgspec
-from msgspec.structs import replace
 from tornado.httputil import HTTPHeaders
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import forms, http_jobs
 from meshcron.api.schema.bodies import JsonObject, printable
-from meshcron.domain.commands import JobResponse, JobView, PutJob
+from meshcron.domain.commands import JobResponse, JobView
 from meshcron.domain.model import Job, has_tags, without_counts
-from meshcron.domain.results import FAILURES
-from meshcron.errors import Conflict, InvalidRequest, PreconditionFailed, UnknownJob
-from meshcron.service.cluster_views import MemberView
+from meshcron.errors import InvalidRequest, PreconditionFailed, UnknownJob
+from meshcron.service.actions.jobs import (
+    NO_JOB,
+    Precondition,
+    edit_job,
+    save_job,
+)
+from meshcron.service.cluster_views import LEFT, MemberView
 from meshcron.service.job_metadata import source_of
-from meshcron.service.seen import Seen, with_seen
 from meshcron.service.service import Service
 from meshcron.text import tag_warning
 from meshcron.text.times import instant_text
-
-NO_JOB = 0
-"""The revision of a job that does not exist; the first revision of a job is 1."""
 
 HINT = 'the ETag that GET answered, with its quotes: "7"'
 
@@ -58,6 +58,11 @@ def if_revision(headers: HTTPHeaders, stored: int = NO_JOB) -> int | None:
             "no revision of a job fulfils If-Match and If-None-Match; send the ETag that GET answered"
         )
     return stored if stored in wanted else max(wanted)
+
+
+def precondition(headers: HTTPHeaders) -> Precondition:
+    """The conditional headers of a request, in the form that the actions take."""
+    return partial(if_revision, headers)
 
 
 def check(headers: HTTPHeaders, stored: int) -> None:
@@ -100,9 +105,6 @@ def _revisions(headers: HTTPHeaders, header: str, *, weak: bool) -> set[int]:
     return found
 
 
-LEFT = 3
-"""Status of a member that is gone for good (serf's number)."""
-
 IMPORT_SOURCES = ("crontab", "dkron")
 """The sources of jobs that were imported once. Any other source is a set of files that is applied repeatedly."""
 
@@ -138,55 +140,22 @@ def show_answer(
     show(handler, answer.view, status, warnings)
 
 
-EDIT_TRIES = 5
-"""How often an edit is tried when other edits get in first."""
-
-EDIT_PAUSE_SECONDS = 0.05
-"""The pause between two tries, so that this agent can learn of the other edit."""
-
-
-def toggled(job: Job) -> Job:
-    """The job with `disabled` inverted."""
-    return msgspec.structs.replace(job, disabled=not job.disabled)
-
-
-def switched(*, disabled: bool) -> Callable[[Job], Job]:
-    """A function that disables or enables a job."""
-    return lambda job: msgspec.structs.replace(job, disabled=disabled)
-
-
-async def let_wait(handler: Handler, name: str, run_id: str = "") -> JobResponse:
-    """Marks the last failure of a job as seen. `run_id` is the run that the user looked at. Raises Conflict if there is
-    no failure, or a newer one."""
-    context = handler.context
-    facts = context.service.job_attributes(name)
-    if facts is None:
-        raise UnknownJob(name)
-    now_us = context.wall_clock_us()
-    failed = next((run for run in context.job_cache.runs(facts, now_us) if run.status in FAILURES), None)
-    if context.job_cache.result(facts) not in FAILURES or failed is None:
-        raise Conflict("name", f"the last run of {name!r} did not fail", "nothing has to wait")
-    if run_id not in {"", failed.run_id}:
-        raise Conflict("run_id", "another run has failed since", f"look at {failed.run_id}")
-    seen = Seen(failed.run_id, handler.actor, now_us, facts.last_error_wall_us, facts.last_success_wall_us)
-    return await edit(handler, name, lambda job: with_seen(job, seen))
-
-
 async def put(handler: Handler, body: JsonObject, name: str | None) -> None:
-    """Stores the job of a body. Answers 201, even if it replaces a job."""
-    stored = current(handler, body.get("name") if name is None else name)
-    store = _replace if must_exist(handler.request.headers) else _store
-    answer = await store(handler, body, name, stored)
+    """Saves the job that a body describes. Responds with 201, even if it replaces a job."""
+    service = handler.context.service
+    stored = service.find_job(body.get("name") if name is None else name)
+    save = _replace if must_exist(handler.request.headers) else _create_or_replace
+    answer = await save(handler, body, name, stored)
     handler.set_header("Location", f"/v1/jobs/{quote(answer.view.job.name)}")
-    paused = [] if stored else paused_cluster(handler.context.service)
-    show_answer(handler, answer, HTTPStatus.CREATED, warnings(handler, body, answer.view.job) + paused)
+    paused = [] if stored else paused_cluster(service)
+    show_answer(handler, answer, HTTPStatus.CREATED, warnings(service, body, answer.view.job) + paused)
 
 
-def warnings(handler: Handler, body: JsonObject, job: Job) -> list[str]:
+def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
     """Warnings for input that is accepted but is probably a mistake."""
     told = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()]
     told += managed_by_apply(job) if body.keys() - {"paused_until"} else []  # apply keeps a pause
-    return told + likely_mistakes(job, handler.context.service.members() if job.tags else ())
+    return told + likely_mistakes(job, service.members() if job.tags else ())
 
 
 def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:
@@ -218,79 +187,42 @@ def no_agent(job: Job, members: Sequence[MemberView]) -> list[str]:
     return [tag_warning.message("the job", asked, printable(", ".join(known), TAGS_CHARS_MAX))]
 
 
-async def _store(handler: Handler, body: JsonObject, name: str | None, stored: JobView | None) -> JobResponse:
+async def edit(
+    handler: Handler, name: str, change: Callable[[Job], Job], *, run_on_create: bool = False
+) -> JobResponse:
+    """Edits a job under the conditional headers and the `Idempotency-Key` of the request."""
+    return await edit_job(
+        handler.context.service,
+        handler.caller,
+        name,
+        change,
+        precondition=precondition(handler.request.headers),
+        run_on_create=run_on_create,
+        key=handler.key,
+    )
+
+
+async def _create_or_replace(
+    handler: Handler, body: JsonObject, name: str | None, stored: JobView | None
+) -> JobResponse:
     before = stored.job if stored else None
-    command = PutJob(
-        job=signed(handler, forms.job_form(body, before, name), before),
+    return await save_job(
+        handler.context.service,
+        handler.caller,
+        forms.job_form(body, before, name),
+        before,
         if_revision=if_revision(handler.request.headers, stored.revision if stored else NO_JOB),
         run_on_create="runoncreate" in handler.query,
-        actor=handler.actor,
+        key=handler.key,
     )
-    return await handler.context.service.put_job(command, handler.key)
 
 
 async def _replace(handler: Handler, body: JsonObject, name: str | None, stored: JobView | None) -> JobResponse:
     """Replaces a job through `edit`, so that a job that is deleted at the same moment is not created again."""
-    run_now = "runoncreate" in handler.query
+    run = "runoncreate" in handler.query
     if stored is not None:
         try:
-            return await edit(handler, stored.job.name, lambda job: forms.job_form(body, job, name), run_now=run_now)
+            return await edit(handler, stored.job.name, lambda job: forms.job_form(body, job, name), run_on_create=run)
         except UnknownJob:
             pass
     raise PreconditionFailed("there is no such job, and If-Match wants one; leave it out to create the job")
-
-
-async def edit(
-    handler: Handler, name: str, change: Callable[[Job], Job], *, run_now: bool = False, one_of_several: bool = False
-) -> JobResponse:
-    """Applies `change` to a job and stores it. Tries again if another edit gets in first, and raises Conflict after
-    EDIT_TRIES tries. `one_of_several`: the request changes other jobs, too."""
-    key = f"{handler.key}+{name}" if handler.key and one_of_several else handler.key
-    for _ in range(EDIT_TRIES):
-        view = handler.context.service.job(name)
-        wanted = if_revision(handler.request.headers, view.revision)
-        command = PutJob(
-            job=signed(handler, change(view.job), view.job),
-            if_revision=view.revision if wanted is None else wanted,
-            run_on_create=run_now,
-            actor=handler.actor,
-        )
-        try:
-            return await handler.context.service.put_job(command, key)
-        except PreconditionFailed:
-            if wanted is not None or await handler.pause(EDIT_PAUSE_SECONDS):
-                raise
-    raise Conflict("name", f"the job {name!r} is being changed by somebody else", "try again")
-
-
-def current(handler: Handler, name: object) -> JobView | None:
-    """The job stored under a name, None where there is none."""
-    if not isinstance(name, str):
-        return None
-    try:
-        return handler.context.service.job(name)
-    except UnknownJob:
-        return None
-
-
-LOCAL = "local "
-"""The name of an agent's own token begins with this; the first characters of its node id follow."""
-
-
-def who(handler: Handler) -> str:
-    """The name of the caller's token. Without a token, or with an agent's own token, names the caller's machine."""
-    name, _, at = handler.actor.rpartition("@")
-    if name == "anybody":
-        return f"somebody at {at}"
-    if not name.startswith(LOCAL):
-        return name
-    node_id = name.removeprefix(LOCAL)
-    members = handler.context.service.members()
-    return next((f"somebody on {one.name}" for one in members if one.node_id.startswith(node_id)), "somebody")
-
-
-def signed(handler: Handler, job: Job, stored: Job | None) -> Job:
-    """Sets `paused_by` in a new definition of a job."""
-    if stored and job.paused_until == stored.paused_until:
-        return replace(job, paused_by=stored.paused_by)
-    return replace(job, paused_by=who(handler) if job.paused_until else "")

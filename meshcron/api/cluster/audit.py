@@ -9,11 +9,11 @@ from msgspec import Struct
 from msgspec.structs import asdict
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.base.job_writes import LOCAL
 from meshcron.api.jobs.job_sets import compact
 from meshcron.api.schema.query import INDEX_MAX, Query
 from meshcron.domain.audit import VIA, Record
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
+from meshcron.service.caller import LOCAL
 from meshcron.service.job_metadata import SEEN
 from meshcron.service.service import Service
 from meshcron.text.times import instant_text

@@ -10,7 +10,6 @@ from typing import ClassVar, NamedTuple, cast
 
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
-from meshcron.api.base.job_writes import NO_JOB
 from meshcron.api.jobs.crontab_environment import CronEnvironment, outdated, with_umask_in_command
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject
@@ -18,6 +17,11 @@ from meshcron.domain.commands import PutJob
 from meshcron.domain.model import SECOND_US, Job
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.pacing import paced
+from meshcron.service.actions.jobs import (
+    NO_JOB,
+    save_job,
+)
+from meshcron.service.caller import Caller
 from meshcron.service.job_metadata import with_source
 from meshcron.text import crontab
 from meshcron.text.crontab import Line
@@ -128,20 +132,20 @@ class ImportPlan:
                 found.append(Planned(line.number, "error", {}, (f"meshcron does not take this job: {error}",)))
         return found
 
-    async def store(self, lines: Iterable[Planned], actor: str) -> list[Planned]:
+    async def store(self, lines: Iterable[Planned], caller: Caller) -> list[Planned]:
         """Store the new jobs, disabled. Returns the plan as it was carried out."""
-        return [await self._store(each, each.job, actor) if each.job else each for each in lines]
+        return [await self._store(each, each.job, caller) if each.job else each for each in lines]
 
-    async def _store(self, planned: Planned, job: Job, actor: str) -> Planned:
+    async def _store(self, planned: Planned, job: Job, caller: Caller) -> Planned:
         try:
-            await self._context.service.put_job(PutJob(job=job, if_revision=NO_JOB, actor=actor))
+            await save_job(self._context.service, caller, job, if_revision=NO_JOB)
         except Conflict as error:
             if error.field != "protocol" or not job.umask:
                 raise
             job = with_umask_in_command(job)
             body = planned.body | {"umask": "", "command": job.command}
             changed = planned._replace(job=job, body=body, remarks=(*planned.remarks, UMASK_IN_COMMAND))
-            return await self._store(changed, job, actor)
+            return await self._store(changed, job, caller)
         return planned
 
     def _line(self, line: Line, of_file: list[str], misread: Line | None) -> Planned:
@@ -290,7 +294,7 @@ class ImportHandler(Handler):
         plan = ImportPlan(self.context, self.body())
         lines = await plan.lines()
         if not self.query.flag("dry_run"):
-            lines = await plan.store(lines, self.actor)
+            lines = await plan.store(lines, self.caller)
         shown = [
             {"line": each.number, "kind": each.kind, "job": each.body, "words": each.words, "remarks": each.remarks}
             for each in lines

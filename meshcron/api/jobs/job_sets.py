@@ -14,14 +14,20 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.base.job_writes import NO_JOB, likely_mistakes, paused_cluster, signed
+from meshcron.api.base.job_writes import likely_mistakes, paused_cluster
 from meshcron.api.schema import fields, forms, views
 from meshcron.api.schema.bodies import JsonObject, kind
-from meshcron.domain.commands import DeleteJob, JobView, PutJob
+from meshcron.domain.commands import JobView, PutJob
 from meshcron.domain.model import Job, ResourceKind
-from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge, UnknownJob
+from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.pacing import batches, paced
+from meshcron.service.actions.jobs import (
+    NO_JOB,
+    as_stored,
+    delete_job,
+    save_job,
+)
 from meshcron.service.job_metadata import source_of, with_source
 from meshcron.service.service import Service
 
@@ -66,16 +72,6 @@ def compact(job: Job) -> JsonObject:
 def _sorted(value: object) -> object:
     """Sorts maps by key, so that equal maps give equal files."""
     return {key: _sorted(value[key]) for key in sorted(value)} if isinstance(value, dict) else value
-
-
-def as_stored(job: Job, service: Service) -> Job:
-    """A job as the leader stores it: without `crontab_days` where that changes nothing. Raises InvalidSchedule."""
-    if not job.crontab_days:
-        return job
-    words = {
-        service.explain(job.schedule, job.timezone, job.name, 0, crontab_days=days).words for days in (False, True)
-    }
-    return replace(job, crontab_days=len(words) > 1)
 
 
 def refuse_unknown_keys(body: JsonObject) -> None:
@@ -151,8 +147,9 @@ class ApplyHandler(Handler):
         self.show({"changes": changes, "errors": jobs.errors})
 
     async def _store(self, wanted: Wanted) -> None:
-        job = wanted.job if wanted.job.paused_by else signed(self, wanted.job, None)
-        await self.context.service.put_job(PutJob(job, wanted.revision, actor=self.actor, from_file=True))
+        job = wanted.job
+        stored = job if job.paused_by else None  # a pause that the job already had keeps its author
+        await save_job(self.context.service, self.caller, job, stored, if_revision=wanted.revision, from_file=True)
 
     async def _prune(self, left: set[str]) -> None:
         """Deletes jobs, children before their parents."""
@@ -160,7 +157,7 @@ class ApplyHandler(Handler):
         while left:
             dependents = {name: left & set(service.job(name).dependents) for name in left}
             ready = [name for name in left if not dependents[name]] or list(left)
-            await asyncio.gather(*(service.delete_job(DeleteJob(name, actor=self.actor)) for name in ready))
+            await asyncio.gather(*(delete_job(service, self.caller, name) for name in ready))
             left -= set(ready)
 
 
@@ -180,7 +177,7 @@ class JobSet:
 
     def add(self, at: int, body: JsonObject) -> None:
         """Read the job at this place of the set, and note what it changes, or what is wrong with it."""
-        view = self._stored(body.get("name"))
+        view = self._service.find_job(body.get("name"))
         try:
             job = self._checked(body, view)
         except InvalidRequest as error:
@@ -205,7 +202,7 @@ class JobSet:
         if view and not view.job.crontab_days:
             job = as_stored(job, self._service)
         for parent in job.parent_jobs:
-            if parent not in self._names and self._stored(parent) is None:
+            if parent not in self._names and self._service.find_job(parent) is None:
                 raise InvalidRequest("parent_jobs", f"there is no job named {parent!r}", "add it, or correct the name")
         return with_source(job, self._source) if self._source and view is None else job
 
@@ -220,12 +217,6 @@ class JobSet:
         for field, what, names, hint in named:
             if names and (missing := sorted(set(names) - {one.name for one in self._service.resources(what)})):
                 raise InvalidRequest(field, f"there is no {what} named {missing[0]!r}", hint.format(missing[0]))
-
-    def _stored(self, name: object) -> JobView | None:
-        try:
-            return self._service.job(name) if isinstance(name, str) else None
-        except UnknownJob:
-            return None
 
     def refuse_circles(self) -> None:
         """Notes an error for each job in a dependency cycle."""
@@ -259,7 +250,7 @@ class JobSet:
     def _parents(self, name: str) -> tuple[str, ...]:
         if name in self._jobs:
             return self._jobs[name].job.parent_jobs
-        view = None if name in self._names else self._stored(name)  # another request brings its new parents
+        view = None if name in self._names else self._service.find_job(name)  # another request brings its new parents
         return view.job.parent_jobs if view else ()
 
     def changed(self) -> list[list[Wanted]]:

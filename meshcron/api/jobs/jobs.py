@@ -5,28 +5,31 @@ from __future__ import annotations
 from http import HTTPStatus
 from typing import ClassVar
 
+from msgspec.structs import replace
+
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import (
-    NO_JOB,
     check,
-    current,
     edit,
     etag,
     if_revision,
-    let_wait,
     managed_by_apply,
     not_modified,
+    precondition,
     put,
     show,
     show_answer,
-    toggled,
     warnings,
 )
 from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject
-from meshcron.domain.commands import DeleteJob
 from meshcron.pacing import batches
+from meshcron.service.actions.jobs import (
+    NO_JOB,
+    acknowledge,
+    delete_job,
+)
 from meshcron.service.timeline import usual_us
 
 RECENT_MAX = 100
@@ -100,14 +103,13 @@ class JobHandler(Handler):
         """Changes what the body mentions (RFC 7396)."""
         body = self.body()
         answer = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
-        show_answer(self, answer, warnings=warnings(self, body, answer.view.job))
+        show_answer(self, answer, warnings=warnings(self.context.service, body, answer.view.job))
 
     async def delete(self, name: str) -> None:
         """Deletes the job and its history. Answers with the deleted job."""
-        stored = current(self, fields.name(name, "name"))
+        stored = self.context.service.find_job(fields.name(name, "name"))
         wanted = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
-        command = DeleteJob(name=name, if_revision=wanted, actor=self.actor)
-        show_answer(self, await self.context.service.delete_job(command, self.key))
+        show_answer(self, await delete_job(self.context.service, self.caller, name, if_revision=wanted, key=self.key))
 
     async def post(self, name: str) -> None:
         """Runs the job now."""
@@ -121,7 +123,7 @@ class ToggleHandler(Handler):
 
     async def post(self, name: str) -> None:
         """Answers with the job as it now is."""
-        answer = await edit(self, fields.name(name, "name"), toggled)
+        answer = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
         show_answer(self, answer, warnings=managed_by_apply(answer.view.job))
 
 
@@ -133,4 +135,13 @@ class SeenHandler(Handler):
     async def post(self, name: str) -> None:
         """Answers with the job. It needs no attention until it fails again."""
         run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
-        show_answer(self, await let_wait(self, fields.name(name, "name"), run_id))
+        answer = await acknowledge(
+            self.context.job_cache,
+            self.caller,
+            fields.name(name, "name"),
+            run_id,
+            self.context.wall_clock_us(),
+            precondition=precondition(self.request.headers),
+            key=self.key,
+        )
+        show_answer(self, answer)

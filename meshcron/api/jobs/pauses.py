@@ -2,20 +2,17 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Mapping
 from typing import ClassVar
-
-from msgspec.structs import replace
 
 from meshcron.api.access.auth import Need
 from meshcron.api.base.handler import Handler
-from meshcron.api.base.job_writes import edit, who
+from meshcron.api.base.job_writes import precondition
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject
-from meshcron.domain.commands import SetPaused
-from meshcron.domain.model import Job
 from meshcron.domain.pauses import FOR_GOOD_US, Paused, of_job
 from meshcron.errors import InvalidRequest
+from meshcron.service.actions.pauses import pause_job, pause_schedules, resume_schedules
 from meshcron.text.times import instant_text
 
 
@@ -36,16 +33,17 @@ class UnpauseHandler(Handler):
         allow_new_jobs = bool(until_us) if given is None else fields.flag(given, "allow_new_jobs")
         if jobs and tag:
             raise InvalidRequest("tag", "cannot be used together with jobs", "send one of the two")
+        service, caller, key = self.context.service, self.caller, self.key
         for name in jobs:
-            self.context.service.job(name)
-        for name in jobs:
-            end_us = (until_us or FOR_GOOD_US) if self.PAUSED else 0
-            await edit(self, name, paused_until(end_us), one_of_several=True)
-        if not jobs:
-            command = SetPaused(
-                self.PAUSED, self.actor, until_us, tag, who(self) if self.PAUSED else "", allow_new_jobs
-            )
-            await self.context.service.set_paused(command, self.key)
+            service.job(name)
+        if jobs:
+            end_us, required = (until_us or FOR_GOOD_US) if self.PAUSED else 0, precondition(self.request.headers)
+            for name in jobs:
+                await pause_job(service, caller, name, end_us, precondition=required, key=key and f"{key}+{name}")
+        elif self.PAUSED:
+            await pause_schedules(service, caller, until_us, tag=tag, allow_new_jobs=allow_new_jobs, key=key)
+        else:
+            await resume_schedules(service, caller, tag=tag, key=key)
         self.show(self._all())
 
     def _until_us(self, body: JsonObject) -> int:
@@ -85,11 +83,6 @@ class PauseHandler(UnpauseHandler):
     def get(self) -> None:
         """Everything that is paused now."""
         self.show(self._all())
-
-
-def paused_until(until_us: int) -> Callable[[Job], Job]:
-    """A function that pauses a job until `until_us`; 0 resumes the job."""
-    return lambda job: replace(job, paused_until=until_us)
 
 
 def _shown(one: Paused) -> JsonObject:

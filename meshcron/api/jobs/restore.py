@@ -10,14 +10,15 @@ import msgspec
 from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.base.job_writes import current, signed
 from meshcron.api.jobs.job_sets import JobSet, Wanted
 from meshcron.api.schema.bodies import JsonObject, parse_object, printable
 from meshcron.api.schema.views import encode
-from meshcron.domain.commands import PutJob
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
+from meshcron.service.actions.jobs import (
+    save_job,
+)
 from meshcron.text import dkron
 
 JOBS_MAX = 1000
@@ -55,9 +56,8 @@ class RestoreHandler(Handler):
         return jobs
 
     async def _store(self, wanted: Wanted) -> None:
-        stored = current(self, wanted.job.name)
-        job = signed(self, wanted.job, stored.job if stored else None)
-        await self.context.service.put_job(PutJob(job, actor=self.actor, from_file=True))
+        stored = self.context.service.find_job(wanted.job.name)
+        await save_job(self.context.service, self.caller, wanted.job, stored.job if stored else None, from_file=True)
 
 
 def _file(body: bytes) -> bytes:

@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-from itertools import islice
-from typing import ClassVar, NamedTuple
+from typing import ClassVar
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject
-from meshcron.domain.model import HOUR_US, Job, lowest_count
+from meshcron.domain.model import HOUR_US, lowest_count
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import fitting
-from meshcron.service.job_cache import JobCache
+from meshcron.service.reads.upcoming import next_ticks
 from meshcron.service.timeline import usual_us
 from meshcron.text.times import instant_text
 
@@ -27,35 +25,6 @@ START_MAX = 10_000
 """The limit of `_start`. All ticks before the page must be computed, and the loop also has to schedule."""
 
 NEXT_DEFAULT = 5
-
-
-class Tick(NamedTuple):
-    """A time at which a job is due."""
-
-    at_us: int
-    name: str
-
-
-async def next_ticks(
-    job_cache: JobCache,
-    now_us: int,
-    until_us: int,
-    most: int,
-    *,
-    same_job_max: int | None = None,
-    wanted: Callable[[Job], bool] = lambda _: True,
-) -> list[Tick]:
-    """The next ticks of all wanted jobs until `until_us`, in order. Computes only the jobs that are due first."""
-    comes = [facts for facts in job_cache.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
-    comes.sort(key=lambda facts: facts.next_wall_us or 0)
-    found: list[Tick] = []
-    async for facts in paced(comes):
-        if len(found) >= most and (facts.next_wall_us or 0) >= found[-1].at_us:
-            break
-        if not facts.job.disabled and wanted(facts.job):
-            ticks = islice(job_cache.coming(facts, now_us, until_us), same_job_max or most)
-            found = sorted([*found, *(Tick(at_us, facts.job.name) for at_us in ticks)])[:most]
-    return found
 
 
 class UpcomingHandler(Handler):

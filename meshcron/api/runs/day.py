@@ -2,11 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from itertools import islice
 from typing import ClassVar
-
-from msgspec import Struct
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema.bodies import JsonObject
@@ -14,10 +11,8 @@ from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
-from meshcron.service.job_cache import QUARTER_US, JobCache
-from meshcron.service.recent_runs import runs_since
-from meshcron.service.sources import JobAttributes
-from meshcron.service.timeline import Mark, RunSummary, Window, hours_around, marks, usual_us, within
+from meshcron.service.reads.day import JobDay, day_of, jobs_of_day
+from meshcron.service.timeline import Mark, Window, hours_around, marks
 from meshcron.text.times import instant_text
 
 DAYS_MAX = 7
@@ -28,56 +23,6 @@ JOBS_MAX = 500
 
 TICKS_MAX = 100
 """The most upcoming ticks that are shown for one job."""
-
-
-class JobDay(Struct, frozen=True):
-    """The runs and upcoming ticks of a job in a time window."""
-
-    runs: Sequence[RunSummary]
-    """Newest first. Older runs have no `parts`."""
-    ticks: Sequence[int]
-    usual_us: int
-    kept_from_us: int = 0
-    """The due time of the oldest run that the history still has; 0 if no run of the window was pruned."""
-
-
-def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes], list[JobAttributes]]:
-    """The jobs to show for a window, in two lists: jobs that need attention or run now, and the others.
-
-    The others are sorted by their last end, newest first. Jobs that ended in the same quarter hour are sorted by name,
-    so that the rows of an open page stay in place.
-    """
-    needing = job_cache.needing()
-    names = {facts.job.name for facts in needing}
-    first, others = [*needing], list[JobAttributes]()
-    for facts in job_cache.jobs():
-        if (facts.open_ids or _is_of_day(facts, window)) and facts.job.name not in names:
-            (first if facts.open_ids else others).append(facts)
-    return first, sorted(others, key=lambda facts: last_end_us(facts) // QUARTER_US, reverse=True)
-
-
-async def day_of(job_cache: JobCache, facts: JobAttributes, window: Window, now_us: int) -> JobDay:
-    """The day of one job."""
-    runs = await runs_since(job_cache, facts, window.from_us, now_us)
-    oldest_us = runs[-1].due_us if runs else 0
-    return JobDay(
-        runs=within(runs, window, now_us),
-        ticks=job_cache.coming(facts, now_us, window.to_us),
-        usual_us=usual_us(runs),
-        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and job_cache.lacks_some(facts) else 0,
-    )
-
-
-def last_end_us(facts: JobAttributes) -> int:
-    """When a job ended last, 0 = never."""
-    return max(facts.last_success_wall_us, facts.last_error_wall_us)
-
-
-def _is_of_day(facts: JobAttributes, window: Window) -> bool:
-    """Whether a job has anything to show in these hours."""
-    if facts.last_success_wall_us > window.from_us or facts.last_error_wall_us > window.from_us:
-        return True
-    return 0 < (facts.next_wall_us or 0) < window.to_us and not facts.job.disabled
 
 
 class DayHandler(Handler):

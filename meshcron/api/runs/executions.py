@@ -11,14 +11,17 @@ from meshcron.api.base import job_writes
 from meshcron.api.base.handler import Handler
 from meshcron.api.runs import execution_list
 from meshcron.api.runs.execution_list import PAGE_ROWS
-from meshcron.api.runs.output import piece
-from meshcron.api.runs.runs import kill
+from meshcron.api.runs.runs import kill_json
 from meshcron.api.schema import fields, views
 from meshcron.api.schema.query import Query
-from meshcron.domain.commands import ClearHistory, StopRun
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status
-from meshcron.errors import Conflict, InvalidRequest, NoLeader, UnknownExecution, UnknownJob
+from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
 from meshcron.pacing import paced
+from meshcron.service.actions.jobs import (
+    clear_history,
+)
+from meshcron.service.actions.runs import kill_execution
+from meshcron.service.reads.executions import read_output
 from meshcron.service.service import Service
 
 if TYPE_CHECKING:
@@ -59,8 +62,8 @@ class NewestFirstHandler(Handler):
 
     async def delete(self, name: str) -> None:
         """Clears the finished executions and the counters of this job only. Answers with the job."""
-        command = ClearHistory(name=fields.name(name, "name"), actor=self.actor)
-        job_writes.show_answer(self, await self.context.service.clear_history(command, self.key))
+        name = fields.name(name, "name")
+        job_writes.show_answer(self, await clear_history(self.context.service, self.caller, name, key=self.key))
 
 
 class OldestFirstHandler(NewestFirstHandler):
@@ -89,13 +92,8 @@ class KillExecutionHandler(Handler):
     async def post(self, name: str, execution_id: str) -> None:
         """Answers with the executions that were open, once the kill is committed. The list is empty if only a pending
         retry was cancelled. Raises Conflict if the execution has ended and no retry is pending."""
-        service = self.context.service
-        found = _to_kill(service, fields.name(name, "name"), execution_id)
-        command = StopRun(run_id=found.run_id, execution_id=found.id, actor=self.actor)
-        try:
-            await kill(self, command)
-        except UnknownExecution:  # it exists, so it has ended; the core's error would show an internal id
-            raise Conflict("", f"the execution {execution_id!r} has ended") from None
+        name = fields.name(name, "name")
+        self.show(kill_json(await kill_execution(self.context.service, self.caller, name, execution_id, key=self.key)))
 
 
 class HistoryHandler(Handler):
@@ -130,19 +128,6 @@ class BusyHandler(Handler):
         found.reverse()
         page, limit = self.query.page(execution_list.NATURAL), self.query.whole("output_size_limit")
         await self.show_list(execution_list.slices(service, page.of(found), limit), len(found))
-
-
-def _to_kill(service: Service, name: str, execution_id: str) -> Execution:
-    """An execution of a job, also of a job that was removed while the execution runs. Raises UnknownJob,
-    UnknownExecution."""
-    try:
-        return service.execution(name, execution_id)
-    except (UnknownJob, UnknownExecution):
-        running = service.history(filters={"status": Status.RUNNING}, limit=HISTORY_MAX)
-        for each in running:
-            if each.public_id == execution_id and service.job_name(each.uid) == name:
-                return each
-        raise
 
 
 def history_filters(service: Service, query: Query) -> dict[str, object]:
@@ -197,7 +182,7 @@ async def _read_whole(context: Context, found: Execution) -> bytes:
     """Reads a whole output. Returns no bytes if it is longer than OUTPUT_SHOWN_MAX."""
     content, offset = b"", 0
     while (left := OUTPUT_SHOWN_MAX - len(content)) > 0:
-        chunk = await piece(context, found, offset, left)
+        chunk = await read_output(context.service, context.forwarder, found, offset, left)
         content, offset = content + chunk.data, chunk.next_offset
         if chunk.ended:
             return content

@@ -3,20 +3,19 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from typing import ClassVar
 
 from msgspec.structs import replace
 
 from meshcron.api.access.auth import new_id
 from meshcron.api.base.handler import Handler
-from meshcron.api.base.job_writes import LEFT, NO_JOB
 from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject, printable
-from meshcron.domain.commands import DeleteJob, PutJob, RunJob
 from meshcron.domain.model import FACT_PREFIX, History, Job, has_tags, without_counts
-from meshcron.errors import Conflict, Forbidden, InvalidRequest
+from meshcron.errors import InvalidRequest
+from meshcron.service.actions.runs import run_command
+from meshcron.service.cluster_views import LEFT
 
 WHERE = ("agents", "tags", "all")
 """Keys of a command that say where it runs."""
@@ -46,7 +45,6 @@ class RunOnHandler(Handler):
     async def post(self, name: str) -> None:
         """Runs the job now, and answers as for any manual run."""
         agents = agents_of(self.body().get("agents"))
-        check_agents(self, fields.name(name, "name"), agents)
         await runs.start(self, name, agents)
 
 
@@ -62,13 +60,9 @@ class ExecHandler(Handler):
         """Answers as a run does, with the job that was made for the command."""
         body = {key: value for key, value in self.body().items() if value is not None}
         agents = self._chosen(body)
-        service, job = self.context.service, self._job(body)
-        await service.put_job(PutJob(job=job, if_revision=NO_JOB, actor=self.actor), self.key and f"{self.key}+job")
-        try:
-            await runs.launch(self, RunJob(name=job.name, actor=self.actor, on=agents))
-        except (InvalidRequest, Conflict):  # such as an unknown agent: nothing has run, so nothing is recorded
-            await service.delete_job(DeleteJob(name=job.name, actor=self.actor))
-            raise
+        job, seconds = self._job(body), runs.wait_seconds(self)
+        started = await run_command(self.context.service, self.caller, job, on=agents, key=self.key)
+        await runs.respond(self, started, seconds)
 
     def _chosen(self, body: JsonObject) -> tuple[str, ...]:
         """The agents that the body names; none where it has tags or wants all. Raises InvalidRequest."""
@@ -95,7 +89,7 @@ class ExecHandler(Handler):
         if agents := body.get("agents"):
             # A later run that names no agents must not run everywhere. A tag with several names matches no agent.
             job = replace(job, tags={f"{FACT_PREFIX}host": ",".join(agents_of(agents))})
-        return replace(job, listed=False, owner=self.actor, history=History(runs=forms.HISTORY_RUNS_MAX))
+        return replace(job, history=History(runs=forms.HISTORY_RUNS_MAX))
 
 
 def _program(command: str) -> str:
@@ -103,24 +97,6 @@ def _program(command: str) -> str:
     words = command.split()
     letters = _UNUSABLE.sub("", words[0].rpartition("/")[2])[:PROGRAM_LETTERS] if words else ""
     return f"{letters}-" if letters else ""
-
-
-def may_run_on(handler: Handler, job: Job) -> list[str]:
-    """The names of the agents on which the caller may run a job. An operator may use only agents that match the job's
-    tags. An editor may use all agents, because an editor could change the tags anyway."""
-    caller, wanted = handler.clearance.caller, without_counts(job.tags)
-    everywhere = caller is not None and caller.may("editor")
-    members = handler.context.service.members()
-    return [each.name for each in members if everywhere or has_tags(wanted, each.tags, each.facts)]
-
-
-def check_agents(handler: Handler, name: str, agents: Sequence[str]) -> None:
-    """Raises Forbidden where the caller may not run a job on one of these agents, and UnknownJob. Agents that do not
-    exist are left to the leader."""
-    allowed = may_run_on(handler, handler.context.service.job(name).job)
-    for agent in agents:
-        if agent not in allowed and any(agent == each.name for each in handler.context.service.members()):
-            raise Forbidden(f"{agent!r} does not have the tags of {name!r}: this needs a token with the role editor")
 
 
 def agents_of(value: object) -> tuple[str, ...]:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import codecs
 from http import HTTPStatus
-from typing import TYPE_CHECKING, ClassVar
+from typing import ClassVar
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import fields, views
@@ -12,11 +12,9 @@ from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.model import Execution
 from meshcron.errors import NoLeader
 from meshcron.formats.api_constants import OFFSET, OVER
+from meshcron.service.reads.executions import read_output
 from meshcron.service.service import COMMIT_WAIT_SECONDS
 from meshcron.service.sources import OutputChunk
-
-if TYPE_CHECKING:
-    from meshcron.api.base.context import Context
 
 CHUNK_BYTES = 64 * 1024
 """Output read and sent in one turn of the loop."""
@@ -35,14 +33,6 @@ An EventSource reconnects after each close and sends its last id. The prefix sho
 
 TEXT_HEADER = "text/plain; charset=UTF-8"
 EVENTS_HEADER = "text/event-stream"
-
-
-async def piece(context: Context, found: Execution, offset: int, most: int) -> OutputChunk:
-    """Reads a piece of output from the machine that has it. Raises NoLeader if that machine is unreachable."""
-    forwarder = context.forwarder
-    if forwarder is None or forwarder.ran_here(found):
-        return context.service.output(found, offset, most)
-    return await forwarder.output(found, offset, most)
 
 
 class OutputHandler(Handler):
@@ -75,7 +65,7 @@ class OutputHandler(Handler):
             await self._send_bytes(found, first, follow=follow)
 
     async def _piece(self, found: Execution, offset: int) -> OutputChunk:
-        return await piece(self.context, found, offset, CHUNK_BYTES)
+        return await read_output(self.context.service, self.context.forwarder, found, offset, CHUNK_BYTES)
 
     def _has_the_end(self) -> bool:
         given = self.request.headers.get("Last-Event-ID", "")

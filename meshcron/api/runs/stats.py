@@ -6,10 +6,11 @@ from datetime import UTC, datetime
 from typing import ClassVar
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.runs.counts import DAYS_MAX, Counting
+from meshcron.api.runs.counts import DAYS_MAX
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.domain.model import DAY_US, MINUTE_US, SECOND_US, Status
 from meshcron.service.cluster_views import ALIVE
+from meshcron.service.reads.counts import Counting
 from meshcron.service.timeline import Window
 from meshcron.text.times import instant_text
 

@@ -11,11 +11,7 @@ from zoneinfo import ZoneInfo
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.api.base.job_writes import signed
-from meshcron.api.jobs.job_sets import as_stored
-from meshcron.api.runs.runs import run_job
 from meshcron.api.schema import fields, forms
-from meshcron.domain.commands import PutJob, RunJob
 from meshcron.domain.model import Job
 from meshcron.errors import (
     Conflict,
@@ -26,6 +22,11 @@ from meshcron.errors import (
     Unauthenticated,
     UnknownJob,
 )
+from meshcron.service.actions.jobs import (
+    as_stored,
+    save_job,
+)
+from meshcron.service.actions.runs import run_job
 from meshcron.service.cluster_views import ALIVE, MemberView, fitting
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.sources import Explained
@@ -126,15 +127,15 @@ class JobForm(Page):
         draft, job = self._yaml_to_form(draft)
         name = fields.name(draft.texts["name"], "name")
         changes = body(draft.texts, job, self._systems())
-        job = signed(self, forms.job_patch(changes, replace(job, name=name)), stored.job)
+        job = forms.job_patch(changes, replace(job, name=name))
         service = self.context.service
-        await service.put_job(PutJob(job=job, if_revision=stored.revision, actor=self.actor))
+        await save_job(service, self.caller, job, stored.job, if_revision=stored.revision)
         self._is_saved = True
         if form.get("do") != "run":
             self.go(links.job_url(name))
             return
         try:
-            started = await run_job(self, RunJob(name=name, actor=self.actor))
+            started = await run_job(service, self.caller, name)
         except MeshcronError as error:
             raise Conflict("do", f"the job is saved, but it was not started: {error}") from None
         self.go(links.page_url("runs", started.run_id, job=name))

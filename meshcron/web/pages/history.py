@@ -11,10 +11,10 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.runs.counts import Counting
 from meshcron.api.schema import fields
 from meshcron.domain.model import Execution, Status
 from meshcron.domain.results import FAILURES
+from meshcron.service.reads.counts import Counting
 from meshcron.service.timeline import PAST_US, RunSummary, Window, run_of
 from meshcron.web.page import Page
 from meshcron.web.widgets import day

@@ -49,7 +49,7 @@ class ImportPage(Page):
             lines = await plan.lines()
             wrong = self._rename(lines, form) if was_shown else {}
             if add and was_shown and not wrong:
-                await plan.store(lines, self.actor)
+                await plan.store(lines, self.caller)
                 self.show_page("imported.html", "Import a crontab", texts=texts, lines=lines)
                 return
         except MeshcronError as error:

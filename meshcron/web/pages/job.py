@@ -4,17 +4,18 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from meshcron.api.base.job_writes import edit, let_wait, switched
 from meshcron.api.cluster.notify import known
-from meshcron.api.jobs.pauses import paused_until
-from meshcron.api.runs.manual_runs import check_agents, may_run_on
-from meshcron.api.runs.runs import run_job
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.notify_rule import told
-from meshcron.domain.commands import RunJob
 from meshcron.domain.pauses import of_job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest, UnknownJob
+from meshcron.service.actions.jobs import (
+    acknowledge,
+    set_disabled,
+)
+from meshcron.service.actions.pauses import pause_job
+from meshcron.service.actions.runs import allowed_machines, run_job
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import usual_us
@@ -53,7 +54,7 @@ class JobPage(Page):
             chart=charts.durations(runs, usual, facts.job.timeout_us, times),
             coming=job_cache.next_ticks(facts, times.now_us, NEXT_SHOWN),
             place=where.found(facts.job, members),
-            agents=may_run_on(self, facts.job),
+            agents=allowed_machines(service, self.caller, facts.job),
             seen=seen_of(facts),
             told=told(facts.job, known(service)),
             paused=paused if paused and paused.covers(times.now_us) else None,
@@ -70,18 +71,24 @@ class JobPage(Page):
             case "run":
                 env = forms.run_form({"env": variables(form.get("env", ""))})
                 on = (form["on"],) if form.get("on") else ()
-                check_agents(self, name, on)
-                answer = await run_job(self, RunJob(name=name, env=env, actor=self.actor, on=on))
+                answer = await run_job(self.context.service, self.caller, name, env=env, on=on)
                 self.go(links.page_url("runs", answer.run_id, job=name))
             case "enable" | "disable" as action:
-                await edit(self, name, switched(disabled=action == "disable"))
+                await set_disabled(self.context.service, self.caller, name, disabled=action == "disable", key=self.key)
                 self.go(links.job_url(name))
             case "pause" | "resume" as action:
                 end_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
-                await edit(self, name, paused_until(end_us))
+                await pause_job(self.context.service, self.caller, name, end_us, key=self.key)
                 self.go(links.job_url(name))
             case "wait":
-                await let_wait(self, name, form.get("run_id", ""))
+                await acknowledge(
+                    self.job_cache,
+                    self.caller,
+                    name,
+                    form.get("run_id", ""),
+                    self.context.wall_clock_us(),
+                    key=self.key,
+                )
                 self.go(links.HOME)
             case _:
                 raise InvalidRequest("do", "is not a button of this page")

@@ -10,15 +10,17 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.base.job_writes import edit, switched
-from meshcron.api.runs.day import last_end_us
-from meshcron.api.runs.runs import run_job
-from meshcron.domain.commands import DeleteJob, RunJob
 from meshcron.domain.model import Status, without_counts
 from meshcron.domain.reasons import Reason, reason_of
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, MeshcronError
+from meshcron.service.actions.jobs import (
+    delete_job,
+    set_disabled,
+)
+from meshcron.service.actions.runs import run_job
 from meshcron.service.job_cache import JOBS_MAX
+from meshcron.service.reads.day import last_end_us
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import RunSummary, is_late, usual_us
@@ -139,11 +141,11 @@ class JobsPage(Page):
     async def _do(self, action: str, name: str) -> None:
         match action:
             case "run":
-                await run_job(self, RunJob(name=name, actor=self.actor))
+                await run_job(self.context.service, self.caller, name)
             case "enable" | "disable":
-                await edit(self, name, switched(disabled=action == "disable"))
+                await set_disabled(self.context.service, self.caller, name, disabled=action == "disable")
             case "delete":
-                await self.context.service.delete_job(DeleteJob(name=name, actor=self.actor))
+                await delete_job(self.context.service, self.caller, name)
             case _:
                 raise InvalidRequest("do", "is not a button of this page")
 

@@ -8,18 +8,17 @@ from typing import ClassVar
 
 from msgspec import Struct, structs
 
-from meshcron.api.base.job_writes import who
-from meshcron.api.jobs.upcoming import Tick, next_ticks
-from meshcron.api.runs.day import day_of, jobs_of_day
-from meshcron.domain.commands import SetPaused
 from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job, Status
 from meshcron.domain.pauses import FOR_GOOD_US
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
 from meshcron.pacing import paced
+from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.job_cache import JobCache
 from meshcron.service.last_success import LastSuccess, last_success
+from meshcron.service.reads.day import day_of, jobs_of_day
+from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import PAST_US, RunSummary, hours_around, is_late, run_of, usual_us
 from meshcron.web.page import STATE_HEADER, Page, part
@@ -162,10 +161,11 @@ class OverviewPage(Page):
         tag, pauses = form.get("tag", ""), form.get("do") == "pause"
         if not pauses and form.get("do") != "resume":
             raise InvalidRequest("do", "is not a button of this page")
-        end_us = end_of_pause(form.get("until", ""), self.times()) if pauses else 0
-        end_us = 0 if end_us == FOR_GOOD_US else end_us
-        by = who(self) if pauses else ""
-        await self.context.service.set_paused(SetPaused(pauses, self.actor, end_us, tag, by, allow_new_jobs=pauses))
+        if pauses:
+            end_us = end_of_pause(form.get("until", ""), self.times())
+            await pause_schedules(self.context.service, self.caller, 0 if end_us == FOR_GOOD_US else end_us, tag=tag)
+        else:
+            await resume_schedules(self.context.service, self.caller, tag=tag)
         self.go(links.HOME)
 
     async def _nowhere(self, jobs: Sequence[JobAttributes]) -> list[str]:

@@ -6,14 +6,13 @@ from typing import ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.runs.output import piece
-from meshcron.api.runs.runs import is_over, run_job
-from meshcron.domain.commands import RunJob, StopRun
 from meshcron.domain.excerpts import error_at
 from meshcron.domain.model import Execution
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, InvalidRequest, NoLeader
+from meshcron.service.actions.runs import kill_run, run_job
 from meshcron.service.last_success import last_success
+from meshcron.service.reads.executions import is_over, read_output
 from meshcron.service.timeline import runs_of, usual_us
 from meshcron.web.page import Page
 from meshcron.web.widgets import ansi, links
@@ -53,7 +52,7 @@ class RunPage(Page):
 
     async def get(self, run_id: str) -> None:
         """Shows the run, by default with the output of the execution that explains its status."""
-        over = await is_over(self, run_id, DISK_SECONDS)
+        over = await is_over(self.context.service, run_id, DISK_SECONDS, self.context.monotonic, self.pause)
         service, job_cache, times = self.context.service, self.job_cache, self.times()
         executions = service.run(run_id)
         name = service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
@@ -87,14 +86,14 @@ class RunPage(Page):
         service, form = self.context.service, self.form()
         match form.get("do"):
             case "kill":
-                await service.stop_run(StopRun(run_id=run_id, actor=self.actor))
+                await kill_run(service, self.caller, run_id)
                 self.go(links.run_url(run_id))
             case "run":
                 executions = service.run(run_id)
                 if not executions:
                     raise Conflict("run", "this run has not started yet", "wait until it has ended")
                 name = service.job_name(executions[0].uid)
-                answer = await run_job(self, RunJob(name=name, actor=self.actor))
+                answer = await run_job(service, self.caller, name)
                 self.go(links.page_url("runs", answer.run_id, job=name))
             case _:
                 raise InvalidRequest("do", "is not a button of this page")
@@ -105,7 +104,7 @@ class RunPage(Page):
         content, read, is_cut = b"", 0, offset > 0
         try:
             while read < READ_BYTES_MAX:
-                chunk = await piece(self.context, execution, offset, PIECE_BYTES)
+                chunk = await read_output(self.context.service, self.context.forwarder, execution, offset, PIECE_BYTES)
                 content, offset, read = content + chunk.data, chunk.next_offset, read + len(chunk.data)
                 if len(content) > OUTPUT_BYTES:
                     content, is_cut = content[-OUTPUT_BYTES:], True

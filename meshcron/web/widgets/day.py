@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from math import sqrt
 
-from meshcron.api.runs.counts import Count
 from meshcron.domain.model import HOUR_US, MINUTE_US
+from meshcron.service.reads.counts import Count
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import (
     BAND_RUNS_MIN,

@@ -1,0 +1,142 @@
+"""Saves, edits, deletes and acknowledges jobs."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+
+from msgspec.structs import replace
+
+from meshcron.domain.commands import ClearHistory, DeleteJob, JobResponse, PutJob
+from meshcron.domain.model import Job
+from meshcron.domain.results import FAILURES
+from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
+from meshcron.service.caller import ANONYMOUS, LOCAL, Caller
+from meshcron.service.job_cache import JobCache
+from meshcron.service.seen import Seen, with_seen
+from meshcron.service.service import Service
+
+NO_JOB = 0
+"""The revision of a job that does not exist; the first revision of a job is 1."""
+
+EDIT_ATTEMPTS = 5
+"""How often an edit is attempted while it conflicts with other edits."""
+
+EDIT_RETRY_SECONDS = 0.05
+"""The delay between two attempts, so that this agent can receive the other edit."""
+
+Precondition = Callable[[int], int | None]
+"""Takes the stored revision of a job. Returns the revision that the caller requires, or None for any."""
+
+
+async def save_job(
+    service: Service,
+    caller: Caller,
+    job: Job,
+    stored: Job | None = None,
+    *,
+    if_revision: int | None = None,
+    run_on_create: bool = False,
+    from_file: bool = False,
+    key: str = "",
+) -> JobResponse:
+    """Creates a job, or replaces the definition `stored`. Raises InvalidRequest, PreconditionFailed."""
+    if stored and job.paused_until == stored.paused_until:
+        paused_by = stored.paused_by
+    else:
+        paused_by = display_name(service, caller) if job.paused_until else ""
+    command = PutJob(replace(job, paused_by=paused_by), if_revision, run_on_create, caller.actor, from_file)
+    return await service.put_job(command, key)
+
+
+async def edit_job(
+    service: Service,
+    caller: Caller,
+    name: str,
+    change: Callable[[Job], Job],
+    *,
+    precondition: Precondition | None = None,
+    run_on_create: bool = False,
+    key: str = "",
+) -> JobResponse:
+    """Applies `change` to a job and saves it. Retries after a concurrent edit, unless the caller requires a revision.
+
+    Raises UnknownJob, PreconditionFailed, and Conflict after EDIT_ATTEMPTS attempts.
+    """
+    for _ in range(EDIT_ATTEMPTS):
+        view = service.job(name)
+        required = precondition(view.revision) if precondition else None
+        revision, job = view.revision if required is None else required, change(view.job)
+        try:
+            return await save_job(
+                service, caller, job, view.job, if_revision=revision, run_on_create=run_on_create, key=key
+            )
+        except PreconditionFailed:
+            if required is not None:
+                raise
+        await asyncio.sleep(EDIT_RETRY_SECONDS)
+    raise Conflict("name", f"the job {name!r} is being changed by somebody else", "try again")
+
+
+async def set_disabled(service: Service, caller: Caller, name: str, *, disabled: bool, key: str = "") -> JobResponse:
+    """Disables or enables a job. Raises UnknownJob."""
+    return await edit_job(service, caller, name, lambda job: replace(job, disabled=disabled), key=key)
+
+
+async def delete_job(
+    service: Service, caller: Caller, name: str, *, if_revision: int | None = None, key: str = ""
+) -> JobResponse:
+    """Deletes a job and its history. Raises UnknownJob, PreconditionFailed, and Conflict if the job has children."""
+    return await service.delete_job(DeleteJob(name, if_revision, caller.actor), key)
+
+
+async def clear_history(service: Service, caller: Caller, name: str, *, key: str = "") -> JobResponse:
+    """Deletes the finished executions of a job and resets its counters. Raises UnknownJob."""
+    return await service.clear_history(ClearHistory(name=name, actor=caller.actor), key)
+
+
+async def acknowledge(
+    job_cache: JobCache,
+    caller: Caller,
+    name: str,
+    run_id: str,
+    now_us: int,
+    *,
+    precondition: Precondition | None = None,
+    key: str = "",
+) -> JobResponse:
+    """Acknowledges the last failure of a job. `run_id` is the run that the caller saw; "" = whichever failed last.
+
+    Raises UnknownJob, and Conflict if the last run did not fail or a newer run has failed.
+    """
+    service = job_cache.service
+    state = service.job_attributes(name)
+    if state is None:
+        raise UnknownJob(name)
+    failed = next((run for run in job_cache.runs(state, now_us) if run.status in FAILURES), None)
+    if job_cache.result(state) not in FAILURES or failed is None:
+        raise Conflict("name", f"the last run of {name!r} did not fail", "nothing has to wait")
+    if run_id not in {"", failed.run_id}:
+        raise Conflict("run_id", "another run has failed since", f"look at {failed.run_id}")
+    seen = Seen(failed.run_id, caller.actor, now_us, state.last_error_wall_us, state.last_success_wall_us)
+    return await edit_job(service, caller, name, lambda job: with_seen(job, seen), precondition=precondition, key=key)
+
+
+def display_name(service: Service, caller: Caller) -> str:
+    """The name of the caller's token. Without a token, or with an agent's own token, names the caller's machine."""
+    if caller.name == ANONYMOUS:
+        return f"somebody at {caller.address}"
+    if not caller.name.startswith(LOCAL):
+        return caller.name
+    node_id = caller.name.removeprefix(LOCAL)
+    return next((f"somebody on {one.name}" for one in service.members() if one.node_id.startswith(node_id)), "somebody")
+
+
+def as_stored(job: Job, service: Service) -> Job:
+    """A job as the leader stores it: without `crontab_days` where that changes nothing. Raises InvalidSchedule."""
+    if not job.crontab_days:
+        return job
+    words = {
+        service.explain(job.schedule, job.timezone, job.name, 0, crontab_days=days).words for days in (False, True)
+    }
+    return replace(job, crontab_days=len(words) > 1)

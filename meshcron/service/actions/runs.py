@@ -1,0 +1,139 @@
+"""Starts and kills runs."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.domain.commands import JobResponse, RunJob, StopRun
+from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
+from meshcron.errors import Conflict, Forbidden, InvalidRequest, UnknownExecution, UnknownJob
+from meshcron.service.actions.jobs import NO_JOB, delete_job, save_job
+from meshcron.service.caller import Caller
+from meshcron.service.service import Service
+
+INTERPRETED = re.compile(
+    r"LD_|DYLD_|GCONV_|BASH_|PYTHON|PERL|RUBY|NODE_|_?JAVA_|JDK_|CLASSPATH$|LUA_|PHP|TCL|GIT_|OPENSSL_|XDG_|HOME$"
+    r"|(CD|F)?PATH$|IFS$|ENV$|SHELL$|SHELLOPTS$|BASHOPTS$|PS4$|PROMPT_COMMAND$"
+    r"|TAR_OPTIONS$|(GNU)?MAKEFLAGS$|MAKEFILES$|RCLONE_|RSYNC_CONNECT_PROG$|SVN_SSH$|\w+_RSH$|LESS(OPEN|CLOSE)$|VISUAL$"
+    r"|\w*(EDITOR|PAGER|ASKPASS|PASSCOMMAND|PASSWORD_COMMAND)$"
+)
+"""Variables that make a shell, loader, interpreter or common tool run other code, directly or through files. Setting
+one of them is as powerful as editing the command."""
+
+MENTIONED = re.compile(r"\$\{?([A-Za-z_][A-Za-z0-9_]*)")
+"""A variable in a command: `$NAME` or `${NAME...`."""
+
+RUNNING_MAX = 1000
+"""How many running executions are searched for one of a deleted job."""
+
+
+class KillResult(Struct, frozen=True):
+    """The executions that were open when a run was killed."""
+
+    run_id: str
+    executions: tuple[str, ...]
+    """Their public ids."""
+    offline: dict[str, str]
+    """Public id -> machine, for those whose machine is offline and cannot receive the signal."""
+
+
+async def run_job(
+    service: Service,
+    caller: Caller,
+    name: str,
+    *,
+    env: dict[str, str] | None = None,
+    on: tuple[str, ...] = (),
+    key: str = "",
+) -> JobResponse:
+    """Starts a manual run, and returns when it is committed. `on` names the machines, in place of the job's tags.
+
+    An operator may run a job, but not choose which code runs or where. Raises Forbidden, UnknownJob, Conflict.
+    """
+    if not caller.may("editor"):
+        if on:
+            _check_machines(service, caller, name, on)
+        state = service.job_attributes(name)  # a repeated request may name a job that is already deleted
+        if state is not None and not state.job.listed:
+            raise Forbidden(f"{name!r} is a one-off command; like exec, running it needs the role editor")
+        if env:
+            _check_env(service.job(name).job, env)
+    return await service.run_job(RunJob(name=name, env=env, on=on, actor=caller.actor), key)
+
+
+async def run_command(
+    service: Service, caller: Caller, job: Job, *, on: tuple[str, ...] = (), key: str = ""
+) -> JobResponse:
+    """Runs a one-off command: saves `job` as a hidden job that holds the record, and starts it."""
+    job = replace(job, listed=False, owner=caller.actor)
+    await save_job(service, caller, job, if_revision=NO_JOB, key=key and f"{key}+job")
+    try:
+        return await run_job(service, caller, job.name, on=on, key=key)
+    except (InvalidRequest, Conflict):  # such as an unknown machine: nothing has run, so nothing is recorded
+        await delete_job(service, caller, job.name)
+        raise
+
+
+async def kill_run(
+    service: Service, caller: Caller, run_id: str, *, execution_id: str = "", key: str = ""
+) -> KillResult:
+    """Kills a run, or only the execution with this internal id. Raises UnknownExecution."""
+    before = [one for one in service.open_executions() if one.run_id == run_id]
+    response = await service.stop_run(StopRun(run_id, execution_id, caller.actor), key)
+    offline, killed = service.offline(), set(response.public_ids)
+    unreached = {one.public_id: one.agent for one in before if one.node_id in offline and one.public_id in killed}
+    return KillResult(response.run_id, response.public_ids, unreached)
+
+
+async def kill_execution(service: Service, caller: Caller, name: str, public_id: str, *, key: str = "") -> KillResult:
+    """Kills one execution of a job, or cancels its pending retry.
+
+    Raises UnknownJob, UnknownExecution, and Conflict if the execution has ended and no retry is pending.
+    """
+    found = _find_execution(service, name, public_id)
+    try:
+        return await kill_run(service, caller, found.run_id, execution_id=found.id, key=key)
+    except UnknownExecution:  # it exists, so it has ended; the core's error would show an internal id
+        raise Conflict("", f"the execution {public_id!r} has ended") from None
+
+
+def allowed_machines(service: Service, caller: Caller, job: Job) -> list[str]:
+    """The names of the machines on which the caller may run a job. An operator may use only those that match the job's
+    tags. An editor may use all, because an editor could change the tags anyway."""
+    wanted, everywhere = without_counts(job.tags), caller.may("editor")
+    return [each.name for each in service.members() if everywhere or has_tags(wanted, each.tags, each.facts)]
+
+
+def _check_machines(service: Service, caller: Caller, name: str, machines: Sequence[str]) -> None:
+    """Raises Forbidden if the caller may not run the job on one of these machines. The leader rejects unknown names."""
+    allowed = allowed_machines(service, caller, service.job(name).job)
+    for machine in machines:
+        if machine not in allowed and any(machine == each.name for each in service.members()):
+            raise Forbidden(f"{machine!r} does not have the tags of {name!r}: this needs a token with the role editor")
+
+
+def _check_env(job: Job, env: Mapping[str, str]) -> None:
+    """Raises Forbidden for a variable that an operator may not set."""
+    parameters = job.parameters or ()
+    mentioned = {variable for variable in MENTIONED.findall(job.command) if not INTERPRETED.match(variable)}
+    if refused := sorted(env.keys() - mentioned - set(parameters)):
+        options = " ".join(f"--parameter {variable}" for variable in (*parameters, *refused))
+        raise Forbidden(
+            f"env.{refused[0]} is not a parameter of the job, so setting it needs the role editor. "
+            f"An editor can allow it: meshcron set {job.name} {options}"
+        )
+
+
+def _find_execution(service: Service, name: str, public_id: str) -> Execution:
+    """Also finds an execution that is still running after its job was deleted."""
+    try:
+        return service.execution(name, public_id)
+    except (UnknownJob, UnknownExecution):
+        for each in service.history(filters={"status": Status.RUNNING}, limit=RUNNING_MAX):
+            if each.public_id == public_id and service.job_name(each.uid) == name:
+                return each
+        raise

@@ -1,0 +1,1 @@
+"""Queries that the API and the web pages share."""

@@ -1,0 +1,62 @@
+"""Selects the jobs of a timeline, and finds their past runs and upcoming ticks."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from meshcron.service.job_cache import QUARTER_US, JobCache
+from meshcron.service.recent_runs import runs_since
+from meshcron.service.sources import JobAttributes
+from meshcron.service.timeline import RunSummary, Window, usual_us, within
+
+
+class JobDay(Struct, frozen=True):
+    """The runs and upcoming ticks of a job in a time window."""
+
+    runs: Sequence[RunSummary]
+    """Newest first. Older runs have no `parts`."""
+    ticks: Sequence[int]
+    usual_us: int
+    kept_from_us: int = 0
+    """The due time of the oldest run that the history still has; 0 if no run of the window was pruned."""
+
+
+def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes], list[JobAttributes]]:
+    """The jobs to show for a window, in two lists: jobs that need attention or run now, and the others.
+
+    The others are sorted by their last end, newest first. Jobs that ended in the same quarter hour are sorted by name,
+    so that the rows of an open page stay in place.
+    """
+    needing = job_cache.needing()
+    names = {facts.job.name for facts in needing}
+    first, others = [*needing], list[JobAttributes]()
+    for facts in job_cache.jobs():
+        if (facts.open_ids or _is_of_day(facts, window)) and facts.job.name not in names:
+            (first if facts.open_ids else others).append(facts)
+    return first, sorted(others, key=lambda facts: last_end_us(facts) // QUARTER_US, reverse=True)
+
+
+async def day_of(job_cache: JobCache, facts: JobAttributes, window: Window, now_us: int) -> JobDay:
+    """The day of one job."""
+    runs = await runs_since(job_cache, facts, window.from_us, now_us)
+    oldest_us = runs[-1].due_us if runs else 0
+    return JobDay(
+        runs=within(runs, window, now_us),
+        ticks=job_cache.coming(facts, now_us, window.to_us),
+        usual_us=usual_us(runs),
+        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and job_cache.lacks_some(facts) else 0,
+    )
+
+
+def last_end_us(facts: JobAttributes) -> int:
+    """When a job ended last, 0 = never."""
+    return max(facts.last_success_wall_us, facts.last_error_wall_us)
+
+
+def _is_of_day(facts: JobAttributes, window: Window) -> bool:
+    """Whether a job has anything to show in these hours."""
+    if facts.last_success_wall_us > window.from_us or facts.last_error_wall_us > window.from_us:
+        return True
+    return 0 < (facts.next_wall_us or 0) < window.to_us and not facts.job.disabled
