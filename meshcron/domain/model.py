@@ -15,7 +15,7 @@ from typing import Literal
 
 from msgspec import Struct, field
 
-from meshcron.domain.notices import NotifyRule
+from meshcron.domain.notices import NotifyRule, Receiver
 
 SECOND_US = 1_000_000
 MINUTE_US = 60 * SECOND_US
@@ -123,7 +123,7 @@ DEFAULT_UMASK = "077"
 
 
 class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """A definition, as a person wrote it. It knows nothing of its runs."""
+    """The definition of a job, without any state of its runs. job_fields.py describes each field."""
 
     name: str
     schedule: str
@@ -195,6 +195,13 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
         """What the job does, for people: its command, or the method and URL of its request."""
         config = self.executor_config or {}
         return self.command or f"{(config.get('method') or 'GET').upper()} {config.get('url', '')}"
+
+
+def notified_receivers(job: Job, receivers: Mapping[str, Receiver]) -> list[str]:
+    """The names of the receivers that are notified about a job. Mail to the owner requires an `owner_email`."""
+    named = job.notify.to if job.notify else None
+    names = [name for name, one in receivers.items() if one.every_job] if named is None else named
+    return [name for name in names if name in receivers and (receivers[name].to or job.owner_email)]
 
 
 class StoredSecret(Struct, frozen=True):

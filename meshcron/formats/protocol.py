@@ -14,6 +14,7 @@ from functools import cache
 
 from msgspec import MsgspecError, Struct, json, structs
 
+from meshcron.domain.job_fields import FIELDS
 from meshcron.domain.model import Job
 from meshcron.domain.notices import MACHINE_EVENTS, MACHINE_EVENTS_SINCE, Receiver
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
@@ -131,13 +132,13 @@ KINDS: dict[type[Struct], int] = {
 }
 """Entry kinds added after the first protocol, each with the protocol that added it."""
 
-JOB_FIELDS: dict[str, int] = {
-    **dict.fromkeys(("crontab_days", "parameters"), 2),
-    **dict.fromkeys(("listed", "lock", "secrets", "notify", "paused_until", "paused_by"), 3),
-    **dict.fromkeys(("blackout", "skip", "weeks", "jitter", "executor"), 3),
-    "umask": 4,
+JOB_KEYS: dict[str, int] = {field.key: field.protocol for field in FIELDS if field.protocol > FIRST}
+"""The JSON keys of job fields added after the first protocol, each with the protocol that added it."""
+
+JOB_FIELDS: dict[str, int] = {"listed": 3} | {
+    field.attribute: field.protocol for field in FIELDS if field.protocol > FIRST
 }
-"""Job fields added after the first protocol, each with the protocol that added it. JSON has the same names."""
+"""The same by attribute of Job. `listed` is internal, so the table of job fields does not have it."""
 
 ENTRY_FIELDS: dict[type[Struct], dict[str, int]] = {
     entries.Intents: {"named": 3},

@@ -12,6 +12,9 @@ from typing import Any
 
 import yaml
 
+from meshcron.domain.field_types import List, Map, String
+from meshcron.domain.job_fields import ALL_FIELDS, FIELDS
+
 VALUES_MAX = 2_000_000
 """The most values in one file. A few aliases can expand to billions."""
 
@@ -26,13 +29,18 @@ ENTRIES_MAX = 100_000
 
 DEPTH_MAX = 32
 
-TEXT_KEYS = frozenset({"env", "tags", "metadata", "executor_config", "headers"})
-"""Keys whose members are texts: a version `1.10` must not become the number 1.1."""
+TEXT_KEYS = frozenset(
+    {field.key for field in FIELDS if isinstance(field.type, Map) and field.type.of in {"strings", "tags", "variables"}}
+    | {"executor_config", "headers"}
+)
+"""Keys whose members are strings: a version `1.10` must not become the number 1.1."""
 
 TEXTS = frozenset(
-    "name displayname command payload owner run_as_user cwd umask lock parent_job parent_jobs skip to".split()
-)
-"""Keys that hold a text or a list of texts: `command: true` names a program."""
+    field.name
+    for field in ALL_FIELDS.values()
+    if isinstance(field.type.item if isinstance(field.type, List) else field.type, String)
+) | {"parent_job"}
+"""Keys that hold a string or a list of strings: `command: true` names a program."""
 
 QUOTE_IT = "Put the text in quotes"
 

@@ -18,6 +18,8 @@ from meshcron.api.base.job_writes import likely_mistakes, paused_cluster
 from meshcron.api.schema import fields, forms, views
 from meshcron.api.schema.bodies import JsonObject, kind
 from meshcron.domain.commands import JobView, PutJob
+from meshcron.domain.field_types import Duration
+from meshcron.domain.job_fields import keys_of
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge
 from meshcron.formats.api_constants import MANUALLY
@@ -38,7 +40,7 @@ SET_MAX = 200
 DERIVED = frozenset({"id", "parent_job", "executor_config", "executor", "paused_by"})
 """Keys of a definition that repeat another key, that the agent sets, or that `compact` handles separately."""
 
-DURATIONS = frozenset({"timeout", "retry_delay", "start_deadline", "jitter"})
+DURATIONS = keys_of(Duration)
 """Keys whose values are written as `2h`, where the API says `2h0m0s`."""
 
 _DEFAULTS = views.definition(Job(name="", schedule=""))

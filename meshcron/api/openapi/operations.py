@@ -13,6 +13,7 @@ from meshcron.api.cluster.cluster_key import Fingerprint, KeyStatus
 from meshcron.api.openapi import cluster_types as cluster
 from meshcron.api.openapi import job_types as job
 from meshcron.api.openapi.parameters import ANSWER_HEADERS, QUERY, REQUEST_HEADERS, REQUIRED
+from meshcron.api.schema.job_schema import JobInput, JobJson
 from meshcron.domain.diagnosis import Diagnosis
 
 JSON = "application/json"
@@ -39,11 +40,9 @@ WRITE = "Idempotency-Key"
 EDIT = f"{WRITE} If-Match If-None-Match ETag X-Meshcron-From X-Meshcron-Open"
 RUN = f"wait {WRITE} ETag X-Meshcron-Run"
 
-_STORE = Operation(
-    "Create or replace a job", job.Job, f"runoncreate {EDIT} Location X-Meshcron-Run", job.JobInput, (201,)
-)
-_RUN = Operation("Run a job now", job.Job, f"{RUN} If-Match", job.RunInput, needs_body=False)
-_CLEAR = Operation("Clear the history and the counters of a job", job.Job, f"{WRITE} ETag")
+_STORE = Operation("Create or replace a job", JobJson, f"runoncreate {EDIT} Location X-Meshcron-Run", JobInput, (201,))
+_RUN = Operation("Run a job now", JobJson, f"{RUN} If-Match", job.RunInput, needs_body=False)
+_CLEAR = Operation("Clear the history and the counters of a job", JobJson, f"{WRITE} ETag")
 _EXECUTION = Operation("Show an execution with up to 1 MiB of output", job.Execution, "output_size_limit")
 _OUTPUT = Operation(
     "Read or follow an output",
@@ -57,34 +56,34 @@ _KILL = Operation("Kill an execution", job.KilledRun, WRITE)
 SECTIONS: dict[str, dict[str, Operation]] = {
     "Jobs": {
         "GET /v1/jobs": Operation(
-            "List the jobs", list[job.Job], f"q id status:job state disabled no_agent tags metadata recent {PAGE}"
+            "List the jobs", list[JobJson], f"q id status:job state disabled no_agent tags metadata recent {PAGE}"
         ),
         "POST /v1/jobs": _STORE,
         "PATCH /v1/jobs": _STORE,
-        "GET /v1/jobs/{name}": Operation("Show a job", job.Job, "If-Match If-None-Match ETag", statuses=(200, 304)),
+        "GET /v1/jobs/{name}": Operation("Show a job", JobJson, "If-Match If-None-Match ETag", statuses=(200, 304)),
         "PUT /v1/jobs/{name}": _STORE,
-        "PATCH /v1/jobs/{name}": Operation("Change some fields of a job", job.Job, EDIT, job.JobInput),
-        "DELETE /v1/jobs/{name}": Operation("Delete a job with its history", job.Job, EDIT),
-        "POST /v1/jobs/{name}/toggle": Operation("Disable or enable a job", job.Job, EDIT),
+        "PATCH /v1/jobs/{name}": Operation("Change some fields of a job", JobJson, EDIT, JobInput),
+        "DELETE /v1/jobs/{name}": Operation("Delete a job with its history", JobJson, EDIT),
+        "POST /v1/jobs/{name}/toggle": Operation("Disable or enable a job", JobJson, EDIT),
         "POST /v1/jobs/{name}/seen": Operation(
-            "Let the last failure wait", job.Job, EDIT, job.SeenInput, needs_body=False
+            "Let the last failure wait", JobJson, EDIT, job.SeenInput, needs_body=False
         ),
     },
     "Sets of jobs": {
-        "GET /v1/export": Operation("List the jobs without their defaults", list[job.JobInput], "name source"),
+        "GET /v1/export": Operation("List the jobs without their defaults", list[JobInput], "name source"),
         "POST /v1/apply": Operation("Store several jobs, or none", job.Applied, body=job.ApplyInput),
         "POST /v1/import": Operation("Add the jobs of a crontab", job.Imported, "dry_run", job.ImportInput),
         "POST /v1/restore": Operation(
             "Store the jobs of a saved list",
             Annotated[str, job.about("The text of a JSON array, with success create NAME for each job.")],
-            body={"multipart/form-data": job.Backup, JSON: list[job.JobInput]},
+            body={"multipart/form-data": job.Backup, JSON: list[JobInput]},
         ),
     },
     "Runs": {
         "POST /v1/jobs/{name}/run": _RUN,
         "POST /v1/jobs/{name}": _RUN,
-        "POST /v1/jobs/{name}/run-on": Operation("Run a job on the named agents", job.Job, _RUN.uses, job.RunOnInput),
-        "POST /v1/exec": Operation("Run a command once", job.Job, RUN, job.Command),
+        "POST /v1/jobs/{name}/run-on": Operation("Run a job on the named agents", JobJson, _RUN.uses, job.RunOnInput),
+        "POST /v1/exec": Operation("Run a command once", JobJson, RUN, job.Command),
         "GET /v1/jobs/{name}/runs": Operation("List the open runs of a job", list[job.OpenRun], PAGE),
         "GET /v1/runs/{id}": Operation(
             "List the executions of a run", list[job.Execution], f"{EXECUTIONS} X-Meshcron-Over"

@@ -12,6 +12,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject, printable
+from meshcron.domain.job_fields import HISTORY_RUNS_MAX
 from meshcron.domain.model import FACT_PREFIX, History, Job, has_tags, without_counts
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.runs import run_command
@@ -89,7 +90,7 @@ class ExecHandler(Handler):
         if agents := body.get("agents"):
             # A later run that names no agents must not run everywhere. A tag with several names matches no agent.
             job = replace(job, tags={f"{FACT_PREFIX}host": ",".join(agents_of(agents))})
-        return replace(job, history=History(runs=forms.HISTORY_RUNS_MAX))
+        return replace(job, history=History(runs=HISTORY_RUNS_MAX))
 
 
 def _program(command: str) -> str:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Mapping
 from typing import TypeVar
 
 from meshcron.api.schema.bodies import JsonObject, kind, printable
+from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
 from meshcron.text import values
@@ -22,9 +23,6 @@ from meshcron.text.values import NAME_BYTES_MAX
 T = TypeVar("T")
 Check = Callable[[object, str], T]
 
-LINE_CHARS_MAX = 256
-"""The most characters of a one-line text, such as an owner, displayname, tag or schedule."""
-
 TEXT_CHARS_MAX = 1024 * 1024
 """The most characters of a command, payload or environment value: as many as a body may have. The real limit is the
 size of the whole job (413)."""
@@ -32,6 +30,9 @@ size of the whole job (413)."""
 
 ITEMS_MAX = 256
 """Entries of one map or list of a job."""
+
+SECRETS_MAX = 16
+"""The most secrets of one job. With the largest values they still fit into one message."""
 
 DURATION_US_MAX = 366 * 86_400 * SECOND_US
 """The longest duration that any field takes: a leap year."""
@@ -77,6 +78,20 @@ def text(value: object, path: str) -> str:
     if _NOT_IN_TEXT.search(found):
         raise InvalidRequest(path, "holds a control character", "only tabs and line ends may stand in it")
     return found
+
+
+def regex(most: int) -> Check[str]:
+    """A check for a regular expression of at most `most` characters."""
+
+    def check(value: object, path: str) -> str:
+        pattern = line(most)(value, path)
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError, RecursionError) as error:
+            raise InvalidRequest(path, f"is not a regular expression: {error}", "put \\ before ( [ * + ?") from None
+        return pattern
+
+    return check
 
 
 def name(value: object, path: str) -> str:
@@ -145,6 +160,11 @@ def number(least: float, most: float) -> Check[float]:
         return float(value)
 
     return check
+
+
+def size(most: int) -> Check[int]:
+    """A check for a number of bytes, or a size such as `512MiB`."""
+    return lambda value, path: whole(0, most)(values.size(path, value) if isinstance(value, str) else value, path)
 
 
 def choice(*words: str) -> Check[str]:
@@ -287,6 +307,18 @@ def variable(value: object, path: str) -> str:
     if found.startswith(_OWN_VARIABLES):
         raise InvalidRequest(path, f"names that start with {_OWN_VARIABLES} are set by the agent", "rename it")
     return found
+
+
+def secrets(value: object, path: str) -> dict[str, str]:
+    """A list of secret names, or an object that maps each name to `variable` or `file`."""
+    if isinstance(value, list):
+        value = dict.fromkeys(items(value, path, variable), "variable")
+    given = members(value, path)
+    if len(given) > SECRETS_MAX:
+        raise InvalidRequest(path, f"names more than {SECRETS_MAX} secrets", "put several values into one secret")
+    form = choice("variable", "file")
+    paths = {key: f"{path}.{printable(key)}" for key in given}
+    return {variable(key, paths[key]): form(item, paths[key]) for key, item in given.items()}
 
 
 def configs(value: object, path: str) -> dict[str, dict[str, str]]:

@@ -14,129 +14,24 @@ from typing import Any
 import msgspec
 from msgspec import Struct
 
-from meshcron.api.schema import fields, http_jobs, notify_rule, views
+from meshcron.api.schema import fields, http_jobs, job_json, views
 from meshcron.api.schema.bodies import JsonObject, merge_patch, printable
 from meshcron.api.schema.fields import Check
-from meshcron.domain.model import JOB_BYTES_MAX, ROLES, History, Job, Limits, Role
+from meshcron.domain.field_types import Map, Object, Time
+from meshcron.domain.job_fields import BLANK_JOB, FIELDS, keys_of
+from meshcron.domain.model import JOB_BYTES_MAX, ROLES, Job, Role
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.service.job_metadata import keep_marks
-from meshcron.text import values
 from meshcron.text.sizes import size_bytes
 from meshcron.text.times import with_midnight
-
-RETRIES_MAX = 1000
-"""More attempts than this are a schedule, not a retry."""
-
-BACKOFF_MAX = 100.0
-"""Factor from one retry delay to the next."""
-
-MEMORY_BYTES_MAX = 2**50
-"""1 PiB: only there so that the number fits every place it goes to."""
-
-PROCESSES_MAX = 2**22
-"""Linux's own limit on process ids."""
-
-NICE_MAX = 19
-"""Linux's limit. The minimum is 0, so no job gets a higher priority than its agent (runtime/processes/launch.py)."""
-
-HISTORY_RUNS_MAX = 100_000
-HISTORY_DAYS_MAX = 3660
-"""The longest history that a job may keep: ten years."""
-
-SECRETS_MAX = 16
-"""Secrets of one job: with the largest values they still fit into one message."""
-
-WEEKS_MAX = 52
-"""A job that runs less than once a year should use dates."""
 
 RUN_ENV_BYTES_MAX = 16 * 1024
 """Names and values that a manual run adds: they travel with every order of the run."""
 
 
-EXECUTORS = ("shell", "http")
-"""Executors this version can run."""
-
 Changes = dict[str, Any]
 """Field of Job -> its new value."""
-
-_BLANK = Job(name="", schedule="")
-
-
-def _word(field: str, *words: str) -> Check[str]:
-    """A check for one of a few words. "" is the default of the field: clients written in Go, such as the providers for
-    Terraform, send it for every field that nobody set."""
-    check = fields.choice(*words)
-    return lambda value, path: str(getattr(_BLANK, field)) if value == "" else check(value, path)
-
-
-def _start_deadline(value: object, path: str) -> int:
-    return _BLANK.start_deadline_us if value == "" else fields.deadline(value, path)
-
-
-def _memory(value: object, path: str) -> int:
-    """A number of bytes, or a size such as `512MiB`."""
-    return fields.whole(0, MEMORY_BYTES_MAX)(values.size(path, value) if isinstance(value, str) else value, path)
-
-
-def _limits(value: object, path: str) -> Limits:
-    found = fields.members(value, path)
-    return Limits(
-        memory_bytes=_memory(found.get("memory", 0), f"{path}.memory"),
-        processes=fields.whole(0, PROCESSES_MAX)(found.get("processes", 0), f"{path}.processes"),
-    )
-
-
-def _history(value: object, path: str) -> History:
-    found = fields.members(value, path)
-    kept = History()
-    return History(
-        runs=fields.whole(1, HISTORY_RUNS_MAX)(found.get("runs", kept.runs), f"{path}.runs"),
-        days=fields.whole(1, HISTORY_DAYS_MAX)(found.get("days", kept.days), f"{path}.days"),
-    )
-
-
-def _exit_codes(value: object, path: str) -> tuple[int, ...]:
-    codes = fields.items(value, path, fields.whole(0, 255))
-    if not codes:
-        raise InvalidRequest(path, "is empty: no run could ever succeed", "[0]")
-    return codes
-
-
-def _several(check: Check[str]) -> Check[tuple[str, ...]]:
-    """A check for one text or a list of texts. Empty texts are dropped, so `set --skip ''` clears the list."""
-
-    def found(value: object, path: str) -> tuple[str, ...]:
-        if isinstance(value, str):
-            return (check(value, path),) if value else ()
-        given = [one for one in value if one != ""] if isinstance(value, list) else value
-        return tuple(dict.fromkeys(fields.items(given, path, check)))
-
-    return found
-
-
-def _parents(value: object, path: str) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(fields.items(value, path, fields.name)))
-
-
-def _parameters(value: object, path: str) -> tuple[str, ...]:
-    return tuple(dict.fromkeys(fields.items(value, path, fields.variable)))
-
-
-def _lock(value: object, path: str) -> str:
-    return "" if value == "" else fields.name(value, path)
-
-
-def _secrets(value: object, path: str) -> dict[str, str]:
-    """A list of secret names, or an object that maps each name to `variable` or `file`."""
-    if isinstance(value, list):
-        value = dict.fromkeys(fields.items(value, path, fields.variable), "variable")
-    given = fields.members(value, path)
-    if len(given) > SECRETS_MAX:
-        raise InvalidRequest(path, f"names more than {SECRETS_MAX} secrets", "put several values into one secret")
-    form = fields.choice("variable", "file")
-    paths = {name: f"{path}.{printable(name)}" for name in given}
-    return {fields.variable(name, paths[name]): form(item, paths[name]) for name, item in given.items()}
 
 
 def _parent(value: object, path: str) -> tuple[str, ...]:
@@ -161,62 +56,19 @@ def _env_line(value: object, path: str) -> dict[str, str]:
 
 
 _JOB: dict[str, tuple[str, Check[Any]]] = {
-    "name": ("name", fields.name),
-    "schedule": ("schedule", fields.line()),
-    "command": ("command", fields.text),
-    "displayname": ("displayname", fields.line()),
-    "timezone": ("timezone", fields.timezone),
-    "owner": ("owner", fields.line()),
-    "owner_email": ("owner_email", fields.email),
-    "notify": ("notify", notify_rule.read),
-    "run_as_user": ("run_as_user", fields.account),
-    "disabled": ("disabled", fields.flag),
-    "tags": ("tags", fields.tags),
-    "metadata": ("metadata", fields.texts),
-    "processors": ("processors", fields.configs),
-    "executor": ("executor", _word("executor", *EXECUTORS)),
-    "concurrency": ("concurrency", _word("concurrency", "allow", "forbid", "queue", "replace")),
-    "on_lost": ("on_lost", _word("on_lost", "lost", "rerun")),
-    "retries": ("retries", fields.whole(0, RETRIES_MAX)),
-    "retry_delay": ("retry_delay_us", fields.duration),
-    "retry_backoff": ("retry_backoff", fields.number(1, BACKOFF_MAX)),
-    "retry_on": ("retry_on", _word("retry_on", "same", "other")),
-    "timeout": ("timeout_us", fields.duration),
-    "env": ("env", fields.env),
-    "cwd": ("cwd", fields.line(4096)),
-    "umask": ("umask", fields.umask),
-    "shell": ("shell", fields.flag),
-    "payload": ("payload", fields.text),
-    "success_exit_codes": ("success_exit_codes", _exit_codes),
-    "nice": ("nice", fields.whole(0, NICE_MAX)),
-    "limits": ("limits", _limits),
-    "history": ("history", _history),
-    "catch_up": ("catch_up", _word("catch_up", "skip", "latest", "all")),
-    "start_deadline": ("start_deadline_us", _start_deadline),
-    "parent_jobs": ("parent_jobs", _parents),
-    "when": ("when", _word("when", "success", "failure", "always")),
-    "starts_at": ("starts_at_wall_us", fields.instant),
-    "expires_at": ("expires_at_wall_us", fields.instant),
-    "ephemeral": ("ephemeral", fields.flag),
-    "crontab_days": ("crontab_days", fields.flag),
-    "parameters": ("parameters", _parameters),
-    "lock": ("lock", _lock),
-    "secrets": ("secrets", _secrets),
-    "paused_until": ("paused_until", fields.instant),
-    "blackout": ("blackout", _several(fields.line())),
-    "skip": ("skip", _several(fields.name)),
-    "weeks": ("weeks", fields.whole(0, WEEKS_MAX)),
-    "jitter": ("jitter", fields.duration),
+    field.key: (field.attribute, job_json.reader(field))
+    for field in FIELDS
+    if not field.read_only and field.key != "executor_config"
 }
-"""Key of a job in JSON -> field of Job, and the check that reads it."""
+"""Key of a job in JSON -> attribute of Job, and the check that reads it. `_read_config` reads `executor_config`."""
 
 _CONFIG: dict[str, tuple[str, Check[Any]]] = {
-    "command": ("command", fields.text),
+    "command": _JOB["command"],
     "shell": ("shell", fields.flag_word),
     "env": ("env", _env_line),
-    "cwd": ("cwd", fields.line(4096)),
-    "su": ("run_as_user", fields.account),
-    "timeout": ("timeout_us", fields.duration),
+    "cwd": _JOB["cwd"],
+    "su": _JOB["run_as_user"],
+    "timeout": _JOB["timeout"],
     "payload": ("payload", _payload_base64),
 }
 """The members of `executor_config` that have a field of their own."""
@@ -224,8 +76,10 @@ _CONFIG: dict[str, tuple[str, Check[Any]]] = {
 MEM_LIMIT = "mem_limit"
 """A member of `executor_config` that takes effect without a field of its own (core/runner/specs.py)."""
 
-_MAPS = ("tags", "metadata", "processors", "env", "limits", "history", "notify", "executor_config", "secrets")
+_MAPS = keys_of(Map) | keys_of(Object)
 """Keys whose members RFC 7396 merges one by one."""
+
+_TIMES = keys_of(Time)
 
 _EMPTY: JsonObject = {"run_as_user": "", "cwd": "", "env": {}, "timeout": "", "payload": ""}
 """Key -> its empty value, for the optional keys of a job that have a second name in `executor_config`."""
@@ -243,7 +97,7 @@ def job_form(body: JsonObject, stored: Job | None = None, name: str | None = Non
     changes.setdefault("name", name)
     if stored and changes.get("paused_until", 0) == stored.paused_until:
         changes["paused_by"] = stored.paused_by
-    return _whole_job(keep_marks(msgspec.structs.replace(_BLANK, **changes), stored), name)
+    return _whole_job(keep_marks(msgspec.structs.replace(BLANK_JOB, **changes), stored), name)
 
 
 def job_patch(body: JsonObject, stored: Job) -> Job:
@@ -282,14 +136,17 @@ def without_effect(job: Job) -> list[str]:
 
 READ_ONLY = frozenset(
     "id success_count error_count last_success last_error status".split()
-    + "skip_reason wait_reason waits_for last_run next dependent_jobs seen paused_by".split()
+    + "skip_reason wait_reason waits_for last_run next dependent_jobs seen".split()
+    + [field.key for field in FIELDS if field.read_only]
 )
 """Keys that an answer shows and that a client may send back."""
 
 UNKNOWN_TOLD_MAX = 10
 """Unknown keys that are named in an answer."""
 
-_INNER = {"limits": ("memory", "processes"), "history": ("runs", "days"), "notify": ("on", "to", "after")}
+_INNER = {
+    field.key: [member.name for member in field.members] for field in FIELDS if field.members and field.key in _JOB
+}
 """Keys that hold an object with members of their own."""
 
 
@@ -302,7 +159,7 @@ def unknown_keys(body: JsonObject) -> dict[str, str]:
     for outer, inner in _INNER.items():
         held = body.get(outer)
         if isinstance(held, dict):
-            unknown += [(f"{outer}.{key}", key, list(inner)) for key in held if key not in inner]
+            unknown += [(f"{outer}.{key}", key, inner) for key in held if key not in inner]
     return {
         printable(path): f"is not a key of a job and has no effect{_meant(key, names)}"
         for path, key, names in unknown[:UNKNOWN_TOLD_MAX]
@@ -364,9 +221,9 @@ def _changes(given: JsonObject, stored: Job | None, zone: str = "") -> Changes:
     for key, (field, check) in _JOB.items():
         if key in given:
             value = given[key]
-            if check is fields.instant and isinstance(value, str):
+            if key in _TIMES and isinstance(value, str):
                 value = with_midnight(value, changes.get("timezone", zone))
-            changes[field] = _absent_if_empty(check(value, key))
+            changes[field] = check(value, key)
     if "parent_job" in given:
         parent = _parent(given["parent_job"], "parent_job")
         # An answer shows the first parent as `parent_job`. Sending it back unchanged must not drop the other parents.
@@ -471,7 +328,7 @@ def _resets(body: JsonObject) -> Changes:
         keys.append("executor_config")
     if "parent_job" in body and body["parent_job"] is None:
         keys.append("parent_jobs")
-    return {field: getattr(_BLANK, field) for field in keys}
+    return {field: getattr(BLANK_JOB, field) for field in keys}
 
 
 def _whole_job(job: Job, name: str | None) -> Job:

@@ -11,18 +11,16 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from meshcron.api.schema import fields
+from meshcron.api.schema import fields, job_json
+from meshcron.domain.job_fields import ALL_FIELDS, REQUEST_FIELDS
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, MissingField
 
-KEYS = (
-    *("method", "url", "headers", "body", "expectCode", "expectBody"),
-    *("tlsNoVerifyPeer", "tlsRootCAsFile", "tlsCertificateFile", "tlsCertificateKeyFile"),
-)
+KEYS = tuple(field.name for field in REQUEST_FIELDS)
 """The members of `executor_config` that describe the request."""
 
-URL_CHARS_MAX = 8192
-PATTERN_CHARS_MAX = 1024
+_URL = job_json.reader(ALL_FIELDS["executor_config.url"])
+_PATTERN = job_json.reader(ALL_FIELDS["executor_config.expectBody"])
 
 HEADERS = "executor_config.headers"
 HEADERS_HINT = '["Content-Type: application/json"]'
@@ -56,7 +54,7 @@ def checked(job: Job) -> Job:
     if job.payload:
         raise InvalidRequest("payload", "is not sent by the executor http", "use executor_config.body")
     _check_url(config.get("url", ""), "executor_config.url")
-    _check_pattern(config.get("expectBody", ""), "executor_config.expectBody")
+    _PATTERN(config.get("expectBody", ""), "executor_config.expectBody")
     if not _METHOD.fullmatch(config.get("method", "")):
         raise InvalidRequest("executor_config.method", "is not a method of HTTP", "GET, POST, PUT or DELETE")
     if not _CODES.fullmatch(config.get("expectCode") or "200"):
@@ -80,7 +78,7 @@ def literal_credentials(job: Job) -> list[str]:
 
 def _check_url(url: str, path: str) -> None:
     hint = "such as https://example.org/cron"
-    if not fields.line(URL_CHARS_MAX)(url, path):
+    if not _URL(url, path):
         raise MissingField(path, hint)
     if _VARIABLE.match(url):  # the whole address may be a secret
         return
@@ -91,13 +89,6 @@ def _check_url(url: str, path: str) -> None:
         is_valid = False
     if not is_valid:
         raise InvalidRequest(path, "is not an address with http:// or https://", hint)
-
-
-def _check_pattern(pattern: str, path: str) -> None:
-    try:
-        re.compile(fields.line(PATTERN_CHARS_MAX)(pattern, path))
-    except (re.error, OverflowError, RecursionError) as error:
-        raise InvalidRequest(path, f"is not a regular expression: {error}", "put \\ before ( [ * + ?") from None
 
 
 def _headers(text: str) -> str:

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import base64
 from collections.abc import Sequence
+from itertools import compress
+from operator import attrgetter, is_not
+from typing import Any
 
 import ujson
 
-from meshcron.api.schema import notify_rule
+from meshcron.api.schema import job_json
 from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.job_schema import JobJson, JobStateJson
 from meshcron.domain.commands import JobView
+from meshcron.domain.job_fields import BLANK_JOB, FIELDS
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, run_group
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.service.cluster_views import AgentView, MemberView
@@ -31,6 +36,25 @@ PROTOCOL = {
 """serf's protocol versions as in the API reference. meshcron does not use serf, but clients expect these integers."""
 
 
+_ROWS = tuple((field.key, job_json.writer(field)) for field in FIELDS)
+_stored_values = attrgetter(*(field.attribute for field in FIELDS))
+_STORED_DEFAULTS = _stored_values(BLANK_JOB)
+
+
+def _default_definition() -> dict[str, Any]:
+    """The definition of a job with only defaults. It also fixes the order of the keys."""
+    shown: dict[str, Any] = {"id": ""}
+    for (key, write), value in zip(_ROWS, _STORED_DEFAULTS, strict=True):
+        if key == "parent_jobs":
+            shown["parent_job"] = ""
+        shown[key] = write(value) if write else value
+    return shown
+
+
+_DEFAULTS = _default_definition()
+_MUTABLE_DEFAULTS = tuple((key, value) for key, value in _DEFAULTS.items() if isinstance(value, dict))
+
+
 def encode(value: object, pretty: bool = False) -> bytes:
     """A value as JSON in ASCII: compact, or indented. Raises OverflowError for what JSON cannot say.
 
@@ -46,7 +70,7 @@ def job(
     armed_wall_us: int | None = None,
     wait_reason: str = "",
     waits_for: Sequence[str] = (),
-) -> JsonObject:
+) -> JobJson:
     """A job as GET shows it: its definition and its state. A client can send the result back unchanged.
 
     `armed_wall_us` is a tick that is decided already and has not started yet. `waits_for`: the machines that are down
@@ -54,77 +78,40 @@ def job(
     """
     last_run = last_run or LastRun(view.last_status)
     next_wall_us = min((tick for tick in (armed_wall_us, view.next_wall_us) if tick is not None), default=None)
-    shown = definition(view.job)
-    shown["success_count"] = view.success_count
-    shown["error_count"] = view.error_count
-    shown["last_success"] = instant_text(view.last_success_wall_us)
-    shown["last_error"] = instant_text(view.last_error_wall_us)
-    shown["status"] = view.last_status
-    shown["skip_reason"] = skip_reason
-    shown["wait_reason"] = wait_reason
-    shown["waits_for"] = waits_for
-    shown["last_run"] = {"status": last_run.status, "agents": last_run.agents, "others": last_run.others}
-    shown["next"] = NEVER if next_wall_us is None else instant_text(next_wall_us)
-    shown["dependent_jobs"] = view.dependents
+    state: JobStateJson = {
+        "success_count": view.success_count,
+        "error_count": view.error_count,
+        "last_success": instant_text(view.last_success_wall_us),
+        "last_error": instant_text(view.last_error_wall_us),
+        "status": view.last_status,
+        "skip_reason": skip_reason,
+        "wait_reason": wait_reason,
+        "waits_for": waits_for,
+        "last_run": {"status": last_run.status, "agents": last_run.agents, "others": last_run.others},
+        "next": NEVER if next_wall_us is None else instant_text(next_wall_us),
+        "dependent_jobs": view.dependents,
+    }
     if seen := seen_of(view):
-        shown["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
+        state["seen"] = {"run_id": seen.run_id, "by": seen.by, "at": instant_text(seen.at_us)}
+    shown = definition(view.job)
+    shown.update(state)
     return shown
 
 
 def definition(job: Job) -> JsonObject:
-    """The part of a job that a person wrote, under both dialects' names."""
-    return {
-        "id": job.name,
-        "name": job.name,
-        "displayname": job.displayname,
-        "schedule": job.schedule,
-        "timezone": job.timezone,
-        "command": job.command,
-        "owner": job.owner,
-        "owner_email": job.owner_email,
-        "notify": notify_rule.shown(job.notify),
-        "run_as_user": job.run_as_user,
-        "disabled": job.disabled,
-        "tags": job.tags or {},
-        "metadata": own_metadata(job),
-        "retries": job.retries,
-        "retry_delay": go_format(job.retry_delay_us),
-        "retry_backoff": job.retry_backoff,
-        "retry_on": job.retry_on,
-        "parent_job": job.parent_jobs[0] if job.parent_jobs else "",
-        "parent_jobs": job.parent_jobs,
-        "when": job.when,
-        "processors": job.processors or {},
-        "concurrency": job.concurrency,
-        "lock": job.lock,
-        "on_lost": job.on_lost,
-        "catch_up": job.catch_up,
-        "start_deadline": go_format(job.start_deadline_us),
-        "executor": job.executor,
-        "executor_config": executor_config(job),
-        "timeout": go_format(job.timeout_us),
-        "env": job.env or {},
-        "cwd": job.cwd,
-        "umask": job.umask,
-        "shell": job.shell,
-        "payload": job.payload,
-        "success_exit_codes": job.success_exit_codes,
-        "nice": job.nice,
-        "limits": {"memory": job.limits.memory_bytes, "processes": job.limits.processes},
-        "history": {"runs": job.history.runs, "days": job.history.days},
-        "ephemeral": job.ephemeral,
-        "crontab_days": job.crontab_days,
-        "parameters": job.parameters,
-        "secrets": job.secrets or {},
-        "paused_until": instant_text(job.paused_until) if job.paused_until else None,
-        "paused_by": job.paused_by,
-        "blackout": job.blackout,
-        "skip": job.skip,
-        "weeks": job.weeks or None,
-        "jitter": go_format(job.jitter) if job.jitter else None,
-        "starts_at": instant_text(job.starts_at_wall_us),
-        "expires_at": instant_text(job.expires_at_wall_us),
-    }
+    """The fields of a job that users set, under the names of both dialects."""
+    # This runs for every job of a list. Converting only the fields that are set takes half the time.
+    shown, values = _DEFAULTS.copy(), _stored_values(job)
+    for key, default in _MUTABLE_DEFAULTS:
+        shown[key] = default.copy()
+    for at in compress(range(len(values)), map(is_not, values, _STORED_DEFAULTS)):
+        key, write = _ROWS[at]
+        shown[key] = write(values[at]) if write else values[at]
+    shown["id"] = job.name
+    shown["metadata"] = own_metadata(job)
+    shown["parent_job"] = job.parent_jobs[0] if job.parent_jobs else ""
+    shown["executor_config"] = executor_config(job)
+    return shown
 
 
 def executor_config(job: Job) -> dict[str, str]:

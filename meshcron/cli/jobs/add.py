@@ -79,7 +79,6 @@ def add(
     name: str,
     schedule: str | None,
     command: tuple[str, ...],
-    payload_file: str | None,
     one: bool | None,
     run_now: bool,
     replace: bool,
@@ -102,7 +101,7 @@ def add(
         refuse_without_quotes((schedule, *command), name)
     refuse_other_words(schedule)
     refuse_command_in(schedule, name)
-    job: Job = {"name": name, "schedule": schedule} | day_rule(schedule) | given_fields(fields, payload_file, screen)
+    job: Job = {"name": name, "schedule": schedule} | day_rule(schedule) | given_fields(fields, screen)
     request = take_request(job)
     refuse_command(request, has_command=bool(command))
     job |= request_fields(request, {}) if request else {"command": command_line(command)}
@@ -176,7 +175,7 @@ def _as_options(typed: Job, stored: Job) -> str:
     for field, value in typed.items():
         if field == "executor_config":
             words += as_arguments(value)
-        if field not in flags or field in {"name", "command"} or _same(value, stored.get(field)):
+        if field not in flags or field in {"name", "command", "payload"} or _same(value, stored.get(field)):
             continue
         param = flags[field]
         flag = "--schedule" if field == "schedule" else param.opts[0]
@@ -201,7 +200,7 @@ def _same(typed: object, stored: object) -> bool:
 
 def _dropped(before: Job, after: Job, typed: Job) -> str:
     """The settings that a replaced job lost because the user left them out: `tags role=db:1, timeout 2h0m0s`."""
-    fields = [str(each.name) for each in click.get_current_context().command.params] + ["payload"]
+    fields = [str(each.name) for each in click.get_current_context().command.params]
     gone = [field for field in fields if field not in typed and before.get(field) != after.get(field)]
     shown = [f"{field} {_shown(field, before[field])}".strip() for field in gone if before.get(field)]
     return ", ".join([*shown, *dropped_options(before, after)])

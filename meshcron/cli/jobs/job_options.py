@@ -1,4 +1,4 @@
-"""The settings of a job as options of `add` and `set`, each named for the field that it sets."""
+"""The options of `add` and `set`, derived from the table of job fields."""
 
 from __future__ import annotations
 
@@ -16,9 +16,12 @@ from meshcron.cli.base.options import pair, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
 from meshcron.cli.jobs.jobs import WITHOUT_ZONE
-from meshcron.cli.jobs.notify_option import NOTIFY
-from meshcron.cli.jobs.request_options import REQUEST
+from meshcron.cli.jobs.request_options import PREFIX, request_parsing
+from meshcron.domain import field_types as types
+from meshcron.domain.field_types import Field, FieldType, Group
+from meshcron.domain.job_fields import FIELDS, REQUEST_FIELDS, default_text, in_group
 from meshcron.domain.model import JOB_BYTES_MAX, on_one_agent
+from meshcron.domain.notices import NotifyRule
 from meshcron.errors import MeshcronError
 
 OS_FACT = "meshcron.os"
@@ -30,119 +33,91 @@ NAME_FACT = "meshcron.host"
 
 ZONE_VARIABLE = "MESHCRON_JOB_TIMEZONE"
 
-WORDS = {
-    "concurrency": ("allow", "forbid", "queue", "replace"),
-    "catch_up": ("skip", "latest", "all"),
-    "on_lost": ("lost", "rerun"),
-    "retry_on": ("same", "other"),
-    "when": ("success", "failure", "always"),
-}
-"""Fields that hold one of a few words (model.Job)."""
+NO_RECEIVER = "none"
+"""The argument of `--notify` that turns notifications off."""
 
 
-def _text(flag: str, field: str, metavar: str, help_: str) -> Callable[..., Any]:
-    return click.option(flag, field, metavar=metavar, help=help_)
+def _notify_rule(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
+    """Click callback: builds the field `notify`. The agent validates the names."""
+    rule: dict[str, Any] = {}
+    for value in values:
+        key, equals, content = value.partition("=")
+        if not equals:
+            key, content = "to", value
+        words = [word for word in content.split(",") if word]
+        if not words or key not in ("to", "on", "after"):
+            raise click.BadParameter(f'"{value}" is not a RECEIVER, on=EVENT or after=N', ctx, param)
+        if key == "after":
+            if not content.isdecimal():
+                raise click.BadParameter(f'"{content}" is not a number of failures', ctx, param)
+            rule[key] = int(content)
+        else:
+            rule[key] = [*rule.get(key, []), *words]
+    if NO_RECEIVER in rule.get("to", []):
+        rule["to"] = [name for name in rule["to"] if name != NO_RECEIVER]
+    return rule
 
 
-def _word(flag: str, field: str, help_: str) -> Callable[..., Any]:
-    return click.option(flag, field, type=click.Choice(WORDS[field]), help=help_)
+def _parsing(kind: FieldType) -> dict[str, Any]:
+    """How click parses an option of this type. The agent validates the value."""
+    match kind:
+        case types.Boolean():
+            return {"is_flag": True, "default": None}
+        case types.Integer():
+            return {"type": int}
+        case types.Number():
+            return {"type": float}
+        case types.Choice(labels):
+            return {"type": click.Choice(list(labels))}
+        case types.List(item):
+            return _parsing(item) | {"multiple": True}
+        case types.Map(of):
+            return {"multiple": True, "callback": secret_forms if of == "secrets" else pair}
+        case types.Object(struct) if struct is NotifyRule:
+            return {"multiple": True, "callback": _notify_rule}
+        case _:
+            return {}
 
 
-def _count(flag: str, field: str, help_: str) -> Callable[..., Any]:
-    return click.option(flag, field, metavar="N", type=int, help=help_)
+def option(field: Field) -> Callable[..., Any]:
+    """The option that sets a field. Its parameter is named after the key."""
+    name, parsing = field.key, _parsing(field.type)
+    if field in REQUEST_FIELDS:
+        name, parsing = PREFIX + field.name, request_parsing(field)
+    notes = [f"Default: {default}."] if (default := default_text(field)) else []
+    notes += ["Repeatable."] if parsing.get("multiple") else []
+    text = " ".join([field.description, *notes])
+    return click.option(*field.flags, name, metavar=field.metavar or None, help=text, **parsing)
 
 
-def _pairs(flag: str, field: str, metavar: str, help_: str) -> Callable[..., Any]:
-    return click.option(flag, field, metavar=metavar, multiple=True, callback=pair, help=f"{help_} (repeatable).")
-
-
-FIELDS = (
-    _pairs("--tag", "tags", "K=V[:N]", "Run on agents with this tag, on at most N of them"),
-    click.option(
-        *("--tz", "--timezone", "timezone"),
-        metavar="ZONE",
-        help="Time zone of the schedule, such as Europe/Berlin (UTC); local = that of the terminal.",
-    ),
-    _word("--concurrency", "concurrency", "What a tick does while the job is still running."),
-    _text("--lock", "lock", "NAME", "Never run together with jobs that have the same lock."),
-    _text("--timeout", "timeout", "TIME", "Kill a run that takes longer, such as 10m."),
-    _count("--retries", "retries", "Attempts after a failed one."),
-    _text("--retry-delay", "retry_delay", "TIME", "Pause before another attempt."),
-    click.option("--retry-backoff", type=float, metavar="X", help="Multiply the pause by this after each attempt."),
-    _word("--retry-on", "retry_on", "Which agent takes another attempt."),
-    _text("--user", "run_as_user", "USER", "Run as this user (the agent's --run-as must allow it)."),
-    _pairs("--env", "env", "K=V", "Add to the environment"),
-    click.option(
-        "--secret",
-        "secrets",
-        metavar="NAME[:file]",
-        multiple=True,
-        callback=secret_forms,
-        help="Give it a secret as the variable NAME, or as a file whose path NAME holds (repeatable).",
-    ),
-    click.option(
-        "--parameter",
-        "parameters",
-        metavar="NAME",
-        multiple=True,
-        help="A variable that operators may set (repeatable).",
-    ),
-    _text("--cwd", "cwd", "DIR", "Run in this folder."),
-    _text("--umask", "umask", "MASK", "Umask of the command; 022 lets all users read its files (077)."),
-    _word("--catch-up", "catch_up", "What happens to ticks that were missed."),
-    _text("--start-deadline", "start_deadline", "TIME", "Skip what could not start within this time (1h)."),
-    _word("--on-lost", "on_lost", "What happens to a run whose result is unknown."),
-    _text("--owner", "owner", "NAME", "Whose job it is."),
-    _text("--owner-email", "owner_email", "MAIL", "Where notifications go."),
-    NOTIFY,
-    _text("--display-name", "displayname", "TEXT", "The name to display."),
-    _pairs("--meta", "metadata", "K=V", "A note to search by"),
-    click.option("--parent", "parent_jobs", metavar="NAME", multiple=True, help="Run after this job (repeatable)."),
-    _word("--when", "when", "Which results of the parents start this job."),
-    click.option("--success-code", "success_exit_codes", type=int, multiple=True, help="Exit code of success (0)."),
-    _count("--nice", "nice", "Added to the niceness that the agent was started with, 0 to 19."),
-    click.option(
-        "--blackout", multiple=True, metavar="WINDOW", help='Not in this window, as "Mon-Fri 08:00-18:00" (repeatable).'
-    ),
-    click.option("--skip", multiple=True, metavar="CALENDAR", help="Not on the days of this calendar (repeatable)."),
-    _count("--weeks", "weeks", "Only every N-th week, counted from --starts-at."),
-    _text("--jitter", "jitter", "TIME", "Start each tick later, by up to this time."),
-    _text("--starts-at", "starts_at", "TIME", "No tick before: tomorrow, 2030-01-31, or 30d from now."),
-    _text("--expires-at", "expires_at", "TIME", "No tick after this time."),
-    click.option("--ephemeral/--no-ephemeral", default=None, help="Remove the job after its first success."),
-    click.option("--disabled/--enabled", default=None, help="Do not let it run on its schedule yet."),
-    click.option(
-        "--shell/--no-shell", default=None, help="Run it by /bin/sh (default), or split it and run it as it is."
-    ),
-)
-"""The options whose value goes into the job as it is; the agent checks it and names the field."""
-
-
-PAYLOAD = click.option(
-    "--payload-file", metavar="FILE", help="Text for the standard input of the command; - reads it now."
-)
-AGENT = click.option("--agent", metavar="NAME", help="Run on this agent only; short for --tag meshcron.host=NAME.")
-ONE = click.option("--one/--all", "one", default=None, help="Run on one agent, or on every agent that matches.")
+AGENT = click.option("--agent", metavar="NAME", help="Run on this machine only; short for --tag meshcron.host=NAME.")
+ONE = click.option("--one/--all", "one", default=None, help="Run on one of the matching machines, or on all of them.")
 
 
 def settings(command: Callable[..., None]) -> Callable[..., None]:
-    """Give a command every option that sets something of a job."""
-    for option in reversed((*FIELDS, AGENT, PAYLOAD, ONE, *REQUEST)):
-        command = option(command)
+    """Adds the options of all job fields to a command, except `--schedule`, which is an argument of `add`."""
+    options: list[Callable[..., Any]] = []
+    for group in sorted(Group, key=lambda group: group in {Group.REQUEST, Group.TLS}):  # http jobs last
+        options += [option(field) for field in in_group(group) if field.option and not field.required]
+        options += [AGENT, ONE] if group is Group.MACHINES else []
+    for add_option in reversed(options):
+        command = add_option(command)
     return command
 
 
-def given_fields(fields: Mapping[str, Any], payload_file: str | None, screen: Screen) -> dict[str, Any]:
+def given_fields(fields: Mapping[str, Any], screen: Screen) -> dict[str, Any]:
     """The fields of the options that were given, as the API takes them. Times are those of the screen's zone."""
     given = {key: value for key, value in fields.items() if value not in (None, (), {})}
     if agent := given.pop("agent", None):
         given["tags"] = given.get("tags", {}) | {NAME_FACT: agent}
     if "timezone" in given:
         given["timezone"] = named_zone(given["timezone"], os.environ)
-    for field, option in (("starts_at", "--starts-at"), ("expires_at", "--expires-at")):
-        if given.get(field):
-            given[field] = instant(option, given[field], screen.now_us, ahead=True, utc=screen.utc)
-    return given if payload_file is None else given | {"payload": _payload(payload_file)}
+    for field in FIELDS:
+        if isinstance(field.type, types.Time) and given.get(field.key):
+            given[field.key] = instant(field.flags[0], given[field.key], screen.now_us, ahead=True, utc=screen.utc)
+    if "payload" in given:
+        given["payload"] = _payload(given["payload"])
+    return given
 
 
 def default_zone(schedule: str, environment: Mapping[str, str]) -> str:

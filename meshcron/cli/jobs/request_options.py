@@ -9,6 +9,8 @@ from typing import Any
 import click
 
 from meshcron.cli.jobs.jobs import Job
+from meshcron.domain.field_types import Field
+from meshcron.domain.job_fields import REQUEST_FIELDS
 
 Request = dict[str, Any]
 """Members of `executor_config`. `headers` is a list of lines, and None removes a member."""
@@ -24,38 +26,28 @@ def _codes(ctx: click.Context, param: click.Parameter, codes: tuple[str, ...]) -
     return ",".join(codes) or None
 
 
-_OPTIONS: dict[str, tuple[str, dict[str, Any]]] = {
-    "url": ("--http", {"metavar": "URL", "help": "Send a request to this URL instead of running a command."}),
-    "method": ("--method", {"metavar": "METHOD", "help": "The method of the request (GET; POST with --body)."}),
-    "headers": (
-        "--header",
-        {"metavar": "'NAME: VALUE'", "multiple": True, "callback": _headers, "help": "A request header (repeatable)."},
-    ),
-    "body": ("--body", {"metavar": "TEXT", "help": "The body of the request."}),
-    "expectCode": (
-        "--expect-code",
-        {"metavar": "N", "multiple": True, "callback": _codes, "help": "HTTP status of success (2xx; repeatable)."},
-    ),
-    "expectBody": ("--expect-body", {"metavar": "REGEX", "help": "A pattern that the response must contain."}),
-    "tlsRootCAsFile": ("--ca-file", {"metavar": "FILE", "help": "The CAs to trust, as a PEM file on the machine."}),
-}
-"""Member of `executor_config` -> its option, and click's settings for it."""
+_FLAGS = {field.name: field.flags[0] for field in REQUEST_FIELDS if field.option}
+"""The option of each member of `executor_config` that has one."""
 
 PREFIX = "request_"
 """Starts the parameter name of these options: `url` alone is the agent's address."""
 
-REQUEST = tuple(click.option(flag, PREFIX + key, **more) for key, (flag, more) in _OPTIONS.items())
+
+def request_parsing(field: Field) -> dict[str, Any]:
+    """How click parses the option of a member. Unlike other fields, all members are sent as strings."""
+    callback = {"headers": _headers, "expectCode": _codes}.get(field.name)
+    return {"multiple": True, "callback": callback} if callback else {}
 
 
 def take_request(given: Job) -> Request:
     """Remove the request options from the given fields, and return them."""
-    return {key: given.pop(PREFIX + key) for key in _OPTIONS if PREFIX + key in given}
+    return {key: given.pop(PREFIX + key) for key in _FLAGS if PREFIX + key in given}
 
 
 def refuse_command(request: Request, *, has_command: bool) -> None:
     """Raise UsageError if a command is given together with options of a request."""
     if request and has_command:
-        flag = _OPTIONS[next(iter(request))][0]
+        flag = _FLAGS[next(iter(request))]
         raise click.UsageError(f"{flag} is for a job that sends a request; remove it, or the command after --")
 
 
@@ -87,14 +79,14 @@ def without_request(stored: Job) -> Job:
 def as_arguments(request: Request) -> list[str]:
     """The options that describe a request."""
     values = {key: value if isinstance(value, list) else [value] for key, value in request.items()}
-    return [word for key, each in values.items() for value in each for word in (_OPTIONS[key][0], value)]
+    return [word for key, each in values.items() for value in each for word in (_FLAGS[key], value)]
 
 
 def dropped_options(before: Job, after: Job) -> list[str]:
     """The options of the request that a replaced job has lost. Their values may contain secrets."""
     old, new = before.get("executor_config") or {}, after.get("executor_config") or {}
-    flags = {key: flag for key, (flag, _) in _OPTIONS.items()}
-    return [flags.get(key, key) for key in old if old[key] and key not in new and (key in flags or key[:3] == "tls")]
+    members = {field.name for field in REQUEST_FIELDS}
+    return [_FLAGS.get(key, key) for key in old if key in members and old[key] and key not in new]
 
 
 def _header_name(line: str) -> str:

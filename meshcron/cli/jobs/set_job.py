@@ -14,10 +14,11 @@ from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.advice import say_stored, warn
-from meshcron.cli.jobs.job_options import NAME_FACT, OS_FACT, command_line, given_fields, one_of, settings
+from meshcron.cli.jobs.job_options import NAME_FACT, OS_FACT, command_line, given_fields, one_of, option, settings
 from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
 from meshcron.cli.jobs.typed_schedule import day_rule, refuse_command_in, refuse_other_words, refuse_pieces
+from meshcron.domain.job_fields import ALL_FIELDS
 
 EXAMPLES = """\b
 meshcron set backup --schedule '30 2 * * *'
@@ -51,7 +52,7 @@ def _typed_schedule(ctx: click.Context, param: click.Parameter, words: tuple[str
 @click.command("set", cls=AfterDashes, epilog=EXAMPLES)
 @NAME
 @click.argument("command", metavar="[-- COMMAND...]", nargs=-1, callback=_typed_schedule, expose_value=False)
-@click.option("--schedule", metavar="SCHEDULE", help="When it runs, such as '0 3 * * *'.")
+@option(ALL_FIELDS["schedule"])
 @settings
 @click.option(
     "--clear", multiple=True, metavar="OPTION", help="Put back to its default: tz, tag, env.NAME (repeatable)."
@@ -66,7 +67,6 @@ def set_(
     /,
     name: str,
     schedule: str | None,
-    payload_file: str | None,
     one: bool | None,
     clear: tuple[str, ...],
     **fields: Any,
@@ -76,7 +76,7 @@ def set_(
     --tag, --env, --meta and --header change the keys that they name; --parent and --success-code replace the whole
     list. --http replaces the command of a job, and a command replaces its request.
     """
-    changes: Job = given_fields(fields, payload_file, screen)
+    changes: Job = given_fields(fields, screen)
     if schedule is not None:
         refuse_other_words(schedule)
         refuse_command_in(schedule, name, exists=True)
@@ -84,8 +84,8 @@ def set_(
     if COMMAND in ctx.meta:
         changes["command"] = command_line(ctx.meta[COMMAND])
     without_headers = [key for word, key in map(_option_and_key, clear) if word == "header"]
-    for option in clear:
-        _clear(client, name, changes, option, fields)
+    for cleared in clear:
+        _clear(client, name, changes, cleared, fields)
     request = take_request(changes)
     refuse_command(request, has_command=COMMAND in ctx.meta)
     if COMMAND in ctx.meta:
@@ -125,9 +125,9 @@ def _option_and_key(cleared: str) -> tuple[str, str]:
     return word, key
 
 
-def _clear(client: Client, job: str, changes: Job, option: str, allowed: Iterable[str]) -> None:
+def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterable[str]) -> None:
     """Note that a setting, or one key of it, goes back to its default: null, as RFC 7396 has it."""
-    word, key = _option_and_key(option)
+    word, key = _option_and_key(cleared)
     if word == "header":  # `request_fields` removes headers
         return
     if word == "agent":

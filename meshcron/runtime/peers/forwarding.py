@@ -18,7 +18,7 @@ from meshcron.core.agent import Agent
 from meshcron.domain.model import Execution
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
 from meshcron.formats.messages import Call
-from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL
+from meshcron.formats.protocol import JOB_KEYS, PROTOCOL
 from meshcron.runtime.peers.rpc import OUTPUT, READS, Answered, RemoteCalls, unavailable
 from meshcron.runtime.processes.processes import Processes
 from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedResponse
@@ -45,7 +45,7 @@ REQUEST_SECONDS = 6.0
 _PAUSE_KEYS = dict.fromkeys(("tag", "jobs", "until", "for"), 3)
 
 LATER_FIELDS: Mapping[str, Mapping[str, int]] = {
-    "/v1/jobs": JOB_FIELDS,
+    "/v1/jobs": JOB_KEYS,
     "/v1/pause": _PAUSE_KEYS,
     "/v1/unpause": _PAUSE_KEYS,
 }

@@ -6,7 +6,7 @@ from typing import ClassVar
 
 from meshcron.api.cluster.notify import known
 from meshcron.api.schema import fields, forms
-from meshcron.api.schema.notify_rule import told
+from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest, UnknownJob
@@ -56,7 +56,7 @@ class JobPage(Page):
             place=where.found(facts.job, members),
             agents=allowed_machines(service, self.caller, facts.job),
             seen=seen_of(facts),
-            told=told(facts.job, known(service)),
+            told=notified_receivers(facts.job, known(service)),
             paused=paused if paused and paused.covers(times.now_us) else None,
             skipped=service.skip_reason(service.job(facts.job.name)),
             waits=service.wait_reasons(facts.job.name),

@@ -23,7 +23,6 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.router import Route
 from meshcron.api.routes import HTTP_ERRORS, ROUTES, STATUS, make_app, refusal
 from meshcron.api.runs.execution_list import COLUMNS as EXECUTION_COLUMNS
-from meshcron.api.schema import forms
 from meshcron.api.server import ApiServer, serve
 from meshcron.domain.invitations import Invitation
 from meshcron.domain.model import RANKS, Resource, Role, Status
@@ -359,13 +358,11 @@ def test_more_routes(cluster: FakeCluster, settings: ApiSettings, loop: asyncio.
 
 
 def test_documented() -> None:
-    """docs/api.md names every code of an error, every field of a job and every parameter of a list."""
+    """docs/api.md names every code of an error and every parameter of a list."""
     text = (Path(__file__).parents[3] / "docs" / "api.md").read_text()
     codes = {kind.code for kind in STATUS if hasattr(kind, "code")} | {code for code, _, _ in HTTP_ERRORS.values()}
     codes |= {"invalid_schedule", "unknown_job", "unknown_execution", "internal"}
-    words = (
-        codes | forms._JOB.keys() | set(EXECUTION_COLUMNS) | {str(status) for status in Status} | {"_sort", "_order"}
-    )
+    words = codes | set(EXECUTION_COLUMNS) | {str(status) for status in Status} | {"_sort", "_order"}
     assert {word for word in words if f"`{word}`" not in text} == set()
 
 

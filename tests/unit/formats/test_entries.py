@@ -11,7 +11,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.api.access.settings import HEADER_BYTES_MAX
-from meshcron.api.schema.fields import LINE_CHARS_MAX, NAME_BYTES_MAX, TAG_CHANGES_MAX
+from meshcron.api.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
 from meshcron.api.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.core.catalog.state.notice_queues import SAID_CHARS_MAX
 from meshcron.core.chunks import json_bytes, pieces
@@ -21,6 +21,7 @@ from meshcron.core.leader.machine_watch import MACHINES_MAX
 from meshcron.core.leader.scheduling import overlap, reboots, scheduler
 from meshcron.core.leader.scheduling.intents import INTENTS_BYTES_MAX
 from meshcron.core.ledger.voters import SIZES
+from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.domain.invitations import Use
 from meshcron.domain.model import (
     JOB_BYTES_MAX,

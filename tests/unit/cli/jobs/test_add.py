@@ -8,7 +8,7 @@ import shlex
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any, get_args, get_type_hints
+from typing import Any
 
 import pytest
 from hypothesis import given
@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from meshcron.api.base.job_writes import no_agent
 from meshcron.api.routes import refusal
-from meshcron.cli.jobs import add, job_options
+from meshcron.cli.jobs import add
 from meshcron.cli.jobs.job_options import command_line
 from meshcron.domain.model import Job
 from meshcron.errors import Conflict, InvalidRequest, InvalidSchedule, MeshcronError, PreconditionFailed, TooLarge
@@ -145,7 +145,7 @@ def test_replace_says_what_it_drops(cli: Any, agent: Any) -> None:
     lost = {"tags": {"role": "db:1"}, "timezone": "Europe/Berlin", "env": {"PASSWORD": "secret"}, "owner": "Ann"}
     agent.jobs["backup"] = make_job("backup", **lost)
     result = cli("add", "backup", "30 2 * * *", "--replace", "--owner", "Bob", "--", "true")
-    said = "tags role=db:1, timezone Europe/Berlin, env PASSWORD"
+    said = "timezone Europe/Berlin, tags role=db:1, env PASSWORD"
     assert remarks(result) == (
         f'warning: reset the settings you left out: {said}. "meshcron set backup" keeps such settings\n'
     )
@@ -409,12 +409,6 @@ def test_replace_says_from_when_it_holds(cli: Any, agent: Any) -> None:
     agent.will_answer("POST", "/v1/jobs", type("R", (), {"status": 201, "value": stored_job, "headers": headers})())
     result = cli("add", "hello", "@daily", "--replace", "--utc", "--", "true")
     assert "disabled; applies from 2026-01-31 12:00:03Z (" in result.stdout
-
-
-def test_the_words_are_the_models() -> None:
-    """The choices are repeated for a fast start; here they are held to the one place that defines them."""
-    for field, words in job_options.WORDS.items():
-        assert get_args(get_type_hints(Job)[field]) == words
 
 
 @pytest.mark.parametrize(

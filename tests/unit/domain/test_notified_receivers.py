@@ -1,11 +1,10 @@
-"""Who is told of one job."""
+"""The receivers that are notified about a job."""
 
 from __future__ import annotations
 
 import pytest
 
-from meshcron.api.schema.notify_rule import told
-from meshcron.domain.model import Job
+from meshcron.domain.model import Job, notified_receivers
 from meshcron.domain.notices import NotifyRule, Receiver
 
 RECEIVERS = {
@@ -25,6 +24,7 @@ RECEIVERS = {
         (NotifyRule(to=()), "ann@example.org", []),
     ],
 )
-def test_who_is_told(rule: NotifyRule | None, email: str, names: list[str]) -> None:
+def test_who_is_notified(rule: NotifyRule | None, email: str, names: list[str]) -> None:
     """The receivers of every job, unless the job names its own. Mail to an owner needs an address."""
-    assert told(Job(name="a", schedule="@daily", owner_email=email, notify=rule), RECEIVERS) == names
+    job = Job(name="a", schedule="@daily", owner_email=email, notify=rule)
+    assert notified_receivers(job, RECEIVERS) == names

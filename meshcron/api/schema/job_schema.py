@@ -1,0 +1,134 @@
+"""The types of a job in the OpenAPI document, derived from the table of job fields."""
+
+from collections.abc import Sequence
+from typing import TYPE_CHECKING, Annotated, Any, NotRequired, TypedDict, assert_never
+
+from msgspec import Meta
+
+from meshcron.api.schema.json_types import Duration, Name, Time, about, one_of
+from meshcron.domain import field_types as types
+from meshcron.domain.field_types import Field, FieldType
+from meshcron.domain.job_fields import FIELDS, default_of, default_text
+from meshcron.domain.model import SecretForm
+
+_MAP_VALUES: dict[str, Any] = {"secrets": SecretForm, "maps": dict[str, str]}
+"""The type of the values of a map, unless they are strings."""
+
+
+def _typed_dict(name: str, doc: str, annotations: dict[str, Any], *, total: bool) -> Any:
+    make: Any = TypedDict
+    made = make(name, annotations, total=total)
+    made.__doc__ = doc
+    return made
+
+
+def optional(name: str, doc: str, annotations: dict[str, Any]) -> Any:
+    """A type in which each of these fields may be missing or null."""
+    return _typed_dict(name, doc, {key: kind | None for key, kind in annotations.items()}, total=False)
+
+
+def _annotation(field: Field, *, is_member: bool = False) -> Any:
+    """The type of a field in a response, with its description. A member that is not set is omitted instead of null."""
+    kind: Any = _type(field.type, field)
+    if field.type == types.String("name") and not field.required:
+        kind = str  # it may be empty
+    default = f" Default: {text}." if (text := default_text(field)) else ""
+    described: Any = Annotated[kind, about(field.description + default)]
+    is_unset_list = isinstance(field.type, types.List) and default_of(field) is None and not is_member
+    return described | None if field.nullable or is_unset_list else described
+
+
+def _type(kind: FieldType, field: Field) -> Any:
+    generic: Any
+    match kind:
+        case types.String(form):
+            return Name if form == "name" else str
+        case types.Boolean():
+            return bool
+        case types.Integer(least, most):
+            return Annotated[int, Meta(ge=least, le=most)]
+        case types.Number():
+            return Annotated[float, Meta(ge=kind.least, le=kind.most)]
+        case types.Size():
+            return Annotated[int, Meta(ge=0)]
+        case types.Duration() | types.Time():
+            return Time if isinstance(kind, types.Time) else Duration
+        case types.Choice(labels):
+            return Annotated[str, one_of(*labels)]
+        case types.List(item):
+            generic = list
+            return generic[_type(item, field)]
+        case types.Map(of):
+            generic = dict
+            return generic[str, _MAP_VALUES.get(of, str)]
+        case types.Object(struct, members):
+            inner = {member.name: _annotation(member, is_member=True) for member in members}
+            return _typed_dict(struct.__name__, field.help, inner, total=False) if struct else dict[str, str]
+        case _:
+            assert_never(kind)
+
+
+ANNOTATIONS: dict[str, Any] = {field.key: _annotation(field) for field in FIELDS} | {
+    "parent_job": Annotated[str, about("Dkron's name for the first of parent_jobs.")]
+}
+"""The type of each key of a job definition."""
+
+JobInput: Any = optional(
+    "JobInput",
+    "A job definition. A new job needs a name, a command or request, and a schedule or a parent. "
+    "null selects the default.",
+    ANNOTATIONS,
+)
+
+
+class LastRunJson(TypedDict):
+    """The worst result of the last finished run."""
+
+    status: str
+    agents: Sequence[str]
+    others: Annotated[int, about("The number of machines on which the run had a better result.")]
+
+
+class SeenJson(TypedDict):
+    """The acknowledgement of the last failure."""
+
+    run_id: str
+    by: str
+    at: Time
+
+
+class RecentRunJson(TypedDict):
+    run_id: str
+    status: str
+    duration_ms: int
+
+
+class JobStateJson(TypedDict):
+    """The keys that a response adds to the definition of a job."""
+
+    success_count: int
+    error_count: int
+    last_success: Time
+    last_error: Time
+    status: Annotated[str, about("running, or the status of the last execution. Empty before the first run.")]
+    skip_reason: Annotated[str, about("Why the last scheduled run did not start on any machine.")]
+    wait_reason: Annotated[str, about("Why a run that is due has not started.")]
+    waits_for: Annotated[Sequence[str], about("Offline machines that will catch up on a missed run.")]
+    last_run: LastRunJson
+    next: Time
+    dependent_jobs: Sequence[str]
+    seen: NotRequired[SeenJson]
+    warnings: NotRequired[Annotated[Sequence[str], about("Likely mistakes in the request, which still succeeded.")]]
+    words: NotRequired[Annotated[str, about("With ?recent: the schedule in words.")]]
+    usual_ms: NotRequired[Annotated[int, about("With ?recent: the median duration of successful runs.")]]
+    recent: NotRequired[Sequence[RecentRunJson]]
+
+
+if TYPE_CHECKING:
+    JobJson = dict[str, object]  # a type checker cannot see the keys that come from the table
+else:
+
+    class JobJson(_typed_dict("Definition", "", ANNOTATIONS, total=True), JobStateJson):
+        """A job with its current state. A client can send it back unchanged."""
+
+        id: Annotated[str, about("The same as name.")]

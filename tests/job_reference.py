@@ -1,0 +1,53 @@
+"""Generates the tables in docs/job-fields.md. `python -m tests.job_reference` updates them."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+from meshcron.domain import field_types as types
+from meshcron.domain.field_types import Field, FieldType, Group
+from meshcron.domain.job_fields import default_text, in_group
+
+PAGE = Path(__file__).parents[1] / "docs" / "job-fields.md"
+MARK = "<!-- The rest of this page is generated: python -m tests.job_reference -->\n"
+
+
+def type_name(kind: FieldType) -> str:
+    match kind:
+        case types.Integer(least, most) | types.Number(least, most):
+            return f"{type(kind).__name__.lower()}, {least:,} to {most:,}"
+        case types.String("line" | "regex" as form, most) if most != types.LINE_CHARS_MAX:
+            return f"{'regex' if form == 'regex' else 'string'}, up to {most:,} characters"
+        case types.String("text" | "name" | "regex" as form):
+            return form
+        case types.List(item):
+            return "list of " + re.sub(r"^\w+", r"\g<0>s", type_name(item))
+        case _:
+            return type(kind).__name__.lower()
+
+
+def row(field: Field) -> str:
+    text = re.sub(r"\$\{NAME\}|\*/2|\*|#!", lambda found: f"`{found[0]}`", field.description)
+    text = re.sub(r"'(.*?\*.*?)'", lambda found: "`" + found[1].replace("`", "") + "`", text)
+    cells = (
+        f"`{field.key}`",
+        type_name(field.type),
+        "required" if field.required else "read-only" if field.read_only else default_text(field),
+        f"`{' '.join([', '.join(field.flags), field.metavar]).strip()}`" if field.option else "",
+        text,
+    )
+    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
+
+
+def page() -> str:
+    """The page as it should be."""
+    lines = []
+    for group in Group:
+        lines += ["", f"## {group}", "", "| key | type | default | option | description |", "|---|---|---|---|---|"]
+        lines += map(row, in_group(group))
+    return PAGE.read_text(encoding="utf-8").partition(MARK)[0] + MARK + "\n".join(lines) + "\n"
+
+
+if __name__ == "__main__":
+    PAGE.write_text(page(), encoding="utf-8")

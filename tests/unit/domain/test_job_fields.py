@@ -1,0 +1,92 @@
+"""The table of job fields agrees with the model, and with everything that is derived from it."""
+
+from __future__ import annotations
+
+import json
+from typing import get_args, get_type_hints
+
+import pytest
+
+from meshcron.api.schema import forms, job_json, views
+from meshcron.domain.field_types import Boolean, Choice, Duration, Field, Group, Integer, List, Object, String
+from meshcron.domain.job_fields import ALL_FIELDS, BLANK_JOB, FIELDS, default_of
+from meshcron.domain.model import Job
+from meshcron.domain.notices import JOB_EVENTS
+from meshcron.errors import InvalidRequest
+from meshcron.formats.protocol import JOB_FIELDS, PROTOCOL
+from meshcron.text import durations
+from tests import job_reference
+
+FIRST_RELEASE = """name schedule command displayname timezone owner owner_email run_as_user disabled tags metadata
+    processors executor_config concurrency on_lost retries retry_delay_us retry_backoff retry_on timeout_us env cwd
+    shell payload success_exit_codes nice limits catch_up start_deadline_us parent_jobs when starts_at_wall_us
+    expires_at_wall_us ephemeral history""".split()
+"""The attributes that agents of protocol 1 understand."""
+
+
+def test_every_attribute_has_one_row() -> None:
+    assert sorted([*(field.attribute for field in FIELDS), "listed"]) == sorted(Job.__struct_fields__)
+    for field in FIELDS:
+        if isinstance(field.type, Object) and field.type.struct:
+            assert tuple(member.attribute for member in field.members) == field.type.struct.__struct_fields__
+
+
+def test_a_new_field_needs_the_newest_protocol() -> None:
+    """An older agent would silently drop a field whose row names no protocol, or a released one."""
+    released = {
+        **dict.fromkeys(("crontab_days", "parameters"), 2),
+        **dict.fromkeys("listed lock secrets notify paused_until paused_by blackout skip weeks jitter".split(), 3),
+        "executor": 3,
+    }
+    later = set(Job.__struct_fields__) - set(FIRST_RELEASE)
+    assert {name: released.get(name, PROTOCOL) for name in later} == JOB_FIELDS
+
+
+def test_choices_are_those_of_the_model() -> None:
+    hints = get_type_hints(Job)
+    for field in FIELDS:
+        if isinstance(field.type, Choice) and field.key != "executor":
+            assert tuple(field.type.labels) == get_args(hints[field.attribute])
+    assert tuple(ALL_FIELDS["notify.on"].type.item.labels) == JOB_EVENTS
+
+
+def test_texts_and_options() -> None:
+    """Help is made of sentences, and labels and options are unique. A duration names its real default."""
+    fields = ALL_FIELDS.values()
+    flags = [flag for field in fields for flag in field.flags]
+    assert [field.key for field in fields if not (field.help[0].isupper() and field.help.endswith("."))] == []
+    assert (len({field.label for field in fields}), len(set(flags))) == (len(fields), len(flags))
+    for field in fields:
+        if isinstance(field.type, Duration):
+            assert field.unset
+            assert (durations.microseconds(field.unset) or 0) == default_of(field)
+
+
+def test_defaults_are_read_back() -> None:
+    job = forms.job_form({"name": "a", "schedule": "@daily", "command": "true"})
+    assert forms.job_form(json.loads(views.encode(views.definition(job)))) == job
+    assert views.definition(BLANK_JOB).keys() == {"id", "parent_job", *(field.key for field in FIELDS)}
+
+
+@pytest.mark.parametrize(
+    ("kind", "given", "stored", "wrong"),
+    [
+        (List(String()), ["a b", "", "c,d", "a b"], ("a b", "c,d"), ["a\nb"]),
+        (List(String()), "one", ("one",), {"a": 1}),
+        (String("text"), "a\n\tb", "a\n\tb", "\x1b"),
+        (String("regex"), r"^ERROR \d+", r"^ERROR \d+", "(unclosed"),
+        (String("regex", 3), "a+", "a+", "abcd"),
+        (Integer(0, 9), 9, 9, 10),
+        (Boolean(), True, True, "true"),
+    ],
+)
+def test_a_row_is_enough_to_validate(kind, given, stored, wrong) -> None:
+    read = job_json.reader(Field("owner", kind, Group.GENERAL, "Label", "Help."))
+    assert read(given, "key") == stored
+    with pytest.raises(InvalidRequest, match=r"^key"):
+        read(wrong, "key")
+
+
+def test_the_reference_is_current() -> None:
+    """Update it with: python -m tests.job_reference"""
+    assert job_reference.PAGE.read_text(encoding="utf-8") == job_reference.page()
