@@ -6,12 +6,14 @@ from collections.abc import Callable, Hashable, Mapping, Sequence
 from functools import partial
 from itertools import chain
 from operator import itemgetter
-from typing import Any
+from typing import Annotated, Any
 
 from msgspec.structs import replace
 
+from meshcron.api.base.parameters import TAGS, Parameter
 from meshcron.api.schema import fields, views
-from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.job_schema import JobJson
+from meshcron.api.schema.json_types import Name, Texts, about, one_of
 from meshcron.api.schema.query import Paging, Query
 from meshcron.cache import SharedResults
 from meshcron.domain.commands import JobView
@@ -32,6 +34,20 @@ UNCACHED_STATES_MAX = 25
 
 STATUSES = (UNTRIGGERED, *(str(status) for status in Status if status is not Status.ARMED))
 """The values of the status filter: the outcome of the last run, `running`, or UNTRIGGERED."""
+
+JobStatus = Annotated[str, one_of(*STATUSES)]
+
+QUERY = (
+    Parameter("q", Annotated[str, about("A substring of name or displayname.")]),
+    Parameter("id", Annotated[list[Name], about("Only these jobs.")]),
+    Parameter("status", Annotated[JobStatus, about("The status of the last execution.")]),
+    Parameter("state", Annotated[JobStatus, about("The worst result of the last run.")]),
+    Parameter("disabled", bool),
+    Parameter("no_agent", Annotated[bool, about("No online machine has the job's tags.")]),
+    TAGS,
+    Parameter("metadata", Annotated[Texts, about("Written as metadata[KEY]=VALUE.")]),
+)
+"""The filters of the job list."""
 
 Key = Callable[[JobAttributes], Any]
 Test = Callable[[JobAttributes], bool]
@@ -95,7 +111,7 @@ class JobLists:
         self.turnstile = Turnstile()
         """All readers of long lists pass it between batches, so a due run waits for only one."""
 
-    def show(self, view: JobView) -> JsonObject:
+    def show(self, view: JobView) -> JobJson:
         """Renders a job for an answer, including the fields that come from its executions."""
         facts = self._service.job_attributes(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again

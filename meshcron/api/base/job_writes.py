@@ -5,7 +5,6 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
-from http import HTTPStatus
 from urllib.parse import quote
 
 from tornado.httputil import HTTPHeaders
@@ -13,15 +12,11 @@ from tornado.httputil import HTTPHeaders
 from meshcron.api.base.handler import Handler
 from meshcron.api.schema import forms, http_jobs
 from meshcron.api.schema.bodies import JsonObject, printable
+from meshcron.api.schema.job_schema import JobJson
 from meshcron.domain.commands import JobResponse, JobView
 from meshcron.domain.model import Job, has_tags, without_counts
 from meshcron.errors import InvalidRequest, PreconditionFailed, UnknownJob
-from meshcron.service.actions.jobs import (
-    NO_JOB,
-    Precondition,
-    edit_job,
-    save_job,
-)
+from meshcron.service.actions.jobs import NO_JOB, Precondition, edit_job, save_job
 from meshcron.service.cluster_views import LEFT, MemberView
 from meshcron.service.job_metadata import source_of
 from meshcron.service.service import Service
@@ -120,16 +115,14 @@ def etag(view: JobView) -> str:
     return f'"{view.revision}"'
 
 
-def show(handler: Handler, view: JobView, status: int = HTTPStatus.OK, warnings: Sequence[str] = ()) -> None:
-    """Answers with a job; its revision is its ETag."""
+def job_response(handler: Handler, view: JobView, warnings: Sequence[str] = ()) -> JobJson:
+    """A job as a response. Sets its revision as the ETag."""
     handler.set_header("ETag", etag(view))
-    shown = handler.context.job_lists.show(view)
-    handler.show(shown | ({"warnings": warnings} if warnings else {}), status)
+    job = handler.context.job_lists.show(view)
+    return job | {"warnings": warnings} if warnings else job
 
 
-def show_answer(
-    handler: Handler, answer: JobResponse, status: int = HTTPStatus.OK, warnings: Sequence[str] = ()
-) -> None:
+def write_response(handler: Handler, answer: JobResponse, warnings: Sequence[str] = ()) -> JobJson:
     """Answers a write with the job and warnings. Headers say when the edit takes effect and what is still open."""
     if answer.holds_from_wall_us:
         handler.set_header("X-Meshcron-From", instant_text(answer.holds_from_wall_us))
@@ -137,18 +130,18 @@ def show_answer(
         handler.set_header("X-Meshcron-Open", ",".join(map(quote, answer.open_executions[:OPEN_SHOWN_MAX])))
     if answer.run_id:
         handler.set_header("X-Meshcron-Run", answer.run_id)
-    show(handler, answer.view, status, warnings)
+    return job_response(handler, answer.view, warnings)
 
 
-async def put(handler: Handler, body: JsonObject, name: str | None) -> None:
-    """Saves the job that a body describes. Responds with 201, even if it replaces a job."""
+async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
+    """Saves the job that a body describes."""
     service = handler.context.service
     stored = service.find_job(body.get("name") if name is None else name)
     save = _replace if must_exist(handler.request.headers) else _create_or_replace
     answer = await save(handler, body, name, stored)
     handler.set_header("Location", f"/v1/jobs/{quote(answer.view.job.name)}")
     paused = [] if stored else paused_cluster(service)
-    show_answer(handler, answer, HTTPStatus.CREATED, warnings(service, body, answer.view.job) + paused)
+    return write_response(handler, answer, warnings(service, body, answer.view.job) + paused)
 
 
 def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:

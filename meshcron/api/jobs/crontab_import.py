@@ -4,23 +4,24 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from datetime import UTC, datetime
-from typing import ClassVar, NamedTuple, cast
+from typing import Annotated, NamedTuple, NotRequired, TypedDict, cast
 
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Section, operation
+from meshcron.api.base.parameters import Parameter
 from meshcron.api.jobs.crontab_environment import CronEnvironment, outdated, with_umask_in_command
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.job_schema import JobInput
+from meshcron.api.schema.json_types import Name, Texts, about
 from meshcron.domain.commands import PutJob
 from meshcron.domain.model import SECOND_US, Job
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.pacing import paced
-from meshcron.service.actions.jobs import (
-    NO_JOB,
-    save_job,
-)
+from meshcron.service.actions.jobs import NO_JOB, save_job
 from meshcron.service.caller import Caller
 from meshcron.service.job_metadata import with_source
 from meshcron.text import crontab
@@ -284,19 +285,47 @@ def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
     return body, remarks
 
 
+class ImportInput(TypedDict):
+    crontab: Annotated[str, about("The text of the file.")]
+    agent: NotRequired[str]
+    timezone: NotRequired[str]
+    user: NotRequired[Annotated[str, about("The owner of the crontab. Without it, each line names a user.")]]
+    cron: NotRequired[Dialect]
+    environment: NotRequired[Annotated[Texts, about("The variables of the machine, as in /etc/environment.")]]
+    ignored: NotRequired[Annotated[str, about("Why cron ignores this file, if it does.")]]
+    take_over: NotRequired[Annotated[bool, about("Leave the lines that meshcron cannot run to cron.")]]
+    taken: NotRequired[Annotated[list[Name], about("Names that other files of this import use.")]]
+
+
+class ImportedLineJson(TypedDict):
+    line: int
+    kind: str
+    job: JobInput
+    words: str
+    remarks: Sequence[str]
+
+
+class ImportedJson(TypedDict):
+    lines: list[ImportedLineJson]
+
+
 class ImportHandler(Handler):
-    """`POST /v1/import`: imports the jobs of a crontab."""
-
-    NEEDS: ClassVar = {"POST": "editor"}
-
-    async def post(self) -> None:
-        """Answers with the plan for each line. Stores the new jobs as disabled, unless `dry_run` is set."""
+    @operation(
+        Section.JOB_SETS,
+        "editor",
+        "Import the jobs of a crontab",
+        Parameter("dry_run", Annotated[bool, about("Store nothing.")]),
+        body=ImportInput,
+    )
+    async def post(self) -> ImportedJson:
+        """Returns the plan for each line. The new jobs are stored as disabled."""
         plan = ImportPlan(self.context, self.body())
         lines = await plan.lines()
         if not self.query.flag("dry_run"):
             lines = await plan.store(lines, self.caller)
-        shown = [
-            {"line": each.number, "kind": each.kind, "job": each.body, "words": each.words, "remarks": each.remarks}
-            for each in lines
-        ]
-        self.show({"lines": shown})
+        return {
+            "lines": [
+                {"line": each.number, "kind": each.kind, "job": each.body, "words": each.words, "remarks": each.remarks}
+                for each in lines
+            ]
+        }

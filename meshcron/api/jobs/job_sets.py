@@ -8,15 +8,19 @@ from __future__ import annotations
 import asyncio
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
-from typing import ClassVar
+from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import likely_mistakes, paused_cluster
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import Parameter
 from meshcron.api.schema import fields, forms, views
 from meshcron.api.schema.bodies import JsonObject, kind
+from meshcron.api.schema.job_schema import JobInput
+from meshcron.api.schema.json_types import Mistake, Name, about
 from meshcron.domain.commands import JobView, PutJob
 from meshcron.domain.field_types import Duration
 from meshcron.domain.job_fields import keys_of
@@ -24,12 +28,7 @@ from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.pacing import batches, paced
-from meshcron.service.actions.jobs import (
-    NO_JOB,
-    as_stored,
-    delete_job,
-    save_job,
-)
+from meshcron.service.actions.jobs import NO_JOB, as_stored, delete_job, save_job
 from meshcron.service.job_metadata import source_of, with_source
 from meshcron.service.service import Service
 
@@ -50,8 +49,7 @@ class Change(Struct, frozen=True):
     """How applying a set changes one job."""
 
     name: str
-    action: str
-    """create, change or same."""
+    action: Literal["create", "change", "same"]
     fields: Mapping[str, Sequence[object]] = {}
     """Key -> the value before and after."""
 
@@ -87,8 +85,7 @@ def difference(old: Job | None, new: Job) -> Change:
     before, after = (compact(old) if old else {}), compact(new)
     keys = [*before, *(key for key in after if key not in before)]
     changed = {key: (before.get(key), after.get(key)) for key in keys if before.get(key) != after.get(key)}
-    action = "create" if old is None else "change" if changed else "same"
-    return Change(new.name, action, changed if old else {})
+    return Change(new.name, "change" if changed else "same", changed) if old else Change(new.name, "create")
 
 
 class Wanted(Struct, frozen=True):
@@ -99,17 +96,44 @@ class Wanted(Struct, frozen=True):
     revision: int
 
 
+class ApplyInput(TypedDict):
+    jobs: Annotated[list[JobInput], Meta(max_length=SET_MAX)]
+    dry_run: NotRequired[Annotated[bool, about("Store nothing, and list all errors.")]]
+    source: NotRequired[Annotated[str, about("A label that is stored with each new job.")]]
+    prune: NotRequired[Annotated[list[Name], about("Delete these jobs if they were created from this source.")]]
+    known: NotRequired[Annotated[list[Name], about("Parent jobs that a later request will create.")]]
+
+
+class ChangeJson(TypedDict):
+    name: str
+    action: Literal["create", "change", "same"]
+    fields: Annotated[Mapping[str, Sequence[Any]], about("The old and the new value of each changed key.")]
+    warnings: NotRequired[Annotated[list[str], about("Likely mistakes in the job.")]]
+
+
+class JobMistake(Mistake):
+    index: int
+    name: str
+
+
+class AppliedJson(TypedDict):
+    changes: list[ChangeJson]
+    errors: list[JobMistake]
+
+
 class ExportHandler(Handler):
-    """`GET /v1/export`: all jobs, each with only what differs from the default."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self) -> None:
-        """Lists the jobs by name. `?name=` selects single jobs; `?source=` selects what `apply` made from a source."""
+    @operation(
+        Section.JOB_SETS,
+        "viewer",
+        "List the jobs without their default values",
+        Parameter("name", Annotated[list[Name], about("Only these jobs.")]),
+        Parameter("source", Annotated[str, about("Only the jobs that apply created from this source.")]),
+    )
+    def get(self) -> Listing[JobInput]:
         source, service = self.query.text("source"), self.context.service
         names = sorted({fields.name(name, "name") for name in self.query.all("name")}) or service.job_names()
         jobs = (compact(view.job) if _is_of(view, source) else None for name in names for view in service.jobs([name]))
-        await self.show_list([job for job in batch if job is not None] for batch in batches(jobs))
+        return Listing([job for job in batch if job is not None] for batch in batches(jobs))
 
 
 def _is_of(view: JobView, source: str | None) -> bool:
@@ -117,12 +141,8 @@ def _is_of(view: JobView, source: str | None) -> bool:
 
 
 class ApplyHandler(Handler):
-    """`POST /v1/apply`: store a set of jobs, or none of them."""
-
-    NEEDS: ClassVar = {"POST": "editor"}
-
-    async def post(self) -> None:
-        """Answers with the changes. With `dry_run` it stores nothing, and also lists all errors."""
+    @operation(Section.JOB_SETS, "editor", "Store a set of jobs if all are valid", body=ApplyInput)
+    async def post(self) -> AppliedJson:
         body = self.body()
         bodies = _bodies(body.get("jobs"))
         source = fields.line()(body.get("source") or "", "source")
@@ -141,12 +161,7 @@ class ApplyHandler(Handler):
             for several in jobs.changed():
                 await asyncio.gather(*map(self._store, several))
             await self._prune(gone)
-        changes = [
-            {"name": one.name, "action": one.action, "fields": one.fields}
-            | ({"warnings": warnings} if (warnings := jobs.warnings[one.name]) else {})
-            for one in jobs.changes
-        ]
-        self.show({"changes": changes, "errors": jobs.errors})
+        return {"changes": [_change_json(one, jobs.warnings[one.name]) for one in jobs.changes], "errors": jobs.errors}
 
     async def _store(self, wanted: Wanted) -> None:
         job = wanted.job
@@ -173,7 +188,7 @@ class JobSet:
         self._names = names
         self._jobs: dict[str, Wanted] = {}
         self.changes: list[Change] = []
-        self.errors: list[JsonObject] = []
+        self.errors: list[JobMistake] = []
         self.warnings: dict[str, list[str]] = {}
         self._members = service.members()
 
@@ -247,7 +262,7 @@ class JobSet:
         """Raise InvalidRequest for the first error."""
         for error in self.errors:
             field = f"jobs.{error['index']}.{error['field']}"
-            raise InvalidRequest(field, str(error["message"]), f"{error['hint']}; no job was changed".lstrip("; "))
+            raise InvalidRequest(field, error["message"], f"{error['hint']}; no job was changed".lstrip("; "))
 
     def _parents(self, name: str) -> tuple[str, ...]:
         if name in self._jobs:
@@ -269,6 +284,13 @@ class JobSet:
         return groups
 
 
+def _change_json(change: Change, warnings: list[str]) -> ChangeJson:
+    result: ChangeJson = {"name": change.name, "action": change.action, "fields": change.fields}
+    if warnings:
+        result["warnings"] = warnings
+    return result
+
+
 def _bodies(value: object) -> list[JsonObject]:
     if not isinstance(value, list):
         raise InvalidRequest("jobs", f"must be an array, not {kind(value)}", "[{...}, ...]")
@@ -280,13 +302,15 @@ def _bodies(value: object) -> list[JsonObject]:
     return value
 
 
-def _wrong(at: int, body: JsonObject, error: InvalidRequest) -> JsonObject:
+def _wrong(at: int, body: JsonObject, error: InvalidRequest) -> JobMistake:
     name = body.get("name")
-    shown: JsonObject = {
+    mistake: JobMistake = {
         "index": at,
         "name": name if isinstance(name, str) else "",
         "field": error.field,
         "message": error.why,
         "hint": error.hint,
     }
-    return shown | ({"column": error.column} if isinstance(error, InvalidSchedule) and error.column else {})
+    if isinstance(error, InvalidSchedule) and error.column:
+        mistake["column"] = error.column
+    return mistake

@@ -3,66 +3,74 @@
 from __future__ import annotations
 
 from http import HTTPStatus
-from typing import ClassVar
+from typing import Annotated, Literal, TypedDict
 
 from msgspec.structs import replace
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.job_list import QUERY
 from meshcron.api.base.job_writes import (
     check,
     edit,
     etag,
     if_revision,
+    job_response,
     managed_by_apply,
     not_modified,
     precondition,
     put,
-    show,
-    show_answer,
     warnings,
+    write_response,
 )
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import ETAG, IF_MATCH, IF_NONE_MATCH, JOB_EDIT, LOCATION, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.job_schema import JobInput, JobJson, RecentRunJson
+from meshcron.api.schema.json_types import about
 from meshcron.pacing import batches
-from meshcron.service.actions.jobs import (
-    NO_JOB,
-    acknowledge,
-    delete_job,
-)
+from meshcron.service.actions.jobs import NO_JOB, acknowledge, delete_job
 from meshcron.service.timeline import usual_us
 
 RECENT_MAX = 100
 
 
+RECENT = Parameter("recent", Annotated[int, about("Add this many recent runs to each job.", 1, RECENT_MAX)])
+RUN_ON_CREATE = Parameter("runoncreate", Annotated[Literal["true"], about("Run the job immediately.")])
+
+# The status is 201 even if a job is replaced, as in Dkron.
+save_operation = operation(
+    Section.JOBS,
+    "editor",
+    "Create or replace a job",
+    RUN_ON_CREATE,
+    *JOB_EDIT,
+    LOCATION,
+    RUN_ID,
+    body=JobInput,
+    statuses=(201,),
+)
+
+
+class SeenInput(TypedDict, total=False):
+    run_id: Annotated[str, about("The failed run to acknowledge. The response is 409 if a newer run has failed.")]
+
+
 class JobsHandler(Handler):
-    """`/v1/jobs`: GET lists the jobs. POST creates or replaces a job, and so does PATCH, as in Dkron."""
-
-    NEEDS: ClassVar = {"GET": "viewer", "POST": "editor", "PATCH": "editor"}
-
-    async def get(self) -> None:
-        """The jobs, filtered, sorted and paged."""
+    @operation(Section.JOBS, "viewer", "List the jobs", *QUERY, RECENT, *PAGE)
+    async def get(self) -> Listing[JobJson]:
         service, lists = self.context.service, self.context.job_lists
         recent = self.query.whole("recent", 1, RECENT_MAX) or 0
-        chosen, total = await lists.choose(self.query)
-        jobs = (lists.show(view) | self._recent(name, recent) for name in chosen for view in service.jobs([name]))
-        await self.show_list(batches(jobs), total)
+        names, total = await lists.choose(self.query)
+        jobs = (lists.show(view) | self._recent(name, recent) for name in names for view in service.jobs([name]))
+        return Listing(batches(jobs), total)
 
-    def _recent(self, name: str, most: int) -> JsonObject:
-        """The extra fields that the job list of the web page shows: the schedule in words, and the last runs."""
-        job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
-        facts = self.context.service.job_attributes(name)
-        if not most or facts is None:
-            return {}
-        runs = job_cache.begun(facts, now_us)
-        return {
-            "words": job_cache.ahead(facts.job, 0).words,
-            "usual_ms": usual_us(runs) // 1000,
-            "recent": [
-                {"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000}
-                for run in runs[:most]
-            ],
-        }
+    @save_operation
+    async def post(self) -> JobJson:
+        return await put(self, self.body(), None)
+
+    patch = post  # for Dkron's clients
 
     async def sent(self) -> bool:
         """Flushes the output, then waits for this reader's turn among all readers of job lists."""
@@ -71,77 +79,68 @@ class JobsHandler(Handler):
         await self.context.job_lists.turnstile.wait()
         return True
 
-    async def post(self) -> None:
-        """Creates or replaces the job that the body describes."""
-        await put(self, self.body(), None)
-
-    async def patch(self) -> None:
-        """Works like POST, for Dkron's clients."""
-        await put(self, self.body(), None)
+    def _recent(self, name: str, count: int) -> JsonObject:
+        """The extra keys of `?recent=`: the schedule in words, the usual duration and the last runs."""
+        state = self.context.service.job_attributes(name) if count else None
+        if state is None:
+            return {}
+        job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
+        runs = job_cache.begun(state, now_us)
+        recent: list[RecentRunJson] = [
+            {"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000}
+            for run in runs[:count]
+        ]
+        return {"words": job_cache.ahead(state.job, 0).words, "usual_ms": usual_us(runs) // 1000, "recent": recent}
 
 
 class JobHandler(Handler):
-    """`/v1/jobs/{name}`. POST runs the job."""
-
-    NEEDS: ClassVar = {"GET": "viewer", "PUT": "editor", "PATCH": "editor", "DELETE": "editor", "POST": "operator"}
-
-    def get(self, name: str) -> None:
-        """The job and what the cluster knows of it; 304 where the caller has this revision (`If-None-Match`)."""
+    @operation(Section.JOBS, "viewer", "Show a job", IF_MATCH, IF_NONE_MATCH, ETAG, statuses=(200, 304))
+    def get(self, name: str) -> JobJson | None:
         view = self.context.service.job(fields.name(name, "name"))
         check(self.request.headers, view.revision)
         if not_modified(self.request.headers, view.revision):
             self.set_header("ETag", etag(view))
             self.set_status(HTTPStatus.NOT_MODIFIED)
-        else:
-            show(self, view)
+            return None
+        return job_response(self, view)
 
-    async def put(self, name: str) -> None:
-        """Creates or replaces the job."""
-        await put(self, self.body(), fields.name(name, "name"))
+    @save_operation
+    async def put(self, name: str) -> JobJson:
+        return await put(self, self.body(), fields.name(name, "name"))
 
-    async def patch(self, name: str) -> None:
-        """Changes what the body mentions (RFC 7396)."""
+    @operation(Section.JOBS, "editor", "Change some fields of a job", *JOB_EDIT, body=JobInput)
+    async def patch(self, name: str) -> JobJson:
+        """The body is a JSON merge patch (RFC 7396)."""
         body = self.body()
-        answer = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
-        show_answer(self, answer, warnings=warnings(self.context.service, body, answer.view.job))
+        result = await edit(self, fields.name(name, "name"), lambda job: forms.job_patch(body, job))
+        return write_response(self, result, warnings(self.context.service, body, result.view.job))
 
-    async def delete(self, name: str) -> None:
-        """Deletes the job and its history. Answers with the deleted job."""
-        stored = self.context.service.find_job(fields.name(name, "name"))
-        wanted = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
-        show_answer(self, await delete_job(self.context.service, self.caller, name, if_revision=wanted, key=self.key))
+    @operation(Section.JOBS, "editor", "Delete a job and its history", *JOB_EDIT)
+    async def delete(self, name: str) -> JobJson:
+        service = self.context.service
+        stored = service.find_job(fields.name(name, "name"))
+        required = if_revision(self.request.headers, stored.revision if stored else NO_JOB)
+        return write_response(self, await delete_job(service, self.caller, name, if_revision=required, key=self.key))
 
-    async def post(self, name: str) -> None:
-        """Runs the job now."""
-        await runs.start(self, name)
+    @runs.run_operation
+    async def post(self, name: str) -> JobJson:
+        return await runs.start(self, name)
 
 
 class ToggleHandler(Handler):
-    """`POST /v1/jobs/{name}/toggle`: disables an enabled job, enables a disabled one."""
-
-    NEEDS: ClassVar = {"POST": "operator"}
-
-    async def post(self, name: str) -> None:
-        """Answers with the job as it now is."""
-        answer = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
-        show_answer(self, answer, warnings=managed_by_apply(answer.view.job))
+    @operation(Section.JOBS, "operator", "Disable or enable a job", *JOB_EDIT)
+    async def post(self, name: str) -> JobJson:
+        result = await edit(self, fields.name(name, "name"), lambda job: replace(job, disabled=not job.disabled))
+        return write_response(self, result, managed_by_apply(result.view.job))
 
 
 class SeenHandler(Handler):
-    """`POST /v1/jobs/{name}/seen`: marks the last failure as seen."""
-
-    NEEDS: ClassVar = {"POST": "operator"}
-
-    async def post(self, name: str) -> None:
-        """Answers with the job. It needs no attention until it fails again."""
+    @operation(Section.JOBS, "operator", "Acknowledge the last failure", *JOB_EDIT, optional_body=SeenInput)
+    async def post(self, name: str) -> JobJson:
         run_id = fields.line()(self.optional_body().get("run_id") or "", "run_id")
-        answer = await acknowledge(
-            self.context.job_cache,
-            self.caller,
-            fields.name(name, "name"),
-            run_id,
-            self.context.wall_clock_us(),
-            precondition=precondition(self.request.headers),
-            key=self.key,
+        name, now_us = fields.name(name, "name"), self.context.wall_clock_us()
+        required = precondition(self.request.headers)
+        result = await acknowledge(
+            self.context.job_cache, self.caller, name, run_id, now_us, precondition=required, key=self.key
         )
-        show_answer(self, answer)
+        return write_response(self, result)

@@ -2,97 +2,142 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import ClassVar
+from collections.abc import Sequence
+from typing import Annotated, TypedDict
 
-from meshcron.api.access.auth import Need
+from meshcron.api.base.context import Context
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import precondition
+from meshcron.api.base.operation import Section, operation
+from meshcron.api.base.parameters import IDEMPOTENCY_KEY
 from meshcron.api.schema import fields
 from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.json_types import Duration, Name, Time, about
 from meshcron.domain.pauses import FOR_GOOD_US, Paused, of_job
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.pauses import pause_job, pause_schedules, resume_schedules
 from meshcron.text.times import instant_text
 
 
-class UnpauseHandler(Handler):
-    """`POST /v1/unpause`: jobs run on their schedules again."""
+class PauseTarget(TypedDict, total=False):
+    """Without tag and jobs, the request applies to the whole cluster."""
 
-    NEEDS: ClassVar[Mapping[str, Need]] = {"POST": "operator"}
-    PAUSED: ClassVar[bool] = False
+    tag: Annotated[str, about("The machines with this tag, such as role=web.")]
+    jobs: list[Name]
 
-    async def post(self) -> None:
-        """Answers with all active pauses, including earlier ones. Without a body it applies to the whole cluster."""
-        body = self.optional_body()
-        until_us = self._until_us(body) if self.PAUSED else 0
-        jobs = fields.items(body.get("jobs") or [], "jobs", fields.name)
-        tag = _tag(body.get("tag") or "", "tag")
-        given = body.get("allow_new_jobs") if self.PAUSED else None
-        # Dkron's pause, which has neither a body nor an end, refuses new jobs.
-        allow_new_jobs = bool(until_us) if given is None else fields.flag(given, "allow_new_jobs")
-        if jobs and tag:
-            raise InvalidRequest("tag", "cannot be used together with jobs", "send one of the two")
-        service, caller, key = self.context.service, self.caller, self.key
-        for name in jobs:
-            service.job(name)
+
+PauseEnd = TypedDict("PauseEnd", {"until": Time, "for": Duration}, total=False)
+
+
+class PauseInput(PauseTarget, PauseEnd, total=False):
+    """What to pause, and until when or for how long. Without tag and jobs, the whole cluster is paused."""
+
+    allow_new_jobs: Annotated[
+        bool, about("Accept new jobs while the cluster is paused. Default: true if the pause has an end.")
+    ]
+
+
+class PauseJson(TypedDict):
+    until: Time | None
+    by: str
+
+
+class TagPauseJson(PauseJson):
+    tag: str
+
+
+class JobPauseJson(PauseJson):
+    job: str
+
+
+class PausesJson(PauseJson):
+    paused: Annotated[bool, about("Whether the whole cluster is paused.")]
+    allow_new_jobs: Annotated[bool, about("False while a pause makes the cluster reject new jobs.")]
+    tags: list[TagPauseJson]
+    jobs: list[JobPauseJson]
+
+
+class PauseHandler(Handler):
+    """Pauses scheduled runs. Manual runs still work."""
+
+    @operation(Section.SCHEDULES, "viewer", "List the active pauses")
+    def get(self) -> PausesJson:
+        return _active(self.context)
+
+    @operation(Section.SCHEDULES, "operator", "Pause schedules", IDEMPOTENCY_KEY, optional_body=PauseInput)
+    async def post(self) -> PausesJson:
+        service, body = self.context.service, self.optional_body()
+        until_us = _until_us(body, self.context.wall_clock_us())
+        jobs, tag = _target(body)
+        given = body.get("allow_new_jobs")
+        # Dkron's pause, which has neither a body nor an end, rejects new jobs.
+        allow = bool(until_us) if given is None else fields.flag(given, "allow_new_jobs")
         if jobs:
-            end_us, required = (until_us or FOR_GOOD_US) if self.PAUSED else 0, precondition(self.request.headers)
-            for name in jobs:
-                await pause_job(service, caller, name, end_us, precondition=required, key=key and f"{key}+{name}")
-        elif self.PAUSED:
-            await pause_schedules(service, caller, until_us, tag=tag, allow_new_jobs=allow_new_jobs, key=key)
+            await _pause_jobs(self, jobs, until_us or FOR_GOOD_US)
         else:
-            await resume_schedules(service, caller, tag=tag, key=key)
-        self.show(self._all())
-
-    def _until_us(self, body: JsonObject) -> int:
-        """When the pause ends; 0 = no end was given. Raises InvalidRequest."""
-        if body.get("until") and body.get("for"):
-            raise InvalidRequest("for", "cannot be used together with until", "send one of the two")
-        now_us = self.context.wall_clock_us()
-        if body.get("for") is not None:
-            length_us = fields.duration(body["for"], "for")
-            if not length_us:
-                raise InvalidRequest("for", "has a length of zero", 'such as "2h"')
-            return now_us + length_us
-        until_us = fields.instant(body.get("until") or "", "until")
-        if 0 < until_us <= now_us:
-            raise InvalidRequest("until", "has passed", "a time in the future")
-        return until_us if until_us < FOR_GOOD_US else 0
-
-    def _all(self) -> JsonObject:
-        service, now_us = self.context.service, self.context.wall_clock_us()
-        whole, tags = service.pauses()
-        jobs = [(facts.job.name, of_job(facts.job)) for facts in self.context.job_cache.jobs()]
-        return {
-            "paused": whole is not None,
-            "allow_new_jobs": service.allows_new_jobs(),
-            **_shown(whole or Paused()),
-            "tags": [{"tag": one.tag, **_shown(one)} for one in tags if one.covers(now_us)],
-            "jobs": [{"job": name, **_shown(one)} for name, one in jobs if one and one.covers(now_us)],
-        }
+            await pause_schedules(service, self.caller, until_us, tag=tag, allow_new_jobs=allow, key=self.key)
+        return _active(self.context)
 
 
-class PauseHandler(UnpauseHandler):
-    """`GET /v1/pause` lists the pauses. POST pauses scheduled runs; manual runs still work."""
-
-    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
-    PAUSED: ClassVar = True
-
-    def get(self) -> None:
-        """Everything that is paused now."""
-        self.show(self._all())
-
-
-def _shown(one: Paused) -> JsonObject:
-    return {"until": instant_text(one.until_wall_us) if one.until_wall_us else None, "by": one.by}
+class UnpauseHandler(Handler):
+    @operation(Section.SCHEDULES, "operator", "Resume schedules", IDEMPOTENCY_KEY, optional_body=PauseTarget)
+    async def post(self) -> PausesJson:
+        jobs, tag = _target(self.optional_body())
+        if jobs:
+            await _pause_jobs(self, jobs, 0)
+        else:
+            await resume_schedules(self.context.service, self.caller, tag=tag, key=self.key)
+        return _active(self.context)
 
 
-def _tag(value: object, path: str) -> str:
-    """A tag of machines as `role=web`; "" = none."""
-    found = fields.line()(value, path)
-    key, equals, tag = found.partition("=")
-    if found and not (key.strip() and equals and tag.strip()):
-        raise InvalidRequest(path, "is not a tag with its value", '"role=web"')
-    return found
+async def _pause_jobs(handler: Handler, names: Sequence[str], until_us: int) -> None:
+    """Pauses or resumes several jobs under the headers of one request. Changes nothing if a job does not exist."""
+    service, key, required = handler.context.service, handler.key, precondition(handler.request.headers)
+    for name in names:
+        service.job(name)
+    for name in names:
+        await pause_job(service, handler.caller, name, until_us, precondition=required, key=key and f"{key}+{name}")
+
+
+def _target(body: JsonObject) -> tuple[Sequence[str], str]:
+    """The jobs and the tag that a request names. Raises InvalidRequest."""
+    jobs = fields.items(body.get("jobs") or [], "jobs", fields.name)
+    tag = fields.line()(body.get("tag") or "", "tag")
+    key, equals, value = tag.partition("=")
+    if tag and not (key.strip() and equals and value.strip()):
+        raise InvalidRequest("tag", "is not a tag with its value", '"role=web"')
+    if jobs and tag:
+        raise InvalidRequest("tag", "cannot be used together with jobs", "send one of the two")
+    return jobs, tag
+
+
+def _until_us(body: JsonObject, now_us: int) -> int:
+    """When the pause ends; 0 = no end was given. Raises InvalidRequest."""
+    if body.get("until") and body.get("for"):
+        raise InvalidRequest("for", "cannot be used together with until", "send one of the two")
+    if body.get("for") is not None:
+        length_us = fields.duration(body["for"], "for")
+        if not length_us:
+            raise InvalidRequest("for", "has a length of zero", 'such as "2h"')
+        return now_us + length_us
+    until_us = fields.instant(body.get("until") or "", "until")
+    if 0 < until_us <= now_us:
+        raise InvalidRequest("until", "has passed", "a time in the future")
+    return until_us if until_us < FOR_GOOD_US else 0
+
+
+def _active(context: Context) -> PausesJson:
+    service, now_us = context.service, context.wall_clock_us()
+    whole, tags = service.pauses()
+    jobs = [(state.job.name, of_job(state.job)) for state in context.job_cache.jobs()]
+    return {
+        "paused": whole is not None,
+        "allow_new_jobs": service.allows_new_jobs(),
+        **_pause_json(whole or Paused()),
+        "tags": [{"tag": one.tag, **_pause_json(one)} for one in tags if one.covers(now_us)],
+        "jobs": [{"job": name, **_pause_json(one)} for name, one in jobs if one and one.covers(now_us)],
+    }
+
+
+def _pause_json(pause: Paused) -> PauseJson:
+    return {"until": instant_text(pause.until_wall_us) if pause.until_wall_us else None, "by": pause.by}

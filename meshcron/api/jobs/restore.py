@@ -4,21 +4,23 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Sequence
-from typing import ClassVar
+from typing import Annotated, TypedDict
 
 import msgspec
+from msgspec import Meta
 from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import JSON, Section, operation
 from meshcron.api.jobs.job_sets import JobSet, Wanted
 from meshcron.api.schema.bodies import JsonObject, parse_object, printable
+from meshcron.api.schema.job_schema import JobInput
+from meshcron.api.schema.json_types import about
 from meshcron.api.schema.views import encode
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
-from meshcron.service.actions.jobs import (
-    save_job,
-)
+from meshcron.service.actions.jobs import save_job
 from meshcron.text import dkron
 
 JOBS_MAX = 1000
@@ -30,18 +32,27 @@ HOW = "save the answer of GET /v1/jobs, and send it with curl -F file=@backup.js
 EXPORTS = "meshcron apply takes the files of meshcron export"
 
 
+class BackupJson(TypedDict):
+    file: Annotated[str, about("The response of GET /v1/jobs."), Meta(extra_json_schema={"format": "binary"})]
+
+
+Restored = Annotated[str, about("The text of a JSON array, with success create NAME for each job.")]
+
+
 class RestoreHandler(Handler):
-    """`POST /v1/restore`: creates or replaces the jobs of a file. If one job is wrong, no job is stored."""
-
-    NEEDS: ClassVar = {"POST": "editor"}
-
-    async def post(self) -> None:
+    @operation(
+        Section.JOB_SETS,
+        "editor",
+        "Restore jobs from a saved list",
+        body={"multipart/form-data": BackupJson, JSON: list[JobInput]},
+    )
+    async def post(self) -> Restored:
         """Answers as Dkron does: with a JSON string that holds a JSON array."""
         jobs = await self._checked(_items(_file(self.request.body)))
         for group in jobs.changed():
             for at in range(0, len(group), CONCURRENT_WRITES):
                 await asyncio.gather(*map(self._store, group[at : at + CONCURRENT_WRITES]))
-        self.finish(encode(encode([f"success create {one.name}" for one in jobs.changes]).decode()))
+        return encode([f"success create {one.name}" for one in jobs.changes]).decode()
 
     async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:
         bodies = []
@@ -52,7 +63,7 @@ class RestoreHandler(Handler):
             jobs.add(at, body)
         jobs.refuse_circles()
         for error in jobs.errors:
-            raise _wrong(*(str(error[key]) for key in ("index", "name", "field", "message", "hint")))
+            raise _invalid(error["index"], error["name"], error["field"], error["message"], error["hint"])
         return jobs
 
     async def _store(self, wanted: Wanted) -> None:
@@ -98,9 +109,9 @@ def _body(at: int, item: msgspec.Raw) -> JsonObject:
     try:
         return dkron.converted(parse_object(bytes(item)))
     except InvalidRequest as error:
-        raise _wrong(str(at), "", error.field, error.why, error.hint) from None
+        raise _invalid(at, "", error.field, error.why, error.hint) from None
 
 
-def _wrong(at: str, name: str, field: str, why: str, hint: str) -> InvalidRequest:
+def _invalid(at: int, name: str, field: str, why: str, hint: str) -> InvalidRequest:
     job = f" (job {printable(name)})" if name else ""
     return InvalidRequest(f"file.{at}.{field}", why + job, f"{hint}; no job was changed".lstrip("; "))

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from typing import Annotated, TypedDict
+
+from msgspec import Meta
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import END, START, TAGS, Parameter
 from meshcron.api.schema import fields
-from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.execution_json import JobTickJson, TickJson
+from meshcron.api.schema.json_types import about
 from meshcron.domain.model import HOUR_US, lowest_count
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import fitting
@@ -27,13 +32,21 @@ START_MAX = 10_000
 NEXT_DEFAULT = 5
 
 
+class MatchJson(TypedDict):
+    agents: Annotated[list[str], about("The online machines that have the tags.")]
+    take: Annotated[int, about("How many of them would run the job.")]
+
+
 class UpcomingHandler(Handler):
-    """`GET /v1/upcoming?hours=`: which jobs are due next."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self) -> None:
-        """Lists the ticks in time order, each with the usual duration of its job."""
+    @operation(
+        Section.SCHEDULES,
+        "viewer",
+        "List the upcoming runs of all jobs",
+        Parameter("hours", Annotated[int, about("How far to look ahead.", 1, HOURS_MAX)]),
+        START,
+        END,
+    )
+    async def get(self) -> Listing[JobTickJson]:
         query, job_cache, now_us = self.query, self.context.job_cache, self.context.wall_clock_us()
         hours = query.whole("hours", 1, HOURS_MAX) or HOURS_DEFAULT
         page = query.page({"at"})
@@ -44,34 +57,32 @@ class UpcomingHandler(Handler):
         async for name in paced({tick.name for tick in ticks[page.start :]}):
             facts = self.context.service.job_attributes(name)
             usual_ms[name] = usual_us(job_cache.runs(facts, now_us)) // 1000 if facts else 0
-        shown: list[JsonObject] = [
+        rows: list[JobTickJson] = [
             {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
             for tick in ticks[page.start :]
         ]
-        await self.show_list([shown])
+        return Listing([rows])
 
 
 class MatchHandler(Handler):
-    """`GET /v1/match?tags[KEY]=VALUE`: where a job with these tags would run now."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    def get(self) -> None:
-        """The agents that are alive and have the tags, and how many of them would run it."""
+    @operation(Section.CLUSTER, "viewer", "Find the machines that have the given tags", TAGS)
+    def get(self) -> MatchJson:
         tags = fields.tags(dict(self.query.members("tags")), "tags")
         agents = [member.name for member in fitting(tags, self.context.service.members())]
-        self.show({"agents": agents, "take": min(lowest_count(tags) or len(agents), len(agents))})
+        return {"agents": agents, "take": min(lowest_count(tags) or len(agents), len(agents))}
 
 
 class NextTicksHandler(Handler):
-    """`GET /v1/jobs/{name}/next?count=`: when a job really runs next."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self, name: str) -> None:
+    @operation(
+        Section.SCHEDULES,
+        "viewer",
+        "List the upcoming runs of a job",
+        Parameter("count", Annotated[int, Meta(ge=1, le=TICKS_MAX)]),
+    )
+    def get(self, name: str) -> Listing[TickJson]:
         """Lists the next ticks that no blackout, calendar or pause excludes."""
         job = self.context.service.job(fields.name(name, "name")).job
         facts = self.context.service.job_attributes(job.name)
         count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT
         ticks = self.context.job_cache.next_ticks(facts, self.context.wall_clock_us(), count) if facts else []
-        await self.show_list([[{"at": instant_text(tick)} for tick in ticks]])
+        return Listing([[{"at": instant_text(tick)} for tick in ticks]])

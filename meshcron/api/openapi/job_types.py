@@ -6,7 +6,7 @@ from msgspec import Meta
 
 from meshcron.api.jobs import job_sets
 from meshcron.api.runs import manual_runs
-from meshcron.api.runs.executions import WAITING
+from meshcron.api.schema.execution_json import WAITING
 from meshcron.api.schema.fields import NAME_BYTES_MAX
 from meshcron.api.schema.job_schema import ANNOTATIONS, JobInput, optional
 from meshcron.domain.model import Status, Trigger

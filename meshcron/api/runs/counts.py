@@ -2,14 +2,19 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
+from collections.abc import Iterator, Sequence
+from typing import Annotated, TypedDict
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import Parameter
 from meshcron.api.schema import fields
+from meshcron.api.schema.json_types import Duration, From, Time, about
 from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.errors import InvalidRequest
-from meshcron.service.reads.counts import Counting
+from meshcron.pacing import batches
+from meshcron.service.reads.counts import Count, Counting
 from meshcron.service.timeline import Window
 from meshcron.text.durations import go_format
 from meshcron.text.times import instant_text
@@ -20,27 +25,40 @@ ROWS_MAX = 1000
 DAYS_MAX = 90
 
 
+SINCE = Parameter("since", Time)
+UNTIL = Parameter("until", Time)
+STEP = Parameter("step", Annotated[Duration, about("The length of one interval.")])
+
+
+class Outcomes(TypedDict):
+    success: int
+    failed: int
+    mended: Annotated[int, about("Failures of jobs that have succeeded since.")]
+    skipped: int
+
+
+class CountJson(From, Outcomes):
+    """The executions that were due in one interval."""
+
+
 class CountsHandler(Handler):
-    """`GET /v1/history/counts?step=&since=&until=`."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self) -> None:
+    @operation(Section.EXECUTIONS, "viewer", "Count executions by result", STEP, SINCE, UNTIL)
+    async def get(self) -> Listing[CountJson]:
         """Answers with the counts, by default for the last day in half hours."""
         window, step_us = _asked(self.query, self.context.wall_clock_us())
         found = await Counting(self.context.service, self.context.job_cache.last_runs, window, step_us).count()
-        await self.show_list(
-            [
-                {
-                    "from": instant_text(one.from_us),
-                    "success": one.success,
-                    "failed": one.failed,
-                    "mended": one.mended,
-                    "skipped": one.skipped,
-                }
-            ]
-            for one in found
-        )
+        rows: Iterator[CountJson] = ({"from": instant_text(one.from_us), **outcomes([one])} for one in found)
+        return Listing(batches(rows))
+
+
+def outcomes(counts: Sequence[Count]) -> Outcomes:
+    """The sums of several intervals."""
+    return {
+        "success": sum(one.success for one in counts),
+        "failed": sum(one.failed for one in counts),
+        "mended": sum(one.mended for one in counts),
+        "skipped": sum(one.skipped for one in counts),
+    }
 
 
 def _asked(query: Query, now_us: int) -> tuple[Window, int]:

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 from itertools import islice
-from typing import ClassVar
+from typing import Annotated, NotRequired, TypedDict
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import END, START, TOTAL_COUNT, Parameter
+from meshcron.api.schema.json_types import From, Time, about
 from meshcron.api.schema.query import Query
 from meshcron.domain.model import DAY_US
 from meshcron.errors import InvalidRequest
@@ -25,12 +27,36 @@ TICKS_MAX = 100
 """The most upcoming ticks that are shown for one job."""
 
 
+class MarkJson(From):
+    """One run, or several successful runs that are close together."""
+
+    to: Time
+    status: str
+    runs: NotRequired[int]
+    run_id: NotRequired[str]
+    due: NotRequired[Time]
+    mended: NotRequired[bool]
+
+
+class JobDayJson(TypedDict):
+    job: str
+    marks: list[MarkJson]
+    next: list[Time]
+    kept_from: NotRequired[Annotated[Time, about("The history has no older runs.")]]
+
+
 class DayHandler(Handler):
-    """`GET /v1/day?from=&to=`: what the picture on the Overview shows."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self) -> None:
+    @operation(
+        Section.EXECUTIONS,
+        "viewer",
+        "Show the timeline of past and upcoming runs",
+        Parameter("from", Time),
+        Parameter("to", Time),
+        START,
+        END,
+        TOTAL_COUNT,
+    )
+    async def get(self) -> Listing[JobDayJson]:
         """A row for each job, the most important ones first."""
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
         window, page = _asked(self.query, now_us), self.query.page(())
@@ -42,7 +68,7 @@ class DayHandler(Handler):
             _row(facts.job.name, await day_of(job_cache, facts, window, now_us), now_us)
             async for facts in paced(chosen)
         ]
-        await self.show_list(([row] for row in rows), len(first) + len(others))
+        return Listing(([row] for row in rows), len(first) + len(others))
 
 
 def _asked(query: Query, now_us: int) -> Window:
@@ -60,24 +86,20 @@ def _asked(query: Query, now_us: int) -> Window:
     return Window(from_us, to_us)
 
 
-def _row(name: str, day: JobDay, now_us: int) -> JsonObject:
-    kept: JsonObject = {"kept_from": instant_text(day.kept_from_us)} if day.kept_from_us else {}
-    return kept | {
+def _row(name: str, day: JobDay, now_us: int) -> JobDayJson:
+    row: JobDayJson = {
         "job": name,
         "marks": [_mark(mark) for mark in marks(day.runs, now_us)],
         "next": [instant_text(tick) for tick in islice(day.ticks, TICKS_MAX)],
     }
+    if day.kept_from_us:
+        row["kept_from"] = instant_text(day.kept_from_us)
+    return row
 
 
-def _mark(mark: Mark) -> JsonObject:
-    """A mark as JSON. Successful runs that are close together share a mark; every other run has its own."""
-    lasted: JsonObject = {"from": instant_text(mark.from_us), "to": instant_text(mark.to_us)}
-    if mark.run is None:
-        return lasted | {"runs": mark.runs, "status": "success"}
-    run = mark.run
-    return lasted | {
-        "run_id": run.run_id,
-        "due": instant_text(run.due_us),
-        "status": run.status,
-        "mended": run.mended,
-    }
+def _mark(mark: Mark) -> MarkJson:
+    start, end, run = instant_text(mark.from_us), instant_text(mark.to_us), mark.run
+    if run is None:
+        return {"from": start, "to": end, "runs": mark.runs, "status": "success"}
+    due = instant_text(run.due_us)
+    return {"from": start, "to": end, "run_id": run.run_id, "due": due, "status": run.status, "mended": run.mended}

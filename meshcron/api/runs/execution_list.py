@@ -4,10 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
 from operator import itemgetter
-from typing import Any
+from typing import Annotated, Any
 
-from meshcron.api.schema import views
-from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.base.operation import Listing
+from meshcron.api.base.parameters import Parameter
+from meshcron.api.schema.execution_json import ExecutionJson, execution_json
+from meshcron.api.schema.json_types import about
 from meshcron.api.schema.query import Paging
 from meshcron.domain.model import Execution, Selection
 from meshcron.errors import InvalidRequest
@@ -26,18 +28,23 @@ SORTED_MAX = 1000
 COLUMNS = ("finished_at", "node_name", "status", "success", "attempt", "trigger", "duration_ms", "lateness_ms")
 """The other columns to sort by."""
 
+OUTPUT_SIZE_LIMIT = Parameter(
+    "output_size_limit", Annotated[int, about("Return at most this many bytes from the end of each output.", 0)]
+)
+
 Read = Callable[[int, int], tuple[list[Execution], int]]
 """Takes an offset and a count. Returns those executions, and the length of the whole list."""
 
 
-def slices(service: Service, executions: Sequence[Execution], limit: int | None) -> Iterator[list[JsonObject]]:
-    """Renders executions of any jobs, in batches."""
-    return batches(views.execution(each, service.job_name(each.uid), output_limit=limit) for each in executions)
+def of_any_jobs(
+    service: Service, executions: Sequence[Execution], limit: int | None, total: int | None = None
+) -> Listing[ExecutionJson]:
+    """Renders executions that were already read and paged."""
+    rows = (execution_json(each, service.job_name(each.uid), output_limit=limit) for each in executions)
+    return Listing(batches(rows), total)
 
 
-def of_job(
-    service: Service, name: str, page: Paging, limit: int | None, only: Selection
-) -> tuple[Iterator[list[JsonObject]], int]:
+def of_job(service: Service, name: str, page: Paging, limit: int | None, only: Selection) -> Listing[ExecutionJson]:
     """A page of one job's executions, and how many there are. Raises UnknownJob, InvalidRequest."""
 
     def read(offset: int, most: int) -> tuple[list[Execution], int]:
@@ -46,19 +53,17 @@ def of_job(
     return _paged(read, name, page, limit)
 
 
-def of_these(
-    oldest_first: list[Execution], name: str, page: Paging, limit: int | None
-) -> tuple[Iterator[list[JsonObject]], int]:
+def of_these(oldest_first: list[Execution], name: str, page: Paging, limit: int | None) -> Listing[ExecutionJson]:
     """Like `of_job`, for executions that were already read."""
     ordered = oldest_first[::-1] if page.descending else oldest_first
     return _paged(lambda offset, most: (ordered[offset : offset + most], len(ordered)), name, page, limit)
 
 
-def _paged(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[JsonObject]], int]:
+def _paged(read: Read, name: str, page: Paging, limit: int | None) -> Listing[ExecutionJson]:
     if page.sort and page.sort not in NATURAL:
         return _sorted(read, name, page, limit)
     first, total = _slice(read, page, page.start)
-    return _pages(read, name, page, first, limit), total
+    return Listing(_pages(read, name, page, first, limit), total)
 
 
 def _slice(read: Read, page: Paging, offset: int) -> tuple[list[Execution], int]:
@@ -67,21 +72,21 @@ def _slice(read: Read, page: Paging, offset: int) -> tuple[list[Execution], int]
 
 def _pages(
     read: Read, name: str, page: Paging, first: list[Execution], limit: int | None
-) -> Iterator[list[JsonObject]]:
+) -> Iterator[list[ExecutionJson]]:
     some, offset = first, page.start
     while some:
-        yield [views.execution(each, name, output_limit=limit) for each in some]
+        yield [execution_json(each, name, output_limit=limit) for each in some]
         offset += len(some)
         some = _slice(read, page, offset)[0] if len(some) == PAGE_ROWS else []
 
 
-def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> tuple[Iterator[list[JsonObject]], int]:
+def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> Listing[ExecutionJson]:
     if page.sort not in COLUMNS:
         raise InvalidRequest("_sort", "is not a column to sort by", "one of id, " + ", ".join(COLUMNS))
     found, total = read(0, SORTED_MAX)
     if total > SORTED_MAX:
         raise InvalidRequest("_sort", f"sorts at most {SORTED_MAX} executions, of {total}", "_sort=started_at")
-    shown = [views.execution(each, name, output_limit=limit) for each in found]
-    column: Callable[[JsonObject], Any] = itemgetter(page.sort)  # all of one type
+    shown = [execution_json(each, name, output_limit=limit) for each in found]
+    column: Callable[[ExecutionJson], Any] = itemgetter(page.sort)  # all of one type
     shown.sort(key=column, reverse=page.descending)
-    return iter([shown[page.start : page.end]]), total
+    return Listing([shown[page.start : page.end]], total)

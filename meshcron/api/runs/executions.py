@@ -5,21 +5,25 @@ from __future__ import annotations
 import asyncio
 import sys
 from itertools import count
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING
 
 from meshcron.api.base import job_writes
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import END, ETAG, IDEMPOTENCY_KEY, PAGE, START, Parameter
 from meshcron.api.runs import execution_list
-from meshcron.api.runs.execution_list import PAGE_ROWS
-from meshcron.api.runs.runs import kill_json
-from meshcron.api.schema import fields, views
+from meshcron.api.runs.counts import SINCE, UNTIL
+from meshcron.api.runs.execution_list import OUTPUT_SIZE_LIMIT, PAGE_ROWS
+from meshcron.api.runs.runs import KilledRunJson, kill_json
+from meshcron.api.schema import fields
+from meshcron.api.schema.execution_json import WAITING, ExecutionJson, ExecutionStatus, execution_json, execution_status
+from meshcron.api.schema.job_schema import JobJson
+from meshcron.api.schema.json_types import Name
 from meshcron.api.schema.query import Query
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status
 from meshcron.errors import InvalidRequest, NoLeader, UnknownExecution
 from meshcron.pacing import paced
-from meshcron.service.actions.jobs import (
-    clear_history,
-)
+from meshcron.service.actions.jobs import clear_history
 from meshcron.service.actions.runs import kill_execution
 from meshcron.service.reads.executions import read_output
 from meshcron.service.service import Service
@@ -31,8 +35,6 @@ HISTORY_DEFAULT = 100
 HISTORY_MAX = 1000
 """Executions of all jobs in one answer; there may be a million."""
 
-WAITING = "waiting"
-"""The status shown for an armed execution that cannot start yet (`views.execution_status`)."""
 
 OUTPUT_SHOWN_MAX = 1024 * 1024
 """Output shown within an execution; the rest is read at `.../output`."""
@@ -41,67 +43,58 @@ OUTPUT_SECONDS = 3.0
 """How long to wait for output from another agent. A forwarded request has 6 s in total (runtime/peers/rpc)."""
 
 
+STATUS = Parameter("status", ExecutionStatus)
+
+
 class NewestFirstHandler(Handler):
-    """`/v1/jobs/{name}/executions`."""
+    @operation(Section.EXECUTIONS, "viewer", "List executions, newest first", *PAGE, OUTPUT_SIZE_LIMIT, STATUS)
+    async def get(self, name: str) -> Listing[ExecutionJson]:
+        return await _of_job(self.context.service, name, self.query, descending=True)
 
-    NEEDS: ClassVar = {"GET": "viewer", "DELETE": "editor"}
-    DESCENDING: ClassVar[bool] = True
-
-    async def get(self, name: str) -> None:
-        """The job's executions, paged and sorted. Only `status=armed` lists ticks that are not due yet."""
-        service, query, name = self.context.service, self.query, fields.name(name, "name")
-        page = query.page(descending=self.DESCENDING)
-        limit = query.whole("output_size_limit")
-        status = _status(query)
-        if status is Status.ARMED:
-            armed = await _armed(service, {"uid": service.job(name).uid, "status": status}, query, sys.maxsize)
-            found, total = execution_list.of_these(armed[::-1], name, page, limit)
-        else:
-            found, total = execution_list.of_job(service, name, page, limit, service.due_now(status))
-        await self.show_list(found, total)
-
-    async def delete(self, name: str) -> None:
-        """Clears the finished executions and the counters of this job only. Answers with the job."""
-        name = fields.name(name, "name")
-        job_writes.show_answer(self, await clear_history(self.context.service, self.caller, name, key=self.key))
+    @operation(Section.EXECUTIONS, "editor", "Clear the history and the counters of a job", IDEMPOTENCY_KEY, ETAG)
+    async def delete(self, name: str) -> JobJson:
+        result = await clear_history(self.context.service, self.caller, fields.name(name, "name"), key=self.key)
+        return job_writes.write_response(self, result)
 
 
 class OldestFirstHandler(NewestFirstHandler):
     """`/v1/executions/{name}`: the path and order of docs/reference/rest-api.md."""
 
-    DESCENDING: ClassVar[bool] = False
+    @operation(Section.EXECUTIONS, "viewer", "List executions, oldest first", *PAGE, OUTPUT_SIZE_LIMIT, STATUS)
+    async def get(self, name: str) -> Listing[ExecutionJson]:
+        return await _of_job(self.context.service, name, self.query, descending=False)
 
 
 class ExecutionHandler(Handler):
-    """`.../executions/{id}`."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self, name: str, execution_id: str) -> None:
-        """The execution with its whole output, up to OUTPUT_SHOWN_MAX."""
+    @operation(Section.EXECUTIONS, "viewer", "Show an execution with up to 1 MiB of output", OUTPUT_SIZE_LIMIT)
+    async def get(self, name: str, execution_id: str) -> ExecutionJson:
         found = self.context.service.execution(fields.name(name, "name"), execution_id)
         output = await _whole_output(self.context, found)
-        self.show(views.execution(found, name, output, self.query.whole("output_size_limit")))
+        return execution_json(found, name, output, self.query.whole("output_size_limit"))
 
 
 class KillExecutionHandler(Handler):
-    """`POST .../executions/{id}/kill`: sends TERM to the process group, and KILL after a grace period."""
-
-    NEEDS: ClassVar = {"POST": "operator"}
-
-    async def post(self, name: str, execution_id: str) -> None:
-        """Answers with the executions that were open, once the kill is committed. The list is empty if only a pending
-        retry was cancelled. Raises Conflict if the execution has ended and no retry is pending."""
+    @operation(Section.EXECUTIONS, "operator", "Kill an execution", IDEMPOTENCY_KEY)
+    async def post(self, name: str, execution_id: str) -> KilledRunJson:
         name = fields.name(name, "name")
-        self.show(kill_json(await kill_execution(self.context.service, self.caller, name, execution_id, key=self.key)))
+        return kill_json(await kill_execution(self.context.service, self.caller, name, execution_id, key=self.key))
 
 
 class HistoryHandler(Handler):
-    """`GET /v1/history?job=&agent=&status=&since=&until=`: executions of all jobs, newest first."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self) -> None:
+    @operation(
+        Section.EXECUTIONS,
+        "viewer",
+        "List the executions of all jobs",
+        Parameter("job", Name),
+        Parameter("agent", str),
+        STATUS,
+        SINCE,
+        UNTIL,
+        START,
+        END,
+        OUTPUT_SIZE_LIMIT,
+    )
+    async def get(self) -> Listing[ExecutionJson]:
         """One page; there is no total, since counting a million rows takes too long."""
         service, query = self.context.service, self.query
         page = query.page(execution_list.NATURAL, descending=True)
@@ -113,21 +106,28 @@ class HistoryHandler(Handler):
             found = (await _armed(service, filters, query, page.start + most))[page.start :]
         else:
             found = service.history(filters=filters, offset=page.start, limit=most)
-        await self.show_list(execution_list.slices(service, found, query.whole("output_size_limit")))
+        return execution_list.of_any_jobs(service, found, query.whole("output_size_limit"))
 
 
 class BusyHandler(Handler):
-    """`GET /v1/busy`: what runs at this moment, on every agent."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self) -> None:
+    @operation(Section.RUNS, "viewer", "List the running executions", *PAGE, OUTPUT_SIZE_LIMIT)
+    def get(self) -> Listing[ExecutionJson]:
         """Oldest first, as Dkron's clients expect."""
         service = self.context.service
         found = service.history(filters={"status": Status.RUNNING}, offset=0, limit=HISTORY_MAX)
         found.reverse()
         page, limit = self.query.page(execution_list.NATURAL), self.query.whole("output_size_limit")
-        await self.show_list(execution_list.slices(service, page.of(found), limit), len(found))
+        return execution_list.of_any_jobs(service, page.of(found), limit, len(found))
+
+
+async def _of_job(service: Service, name: str, query: Query, *, descending: bool) -> Listing[ExecutionJson]:
+    """A job's executions, paged and sorted. Only `status=armed` lists ticks that are not due yet."""
+    name, page = fields.name(name, "name"), query.page(descending=descending)
+    limit, status = query.whole("output_size_limit"), _status(query)
+    if status is Status.ARMED:
+        armed = await _armed(service, {"uid": service.job(name).uid, "status": status}, query, sys.maxsize)
+        return execution_list.of_these(armed[::-1], name, page, limit)
+    return execution_list.of_job(service, name, page, limit, service.due_now(status))
 
 
 def history_filters(service: Service, query: Query) -> dict[str, object]:
@@ -160,7 +160,7 @@ async def _armed(service: Service, filters: dict[str, object], query: Query, mos
     found: list[Execution] = []
     async for offset in paced(count(0, PAGE_ROWS)):
         some = service.history(filters=filters, offset=offset, limit=PAGE_ROWS)
-        found += [each for each in some if views.execution_status(each) == word]
+        found += [each for each in some if execution_status(each) == word]
         if len(some) < PAGE_ROWS or len(found) >= most:
             break
     return found[:most]

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import re
-from typing import ClassVar
+from typing import Any
 
 from msgspec.structs import replace
 
 from meshcron.api.access.auth import new_id
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Section, operation
+from meshcron.api.base.parameters import IF_MATCH
 from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject, printable
+from meshcron.api.schema.job_schema import ANNOTATIONS, JobJson, optional
 from meshcron.domain.job_fields import HISTORY_RUNS_MAX
 from meshcron.domain.model import FACT_PREFIX, History, Job, has_tags, without_counts
 from meshcron.errors import InvalidRequest
@@ -34,6 +37,17 @@ PROGRAM_LETTERS = 30
 _UNUSABLE = re.compile(r"[^A-Za-z0-9_]")
 
 
+Command: Any = optional(
+    "Command",
+    "A command that runs once. Exactly one of agents, tags and all selects the machines.",
+    {"agents": list[str], "all": bool} | {key: kind for key, kind in ANNOTATIONS.items() if key in TAKEN},
+)
+
+
+class RunOnInput(runs.RunInput):
+    agents: list[str]
+
+
 class RunOnHandler(Handler):
     """`POST /v1/jobs/{name}/run-on`: runs a job on the agents that the body names.
 
@@ -41,12 +55,12 @@ class RunOnHandler(Handler):
     that its tags select.
     """
 
-    NEEDS: ClassVar = {"POST": "operator"}
-
-    async def post(self, name: str) -> None:
-        """Runs the job now, and answers as for any manual run."""
+    @operation(
+        Section.RUNS, "operator", "Run a job on the named machines", *runs.RUN_PARAMETERS, IF_MATCH, body=RunOnInput
+    )
+    async def post(self, name: str) -> JobJson:
         agents = agents_of(self.body().get("agents"))
-        await runs.start(self, name, agents)
+        return await runs.start(self, name, agents)
 
 
 class ExecHandler(Handler):
@@ -55,15 +69,13 @@ class ExecHandler(Handler):
     The command is recorded as a run of a new job. No list shows that job, and it is deleted when its history expires.
     """
 
-    NEEDS: ClassVar = {"POST": "editor"}
-
-    async def post(self) -> None:
-        """Answers as a run does, with the job that was made for the command."""
+    @operation(Section.RUNS, "editor", "Run a command once", *runs.RUN_PARAMETERS, body=Command)
+    async def post(self) -> JobJson:
         body = {key: value for key, value in self.body().items() if value is not None}
         agents = self._chosen(body)
         job, seconds = self._job(body), runs.wait_seconds(self)
         started = await run_command(self.context.service, self.caller, job, on=agents, key=self.key)
-        await runs.respond(self, started, seconds)
+        return await runs.run_response(self, started, seconds)
 
     def _chosen(self, body: JsonObject) -> tuple[str, ...]:
         """The agents that the body names; none where it has tags or wants all. Raises InvalidRequest."""

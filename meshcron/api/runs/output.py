@@ -4,11 +4,15 @@ from __future__ import annotations
 
 import codecs
 from http import HTTPStatus
-from typing import ClassVar
+from typing import Annotated, Any
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import EVENTS, TEXT, Section, operation
+from meshcron.api.base.parameters import Parameter
+from meshcron.api.runs.runs import OVER_HEADER
 from meshcron.api.schema import fields, views
-from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.execution_json import execution_json
+from meshcron.api.schema.json_types import about
 from meshcron.domain.model import Execution
 from meshcron.errors import NoLeader
 from meshcron.formats.api_constants import OFFSET, OVER
@@ -36,10 +40,19 @@ EVENTS_HEADER = "text/event-stream"
 
 
 class OutputHandler(Handler):
-    """`GET .../executions/{id}/output?offset=&follow=true`, or one piece of it: `?offset=&piece=true`."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
+    @operation(
+        Section.EXECUTIONS,
+        "viewer",
+        "Read or follow the output of an execution",
+        Parameter("offset", Annotated[int, about("The position of the first byte.", 0)]),
+        Parameter("follow", Annotated[bool, about("Stream the output until the execution ends.")]),
+        Parameter("piece", Annotated[bool, about("Return one chunk of at most 64 KiB.")]),
+        Parameter("Last-Event-ID", Annotated[str, about("Resume after this event.")], "header"),
+        OVER_HEADER,
+        Parameter(OFFSET, Annotated[int, about("The offset of the next chunk.")], "response"),
+        statuses=(200, 204),
+        produces={TEXT: str, EVENTS: Any},
+    )
     async def get(self, name: str, execution_id: str) -> None:
         """Sends the raw bytes, or events for `Accept: text/event-stream`. An event's id is the offset to resume at."""
         found = self.context.service.execution(fields.name(name, "name"), execution_id)
@@ -132,7 +145,7 @@ class OutputHandler(Handler):
             if await self.pause(pause):
                 return
             pause = min(pause * 2, LOOK_SECONDS_MAX)
-        self._event("end", f"{ENDED}{offset}", views.execution(ending, name, output=""))
+        self._event("end", f"{ENDED}{offset}", execution_json(ending, name, output=""))
 
-    def _event(self, kind: str, event_id: int | str, value: JsonObject) -> None:
+    def _event(self, kind: str, event_id: int | str, value: object) -> None:
         self.write(f"event: {kind}\nid: {event_id}\ndata: ".encode() + views.encode(value) + b"\n\n")

@@ -3,16 +3,22 @@
 from __future__ import annotations
 
 import re
-from typing import ClassVar
+from collections.abc import Sequence
+from typing import Annotated, TypedDict
 
 from msgspec.structs import replace
 
 from meshcron.api.base import job_writes
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.job_writes import check
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import ETAG, IDEMPOTENCY_KEY, IF_MATCH, PAGE, RUN_ID, Parameter
 from meshcron.api.runs import execution_list
+from meshcron.api.runs.execution_list import OUTPUT_SIZE_LIMIT
 from meshcron.api.schema import fields, forms
-from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.execution_json import ExecutionJson
+from meshcron.api.schema.job_schema import JobJson
+from meshcron.api.schema.json_types import Texts, about
 from meshcron.domain.commands import JobResponse
 from meshcron.errors import InvalidRequest
 from meshcron.formats.api_constants import OVER
@@ -33,26 +39,44 @@ DISK_SECONDS = 10.0
 """How long an answer waits until the end of a run is on disk. A write takes milliseconds."""
 
 
+OVER_HEADER = Parameter(OVER, Annotated[bool, about("Whether the response is final.")], "response")
+WAIT = Parameter("wait", Annotated[float, about("How many seconds to wait for the run to end.", 0, WAIT_SECONDS_MAX)])
+RUN_PARAMETERS = (WAIT, IDEMPOTENCY_KEY, ETAG, RUN_ID)
+
+
+class RunInput(TypedDict, total=False):
+    env: Annotated[Texts, about("Additional environment variables for this run.")]
+
+
+class RunJson(TypedDict):
+    run_id: str
+    executions: Annotated[Sequence[str], about("The IDs of its open executions.")]
+
+
+class KilledRunJson(RunJson):
+    offline: Annotated[Texts, about("The executions whose machine is offline, each with the name of the machine.")]
+
+
+class OpenRunJson(RunJson):
+    wait_reason: str
+
+
+run_operation = operation(Section.RUNS, "operator", "Run a job now", *RUN_PARAMETERS, IF_MATCH, optional_body=RunInput)
+
+
 class StartRunHandler(Handler):
-    """`POST /v1/jobs/{name}/run`."""
-
-    NEEDS: ClassVar = {"POST": "operator"}
-
-    async def post(self, name: str) -> None:
-        """Runs the job now."""
-        await start(self, name)
+    @run_operation
+    async def post(self, name: str) -> JobJson:
+        return await start(self, name)
 
 
 class OpenRunsHandler(Handler):
-    """`GET /v1/jobs/{name}/runs`: the runs of a job that are not over."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self, name: str) -> None:
+    @operation(Section.RUNS, "viewer", "List the open runs of a job", *PAGE)
+    def get(self, name: str) -> Listing[OpenRunJson]:
         """Lists each run with its open executions, as a kill does. A waiting run has none, but may have a reason."""
         service, name = self.context.service, fields.name(name, "name")
         found, reasons = service.runs(name), service.wait_reasons(name)
-        await self.show_table(
+        return self.table(
             [
                 {"run_id": run_id, "executions": public_ids, "wait_reason": reasons.get(run_id, "")}
                 for run_id, public_ids in found.items()
@@ -61,52 +85,46 @@ class OpenRunsHandler(Handler):
 
 
 class RunHandler(Handler):
-    """`GET /v1/runs/{id}`: all executions of a run, every attempt, oldest first."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self, run_id: str) -> None:
-        """Answers with a list of executions. The header OVER says whether the list is final."""
+    @operation(Section.RUNS, "viewer", "List the executions of a run", *PAGE, OUTPUT_SIZE_LIMIT, OVER_HEADER)
+    async def get(self, run_id: str) -> Listing[ExecutionJson]:
         service = self.context.service
         over = await is_over(service, run_id, DISK_SECONDS, self.context.monotonic, self.pause)
         found = service.run(run_id)
         self.set_header(OVER, "true" if over else "false")
         page, limit = self.query.page(execution_list.NATURAL), self.query.whole("output_size_limit")
-        await self.show_list(execution_list.slices(service, page.of(found), limit), len(found))
+        return execution_list.of_any_jobs(service, page.of(found), limit, len(found))
 
 
 class KillRunHandler(Handler):
-    """`POST /v1/runs/{id}/kill`."""
-
-    NEEDS: ClassVar = {"POST": "operator"}
-
-    async def post(self, run_id: str) -> None:
-        """Kills the run's running executions and stops its armed ones. Answers with the executions that were open."""
+    @operation(Section.RUNS, "operator", "Kill a run", IDEMPOTENCY_KEY)
+    async def post(self, run_id: str) -> KilledRunJson:
         self.context.service.run(run_id)
-        self.show(kill_json(await kill_run(self.context.service, self.caller, run_id, key=self.key)))
+        return kill_json(await kill_run(self.context.service, self.caller, run_id, key=self.key))
 
 
-def kill_json(result: KillResult) -> JsonObject:
+def kill_json(result: KillResult) -> KilledRunJson:
     """The response to a kill."""
     return {"run_id": result.run_id, "executions": result.executions, "offline": result.offline}
 
 
-async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> None:
-    """Starts a run and responds with the job. `on` names the machines that run it, in place of its tags."""
+async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> JobJson:
+    """Starts a run and returns the job. `on` names the machines that run it, in place of its tags."""
     service, env = handler.context.service, forms.run_form(handler.optional_body())
     name = fields.name(name, "name")
     if "If-Match" in handler.request.headers:
         check(handler.request.headers, service.job(name).revision)
     seconds = wait_seconds(handler)
-    await respond(handler, await run_job(service, handler.caller, name, env=env, on=on, key=handler.key), seconds)
+    return await run_response(
+        handler, await run_job(service, handler.caller, name, env=env, on=on, key=handler.key), seconds
+    )
 
 
-async def respond(handler: Handler, answer: JobResponse, seconds: float) -> None:
-    """Responds with the job of a run that was just started. Waits up to `seconds` for the run to end."""
+async def run_response(handler: Handler, answer: JobResponse, seconds: float) -> JobJson:
+    """The job of a run that was just started. Waits up to `seconds` for the run to end."""
     if seconds and await _wait(handler, answer.run_id, seconds):
         # The job may be gone by now, like an ephemeral job after a success.
         answer = replace(answer, view=handler.context.service.find_job(answer.view.job.name) or answer.view)
-    job_writes.show_answer(handler, answer)
+    return job_writes.write_response(handler, answer)
 
 
 async def _wait(handler: Handler, run_id: str, seconds: float) -> bool:

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 from datetime import UTC, datetime
-from typing import ClassVar
+from typing import Annotated, TypedDict
 
 from meshcron.api.base.handler import Handler
-from meshcron.api.runs.counts import DAYS_MAX
-from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.base.operation import Section, operation
+from meshcron.api.base.parameters import Parameter
+from meshcron.api.runs.counts import DAYS_MAX, Outcomes, outcomes
+from meshcron.api.schema.execution_json import JobTickJson
+from meshcron.api.schema.json_types import Time, about
 from meshcron.domain.model import DAY_US, MINUTE_US, SECOND_US, Status
 from meshcron.service.cluster_views import ALIVE
 from meshcron.service.reads.counts import Counting
@@ -20,51 +23,76 @@ QUARTER_US = 15 * MINUTE_US
 DAYS_DEFAULT = 30
 
 
+class JobCountsJson(TypedDict):
+    total: int
+    disabled: int
+    failed: int
+
+
+class MemberCountsJson(TypedDict):
+    total: int
+    alive: int
+    voters: int
+
+
+class TodayJson(Outcomes):
+    since: Time
+
+
+class DayCountsJson(TypedDict):
+    date: Annotated[Time, about("Midnight in UTC.")]
+    success_count: int
+    failed_count: int
+
+
+class StatsJson(TypedDict):
+    jobs: JobCountsJson
+    running: int
+    today: TodayJson
+    next: JobTickJson | None
+    members: MemberCountsJson
+    paused: bool
+    stats: Annotated[list[DayCountsJson], about("The executions of each day, oldest first.")]
+
+
 class StatsHandler(Handler):
-    """Jobs, what ran today, what runs next, and members."""
-
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    async def get(self) -> None:
-        """Answers with the current numbers."""
+    @operation(
+        Section.MONITORING,
+        "viewer",
+        "Show summary statistics of the cluster",
+        Parameter("days", Annotated[int, about("How many days to count, including today.", 1, DAYS_MAX)]),
+    )
+    async def get(self) -> StatsJson:
         await self.context.job_cache.load_results()
         days = self.query.whole("days", 1, DAYS_MAX) or DAYS_DEFAULT
         context, now_us = self.context, self.context.wall_clock_us()
         service, jobs, members = context.service, context.job_cache.jobs(), context.service.members()
-        self.show(
-            {
-                "jobs": {
-                    "total": len(jobs),
-                    "disabled": sum(facts.job.disabled for facts in jobs),
-                    "failed": len(context.job_cache.needing()),
-                },
-                "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
-                "today": await self._today(now_us),
-                "next": self._next(now_us),
-                "members": {
-                    "total": len(members),
-                    "alive": sum(one.status == ALIVE for one in members),
-                    "voters": sum(one.voter for one in members),
-                },
-                "paused": service.agent().paused,
-                "stats": await self._by_day(days, now_us),
-            }
-        )
+        return {
+            "jobs": {
+                "total": len(jobs),
+                "disabled": sum(facts.job.disabled for facts in jobs),
+                "failed": len(context.job_cache.needing()),
+            },
+            "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
+            "today": await self._today(now_us),
+            "next": self._next(now_us),
+            "members": {
+                "total": len(members),
+                "alive": sum(one.status == ALIVE for one in members),
+                "voters": sum(one.voter for one in members),
+            },
+            "paused": service.agent().paused,
+            "stats": await self._by_day(days, now_us),
+        }
 
-    async def _today(self, now_us: int) -> JsonObject:
+    async def _today(self, now_us: int) -> TodayJson:
         since_us = midnight_us(now_us)
         found = await Counting(
             self.context.service, self.context.job_cache.last_runs, Window(since_us, now_us + 1), QUARTER_US
         ).count()
-        return {
-            "since": instant_text(since_us),
-            "success": sum(one.success for one in found),
-            "failed": sum(one.failed for one in found),
-            "mended": sum(one.mended for one in found),
-            "skipped": sum(one.skipped for one in found),
-        }
+        return {"since": instant_text(since_us), **outcomes(found)}
 
-    async def _by_day(self, days: int, now_us: int) -> list[JsonObject]:
+    async def _by_day(self, days: int, now_us: int) -> list[DayCountsJson]:
         """The counts of the last days in UTC, in the format of Dkron."""
         since_us = (now_us // DAY_US - days + 1) * DAY_US
         window = Window(since_us, now_us + 1)
@@ -74,7 +102,7 @@ class StatsHandler(Handler):
             for day in found
         ]
 
-    def _next(self, now_us: int) -> JsonObject | None:
+    def _next(self, now_us: int) -> JobTickJson | None:
         """The job that is due next, None where none is."""
         comes = [
             (facts.next_wall_us, facts.job.name)

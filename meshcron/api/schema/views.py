@@ -15,7 +15,7 @@ from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.job_schema import JobJson, JobStateJson
 from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS
-from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Job, Status, run_group
+from meshcron.domain.model import Job
 from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.job_metadata import own_metadata
@@ -129,61 +129,6 @@ def executor_config(job: Job) -> dict[str, str]:
         config["payload"] = base64.b64encode(job.payload.encode()).decode()
     config.update(job.executor_config or {})
     return config
-
-
-def execution_status(found: Execution) -> str:
-    """The status of an execution. An armed execution with a reason is `waiting`: it is due but cannot start yet."""
-    return "waiting" if found.status is Status.ARMED and found.reason and not found.stop else str(found.status)
-
-
-def execution(
-    found: Execution, job_name: str, output: str | None = None, output_limit: int | None = None
-) -> JsonObject:
-    """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows.
-
-    `output` is the text to show where more than the recorded tail is at hand. `output_limit` keeps its last bytes, on
-    a character boundary.
-    """
-    whole = found.output_bytes <= OUTPUT_TAIL_BYTES if output is None else True
-    text = found.output_tail if output is None else output
-    shown_output = text if output_limit is None else last_bytes(text, output_limit)
-    started, finished = found.started_wall_us, found.finished_wall_us
-    return {
-        "id": found.public_id,
-        "job_name": job_name,
-        "started_at": instant_text(started),
-        "finished_at": instant_text(finished or _ended_without_process_us(found)),
-        "success": found.status is Status.SUCCESS,
-        "output": shown_output,
-        "output_truncated": found.output_truncated or not whole or len(shown_output) < len(text),
-        "node_name": found.agent,
-        "group": run_group(found.run_id),
-        "run_id": found.run_id,
-        "attempt": found.attempt,
-        "status": execution_status(found),
-        "reason": found.reason,
-        "trigger": found.trigger,
-        "exit_code": found.exit_code,
-        "signal": found.signal,
-        "scheduled_at": instant_text(found.scheduled_wall_us),
-        "scheduled_until": instant_text(found.until_wall_us),
-        "count": found.count,
-        "lateness_ms": (started - found.scheduled_wall_us) // 1000 if started else 0,
-        "duration_ms": (finished - started) // 1000 if started and finished else 0,
-    }
-
-
-def _ended_without_process_us(found: Execution) -> int:
-    """The last known time of a final execution whose end no process reported. To clients, 0 means "still running"."""
-    return max(found.started_wall_us, found.scheduled_wall_us, found.until_wall_us) if found.status.final else 0
-
-
-def last_bytes(text: str, most: int) -> str:
-    """The end of a text, at most so many bytes of UTF-8, cut between characters."""
-    encoded = text.encode("utf-8", "replace")
-    if len(encoded) <= most:
-        return text
-    return encoded[len(encoded) - most :].decode("utf-8", "ignore")
 
 
 def member(found: MemberView) -> JsonObject:

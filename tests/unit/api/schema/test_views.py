@@ -12,6 +12,7 @@ from hypothesis import strategies as st
 
 from meshcron.api.cluster.tokens import token_json
 from meshcron.api.schema import views
+from meshcron.api.schema.execution_json import execution_json, last_bytes
 from meshcron.domain.model import SECOND_US, Execution, Status, Token
 from meshcron.text.times import NEVER
 from tests.unit.api.api_fake import FakeCluster
@@ -70,7 +71,7 @@ def an_execution(**more: Any) -> Execution:
 def test_execution() -> None:
     """All keys that the API names, durations in milliseconds, exit code and signal as they are."""
     found = an_execution()
-    shown = views.execution(found, "a")
+    shown = execution_json(found, "a")
     assert set(EXECUTION_KEYS) <= shown.keys()
     assert (shown["lateness_ms"], shown["duration_ms"]) == (2, 1500)
     assert (shown["success"], shown["status"], shown["exit_code"], shown["signal"]) == (True, "success", 0, None)
@@ -81,16 +82,16 @@ def test_execution() -> None:
 def test_waiting_execution() -> None:
     """Armed, and with a reason why it has not started: it waits, and says for what."""
     armed = an_execution(status=Status.ARMED)
-    assert views.execution(armed, "a")["status"] == "armed"
-    shown = views.execution(msgspec.structs.replace(armed, reason="all 64 slots of one are in use"), "a")
+    assert execution_json(armed, "a")["status"] == "armed"
+    shown = execution_json(msgspec.structs.replace(armed, reason="all 64 slots of one are in use"), "a")
     assert (shown["status"], shown["reason"]) == ("waiting", "all 64 slots of one are in use")
     failed = an_execution(status=Status.FAILED, reason="exit code 7")
-    assert views.execution(failed, "a")["status"] == "failed"
+    assert execution_json(failed, "a")["status"] == "failed"
 
 
 def test_running_execution() -> None:
     """It has not finished: never, and no duration."""
-    shown = views.execution(an_execution(status=Status.RUNNING), "a")
+    shown = execution_json(an_execution(status=Status.RUNNING), "a")
     assert (shown["finished_at"], shown["duration_ms"], shown["success"]) == (NEVER, 0, False)
 
 
@@ -99,7 +100,7 @@ def test_execution_that_never_started() -> None:
     found = an_execution(
         status=Status.SKIPPED, started_wall_us=0, finished_wall_us=0, reason="agent down", count=3, agent="", node_id=""
     )
-    shown = views.execution(found, "a")
+    shown = execution_json(found, "a")
     assert (shown["started_at"], shown["lateness_ms"], shown["reason"], shown["count"]) == (NEVER, 0, "agent down", 3)
     assert str(shown["id"]).endswith("-none")
 
@@ -118,14 +119,14 @@ def test_execution_that_never_started() -> None:
 def test_output_truncated(written: int, kept_whole: bool, limit: int | None, output: str, truncated: bool) -> None:
     """True whenever what is shown is less than what was written."""
     found = an_execution(output_bytes=written, output_truncated=not kept_whole)
-    shown = views.execution(found, "a", output_limit=limit)
+    shown = execution_json(found, "a", output_limit=limit)
     assert (shown["output"], shown["output_truncated"]) == (output, truncated)
 
 
 @given(st.text(), st.integers(0, 40))
 def test_last_bytes(text: str, most: int) -> None:
     """The end of the text, whole characters, no more bytes than allowed and never much less."""
-    kept = views.last_bytes(text, most)
+    kept = last_bytes(text, most)
     assert text.endswith(kept)
     assert len(kept.encode()) <= most
     assert kept == text or len(kept.encode()) > most - 4

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.api.runs.executions import WAITING
+from meshcron.api.schema.execution_json import WAITING
 from meshcron.cli.base.times import iso
 from meshcron.cli.runs import executions
 from meshcron.cli.runs.executions import OPEN, PAGE_SIZE, STATUSES, kill_lines

@@ -1,0 +1,106 @@
+"""The JSON of executions and of upcoming ticks."""
+
+from __future__ import annotations
+
+from typing import Annotated, NotRequired, TypedDict
+
+from msgspec import Meta
+
+from meshcron.api.schema.json_types import Time, about, one_of
+from meshcron.domain.model import OUTPUT_TAIL_BYTES, Execution, Status, Trigger, run_group
+from meshcron.text.times import instant_text
+
+WAITING = "waiting"
+"""The status shown for an armed execution that is due but cannot start yet."""
+
+ExecutionStatus = Annotated[str, one_of(*Status, WAITING)]
+
+
+class ExecutionJson(TypedDict):
+    """One attempt of a run on one machine."""
+
+    id: str
+    job_name: str
+    node_name: str
+    run_id: str
+    group: Annotated[int, about("The run as a number above 2^53."), Meta(extra_json_schema={"format": "int64"})]
+    attempt: int
+    trigger: Trigger
+    status: ExecutionStatus
+    success: bool
+    reason: str
+    exit_code: int | None
+    signal: int | None
+    output: Annotated[str, about("Lists show only the last 4 KiB.")]
+    output_truncated: bool
+    scheduled_at: Time
+    scheduled_until: Annotated[Time, about("The last of several skipped ticks.")]
+    count: Annotated[int, about("The number of ticks that this record covers. 0 means more than 100.")]
+    started_at: Time
+    finished_at: Time
+    lateness_ms: int
+    duration_ms: int
+
+
+class TickJson(TypedDict):
+    at: Time
+
+
+class JobTickJson(TickJson):
+    job: str
+    usual_ms: NotRequired[int]
+
+
+def execution_status(found: Execution) -> str:
+    """The status of an execution. An armed execution with a reason is `waiting`: it is due but cannot start yet."""
+    return WAITING if found.status is Status.ARMED and found.reason and not found.stop else str(found.status)
+
+
+def execution_json(
+    found: Execution, job_name: str, output: str | None = None, output_limit: int | None = None
+) -> ExecutionJson:
+    """An execution: the reference's six keys, Dkron's later ones, and what only meshcron knows.
+
+    `output` is the text to show where more than the recorded tail is at hand. `output_limit` keeps its last bytes, on
+    a character boundary.
+    """
+    whole = found.output_bytes <= OUTPUT_TAIL_BYTES if output is None else True
+    text = found.output_tail if output is None else output
+    shown_output = text if output_limit is None else last_bytes(text, output_limit)
+    started, finished = found.started_wall_us, found.finished_wall_us
+    return {
+        "id": found.public_id,
+        "job_name": job_name,
+        "started_at": instant_text(started),
+        "finished_at": instant_text(finished or _ended_without_process_us(found)),
+        "success": found.status is Status.SUCCESS,
+        "output": shown_output,
+        "output_truncated": found.output_truncated or not whole or len(shown_output) < len(text),
+        "node_name": found.agent,
+        "group": run_group(found.run_id),
+        "run_id": found.run_id,
+        "attempt": found.attempt,
+        "status": execution_status(found),
+        "reason": found.reason,
+        "trigger": found.trigger,
+        "exit_code": found.exit_code,
+        "signal": found.signal,
+        "scheduled_at": instant_text(found.scheduled_wall_us),
+        "scheduled_until": instant_text(found.until_wall_us),
+        "count": found.count,
+        "lateness_ms": (started - found.scheduled_wall_us) // 1000 if started else 0,
+        "duration_ms": (finished - started) // 1000 if started and finished else 0,
+    }
+
+
+def _ended_without_process_us(found: Execution) -> int:
+    """The last known time of a final execution whose end no process reported. To clients, 0 means "still running"."""
+    return max(found.started_wall_us, found.scheduled_wall_us, found.until_wall_us) if found.status.final else 0
+
+
+def last_bytes(text: str, most: int) -> str:
+    """The end of a text, at most so many bytes of UTF-8, cut between characters."""
+    encoded = text.encode("utf-8", "replace")
+    if len(encoded) <= most:
+        return text
+    return encoded[len(encoded) - most :].decode("utf-8", "ignore")
