@@ -41,7 +41,7 @@ from meshcron.domain.model import (
     without_counts,
 )
 from meshcron.domain.notices import Delivery, Receiver
-from meshcron.formats.rows import OwedRow
+from meshcron.formats.rows import PendingRow
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.seen import Seen, with_seen
 from meshcron.service.sources import Explained
@@ -57,7 +57,7 @@ from tests.browser.demo_jobs import (
     VOTERS,
     Plan,
 )
-from tests.unit.api.api_fake import SECRETS, Facts, FakeCluster
+from tests.unit.api.api_fake import SECRETS, AgentInfo, FakeCluster
 from tests.unit.web.conftest import SETTINGS
 
 CREATED_US = NOW_US - 7 * DAY_US - 2 * HOUR_US
@@ -101,7 +101,7 @@ class DemoCluster(FakeCluster):
             run_id = f"{uid}-c{due_us:016x}" if job.parent_jobs else f"{uid}-1-{due_us // SECOND_US}"
             if holder := self._holder(job, due_us):
                 self.waits[uid] = {run_id: f"lock {job.lock} is held by {holder}"}
-                self.owed[run_id] = OwedRow(run_id, uid, "lock", run_id, 1, "schedule", due_us, due_us, "", "")
+                self.owed[run_id] = PendingRow(run_id, uid, "lock", run_id, 1, "schedule", due_us, due_us, "", "")
                 continue
             rows: list[Execution] = []
             for machine in self._machines(job, random):
@@ -238,7 +238,7 @@ class DemoCluster(FakeCluster):
 
     # ---- Where the demo is closer to a real cluster than FakeCluster ----
 
-    def named(self, name: str) -> Facts | None:
+    def named(self, name: str) -> AgentInfo | None:
         facts = super().named(name)
         if facts is not None:
             rows = (row for row in self.rows if row.uid == facts.uid and not row.status.final)
