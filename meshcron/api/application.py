@@ -40,15 +40,15 @@ from meshcron.api.base.prefix import AddPrefix, without_prefix
 from meshcron.api.base.router import RouteMatch, Router
 from meshcron.api.schema.bodies import printable
 from meshcron.api.schema.views import encode
-from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US, SECRET_BYTES_MAX
+from meshcron.domain.model import JOB_BYTES_MAX, SECOND_US
 from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
+from meshcron.service.admin.resources import KINDS
 from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
 
 OWN_LIMITS = {
     **dict.fromkeys(("jobs", "exec"), f"a job has at most {JOB_BYTES_MAX} bytes, including its command and payload"),
-    "secrets": f"a secret has at most {SECRET_BYTES_MAX} bytes",
     "import": "split the crontab",
-    "calendars": "remove past years from the calendar",
+    **{f"{name}s": kind.size.hint for name, kind in KINDS.items() if kind.size},
 }
 """The hint for a body that is too large, by the resource that it was sent to."""
 

@@ -14,18 +14,35 @@ from meshcron.api.access.auth import Authenticator
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.application import NO_HEADERS, Api
 from meshcron.api.base.changes import Changes
-from meshcron.api.base.context import Context, Diagnose, ErrorResponse, StreamBackup, TryReceiver
+from meshcron.api.base.context import Context, Diagnose, ErrorResponse, StreamBackup
 from meshcron.api.base.handler import JSON_HEADER
 from meshcron.api.base.job_list import JobLists
 from meshcron.api.base.router import Route, Router
 from meshcron.api.base.shared_answers import SharedAnswers
-from meshcron.api.cluster import audit, cluster, cluster_key, events, invitations, notify, secrets, tokens
+from meshcron.api.cluster import (
+    audit,
+    cluster_key,
+    events,
+    invitations,
+    members,
+    metrics,
+    notify,
+    secrets,
+    status,
+    tokens,
+)
 from meshcron.api.cluster import backup as backups
-from meshcron.api.jobs import calendars, crontab_import, job_sets, jobs, pauses, restore, upcoming
-from meshcron.api.openapi.handler import OpenApiHandler
+from meshcron.api.jobs import calendars, crontab_import, explain, job_sets, jobs, pauses, restore, upcoming
 from meshcron.api.runs import counts, day, executions, manual_runs, output, runs, stats
+from meshcron.api.schema import fields
 from meshcron.domain.diagnosis import Diagnosis
 from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
+from meshcron.service.admin.calendars import Calendars
+from meshcron.service.admin.members import Members
+from meshcron.service.admin.receivers import Receivers, TryReceiver
+from meshcron.service.admin.resources import Dependencies
+from meshcron.service.admin.secrets import Secrets
+from meshcron.service.admin.tokens import Tokens
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.job_cache import JobCache
 from meshcron.service.keyring import Keyring, Rotator
@@ -34,7 +51,7 @@ from meshcron.service.service import Service
 from meshcron.vault import Vault
 
 ROUTES = (
-    Route("/v1", cluster.StatusHandler),
+    Route("/v1", status.StatusHandler),
     Route("/v1/jobs", jobs.JobsHandler),
     Route("/v1/jobs/{name}", jobs.JobHandler),
     Route("/v1/jobs/{name}/run", runs.StartRunHandler),
@@ -63,21 +80,21 @@ ROUTES = (
     Route("/v1/history/counts", counts.CountsHandler),
     Route("/v1/busy", executions.BusyHandler),
     Route("/v1/events", events.EventsHandler),
-    Route("/v1/members", cluster.MembersHandler),
-    Route("/v1/members/{name}", cluster.MemberHandler),
+    Route("/v1/members", members.MembersHandler),
+    Route("/v1/members/{name}", members.MemberHandler),
     Route("/v1/invitations", invitations.InvitationsHandler),
     Route("/v1/invitations/{id}", invitations.InvitationHandler),
-    Route("/v1/members/{name}/tags", cluster.MemberTagsHandler),
-    Route("/v1/leave", cluster.LeaveHandler),
+    Route("/v1/members/{name}/tags", members.MemberTagsHandler),
+    Route("/v1/leave", members.LeaveHandler),
     Route("/v1/jobs/{name}/next", upcoming.NextTicksHandler),
     Route("/v1/calendars", calendars.CalendarsHandler),
     Route("/v1/calendars/{name}", calendars.CalendarHandler),
     Route("/v1/pause", pauses.PauseHandler),
     Route("/v1/unpause", pauses.UnpauseHandler),
-    Route("/v1/leader", cluster.LeaderHandler),
-    Route("/v1/isleader", cluster.IsLeaderHandler),
-    Route("/v1/diagnosis", cluster.DiagnosisHandler),
-    Route("/v1/explain", cluster.ExplainHandler),
+    Route("/v1/leader", members.LeaderHandler),
+    Route("/v1/isleader", members.IsLeaderHandler),
+    Route("/v1/diagnosis", status.DiagnosisHandler),
+    Route("/v1/explain", explain.ExplainHandler),
     Route("/v1/upcoming", upcoming.UpcomingHandler),
     Route("/v1/match", upcoming.MatchHandler),
     Route("/v1/day", day.DayHandler),
@@ -87,17 +104,17 @@ ROUTES = (
     Route("/v1/notify/{name}/test", notify.ReceiverTestHandler),
     Route("/v1/secrets", secrets.SecretsHandler),
     Route("/v1/secrets/{name}", secrets.SecretHandler),
-    Route("/v1/secrets-key", secrets.ProtectHandler),
+    Route("/v1/secrets-key", secrets.SecretsKeyHandler),
     Route("/v1/cluster-key", cluster_key.ClusterKeyHandler),
     Route("/v1/cluster-key/rotate", cluster_key.RotateHandler),
     Route("/v1/tokens", tokens.TokensHandler),
     Route("/v1/tokens/{id}", tokens.TokenHandler),
-    Route("/v1/openapi.json", OpenApiHandler),
+    Route("/v1/openapi.json", status.OpenApiHandler),
     Route("/v1/audit", audit.AuditHandler),
-    Route("/metrics", cluster.MetricsHandler),
-    Route("/debug/vars", cluster.VariablesHandler),
-    Route("/health", cluster.HealthHandler),
-    Route("/ready", cluster.ReadyHandler),
+    Route("/metrics", metrics.MetricsHandler),
+    Route("/debug/vars", status.VariablesHandler),
+    Route("/health", status.HealthHandler),
+    Route("/ready", status.ReadyHandler),
 )
 """Every path, with or without a slash at its end."""
 
@@ -188,6 +205,15 @@ def make_app(
     changes = Changes(service, wall_clock_us)
     router = Router((*ROUTES, *more_routes))
     last_runs = LastRuns(service)
+    job_cache = JobCache(service, last_runs)
+    keyring = Keyring(service, vault or Vault(settings.secrets_key))
+    resources = Dependencies(
+        service=service,
+        keyring=keyring,
+        job_cache=job_cache,
+        wall_clock_us=wall_clock_us,
+        name_checks={"name": fields.name, "variable": fields.variable},
+    )
     context = Context(
         service=service,
         settings=settings,
@@ -197,11 +223,15 @@ def make_app(
         monotonic=monotonic,
         job_lists=JobLists(service, last_runs, monotonic, wall_clock_us),
         changes=changes,
-        job_cache=JobCache(service, last_runs),
+        job_cache=job_cache,
         shared=SharedAnswers(changes, monotonic),
-        keyring=Keyring(service, vault or Vault(settings.secrets_key)),
+        keyring=keyring,
         rotator=rotator or cluster_key.NoMachines(),
-        try_receiver=try_receiver,
+        calendars=Calendars(resources),
+        secrets=Secrets(resources),
+        receivers=Receivers(resources, settings.agent, forwarder, try_receiver),
+        tokens=Tokens(service, wall_clock_us),
+        members=Members(service, wall_clock_us, settings.gate_key),
         diagnose=diagnose,
         forwarder=forwarder,
         backup=backup,

@@ -31,7 +31,6 @@ REQUIRED_FAULTS = frozenset({*range(1, 22), 22, 24, 25, 26, 28, *range(35, 41), 
 DISTRIBUTIONS = {
     "nacl": "pynacl",
     "yaml": "PyYAML",
-    "prometheus_client": "prometheus-client",
     "zmq": "pyzmq",
     "recurring_ical_events": "recurring-ical-events",
 }

@@ -4,9 +4,7 @@ from __future__ import annotations
 
 import base64
 import binascii
-import hashlib
 import hmac
-import secrets
 from collections import deque
 from collections.abc import Callable
 from ipaddress import IPv6Address, ip_address, ip_network
@@ -19,6 +17,7 @@ from meshcron.api.access.session import Tickets
 from meshcron.api.access.settings import ApiSettings
 from meshcron.domain.model import RANKS, Role, Token
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
+from meshcron.service.admin.credentials import token_hash
 from meshcron.service.caller import ANONYMOUS, Caller
 from meshcron.service.forwarder import USER_HEADER
 from meshcron.text.values import is_loopback
@@ -38,9 +37,6 @@ KNOWN_MAX = 1024
 
 SECRET_CHARS_MAX = 512
 """Longer secrets are refused unread; ours have 46 characters."""
-
-SECRET_BYTES = 32
-"""Randomness of a secret: guessing is hopeless, so a plain SHA-256 stores it safely."""
 
 IPV6_SITE_BITS = 64
 """An IPv6 host owns its whole /64, so that is what counts as one address."""
@@ -194,26 +190,6 @@ def secret_of(authorization: str) -> str:
                 return ""
         case _:
             return ""
-
-
-def token_hash(secret: str) -> str:
-    """How a token is stored and looked up: SHA-256 of its secret, in hex."""
-    return hashlib.sha256(secret.encode("utf-8", "replace")).hexdigest()
-
-
-def new_secret() -> str:
-    """A secret nobody can guess, in characters that need no quoting anywhere."""
-    return f"mc_{secrets.token_urlsafe(SECRET_BYTES)}"
-
-
-def random_bytes(count: int) -> bytes:
-    """Bytes that nobody can guess."""
-    return secrets.token_bytes(count)
-
-
-def new_id() -> str:
-    """The id of a token: short, unique enough to name it."""
-    return secrets.token_hex(8)
 
 
 def _site(remote_ip: str) -> str:

@@ -12,7 +12,12 @@ from meshcron.api.base.changes import Changes
 from meshcron.api.base.job_list import JobLists
 from meshcron.api.base.shared_answers import SharedAnswers
 from meshcron.domain.diagnosis import Diagnosis
-from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
+from meshcron.domain.notices import ReceiverTestResult
+from meshcron.service.admin.calendars import Calendars
+from meshcron.service.admin.members import Members
+from meshcron.service.admin.receivers import Receivers
+from meshcron.service.admin.secrets import Secrets
+from meshcron.service.admin.tokens import Tokens
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.job_cache import JobCache
 from meshcron.service.keyring import Keyring, Rotator
@@ -31,9 +36,6 @@ class ErrorResponse(Struct, frozen=True):
         """The answer's JSON. `message` stands at the top, too, where the clients of Dkron look for it."""
         return {"error": self.error, "message": self.error["message"]}
 
-
-TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[ReceiverTestResult]]]
-"""Sends a test message from every agent that can become leader."""
 
 Diagnose = Callable[[], Awaitable[Diagnosis]]
 """Probes the connections of this agent."""
@@ -62,7 +64,11 @@ class Context(Struct, frozen=True, kw_only=True):
     keyring: Keyring
     """Encrypts secrets and the credentials of receivers."""
     rotator: Rotator
-    try_receiver: TryReceiver
+    calendars: Calendars
+    secrets: Secrets
+    receivers: Receivers
+    tokens: Tokens
+    members: Members
     diagnose: Diagnose
     trials: dict[tuple[str, str], Sequence[ReceiverTestResult]] = field(default_factory=dict)
     """(receiver, id of the test) -> the results that the receiver's page shows, oldest first."""

@@ -287,7 +287,7 @@ class Handler(RequestHandler):
     def respond(self, value: object) -> Awaitable[None] | None:
         """Sends the return value of an operation. None means that the method has written its own response."""
         if isinstance(value, Listing):
-            return self.show_list(value.slices, value.total)
+            return self._send_list(value.slices, value.total)
         if value is not None:
             self.finish(encode(to_builtins(value) if isinstance(value, Struct) else value, self.pretty))
         return None
@@ -297,12 +297,7 @@ class Handler(RequestHandler):
         chosen: Sequence[Any] = self.query.page().of_rows(cast("Sequence[JsonObject]", rows))
         return Listing((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))
 
-    def show(self, value: JsonObject, status: int = HTTPStatus.OK) -> None:
-        """Answers with one value."""
-        self.set_status(status)
-        self.finish(encode(value, self.pretty))
-
-    async def show_list(self, slices: Iterable[Sequence[JsonObject]], total: int | None = None) -> None:
+    async def _send_list(self, slices: Iterable[Sequence[object]], total: int | None = None) -> None:
         """Answers with an array, slice by slice, so that a long list neither blocks the loop nor fills the memory."""
         if total is not None:
             self.set_header("X-Total-Count", str(total))
@@ -312,14 +307,10 @@ class Handler(RequestHandler):
             if begun and not await self.sent():
                 return
             if each:
-                self.write((joint if begun else opening) + encode(each, self.pretty)[1:-1].strip(b"\n"))
+                rows = to_builtins(each) if isinstance(each[0], Struct) else each
+                self.write((joint if begun else opening) + encode(rows, self.pretty)[1:-1].strip(b"\n"))
                 begun = True
         self.finish(closing if begun else b"[]")
-
-    async def show_table(self, rows: Sequence[JsonObject]) -> None:
-        """Answers with a short list that the caller may page and sort by any column (react-admin sorts by `id`)."""
-        chosen = self.query.page().of_rows(rows)
-        await self.show_list((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))
 
     def stream_as(self, media_type: str) -> None:
         """Sets the headers of a response that is sent as it is produced. By default nginx waits for a full buffer."""

@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
-import asyncio
-from typing import Any, ClassVar
+from itertools import repeat
+from typing import Annotated, Any
 
-from msgspec import Struct
-from msgspec.structs import asdict
+from msgspec import Meta, Struct
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import Parameter
 from meshcron.api.jobs.job_sets import compact
+from meshcron.api.schema.json_types import about
 from meshcron.api.schema.query import INDEX_MAX, Query
 from meshcron.domain.audit import VIA, Record
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
+from meshcron.pacing import paced
 from meshcron.service.caller import LOCAL
 from meshcron.service.job_metadata import SEEN
 from meshcron.service.service import Service
@@ -22,8 +25,8 @@ from meshcron.vault import DATA_KEY
 COUNT_DEFAULT = 100
 COUNT_MAX = 1000
 
-SLICE = 50
-"""Records that are read in one turn of the loop, which also schedules."""
+PAGE_ROWS = 50
+"""The number of records in one database query."""
 
 
 class AuditEntry(Struct, frozen=True):
@@ -42,15 +45,20 @@ class AuditEntry(Struct, frozen=True):
 
 
 class AuditHandler(Handler):
-    """`GET /v1/audit`."""
-
-    NEEDS: ClassVar = {"GET": "admin"}
-
-    async def get(self) -> None:
-        """Who changed what, newest first."""
+    @operation(
+        Section.MONITORING,
+        "admin",
+        "List the audit log, newest first",
+        Parameter("name", Annotated[str, about("The name of the changed job or other object.")]),
+        Parameter("who", Annotated[str, about("The name of a token or user.")]),
+        Parameter("action", Annotated[str, about("A prefix of the action, such as job or job.delete.")]),
+        Parameter("before", Annotated[int, about("Only changes before this ID.", 1)]),
+        Parameter("count", Annotated[int, Meta(ge=1, le=COUNT_MAX)]),
+    )
+    async def get(self) -> Listing[AuditEntry]:
         count = self.query.whole("count", 1, COUNT_MAX) or COUNT_DEFAULT
         found = await search(self.context.service, self.query, count)
-        await self.show_list([asdict(one) for one in found[at : at + SLICE]] for at in range(0, len(found), SLICE))
+        return Listing(found[at : at + PAGE_ROWS] for at in range(0, len(found), PAGE_ROWS))
 
 
 async def search(service: Service, query: Query, count: int) -> list[AuditEntry]:
@@ -58,11 +66,12 @@ async def search(service: Service, query: Query, count: int) -> list[AuditEntry]
     before = query.whole("before", 1) or INDEX_MAX
     name, who, action = (query.text(key) or "" for key in ("name", "who", "action"))
     found: list[AuditEntry] = []
-    while len(found) < count and (records := service.audit(before, SLICE)):
+    async for _ in paced(repeat(None)):
+        if len(found) >= count or not (records := service.audit(before, PAGE_ROWS)):
+            break
         some = [entry_of(one) for one in records if name in {"", one.note.name}]
         found += [one for one in some if who in {"", one.who} and one.action.startswith(action)]
         before = records[-1].index
-        await asyncio.sleep(0)
     return found[:count]
 
 

@@ -5,10 +5,13 @@ from __future__ import annotations
 import asyncio
 import logging
 from contextlib import aclosing
-from typing import ClassVar
+from typing import ClassVar, TypedDict
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Section, operation
+from meshcron.api.base.parameters import IDEMPOTENCY_KEY
 from meshcron.api.schema import fields
+from meshcron.api.schema.json_types import Time
 from meshcron.domain.backups import last_backup_resource
 from meshcron.domain.commands import PutResource
 from meshcron.domain.model import MINUTE_US
@@ -22,7 +25,7 @@ STALL_SECONDS = 60.0
 """How long a client may read nothing. The `-wal` file grows while a backup is open."""
 
 WRITTEN_SECONDS = 5.0
-LOOK_SECONDS = 0.005
+POLL_SECONDS = 0.005
 """How long to wait until the disk has every acknowledged change, and how often to check."""
 
 AHEAD_US = 5 * MINUTE_US
@@ -31,14 +34,16 @@ AHEAD_US = 5 * MINUTE_US
 log = logging.getLogger("meshcron.api")
 
 
-class BackupHandler(Handler):
-    """`GET /v1/backup`: the data of the cluster, encrypted for the holders of the cluster key."""
+class LastBackup(TypedDict):
+    taken_at: Time
 
-    NEEDS: ClassVar = {"GET": "admin"}
+
+class BackupHandler(Handler):
     LOCAL: ClassVar = True  # too large to forward
 
+    @operation(Section.CLUSTER, "admin", "Download an encrypted backup", produces={MEDIA_TYPE: str})
     async def get(self) -> None:
-        """Streams the file. The response breaks off if the backup fails, so it never looks complete."""
+        """Streams the file. The response is aborted if the backup fails, so it never looks complete."""
         context = self.context
         is_replica = self.clearance.judged and (context.forwarder is None or context.forwarder.knows_tokens())
         if not is_replica or context.backup is None:
@@ -69,22 +74,19 @@ class BackupHandler(Handler):
     async def _written(self) -> None:
         service = self.context.service
         index = service.index()
-        for _ in range(round(WRITTEN_SECONDS / LOOK_SECONDS)):
+        for _ in range(round(WRITTEN_SECONDS / POLL_SECONDS)):
             if service.index_on_disk() >= index:
                 return
-            await asyncio.sleep(LOOK_SECONDS)
+            await asyncio.sleep(POLL_SECONDS)
         raise NoLeader(f"this agent's disk has not stored the latest changes within {WRITTEN_SECONDS:g} s")
 
 
 class LastBackupHandler(Handler):
-    """`PUT /v1/backup/last`. Only the client knows whether the file has reached its disk."""
-
-    NEEDS: ClassVar = {"PUT": "admin"}
-
-    async def put(self) -> None:
-        """Takes `{"taken_at"}`, which becomes `mesh.last_backup` in the status."""
+    @operation(Section.CLUSTER, "admin", "Record a completed backup", IDEMPOTENCY_KEY, body=LastBackup)
+    async def put(self) -> LastBackup:
+        """Sets `mesh.last_backup` in the status. Only the client knows whether the file has reached its disk."""
         taken_us = fields.instant(self.body().get("taken_at"), "taken_at")
         if not 0 < taken_us <= self.context.wall_clock_us() + AHEAD_US:
             raise InvalidRequest("taken_at", "is missing or in the future", "check the clocks of the machines")
         await self.context.service.put_resource(PutResource(last_backup_resource(taken_us), self.actor), self.key)
-        self.show({"taken_at": instant_text(taken_us)})
+        return {"taken_at": instant_text(taken_us)}

@@ -2,19 +2,18 @@
 
 from __future__ import annotations
 
-from typing import ClassVar
-
 from msgspec import Struct
 from msgspec.structs import asdict
 
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Section, operation
 from meshcron.api.schema import fields
 from meshcron.domain.rotation import KeyReport, MachineKey
 from meshcron.errors import InvalidRequest, NoLeader
 
 
 class KeyOfMachine(Struct, frozen=True):
-    """The cluster key of one machine. The texts are empty if it is offline or has an older version."""
+    """The cluster key of one machine. The strings are empty if it is offline or has an older version."""
 
     name: str
     online: bool
@@ -32,7 +31,7 @@ class KeyStatus(Struct, frozen=True):
 
 
 class Fingerprint(Struct, frozen=True):
-    """The public name of a cluster key."""
+    """The public identifier of a cluster key."""
 
     fingerprint: str
 
@@ -48,26 +47,18 @@ class NoMachines:
 
 
 class ClusterKeyHandler(Handler):
-    """`GET /v1/cluster-key`."""
-
-    NEEDS: ClassVar = {"GET": "admin"}
-
-    async def get(self) -> None:
-        """Asks every online machine."""
+    @operation(Section.SECRETS, "admin", "Get the cluster key status of each machine")
+    async def get(self) -> KeyStatus:
         found = await self.context.rotator.machines()
-        machines = [{"name": one.name, "online": bool(one.key)} | asdict(one.key or KeyReport()) for one in found]
-        self.show({"fingerprint": self.context.service.agent().fingerprint, "machines": machines})
+        machines = [KeyOfMachine(one.name, bool(one.key), **asdict(one.key or KeyReport())) for one in found]
+        return KeyStatus(self.context.service.agent().fingerprint, machines)
 
 
 class RotateHandler(Handler):
-    """`POST /v1/cluster-key/rotate`."""
-
-    NEEDS: ClassVar = {"POST": "admin"}
-
-    async def post(self) -> None:
+    @operation(Section.SECRETS, "admin", "Rotate the cluster key", body=Fingerprint)
+    async def post(self) -> Fingerprint:
         """Takes the fingerprint of the key to replace, so that a repeated request does not rotate twice."""
         given = self.body().get("fingerprint")
         if not given:
             raise InvalidRequest("fingerprint", "is missing", "GET /v1/cluster-key shows it")
-        new = await self.context.rotator.rotate(fields.line()(given, "fingerprint"), self.actor, self.key)
-        self.show({"fingerprint": new})
+        return Fingerprint(await self.context.rotator.rotate(fields.line()(given, "fingerprint"), self.actor, self.key))

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING, ClassVar
+from typing import TYPE_CHECKING, Any
 
 from tornado.http1connection import HTTP1Connection
 
 from meshcron.api.base.handler import AuthResult, Handler
+from meshcron.api.base.operation import EVENTS, Section, operation
 from meshcron.api.base.streams import ApiStream
-from meshcron.api.runs.output import EVENTS_HEADER
 from meshcron.errors import NoEvents
 
 if TYPE_CHECKING:
@@ -25,19 +25,20 @@ UNSENT_BYTES_MAX = 64 * 1024
 class EventsHandler(Handler):
     """One client that follows the events."""
 
-    NEEDS: ClassVar = {"GET": "viewer"}
-
     def initialize(self, context: Context, clearance: AuthResult) -> None:
         """Takes what all handlers share."""
         super().initialize(context, clearance)
         self._over = asyncio.Event()
 
+    @operation(
+        Section.MONITORING, "viewer", "Stream changes to jobs, runs, members and the leader", produces={EVENTS: Any}
+    )
     async def get(self) -> None:
         """Goes on until the client leaves or the agent stops. Raises NoEvents."""
         if self.clearance.via:  # forwarding waits for the whole answer, so it cannot stream
             here = self.context.settings.agent
             raise NoEvents("the agent that you asked does not hold the log, and has no events", f"ask {here}")
-        self.stream_as(EVENTS_HEADER)
+        self.stream_as(EVENTS)
         if self.request.method == "HEAD":
             return
         self.context.changes.add(self)

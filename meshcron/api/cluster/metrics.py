@@ -1,75 +1,152 @@
-"""Builds the agent and cluster metrics of `/metrics`, in Prometheus's text format."""
+"""Serves `/metrics` in the Prometheus text format."""
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterator
+from typing import Annotated, ClassVar
 
-from prometheus_client import CONTENT_TYPE_LATEST, CollectorRegistry, generate_latest
-from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, InfoMetricFamily
-from prometheus_client.metrics_core import Metric
-from prometheus_client.registry import Collector
-
-from meshcron.domain.model import SECOND_US
+from meshcron.api.base.context import Context
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import TEXT, Section, operation
+from meshcron.api.base.parameters import Parameter
+from meshcron.api.schema.json_types import about
+from meshcron.domain.commands import JobView, RunCounts
+from meshcron.domain.model import SECOND_US, Status
+from meshcron.domain.results import FAILURES
 from meshcron.formats.api_constants import MEMBER_STATUS
-from meshcron.service.cluster_views import AgentView, MemberView
+from meshcron.pacing import batches
 
-__all__ = ["CONTENT_TYPE_LATEST", "exposition"]
+MEDIA_TYPE = "text/plain; version=1.0.0; charset=utf-8"
+
+JOB_FAMILIES = {
+    "runs_total": ("counter", "Finished runs, one for each machine, by the status of the last attempt."),
+    "skipped_ticks_total": ("counter", "Scheduled runs that did not start, by reason."),
+    "run_duration_seconds": ("summary", "Duration of the last attempt of each run."),
+    "run_lateness_seconds": ("summary", "Start delay of runs without a retry."),
+    "job_failed": ("gauge", "1 if the job is enabled and its last run failed on any machine."),
+    "job_last_success_timestamp_seconds": ("gauge", "Unix time of the job's last success; 0 means never."),
+    "job_last_missed_timestamp_seconds": ("gauge", "Unix time of the job's last missed run."),
+    "job_next_tick_timestamp_seconds": ("gauge", "Unix time of the next tick that no leader has scheduled yet."),
+}
+"""Name without `meshcron_` -> type and help."""
+
+FROM_ZERO = {Status.SUCCESS: 0, Status.FAILED: 0}
+"""These counters exist before the first run, because `increase()` ignores the step from no sample to 1."""
+
+_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
 
 
-def exposition(agent: AgentView, members: Sequence[MemberView], *, ready: bool, wrong_tokens: int) -> bytes:
-    """This agent and its place in the cluster as metrics."""
-    registry = CollectorRegistry()
-    registry.register(_Once([*_place(agent, members, ready=ready), _refused(agent, wrong_tokens)]))
-    return generate_latest(registry)
+class Exposition:
+    """Writes metrics, one sample at a time and in any order. prometheus_client can only write all samples at once,
+    which would block the event loop with thousands of jobs."""
+
+    def __init__(self) -> None:
+        self._families: dict[str, bytearray] = {}
+
+    def declare(self, name: str, kind: str, description: str) -> None:
+        """Starts a metric family. All names get the prefix `meshcron_`."""
+        text = f"# HELP meshcron_{name} {description}\n# TYPE meshcron_{name} {kind}\n"
+        self._families[name] = bytearray(text.encode())
+
+    def add(self, name: str, value: float, label_text: str = "") -> None:
+        """Adds a sample to its family. `label_text` comes from `labels`."""
+        family = name if name in self._families else name.removesuffix("_sum").removesuffix("_count")
+        selector = f"{{{label_text}}}" if label_text else ""
+        self._families[family] += f"meshcron_{name}{selector} {value}\n".encode()
+
+    def __bytes__(self) -> bytes:
+        return b"".join(self._families.values())
 
 
-class _Once(Collector):
-    """A collector for metrics that are already computed."""
-
-    def __init__(self, metrics: Sequence[Metric]) -> None:
-        self._metrics = metrics
-
-    def collect(self) -> Iterable[Metric]:
-        return self._metrics
+def labels(**values: str) -> str:
+    """Formats labels, without the braces."""
+    return ",".join([f'{name}="{value.translate(_ESCAPES)}"' for name, value in values.items()])
 
 
-def _place(agent: AgentView, members: Sequence[MemberView], *, ready: bool) -> Iterable[Metric]:
-    """The current gauges of this agent and its cluster."""
+class MetricsHandler(Handler):
+    LOCAL: ClassVar = True
+
+    @operation(
+        Section.MONITORING,
+        "local",
+        "Get metrics for Prometheus",
+        Parameter("jobs", Annotated[bool, about("false omits the metrics of individual jobs.")]),
+        produces={TEXT: str},
+    )
+    async def get(self) -> None:
+        metrics, caller = Exposition(), self.clearance.caller
+        _add_agent(metrics, self.context)
+        if self.clearance.judged and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
+            await _add_jobs(metrics, self.context)
+        self.set_header("Content-Type", MEDIA_TYPE)
+        self.finish(bytes(metrics))
+
+
+def _add_agent(metrics: Exposition, context: Context) -> None:
+    agent, members = context.service.agent(), context.service.members()
     own = next((one for one in members if one.name == agent.name), None)
-    names = {"name": agent.name, "version": agent.version, "cluster": agent.cluster, "fingerprint": agent.fingerprint}
-    yield InfoMetricFamily("meshcron", "Which agent this is, and of which cluster.", names)
-    for name, value, text in (
-        ("up", 1, "1: the process answers."),
-        ("ready", ready, "1: this agent can take writes."),
-        ("start_time_seconds", agent.started_wall_us / SECOND_US, "When the process started, in seconds since 1970."),
-        ("is_leader", agent.leader == agent.name, "1: this agent leads."),
-        ("has_leader", bool(agent.leader), "1: this agent knows a leader."),
-        ("term", agent.term, "The highest term it knows of; rises with every leadership."),
-        ("generation", agent.generation, "Rises only by an operator's recover."),
-        ("voters", sum(one.voter for one in members), "Members that vote."),
-        ("commit_index", agent.commit_index, "The last entry it knows to be committed."),
-        ("applied_index", agent.applied_index, "The last entry it has applied; 0 where it does not hold the log."),
-        ("jobs", agent.jobs, "Jobs of the cluster; 0 where it does not hold the log."),
-        ("open_executions", agent.open_executions, "Executions of the cluster without an end yet."),
-        ("running", own.running if own else 0, "Executions that hold a slot on this agent."),
-        ("paused", agent.paused, "1: the cluster is paused."),
+    metrics.declare("info", "gauge", "The identity of this agent and its cluster.")
+    identity = labels(cluster=agent.cluster, fingerprint=agent.fingerprint, name=agent.name, version=agent.version)
+    metrics.add("info", 1.0, identity)
+    for name, value, description in (
+        ("up", 1, "1 if the process responds."),
+        ("ready", context.service.why_not_ready() is None, "1 if this agent can accept writes."),
+        ("start_time_seconds", agent.started_wall_us / SECOND_US, "Unix time at which the process started."),
+        ("is_leader", agent.leader == agent.name, "1 if this agent is the leader."),
+        ("has_leader", bool(agent.leader), "1 if this agent knows a leader."),
+        ("term", agent.term, "The highest known election term. Increases with every new leader."),
+        ("generation", agent.generation, "The cluster's generation. Increases only with meshcron recover."),
+        ("voters", sum(one.voter for one in members), "Number of voting members."),
+        ("commit_index", agent.commit_index, "Index of the last log entry that is known to be committed."),
+        ("applied_index", agent.applied_index, "Index of the last applied log entry; 0 unless this is a replica."),
+        ("jobs", agent.jobs, "Number of jobs in the cluster; 0 unless this agent is a replica."),
+        ("open_executions", agent.open_executions, "Number of unfinished executions in the cluster."),
+        ("running", own.running if own else 0, "Number of executions that occupy a slot on this agent."),
+        ("paused", agent.paused, "1 if the cluster is paused."),
     ):
-        yield GaugeMetricFamily(f"meshcron_{name}", text, value)
-    yield _members(members)
+        metrics.declare(name, "gauge", description)
+        metrics.add(name, float(value))
+    metrics.declare("members", "gauge", "Number of members by status.")
+    counts = Counter(one.status for one in members)
+    for code, status in MEMBER_STATUS.items():
+        metrics.add("members", float(counts[code]), labels(status=status))
+    metrics.declare("refused_total", "counter", "Connections, messages and requests rejected since the start.")
+    refused = {**agent.refused, ("api", "wrong_token"): context.authenticator.wrong_tokens}
+    for (at, why), count in sorted(refused.items()):
+        metrics.add("refused_total", float(count), labels(at=at, why=why))
 
 
-def _members(members: Sequence[MemberView]) -> Metric:
-    count = Counter(MEMBER_STATUS[one.status] for one in members)
-    metric = GaugeMetricFamily("meshcron_members", "Members by status.", labels=["status"])
-    for status in MEMBER_STATUS.values():
-        metric.add_metric([status], count[status])
-    return metric
+async def _add_jobs(metrics: Exposition, context: Context) -> None:
+    """The label is `job_name`, because Prometheus sets `job` itself."""
+    service, lists = context.service, context.job_lists
+    for name, (kind, description) in JOB_FAMILIES.items():
+        metrics.declare(name, kind, description)
+
+    def add_job(name: str) -> None:
+        for view in service.jobs([name]):
+            failed = not view.job.disabled and lists.last_status(name) in FAILURES
+            for sample in _job_samples(view, service.run_counts(view.uid), failed=failed):
+                metrics.add(*sample)
+
+    for _ in batches(map(add_job, service.job_names())):
+        await lists.turnstile.wait()
 
 
-def _refused(agent: AgentView, wrong_tokens: int) -> Metric:
-    """Attempts that were refused."""
-    metric = CounterMetricFamily("meshcron_refused", "What was not let in, since the start.", labels=["at", "why"])
-    for (at, why), count in sorted({**agent.refused, ("api", "wrong_token"): wrong_tokens}.items()):
-        metric.add_metric([at, why], count)
-    return metric
+def _job_samples(view: JobView, counts: RunCounts, *, failed: bool) -> Iterator[tuple[str, float, str]]:
+    """The name, value and labels of each sample of a job."""
+    job = labels(job_name=view.job.name)
+    for status, count in (FROM_ZERO | counts.ended).items():
+        yield "runs_total", count, f"{job},{labels(status=status)}"
+    for reason, count in counts.skipped.items():
+        yield "skipped_ticks_total", count, f"{job},{labels(reason=reason)}"
+    yield "run_duration_seconds_sum", counts.took_us / SECOND_US, job
+    yield "run_duration_seconds_count", counts.timed, job
+    yield "run_lateness_seconds_sum", counts.late_us / SECOND_US, job
+    yield "run_lateness_seconds_count", counts.started, job
+    yield "job_failed", int(failed), job
+    yield "job_last_success_timestamp_seconds", view.last_success_wall_us // SECOND_US, job
+    if counts.missed_wall_us:
+        yield "job_last_missed_timestamp_seconds", counts.missed_wall_us // SECOND_US, job
+    if view.next_wall_us and not view.job.disabled and not view.job.paused_until:
+        yield "job_next_tick_timestamp_seconds", view.next_wall_us // SECOND_US, job

@@ -7,7 +7,6 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from meshcron.api.access.auth import new_id
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.parameters import IF_MATCH
@@ -19,6 +18,7 @@ from meshcron.domain.job_fields import HISTORY_RUNS_MAX
 from meshcron.domain.model import FACT_PREFIX, History, Job, has_tags, without_counts
 from meshcron.errors import InvalidRequest
 from meshcron.service.actions.runs import run_command
+from meshcron.service.admin.credentials import new_id
 from meshcron.service.cluster_views import LEFT
 
 WHERE = ("agents", "tags", "all")

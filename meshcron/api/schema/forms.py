@@ -12,16 +12,16 @@ from difflib import get_close_matches
 from typing import Any
 
 import msgspec
-from msgspec import Struct
 
 from meshcron.api.schema import fields, http_jobs, job_json, views
 from meshcron.api.schema.bodies import JsonObject, merge_patch, printable
 from meshcron.api.schema.fields import Check
 from meshcron.domain.field_types import Map, Object, Time
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS, keys_of
-from meshcron.domain.model import JOB_BYTES_MAX, ROLES, Job, Role
+from meshcron.domain.model import JOB_BYTES_MAX, ROLES, Job
 from meshcron.errors import InvalidRequest, MissingField, TooLarge
 from meshcron.formats.api_constants import MANUALLY
+from meshcron.service.admin.tokens import TokenForm
 from meshcron.service.job_metadata import keep_marks
 from meshcron.text.sizes import size_bytes
 from meshcron.text.times import with_midnight
@@ -181,15 +181,6 @@ def run_form(body: JsonObject) -> dict[str, str] | None:
     if sum(len(key) + len(value.encode()) for key, value in env.items()) > RUN_ENV_BYTES_MAX:
         raise TooLarge("env", f"is larger than {RUN_ENV_BYTES_MAX} bytes", "pass a file name instead")
     return env or None
-
-
-class TokenForm(Struct, frozen=True):
-    """A token as somebody asked for it. `expires_in_us` counts from now; 0 = never."""
-
-    name: str
-    role: Role
-    expires_wall_us: int
-    expires_in_us: int
 
 
 def token_form(body: JsonObject) -> TokenForm:

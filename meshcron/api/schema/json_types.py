@@ -9,7 +9,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from msgspec import Meta
 
-from meshcron.api.schema.fields import NAME_BYTES_MAX
+from meshcron.text.values import NAME_BYTES_MAX
 
 
 def about(text: str, least: float | None = None, most: float | None = None) -> Meta:

@@ -16,25 +16,11 @@ from meshcron.api.schema.job_schema import JobJson, JobStateJson
 from meshcron.domain.commands import JobView
 from meshcron.domain.job_fields import BLANK_JOB, FIELDS
 from meshcron.domain.model import Job
-from meshcron.formats.api_constants import MEMBER_STATUS
-from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.last_run import LastRun
 from meshcron.service.seen import seen_of
-from meshcron.service.sources import Explained
 from meshcron.text.durations import go_format
 from meshcron.text.times import NEVER, instant_text
-
-PROTOCOL = {
-    "ProtocolMin": 1,
-    "ProtocolMax": 2,
-    "ProtocolCur": 2,
-    "DelegateMin": 2,
-    "DelegateMax": 4,
-    "DelegateCur": 4,
-}
-"""serf's protocol versions as in the API reference. meshcron does not use serf, but clients expect these integers."""
-
 
 _ROWS = tuple((field.key, job_json.writer(field)) for field in FIELDS)
 _stored_values = attrgetter(*(field.attribute for field in FIELDS))
@@ -129,75 +115,3 @@ def executor_config(job: Job) -> dict[str, str]:
         config["payload"] = base64.b64encode(job.payload.encode()).decode()
     config.update(job.executor_config or {})
     return config
-
-
-def member(found: MemberView) -> JsonObject:
-    """A member under the names that serf gives its fields, and ours."""
-    condition = found.condition
-    return {
-        "Name": found.name,
-        "Addr": found.address,
-        "Port": found.port,
-        "Tags": found.tags,
-        "Status": found.status,
-        **PROTOCOL,
-        "id": found.node_id,
-        "statusText": MEMBER_STATUS.get(found.status, "unknown"),
-        "voter": found.voter,
-        "leader": found.leader,
-        "version": found.version,
-        "clock_skew_ms": found.clock_skew_ms,
-        "running": found.running,
-        "url": found.url,
-        "facts": found.facts,
-        "assigned_tags": found.assigned_tags,
-        "slots": condition and condition.slots,
-        "cpus": condition and condition.cpus,
-        "load": condition and condition.load,
-        "started_at": instant_text(condition.started_wall_us) if condition else None,
-        "heard_ms": None if found.silent_us is None else found.silent_us // 1000,
-    }
-
-
-def status(agent: AgentView, members: list[MemberView]) -> JsonObject:
-    """The status page: `serf` in strings as Dkron's clients expect, `mesh` typed."""
-    counts = {word: sum(m.status == number for m in members) for number, word in MEMBER_STATUS.items()}
-    mesh: JsonObject = {
-        "cluster": agent.cluster,
-        "fingerprint": agent.fingerprint,
-        "leader": agent.leader,
-        "term": agent.term,
-        "generation": agent.generation,
-        "protocol": agent.protocol,
-        "members": len(members),
-        "voters": sum(m.voter for m in members),
-        **counts,
-        "commit_index": agent.commit_index,
-        "applied_index": agent.applied_index,
-        "jobs": agent.jobs,
-        "open_executions": agent.open_executions,
-        "paused": agent.paused,
-        "encrypted": agent.encrypted,
-    }
-    last_backup = instant_text(agent.last_backup_wall_us) if agent.last_backup_wall_us else None
-    times = {"started_at": instant_text(agent.started_wall_us), "last_backup": last_backup}
-    return {
-        "agent": {"name": agent.name, "version": agent.version},
-        "serf": {key: _word(value) for key, value in mesh.items()},
-        "tags": agent.tags,
-        "mesh": mesh | times | {"warnings": agent.warnings},
-    }
-
-
-def explained(found: Explained) -> JsonObject:
-    """A schedule in words and its next ticks."""
-    return {
-        "schedule": found.schedule,
-        "timezone": found.timezone,
-        "words": found.words,
-        "next": [instant_text(wall_us) for wall_us in found.next_wall_us],
-    }
-
-
-def _word(value: object) -> str:
-    return ("true" if value else "false") if isinstance(value, bool) else str(value)

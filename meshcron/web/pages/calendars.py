@@ -10,7 +10,8 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.jobs import calendars
+from meshcron.api.jobs.calendars import calendar_json
+from meshcron.api.schema import fields
 from meshcron.errors import Conflict, InvalidRequest
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
@@ -46,12 +47,13 @@ class CalendarsPage(Page):
         """Sets a calendar, or removes one that no job needs."""
         form = self.form()
         texts = {key: form.get(key, "") for key in BLANK}
-        warnings: list[str] = []
+        warnings: Sequence[str] = ()
         try:
             if form.get("do") == "remove":
-                await calendars.remove(self, texts["name"])
+                await self.context.calendars.delete(self.caller, texts["name"])
             else:
-                _, warnings = await calendars.store(self, texts["name"].strip(), texts["text"])
+                text = fields.text(texts["text"], "text")
+                _, warnings = await self.context.calendars.put(self.caller, texts["name"].strip(), text)
         except (InvalidRequest, Conflict) as error:
             self.set_status(HTTPStatus.BAD_REQUEST)
             self._show(texts, {error.field if error.field in BLANK else "name": error})
@@ -65,7 +67,8 @@ class CalendarsPage(Page):
         self, texts: Mapping[str, str], wrong: Mapping[str, object] = MappingProxyType({}), warnings: Sequence[str] = ()
     ) -> None:
         today = datetime.fromtimestamp(self.context.wall_clock_us() / 1_000_000, UTC).date().isoformat()
-        known: list[Any] = [calendars.shown(self, one) for one in self.context.service.resources("calendar")]
+        users = self.context.calendars.users()
+        known: list[Any] = [calendar_json(one, users) for one in self.context.calendars.all()]
         found = [
             ShownCalendar(one["name"], len(one["days"]), _coming(one["days"], today), one["jobs"]) for one in known
         ]

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from typing import ClassVar
 
-from meshcron.api.cluster.notify import known
 from meshcron.api.schema import fields, forms
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
@@ -56,7 +55,7 @@ class JobPage(Page):
             place=where.found(facts.job, members),
             agents=allowed_machines(service, self.caller, facts.job),
             seen=seen_of(facts),
-            told=notified_receivers(facts.job, known(service)),
+            told=notified_receivers(facts.job, service.receivers()),
             paused=paused if paused and paused.covers(times.now_us) else None,
             skipped=service.skip_reason(service.job(facts.job.name)),
             waits=service.wait_reasons(facts.job.name),

@@ -4,16 +4,19 @@ from __future__ import annotations
 
 from collections.abc import Awaitable
 from http import HTTPStatus
-from typing import ClassVar
+from typing import Annotated, ClassVar, TypedDict
 
 from msgspec.structs import replace
 
-from meshcron.api.access.auth import new_id, secret_of, token_hash
+from meshcron.api.access.auth import secret_of
 from meshcron.api.access.proxy import scheme
 from meshcron.api.access.session import LINK_US, SESSION_US
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Section, operation
+from meshcron.api.schema.json_types import about
 from meshcron.domain.model import SECOND_US
 from meshcron.errors import Forbidden, Unauthenticated
+from meshcron.service.admin.credentials import new_id, token_hash
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
@@ -119,25 +122,29 @@ class LogoutPage(Page):
         self.go(links.page_url("login"))
 
 
+class LoginLink(TypedDict):
+    path: str
+    valid_seconds: int
+    page_url: Annotated[str, about("The URL of the web UI for other machines. Empty if they cannot reach it.")]
+
+
 class LoginLinks(TokenKeeper):
     """`POST /v1/login-links`: creates the one-time link for `meshcron ui`."""
 
-    NEEDS: ClassVar = {"POST": "viewer"}
-
-    def post(self) -> None:
+    @operation(Section.SECRETS, "viewer", "Create a one-time sign-in link", statuses=(201,))
+    def post(self) -> LoginLink:
         """Answers with a path that signs in its first visitor with the token of this request."""
         now_us, authorization = self.context.wall_clock_us(), self.request.headers.get("Authorization", "")
         if not self.context.settings.auth_on:
-            self._show_link(links.HOME, 0)
-            return
+            return self._link(links.HOME, 0)
         secret = secret_of(authorization)
         if not secret:
             raise Forbidden("a link is made with a token, not with a cookie")
         node_id, nonce = self.context.settings.node_id, bytes.fromhex(new_id())
         ticket = self.context.authenticator.tickets.link(token_hash(secret), node_id, nonce, now_us)
-        self._show_link(links.page_url("login", link=ticket), LINK_US // SECOND_US)
+        return self._link(links.page_url("login", link=ticket), LINK_US // SECOND_US)
 
-    def _show_link(self, path: str, valid_seconds: int) -> None:
+    def _link(self, path: str, valid_seconds: int) -> LoginLink:
         settings, members = self.context.settings, self.context.service.members()
         page_url = settings.public_url or next((one.url for one in members if one.node_id == settings.node_id), "")
-        self.show({"path": path, "valid_seconds": valid_seconds, "page_url": page_url}, HTTPStatus.CREATED)
+        return {"path": path, "valid_seconds": valid_seconds, "page_url": page_url}

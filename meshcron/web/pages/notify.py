@@ -8,12 +8,12 @@ from typing import Any, ClassVar
 
 from msgspec import Struct
 
-from meshcron.api.access import auth
 from meshcron.api.base.context import Context
-from meshcron.api.cluster import notify
+from meshcron.api.cluster.receiver_form import recipients
 from meshcron.domain.notices import FORMATS, NO_MACHINE_ALERTS, Delivery, EventType, Receiver, ReceiverTestResult
 from meshcron.errors import Conflict, InvalidRequest
-from meshcron.service.keyring import Keyring
+from meshcron.service.admin.credentials import new_id
+from meshcron.service.admin.receivers import Receivers, last_delivery, receiver_of
 from meshcron.text.headers import header_lines
 from meshcron.text.receivers import redacted_address
 from meshcron.web.page import Page
@@ -76,8 +76,8 @@ class ShownReceiver(Struct, frozen=True):
 def listed(context: Context, added: str = "") -> list[ShownReceiver]:
     """All receivers. The one that was just `added` gets a warning if it has no machine events."""
     deliveries, found = context.service.deliveries(), []
-    for name, receiver in notify.known(context.service).items():
-        found.append(_shown(name, receiver, deliveries, context.keyring))
+    for name, receiver in context.service.receivers().items():
+        found.append(_shown(name, receiver, deliveries, context.receivers))
         if name == added and "machine_down" not in receiver.on:
             found[-1].warnings.append(f"{NO_MACHINE_ALERTS}. Try: remove it and add it again when they do")
     return found
@@ -123,16 +123,16 @@ def _settings(receiver: Receiver) -> dict[str, str]:
     return {label: value for label, value in found.items() if value}
 
 
-def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], keyring: Keyring) -> ShownReceiver:
+def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], receivers: Receivers) -> ShownReceiver:
     theirs = [one for one in deliveries if one.receiver == name]
     told = [TOLD[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
     return ShownReceiver(
         name=name,
         address=redacted_address(receiver) if receiver.to else "the owner of each job",
         told=", ".join(told) + ("" if receiver.every_job else " (only of jobs that name it)"),
-        last=notify.last_of(theirs),
+        last=last_delivery(theirs),
         waiting=sum(one.waiting for one in theirs),
-        warnings=notify.warnings_of(name, receiver, keyring),
+        warnings=receivers.warnings(name, receiver),
         settings=_settings(receiver),
     )
 
@@ -147,18 +147,18 @@ class ReceiverPage(Page):
 
     def get(self, name: str) -> None:
         """Shows the receiver, and the results of the test that the URL names."""
-        notify.refuse_without_log(self)
+        self.context.receivers.require_replica()
         self._show(name, self.context.trials.get((name, self.query.text("test") or ""), ()))
 
     async def post(self, name: str) -> None:
         """Sends a test message and redirects to the results, so that a reload sends nothing."""
         form = self.form()
         try:
-            trials = await notify.try_out(self, name, notify.recipients(form.get("to", "")))
+            trials = await self.context.receivers.test(name, recipients(form.get("to", "")))
         except InvalidRequest as error:
             self._show(name, wrong=error)
         else:
-            kept, test_id = self.context.trials, auth.new_id()
+            kept, test_id = self.context.trials, new_id()
             kept[name, test_id] = trials
             if len(kept) > TESTS_KEPT:
                 del kept[next(iter(kept))]
@@ -166,7 +166,7 @@ class ReceiverPage(Page):
 
     def _show(self, name: str, trials: Sequence[ReceiverTestResult] = (), wrong: InvalidRequest | None = None) -> None:
         service = self.context.service
-        receiver = notify.found(service, name)
+        receiver = receiver_of(self.context.receivers.get(name))
         has_no_address = not receiver.to
-        shown = _shown(name, receiver, service.deliveries(), self.context.keyring)
+        shown = _shown(name, receiver, service.deliveries(), self.context.receivers)
         self.show_page("receiver.html", name, shown=shown, trials=trials, wrong=wrong, has_no_address=has_no_address)

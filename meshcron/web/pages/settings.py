@@ -7,9 +7,8 @@ from http import HTTPStatus
 from types import MappingProxyType
 from typing import Any, ClassVar
 
-from meshcron.api.cluster import notify as api_notify
-from meshcron.api.cluster import tokens
-from meshcron.domain.commands import RevokeToken
+from meshcron.api.cluster.receiver_form import receiver_variants
+from meshcron.api.schema.forms import token_form
 from meshcron.domain.model import History, Token
 from meshcron.errors import Conflict, InvalidRequest, NotFound
 from meshcron.web.page import Form, Page
@@ -50,7 +49,9 @@ class SettingsPage(Page):
             case "make":
                 texts = {key: form.get(key, "") for key in BLANK}
                 try:
-                    made, secret = await tokens.make(self, {key: text for key, text in texts.items() if text})
+                    made, secret = await self.context.tokens.create(
+                        self.caller, token_form({key: text for key, text in texts.items() if text})
+                    )
                 except (InvalidRequest, Conflict) as error:
                     self.set_status(HTTPStatus.BAD_REQUEST)
                     self._show(texts, {error.field: error})
@@ -61,14 +62,14 @@ class SettingsPage(Page):
                 is_own = caller is not None and caller.token_id == token.id
                 self.show_page("revoke.html", "Revoke", token=token, is_own=is_own)
             case "revoke":
-                await self.context.service.revoke_token(RevokeToken(id=form.get("id", ""), actor=self.actor))
+                await self.context.tokens.revoke(self.caller, form.get("id", ""))
                 self.go(links.page_url("settings"))
             case "tell":
                 await self._add_receiver(form)
             case "ask-forget":
                 self.show_page("forget.html", "Remove", name=form.get("receiver", ""))
             case "forget":
-                await api_notify.remove(self, form.get("receiver", ""))
+                await self.context.receivers.delete(self.caller, form.get("receiver", ""))
                 self.go(links.page_url("settings"))
             case _:
                 raise InvalidRequest("do", "is not a button of this page")
@@ -77,7 +78,9 @@ class SettingsPage(Page):
         """Add a receiver."""
         texts = {key: form.get(key, "") for key in notify.BLANK}
         try:
-            name, added = await api_notify.add(self, notify.body_of(texts))
+            body = notify.body_of(texts)
+            name = self.context.receivers.valid_name(body["name"])
+            added = await self.context.receivers.add(self.caller, name, receiver_variants(body))
         except (InvalidRequest, Conflict) as error:
             self.set_status(HTTPStatus.BAD_REQUEST)
             self._show(BLANK, receiver_form=notify.form_values(texts, error))

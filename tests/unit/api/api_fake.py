@@ -15,7 +15,6 @@ from typing import Any
 
 import msgspec
 
-from meshcron.api.access.auth import token_hash
 from meshcron.api.access.settings import ApiSettings, allowed_hosts
 from meshcron.api.routes import make_app
 from meshcron.api.server import serve
@@ -58,6 +57,7 @@ from meshcron.errors import Conflict, InvalidSchedule, NoLeader, NotFound, Preco
 from meshcron.formats.protocol import PROTOCOL
 from meshcron.formats.rows import PendingRow
 from meshcron.runtime.calendars.reader import CalendarReader
+from meshcron.service.admin.credentials import token_hash
 from meshcron.service.cluster_views import AgentView, MemberView
 from meshcron.service.service import Service
 from meshcron.service.sources import Explained, OutputChunk

@@ -10,7 +10,7 @@ import jsonschema_rs
 
 from meshcron.api import routes as app
 from meshcron.api.base.router import Route, Router
-from meshcron.api.openapi.document import document
+from meshcron.api.openapi import document
 from meshcron.web.routes import ROUTES as PAGE_ROUTES
 from tests.unit.api.api_client import Respond
 

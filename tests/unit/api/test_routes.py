@@ -9,7 +9,7 @@ import json
 import re
 import urllib.request
 from pathlib import Path
-from typing import Any, ClassVar
+from typing import Any
 
 import pytest
 from hypothesis import HealthCheck, given
@@ -20,6 +20,7 @@ from tornado.web import HTTPError
 from meshcron import errors
 from meshcron.api.access.settings import ApiSettings
 from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.router import Route
 from meshcron.api.routes import HTTP_ERRORS, ROUTES, STATUS, make_app, refusal
 from meshcron.api.runs.execution_list import COLUMNS as EXECUTION_COLUMNS
@@ -197,14 +198,14 @@ def test_an_unknown_path(port: int, method: str, role: Role | None) -> None:
 
 
 def test_every_defined_method_is_declared() -> None:
-    """A handler with a method outside its NEEDS would be a method nobody can call: a slip."""
+    """A method without `@operation` could not be called by anyone."""
     for route in ROUTES:
         defined = {name.upper() for name, _ in inspect.getmembers(route.handler, inspect.isfunction)} & set(METHODS)
         inherited = {"HEAD"}
         unimplemented = {
             name for name in defined if getattr(route.handler, name.lower()) is getattr(Handler, name.lower())
         }
-        assert defined - unimplemented - inherited == set(route.handler.NEEDS)
+        assert defined - unimplemented - inherited == set(route.handler.OPERATIONS)
 
 
 def test_a_method_without_a_role_is_refused(port: int, cluster: FakeCluster, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -325,13 +326,12 @@ def test_a_bug_shows_nothing(admin: Client, cluster: FakeCluster, caplog: pytest
 class Extra(Handler):
     """A page, as another package adds it."""
 
-    NEEDS: ClassVar = {"GET": "viewer"}
-
-    def get(self) -> None:
-        self.show({"extra": True})
+    @operation(Section.CLUSTER, "viewer", "Get something extra")
+    def get(self) -> dict[str, bool]:
+        return {"extra": True}
 
     def post(self) -> None:
-        self.show({"extra": True})
+        self.finish({"extra": True})
 
 
 def test_more_routes(cluster: FakeCluster, settings: ApiSettings, loop: asyncio.AbstractEventLoop) -> None:

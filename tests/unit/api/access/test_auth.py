@@ -9,10 +9,12 @@ import msgspec
 import pytest
 
 from meshcron.api.access import auth
-from meshcron.api.access.auth import WRONG_TOKENS_MAX, Authenticator, Throttle, secret_of, token_hash
+from meshcron.api.access.auth import WRONG_TOKENS_MAX, Authenticator, Throttle, secret_of
 from meshcron.api.access.settings import ApiSettings
 from meshcron.domain.model import RANKS
 from meshcron.errors import Forbidden, TooManyAttempts, Unauthenticated
+from meshcron.service.admin import credentials
+from meshcron.service.admin.credentials import token_hash
 from meshcron.service.caller import Caller
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
 
@@ -192,7 +194,7 @@ def test_roles() -> None:
 
 def test_new_secrets() -> None:
     """Never the same twice, long, and nothing a shell or header would trip over."""
-    made = {auth.new_secret() for _ in range(100)} | {auth.new_id() for _ in range(100)}
+    made = {credentials.new_secret() for _ in range(100)} | {credentials.new_id() for _ in range(100)}
     assert len(made) == 200
     assert all(secret.isascii() and secret.replace("_", "").replace("-", "").isalnum() for secret in made)
-    assert len(auth.new_secret()) == 46
+    assert len(credentials.new_secret()) == 46

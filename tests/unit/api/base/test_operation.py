@@ -10,7 +10,7 @@ from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import LOCATION, Parameter
 from meshcron.api.base.router import Route, Router
-from meshcron.api.openapi.document import document
+from meshcron.api.openapi import document
 
 
 class ThingJson(TypedDict):

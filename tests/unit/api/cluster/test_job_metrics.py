@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from meshcron.api.cluster.job_metrics import SLICE
+from meshcron.api.cluster.metrics import Exposition, labels
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS
 
 
 def test_each_family_has_all_jobs(admin, cluster):
-    """They are read in slices, and Prometheus wants the samples of a family together."""
-    names = [f"größe-{number:03}" for number in range(SLICE + 1)]
+    """They are read in batches, and Prometheus wants the samples of a family together."""
+    names = [f"größe-{number:03}" for number in range(200)]
     for name in names:
         cluster.add_job(name)
     families = text_string_to_metric_families(admin("GET", "/metrics").body.decode())
@@ -26,3 +26,14 @@ def test_the_role_local_sees_no_job(admin, cluster):
     body = Client(admin.port, SECRETS["local"])("GET", "/metrics").body
     assert b"meshcron_up 1" in body
     assert b"job_name" not in body
+
+
+def test_label_values_are_escaped():
+    """The name of an agent or a cluster is arbitrary text."""
+    values = ['a"b', "a\\", "a\nb", "a\\n", 'ü", x="y']
+    metrics = Exposition()
+    metrics.declare("info", "gauge", "Help.")
+    for value in values:
+        metrics.add("info", 1, labels(name=value))
+    [family] = text_string_to_metric_families(bytes(metrics).decode())
+    assert [one.labels for one in family.samples] == [{"name": value} for value in values]

@@ -10,6 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from meshcron.api.cluster.members import member_json
+from meshcron.api.cluster.status import status_json
 from meshcron.api.cluster.tokens import token_json
 from meshcron.api.schema import views
 from meshcron.api.schema.execution_json import execution_json, last_bytes
@@ -134,7 +136,7 @@ def test_last_bytes(text: str, most: int) -> None:
 
 def test_member_and_leader() -> None:
     """serf's names, numbers where serf has numbers, the user's tags untouched."""
-    shown = views.member(FakeCluster().member_views()[0])
+    shown = member_json(FakeCluster().member_views()[0])
     assert set(MEMBER_KEYS) == shown.keys()
     assert (shown["Status"], shown["statusText"], shown["Tags"]) == (1, "alive", {"role": "web"})
 
@@ -142,7 +144,7 @@ def test_member_and_leader() -> None:
 def test_status_page() -> None:
     """`serf` holds only strings, as Dkron's does; `mesh` the same with types."""
     cluster = FakeCluster()
-    shown = views.status(cluster.agent_view(), list(cluster.member_views()))
+    shown = status_json(cluster.agent_view(), list(cluster.member_views()))
     assert shown["agent"] == {"name": "agent1", "version": "0.1.0"}
     assert shown["tags"] == {"role": "web"}
     serf, mesh = shown["serf"], shown["mesh"]

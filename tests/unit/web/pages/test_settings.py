@@ -6,8 +6,8 @@ import re
 
 import pytest
 
-from meshcron.api.access.auth import token_hash
 from meshcron.domain.model import SECOND_US
+from meshcron.service.admin.credentials import token_hash
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
 from tests.unit.web.conftest import Browser, Visit
 from tests.unit.web.test_pages import page, words

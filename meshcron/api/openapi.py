@@ -15,7 +15,6 @@ import msgspec
 from meshcron.api.base.operation import JSON, Listing, Operation, Section
 from meshcron.api.base.parameters import Parameter
 from meshcron.api.base.router import Router
-from meshcron.api.openapi.operations import undeclared
 from meshcron.api.schema.json_types import ErrorJson, Texts
 from meshcron.text.times import NEVER
 
@@ -44,7 +43,7 @@ def document(router: Router, version: str) -> Json:
     builder = _Builder()
     paths: Json = {}
     for path, handler in router.routes:
-        for method, operation in (handler.OPERATIONS or undeclared(path, handler.NEEDS)).items():
+        for method, operation in handler.OPERATIONS.items():
             paths.setdefault(path, {})[method.lower()] = builder.operation(method, path, operation)
     errors = {name: {"description": text, "content": builder.content(ErrorJson)} for name, text in ERRORS.values()}
     schemes = {name: {"type": "http", "scheme": name} for name in ("bearer", "basic")}
@@ -98,7 +97,9 @@ class _Builder:
         _normalize([*made, named])
         for (_, empty), schema in zip(self._schemas, made, strict=True):
             empty.update(schema)
-        return {_public_name(name): schema | {"title": _public_name(name)} for name, schema in named.items()}
+        public = {_public_name(name): schema | {"title": _public_name(name)} for name, schema in named.items()}
+        assert len(public) == len(named), f"two types have the same public name: {sorted(named)}"
+        return public
 
     def operation(self, method: str, path: str, operation: Operation) -> Json:
         in_path = [
@@ -136,7 +137,7 @@ class _Builder:
         found = {"name": parameter.name, "in": parameter.location, **self._schema(parameter.kind)}
         if parameter.location == "query":
             found["required"] = parameter.is_required
-        is_map = Texts in get_args(parameter.kind) or dict[str, str] in get_args(parameter.kind)
+        is_map = Texts in get_args(parameter.kind)
         return found | {"style": "deepObject", "explode": True} if is_map else found
 
     def _schema(self, kind: object) -> Json:

@@ -1,0 +1,146 @@
+"""Handlers that list, tag and remove members, and identify the leader."""
+
+from __future__ import annotations
+
+from typing import Annotated, ClassVar, TypedDict
+from urllib.parse import quote
+
+from meshcron.api.base.handler import Handler
+from meshcron.api.base.operation import Listing, Section, operation
+from meshcron.api.base.parameters import IDEMPOTENCY_KEY, PAGE
+from meshcron.api.schema import fields
+from meshcron.api.schema.json_types import Named, Texts, Time, about, one_of
+from meshcron.domain.model import Member
+from meshcron.errors import NotFound
+from meshcron.formats.api_constants import MEMBER_STATUS
+from meshcron.service.cluster_views import MemberView
+from meshcron.text.times import instant_text
+
+
+class MemberJson(TypedDict):
+    """An agent of the cluster. The capitalized fields are Dkron's. null means that this agent does not know a value."""
+
+    Name: str
+    Addr: str
+    Port: int
+    Tags: Texts
+    Status: int
+    ProtocolMin: int
+    ProtocolMax: int
+    ProtocolCur: int
+    DelegateMin: int
+    DelegateMax: int
+    DelegateCur: int
+    id: str
+    statusText: Annotated[str, one_of(*MEMBER_STATUS.values(), "unknown")]
+    voter: bool
+    leader: bool
+    version: str
+    url: Annotated[str, about("Empty if its API is only reachable locally.")]
+    facts: Annotated[Texts, about("Host attributes, which the agent sets itself.")]
+    assigned_tags: Annotated[Texts, about("The tags that an admin has assigned.")]
+    running: int
+    slots: Annotated[int | None, about("The maximum number of concurrent processes.")]
+    cpus: int | None
+    load: float | None
+    started_at: Time | None
+    heard_ms: Annotated[int | None, about("The time since this agent last heard from it.")]
+    clock_skew_ms: Annotated[int, about("How far its clock is ahead.")]
+
+
+class Leaving(Named):
+    leaving: bool
+
+
+class Leading(TypedDict):
+    leader: bool
+
+
+TagChanges = Annotated[dict[str, str | None], about("The tags to assign, such as role: web. null removes a tag.")]
+
+
+class MembersHandler(Handler):
+    @operation(Section.CLUSTER, "local", "List the members", *PAGE)
+    def get(self) -> Listing[MemberJson]:
+        return self.table([member_json(each) for each in self.context.service.members()])
+
+
+class MemberHandler(Handler):
+    @operation(Section.CLUSTER, "admin", "Remove a member permanently", IDEMPOTENCY_KEY, statuses=(202,))
+    async def delete(self, name: str) -> Leaving:
+        return _leaving(await self.context.members.remove(self.caller, name, self.key))
+
+
+class MemberTagsHandler(Handler):
+    @operation(Section.CLUSTER, "admin", "Assign tags to a member", IDEMPOTENCY_KEY, body=TagChanges)
+    async def patch(self, name: str) -> MemberJson:
+        tags = fields.tag_changes(self.body())
+        return member_json(await self.context.members.assign_tags(self.caller, name, tags, self.key))
+
+
+class LeaveHandler(Handler):
+    def asked_as(self) -> tuple[str, str]:
+        """Forwards the request as `DELETE /v1/members/{own node ID}`, because `leave` would remove the other agent.
+
+        The name is not safe here: after a long absence a new member may have it, and this agent may be `name~4`.
+        """
+        return "DELETE", f"/v1/members/{quote(self.context.settings.node_id, safe='')}"
+
+    @operation(Section.CLUSTER, "admin", "Remove this agent permanently", IDEMPOTENCY_KEY, statuses=(202,))
+    async def post(self) -> Leaving:
+        """Runs only on the leader. Other agents forward the request."""
+        return _leaving(await self.context.members.remove(self.caller, self.context.settings.node_id, self.key))
+
+
+class LeaderHandler(Handler):
+    @operation(Section.CLUSTER, "local", "Get the leader")
+    def get(self) -> MemberJson:
+        return member_json(self.context.service.leader())
+
+
+class IsLeaderHandler(Handler):
+    LOCAL: ClassVar = True
+
+    @operation(Section.CLUSTER, "local", "Check that this agent is the leader (404 if not)")
+    def get(self) -> Leading:
+        settings = self.context.settings
+        if not any(one.leader and one.node_id == settings.node_id for one in self.context.service.members()):
+            raise NotFound("leader", settings.agent)
+        return {"leader": True}
+
+
+def _leaving(member: Member) -> Leaving:
+    return {"name": member.name, "id": member.node_id, "leaving": True}
+
+
+def member_json(member: MemberView) -> MemberJson:
+    """A member with Serf's fields and ours. meshcron does not use Serf, but clients expect its protocol versions."""
+    condition = member.condition
+    return {
+        "Name": member.name,
+        "Addr": member.address,
+        "Port": member.port,
+        "Tags": member.tags,
+        "Status": member.status,
+        "ProtocolMin": 1,
+        "ProtocolMax": 2,
+        "ProtocolCur": 2,
+        "DelegateMin": 2,
+        "DelegateMax": 4,
+        "DelegateCur": 4,
+        "id": member.node_id,
+        "statusText": MEMBER_STATUS.get(member.status, "unknown"),
+        "voter": member.voter,
+        "leader": member.leader,
+        "version": member.version,
+        "clock_skew_ms": member.clock_skew_ms,
+        "running": member.running,
+        "url": member.url,
+        "facts": member.facts,
+        "assigned_tags": member.assigned_tags,
+        "slots": condition.slots if condition else None,
+        "cpus": condition.cpus if condition else None,
+        "load": condition.load if condition else None,
+        "started_at": instant_text(condition.started_wall_us) if condition else None,
+        "heard_ms": None if member.silent_us is None else member.silent_us // 1000,
+    }

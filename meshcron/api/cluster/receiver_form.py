@@ -1,0 +1,172 @@
+"""Validates the request body that describes a receiver."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from typing import Annotated, Any, TypedDict
+from zoneinfo import ZoneInfo
+
+from msgspec.structs import replace
+
+from meshcron.api.schema import fields
+from meshcron.api.schema.bodies import JsonObject, parse
+from meshcron.api.schema.json_types import Name, Texts, about, one_of
+from meshcron.domain.notices import DEFAULT_EVENTS, FORMATS, MACHINE_EVENTS, RECEIVER_EVENTS, Receiver
+from meshcron.errors import InvalidRequest
+from meshcron.formats.api_constants import RECEIVER_KINDS
+from meshcron.text import receivers
+
+PING_EVENTS = ("success", "failure", "missed")
+"""The default event types of a ping, which reports whether the last run succeeded."""
+
+ADDRESS_CHARS_MAX = 4096
+"""A URL that contains a token can be long."""
+
+TEMPLATE_CHARS_MAX = 16 * 1024
+
+_DIGEST = re.compile(r"([01]?\d|2[0-3]):[0-5]\d", re.ASCII)
+
+ReceiverKind = Annotated[str, one_of(*RECEIVER_KINDS)]
+ReceiverEvent = Annotated[str, one_of(*RECEIVER_EVENTS)]
+
+
+class ReceiverInput(TypedDict, total=False):
+    name: Annotated[Name, about("Required for POST.")]
+    to: Annotated[str, about("Comma-separated mail addresses, or a URL.")]
+    kind: ReceiverKind
+    on: list[ReceiverEvent]
+    machine_alerts: Annotated[bool, about("Without `on`: add the machine events, if all agents support them.")]
+    every_job: Annotated[bool, about("If false, only jobs that name this receiver notify it.")]
+    digest: Annotated[str, about("The time of a daily summary, such as 07:00.")]
+    timezone: str
+    server: Annotated[str, about("Such as smtp://USER@HOST:587.")]
+    sender: str
+    password: Annotated[str, about("The password of the mail server, or the signing key of a webhook.")]
+    template: Annotated[str, about("The JSON body of a webhook.")]
+    format: Annotated[str, one_of("", *FORMATS)]
+    headers: Annotated[Texts, about("Additional HTTP headers of a webhook or ping.")]
+    ca: Annotated[str, about("The certificates (PEM) to trust instead of the system's.")]
+
+
+def receiver_variants(body: JsonObject, stored: Receiver | None = None) -> list[Receiver]:
+    """The receiver that a body describes. With `machine_alerts`, a variant with the machine events comes first."""
+    receiver = _receiver(body, stored)
+    is_wanted = body.get("machine_alerts") is not None and fields.flag(body["machine_alerts"], "machine_alerts")
+    if is_wanted and body.get("on") is None and receiver.kind != "ping":
+        return [replace(receiver, on=receiver.on + MACHINE_EVENTS), receiver]
+    return [receiver]
+
+
+def _receiver(body: JsonObject, stored: Receiver | None = None) -> Receiver:
+    """The receiver that a body describes. Stored values that responses hide, such as the password, are kept if the body
+    omits them. Raises InvalidRequest."""
+    given = {key: value for key, value in body.items() if value is not None}
+    to = fields.line(ADDRESS_CHARS_MAX)(given.get("to", ""), "to").strip()
+    if not to and given.get("kind") != "mail":
+        raise InvalidRequest(
+            "to", "is missing", 'an address or a URL; the kind "mail" alone tells the owner of each job'
+        )
+    kind: Any = fields.choice(*RECEIVER_KINDS)(given.get("kind") or receivers.kind_of(to), "kind")
+    if stored and stored.kind == kind and to == receivers.redacted_address(stored):
+        to = stored.to
+    receiver = Receiver(
+        kind=kind,
+        to=to,
+        on=_event_types(given.get("on"), kind),
+        every_job=fields.flag(given.get("every_job", True), "every_job"),
+        digest=_digest(given.get("digest", "")),
+        timezone=_timezone(given.get("timezone", "")),
+        server=fields.line()(given.get("server", ""), "server").strip(),
+        sender=fields.email(given.get("sender", ""), "sender"),
+        password=fields.line()(given.get("password", ""), "password"),
+        template=fields.text(given.get("template", ""), "template").strip(),
+        format=fields.choice(*FORMATS)(given["format"], "format") if given.get("format", "") != "" else "",
+        headers=receivers.headers(given.get("headers", {})),
+        ca=receivers.certificates(fields.text(given.get("ca", ""), "ca")),
+    )
+    if stored and _destination(stored) == _destination(receiver):
+        hidden = {key: getattr(stored, key) for key in ("password", "template", "headers", "ca") if key not in given}
+        if receiver.format not in {"", stored.format}:
+            hidden.pop("template", None)
+        receiver = replace(receiver, **hidden)
+    _check(receiver)
+    return receiver
+
+
+def _destination(receiver: Receiver) -> tuple[str, str]:
+    """The destination of messages. Stored secrets are kept only if the destination stays the same."""
+    return receiver.kind, receiver.server if receiver.kind == "mail" else receivers.redacted_address(receiver)
+
+
+def _event_types(value: object, kind: str) -> Any:
+    if value is None:
+        return PING_EVENTS if kind == "ping" else DEFAULT_EVENTS
+    return tuple(dict.fromkeys(fields.items(value, "on", fields.choice(*RECEIVER_EVENTS))))
+
+
+def _digest(value: object) -> str:
+    text = fields.line()(value, "digest").strip()
+    if text and not _DIGEST.fullmatch(text):
+        raise InvalidRequest("digest", "is not a time of day", "07:00")
+    return text.rjust(5, "0") if text else ""
+
+
+def _timezone(value: object) -> str:
+    name = fields.timezone(value, "timezone")
+    try:
+        return name and ZoneInfo(name).key
+    except (KeyError, ValueError, OSError):
+        raise InvalidRequest("timezone", f"{name!r} is not a time zone", "e.g. Europe/Berlin") from None
+
+
+def _check(receiver: Receiver) -> None:
+    """Refuse what could never be sent, or would do nothing. Raises InvalidRequest."""
+    checks: Mapping[str, Any] = {"mail": _check_mail, "webhook": _check_webhook, "ping": _check_ping}
+    checks.get(receiver.kind, _check_apprise)(receiver)
+    if receiver.kind != "mail" and (receiver.server or receiver.sender):
+        field = "server" if receiver.server else "sender"
+        raise InvalidRequest(field, f"is for mail, and this is a receiver of the kind {receiver.kind}", "leave it out")
+    if receiver.kind != "webhook" and (receiver.template or receiver.format):
+        raise InvalidRequest("template" if receiver.template else "format", "is for webhooks", "leave it out")
+    if receiver.kind not in {"webhook", "ping"} and receiver.headers:
+        raise InvalidRequest("headers", "is for webhooks and pings", "leave it out")
+    if receiver.kind == "apprise" and receiver.ca:
+        raise InvalidRequest("ca", "is not used by Apprise", "set REQUESTS_CA_BUNDLE in the agent's environment")
+
+
+def recipients(value: object) -> str:
+    """The field `to` of a mail; "" is fine. Raises InvalidRequest."""
+    text = fields.line()(value, "to").strip()
+    receivers.recipients(text)
+    return text
+
+
+def _check_mail(receiver: Receiver) -> None:
+    recipients(receiver.to)
+    server = receivers.mail_server(receiver.server)
+    if receiver.password and not server.user:
+        raise InvalidRequest("server", "names no user for the password", "smtp://USER@mail.example.org:587")
+    if receiver.digest and not receiver.to:
+        raise InvalidRequest("digest", "needs an address: the owners of jobs get no summary", "give an address")
+
+
+def _check_webhook(receiver: Receiver) -> None:
+    receivers.check_web_url(receiver.to)
+    if receiver.template:
+        if len(receiver.template) > TEMPLATE_CHARS_MAX:
+            raise InvalidRequest("template", f"is longer than {TEMPLATE_CHARS_MAX} characters", "shorten it")
+        parse(receiver.template.encode())  # bounds its depth
+        receivers.check_template(receiver.template)
+
+
+def _check_ping(receiver: Receiver) -> None:
+    receivers.check_web_url(receiver.to)
+    if "output" in receiver.on or receiver.digest:
+        field = "digest" if receiver.digest else "on"
+        raise InvalidRequest(field, "does not suit a ping, which only says good or bad", "success, failure, missed")
+
+
+def _check_apprise(receiver: Receiver) -> None:
+    if "://" not in receiver.to:
+        raise InvalidRequest("to", "is not a URL of Apprise", "such as tgram://TOKEN/CHAT")

@@ -1,0 +1,124 @@
+"""Stores and tests the receivers of notifications."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable, Iterable, Sequence
+
+import msgspec
+
+from meshcron.domain.model import Resource
+from meshcron.domain.notices import (
+    ENCRYPTED_SINCE,
+    MACHINE_EVENTS_SINCE,
+    Delivery,
+    Message,
+    Notice,
+    Receiver,
+    ReceiverTestResult,
+)
+from meshcron.errors import Conflict, InvalidRequest
+from meshcron.formats.entries import ResourcePut
+from meshcron.formats.protocol import PROTOCOL_SCHEMA
+from meshcron.service.admin.credentials import new_id
+from meshcron.service.admin.resources import Dependencies, Resources
+from meshcron.service.caller import Caller
+from meshcron.service.cluster_views import FAILED
+from meshcron.service.forwarder import Forwarder
+from meshcron.service.keyring import LockedReceiver, resource_of
+from meshcron.text import receivers
+
+NOT_ENCRYPTED = "its credentials are stored unencrypted until every machine is online and runs this version of meshcron"
+
+TryReceiver = Callable[[Message, Receiver], Awaitable[Sequence[ReceiverTestResult]]]
+"""Sends a test message from every agent that can become leader."""
+
+
+class Receivers(Resources):
+    """A write takes `variants`: the receiver with the machine events, if they are optional, and then without them."""
+
+    KIND = "receiver"
+
+    def __init__(self, dependencies: Dependencies, agent: str, forwarder: Forwarder | None, send: TryReceiver) -> None:
+        super().__init__(dependencies)
+        self._agent = agent
+        self._forwarder = forwarder
+        self._send = send
+
+    async def add(self, caller: Caller, name: str, variants: Sequence[Receiver], key: str = "") -> Receiver:
+        """Stores a new receiver, and returns its stored form. Raises InvalidRequest, Conflict."""
+        if stored := self._service.receivers().get(name):
+            old = self._keyring.decrypted(name, stored)
+            if old not in variants:  # a repeated request is not a conflict
+                raise Conflict("name", f"there is a receiver named {name!r}", "choose another name, or replace it")
+            variants = [old]
+        return await self.put(caller, name, variants, key)
+
+    async def put(self, caller: Caller, name: str, variants: Sequence[Receiver], key: str = "") -> Receiver:
+        """Stores the first variant that all agents support, and returns its stored form."""
+        name = self.valid_name(name)
+        is_supported = self._service.agent().protocol >= MACHINE_EVENTS_SINCE or self._all_speak(MACHINE_EVENTS_SINCE)
+        if len(variants) > 1 and is_supported:
+            try:
+                return await self._store(caller, name, variants[0], key)
+            except Conflict as error:
+                if error.field != "protocol":
+                    raise
+        return await self._store(caller, name, variants[-1], key)
+
+    async def test(self, name: str, to: str = "") -> Sequence[ReceiverTestResult]:
+        """Sends a test message from every agent that can become leader. `to` overrides the receiver's address. Raises
+        NotFound, Conflict."""
+        self.require_replica()
+        receiver = receiver_of(self.get(name))
+        if receiver.kind == "mail" and not (to or receiver.to):
+            why = f"{name} has no address of its own: the owner of each job gets the mail"
+            raise InvalidRequest("to", why, "name an address for the test")
+        notice = Notice(occasion="test", job="", at_wall_us=self._wall_clock_us(), agent=self._agent)
+        message = Message(id=new_id(), receiver=name, to=to, notices=(notice,))
+        return await self._send(message, self._keyring.decrypted(name, receiver))
+
+    def require_replica(self) -> None:
+        """Raises Conflict unless this agent is a replica. Other agents do not know the receivers."""
+        if self._forwarder is not None and not self._forwarder.knows_tokens():
+            leader = self._service.agent().leader or "another agent"
+            raise Conflict("agent", f"{self._agent} does not hold the log, and sends nothing", f"ask {leader}")
+
+    def warnings(self, name: str, stored: Receiver) -> list[str]:
+        """The problems of a stored receiver."""
+        found = receivers.warnings(stored) + ([NOT_ENCRYPTED] if stored.is_plain else [])
+        try:
+            self._keyring.decrypted(name, stored)
+        except LockedReceiver as error:
+            found.append(f"{error.why}. Try: {error.hint}")
+        return found
+
+    async def _store(self, caller: Caller, name: str, receiver: Receiver, key: str) -> Receiver:
+        """Stores a receiver, encrypted unless that would exclude an older agent."""
+
+        async def put(stored: Receiver) -> Receiver:
+            await self._put(caller, name, resource_of(name, stored).body, key)
+            return stored
+
+        protocol = max(self._service.agent().protocol, PROTOCOL_SCHEMA.needs(ResourcePut(resource_of(name, receiver))))
+        is_optional = protocol < ENCRYPTED_SINCE
+        if not receiver.is_plain or (is_optional and not self._all_speak(ENCRYPTED_SINCE)):
+            return await put(receiver)
+        try:
+            return await put(await self._keyring.encrypted(name, receiver))
+        except Conflict as error:
+            if error.field != "protocol" or not is_optional:
+                raise
+        return await put(receiver)  # a voter has just gone offline, so the protocol cannot be raised
+
+    def _all_speak(self, protocol: int) -> bool:
+        return all(one.status != FAILED and one.protocol >= protocol for one in self._service.members())
+
+
+def receiver_of(resource: Resource) -> Receiver:
+    """Decodes a stored receiver. Its credentials stay encrypted."""
+    return msgspec.json.decode(resource.body, type=Receiver)
+
+
+def last_delivery(deliveries: Iterable[Delivery]) -> Delivery | None:
+    """The newest failed delivery, or else the newest delivery. A receiver may have several addresses."""
+    return max(deliveries, key=lambda one: (bool(one.said), one.at_wall_us), default=None)

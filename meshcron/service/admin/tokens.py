@@ -1,0 +1,51 @@
+"""Creates and revokes API tokens. Only the hash of a token's secret is stored."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+
+from msgspec import Struct
+
+from meshcron.domain.commands import PutToken, RevokeToken
+from meshcron.domain.model import Role, Token
+from meshcron.errors import InvalidRequest
+from meshcron.service.admin.credentials import new_id, new_secret, token_hash
+from meshcron.service.caller import Caller
+from meshcron.service.service import Service
+
+
+class TokenForm(Struct, frozen=True):
+    """A requested token. It expires at `expires_wall_us`, after `expires_in_us`, or never if both are 0."""
+
+    name: str
+    role: Role
+    expires_wall_us: int
+    expires_in_us: int
+
+
+class Tokens:
+    def __init__(self, service: Service, wall_clock_us: Callable[[], int]) -> None:
+        self._service = service
+        self._wall_clock_us = wall_clock_us
+
+    async def create(self, caller: Caller, form: TokenForm, key: str = "") -> tuple[Token, str]:
+        """Returns the new token and its secret. A repeated request gets the same token, but "" as the secret. Raises
+        InvalidRequest, Conflict."""
+        now_us, secret = self._wall_clock_us(), new_secret()
+        expires_us = form.expires_wall_us or (now_us + form.expires_in_us if form.expires_in_us else 0)
+        if expires_us and expires_us <= now_us:
+            raise InvalidRequest("expires_at", "has passed", "a time in the future")
+        token = Token(
+            id=new_id(),
+            name=form.name,
+            role=form.role,
+            sha256=token_hash(secret),
+            created_wall_us=now_us,
+            expires_wall_us=expires_us,
+        )
+        stored = await self._service.put_token(PutToken(token=token, actor=caller.actor), key)
+        return stored, secret if stored.sha256 == token.sha256 else ""
+
+    async def revoke(self, caller: Caller, token_id: str, key: str = "") -> Token:
+        """Raises NotFound."""
+        return await self._service.revoke_token(RevokeToken(id=token_id, actor=caller.actor), key)
