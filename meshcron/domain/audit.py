@@ -7,14 +7,14 @@ from msgspec import Struct
 from meshcron.domain.model import Job
 
 KEY = "audit "
-"""The prefix of an audit record's key in `meta`. The index of the record's entry follows."""
+"""The prefix of an audit record's key in the `meta` table. The log index of the record's entry follows."""
 
 VIA = " via "
-"""Separates the caller's address from the called agent in `Note.actor`."""
+"""Separates the client's address from the name of the agent that received the request, in `Note.actor`."""
 
 
 class Note(Struct, frozen=True, array_like=True):
-    """Who asked for which change. A log entry carries this note."""
+    """Audit information attached to a log entry: the user who requested a change, and what the change was."""
 
     actor: str
     """`TOKEN@ADDRESS via AGENT`."""
@@ -26,15 +26,15 @@ class Note(Struct, frozen=True, array_like=True):
 
 
 class Record(Struct, frozen=True, omit_defaults=True):
-    """A change that took effect."""
+    """An audit record of a change that was applied."""
 
     index: int
     note: Note
     old: Job | None = None
     new: Job | None = None
-    """A job before and after. Fields that are equal in both are at their default."""
+    """The job before (`old`) and after (`new`) the change. Unchanged fields are left at their defaults."""
 
 
 def key_of(index: int) -> str:
-    """The key in `meta` of a record. Keys sort as the log does."""
+    """Return the `meta` key of the audit record for a log index. The keys sort in log order."""
     return f"{KEY}{index:019}"

@@ -13,13 +13,13 @@ NAME = "last"
 
 
 class LastBackup(Struct, frozen=True):
-    """The body of the resource."""
+    """The stored body of the `backup` resource: the time of the last complete backup."""
 
     taken_wall_us: int
 
 
 class RestorePlan(Struct, frozen=True, kw_only=True):
-    """What a restore will do."""
+    """A summary of what restoring a backup will do."""
 
     cluster: str
     taken_wall_us: int
@@ -34,7 +34,7 @@ class RestorePlan(Struct, frozen=True, kw_only=True):
 
 
 def last_backup_resource(taken_wall_us: int) -> Resource:
-    """The resource which says that the last complete backup has the data of this instant."""
+    """Build the resource that records the time of the last complete backup."""
     return Resource("backup", NAME, msgspec.json.encode(LastBackup(taken_wall_us)).decode())
 
 

@@ -1,6 +1,6 @@
-"""The write commands that the API sends to the leader, and their answers.
+"""The write commands that the API sends to the leader, and their responses.
 
-A command is a request. The leader makes all decisions and writes them into log entries (entries.py).
+A command is only a request. The leader makes all decisions and records them as log entries (formats/entries.py).
 """
 
 from __future__ import annotations
@@ -31,17 +31,17 @@ class DeleteJob(Struct, frozen=True, tag="delete_job"):
 
 
 class RunJob(Struct, frozen=True, tag="run_job"):
-    """Run a job now, because somebody asked; `env` adds parameters to this run."""
+    """Start a manual run of a job now. `env` adds environment variables to this run."""
 
     name: str
     env: dict[str, str] | None = None
     on: tuple[str, ...] = ()
-    """The names of the agents that run it, whatever the job's tags say. Empty = those that its tags select."""
+    """The names of the machines to run on, ignoring the job's tags. Empty = the machines that the tags select."""
     actor: str = ""
 
 
 class StopRun(Struct, frozen=True, tag="stop_run"):
-    """Stop a run: kill its processes, stop its armed executions and cancel its owed attempts.
+    """Stop a run: kill its processes, and cancel its executions that have not started and its pending retries.
 
     With `execution_id`, stop only that execution and its retry.
     """
@@ -57,48 +57,44 @@ class SetPaused(Struct, frozen=True, tag="set_paused"):
     paused: bool
     actor: str = ""
     until_wall_us: int = 0
-    """0 = until somebody resumes."""
+    """When the pause expires; 0 = it lasts until resumed manually."""
     tag: str = ""
-    """`role=web`; "" = the whole cluster."""
+    """The tag of the machines to pause, such as `role=web`; "" = the whole cluster."""
     by: str = ""
-    """Who paused, as the record of a skipped tick shows it."""
+    """The user who paused scheduling. The name appears in the records of skipped ticks."""
     allow_new_jobs: bool = False
     """Whether jobs can be created during a pause of the whole cluster."""
 
 
 class ClearHistory(Struct, frozen=True, tag="clear_history"):
-    """Forget the finished executions and the counters of one job."""
+    """Delete the finished executions of one job and reset its counters."""
 
     name: str
     actor: str = ""
 
 
 class PutToken(Struct, frozen=True, tag="put_token"):
-    """Add a token (its hash; the secret itself never travels)."""
+    """Add an API token. The command carries only the token's hash, never the secret."""
 
     token: Token
     actor: str = ""
 
 
 class RevokeToken(Struct, frozen=True, tag="revoke_token"):
-    """Remove a token by its id."""
-
     id: str
     actor: str = ""
 
 
 class PutResource(Struct, frozen=True, tag="put_resource"):
-    """Create or replace a resource."""
+    """Create or replace a resource, such as a calendar, a secret or a receiver."""
 
     resource: Resource
     actor: str = ""
     replaces: Resource | None = None
-    """If given, the write is refused unless exactly this resource is stored. It is not written to the log."""
+    """Compare-and-swap: if set, the write fails unless exactly this resource is stored. Not written to the log."""
 
 
 class DeleteResource(Struct, frozen=True, tag="delete_resource"):
-    """Delete a resource."""
-
     kind: ResourceKind
     name: str
     actor: str = ""
@@ -113,10 +109,10 @@ class UseInvitation(Struct, frozen=True, tag="use_invitation"):
 
 
 class RemoveMember(Struct, frozen=True, tag="remove_member"):
-    """Remove a member permanently.
+    """Remove a member from the cluster permanently.
 
-    A voter first hands its seat to another member. Open executions get ten minutes to end. The answer comes when the
-    removal begins. The removal is complete when the member is gone from the list.
+    A voter first transfers its vote to another member. Unfinished executions get ten minutes to end. The response is
+    sent when the removal begins; the removal is complete when the member list no longer shows the member.
     """
 
     name: str
@@ -124,7 +120,7 @@ class RemoveMember(Struct, frozen=True, tag="remove_member"):
 
 
 class AssignTags(Struct, frozen=True, tag="assign_tags"):
-    """Set tags of a member, and remove those whose value is None. `name` is its name or node id."""
+    """Set tags on a member, and remove the tags whose value is None. `name` is the member's name or node id."""
 
     name: str
     changes: dict[str, str | None]
@@ -149,7 +145,7 @@ Command = (
 
 
 class JobView(Struct, frozen=True):
-    """A job with what the cluster knows of it, at one committed index."""
+    """A read-only snapshot of a job's definition, counters and next run, taken at one committed log index."""
 
     job: Job
     uid: int
@@ -167,23 +163,23 @@ class JobView(Struct, frozen=True):
 
 
 class RunCounts(Struct):
-    """How the runs of a job have ended since this agent started."""
+    """Metrics about the runs of one job since this agent started."""
 
     ended: dict[Status, int] = {}
     skipped: dict[str, int] = {}
-    """Ticks, by their reason in one word."""
+    """The number of skipped ticks for each reason label."""
     timed: int = 0
     took_us: int = 0
-    """How many runs have a duration, and the sum of these."""
+    """The number of runs with a known duration (`timed`), and their total duration."""
     started: int = 0
     late_us: int = 0
-    """How many runs have a lateness, and the sum of these."""
+    """The number of started runs (`started`), and their total delay after the scheduled time."""
     missed_wall_us: int = 0
     """When a tick was last missed. Ticks that were skipped on purpose do not count."""
 
 
 class JobResponse(Struct, frozen=True):
-    """Outcome of PutJob, DeleteJob, RunJob, ClearHistory: the job as it now is (of DeleteJob: as it was)."""
+    """The response to PutJob, DeleteJob, RunJob or ClearHistory: the job after the change, or before its deletion."""
 
     view: JobView
     created: bool = False
@@ -191,11 +187,12 @@ class JobResponse(Struct, frozen=True):
     holds_from_wall_us: int = 0
     """The first tick to which an edit applies."""
     open_executions: tuple[str, ...] = ()
-    """Public ids of the executions open when a delete, disable or stop was answered. A very long list is cut."""
+    """Public ids of the executions that were unfinished when the job was deleted, disabled or stopped. A very long list
+    is truncated."""
 
 
 class StopResponse(Struct, frozen=True):
-    """Outcome of StopRun: the executions that were open."""
+    """The response to StopRun: the ids of the executions that had not finished."""
 
     run_id: str
     public_ids: tuple[str, ...]

@@ -1,4 +1,4 @@
-"""What an agent reports to `meshcron doctor`, and the terms that both use."""
+"""The diagnostic report that an agent sends to `meshcron doctor`, and the constants that both sides use."""
 
 from __future__ import annotations
 
@@ -10,9 +10,9 @@ from msgspec import Struct
 TRY_DOCTOR = "Try: meshcron doctor"
 
 PortState = Literal["open", "wrong_key", "silent", "refused", "timeout", "unreachable", "unknown_host", "failed"]
-"""The result of a connection attempt, best first.
+"""The result of a connection attempt, ordered from best to worst.
 
-`silent`: something accepts the connection, but does not answer. `failed`: the cause is not known.
+`silent`: the connection is accepted, but there is no response. `failed`: the cause is unknown.
 """
 
 Subject = Literal["configuration", "disk", "key", "receivers", "jobs"]
@@ -27,7 +27,7 @@ class PortResult(Struct, frozen=True):
 
 
 class AgentWarning(Struct, frozen=True):
-    """A warning of `meshcron status`, and the check of `meshcron doctor` that shows it."""
+    """A warning shown by `meshcron status`. `subject` names the check of `meshcron doctor` that also reports it."""
 
     subject: Subject
     text: str
@@ -46,9 +46,9 @@ class MachineReport(Struct, frozen=True, kw_only=True):
     version: str = ""
     addresses: tuple[str, ...] = ()
     clock_ahead_ms: int | None = None
-    """How far its clock is ahead of the reporting agent's; None = it is not heard."""
+    """How far the member's clock is ahead of the reporting agent's clock; None = the member is unreachable."""
     clock_error_ms: int = 0
-    """How far its clock is ahead of the voters' median, if that is more than the cluster tolerates."""
+    """How far the member's clock is ahead of the voters' median, if that exceeds the cluster's tolerance."""
     outbound: tuple[PortResult, ...] = ()
     """Connections from the reporting agent to this member."""
     inbound: tuple[PortResult, ...] = ()
@@ -56,7 +56,7 @@ class MachineReport(Struct, frozen=True, kw_only=True):
 
 
 class Diagnosis(Struct, frozen=True, kw_only=True):
-    """What an agent has found out about itself and its connections."""
+    """The results of an agent's checks of its own health and network connections."""
 
     id: str
     name: str
@@ -68,17 +68,17 @@ class Diagnosis(Struct, frozen=True, kw_only=True):
     mdns_interfaces: tuple[str, ...] = ()
     join: tuple[tuple[str, int], ...] = ()
     clocks_agree: bool = True
-    """False: the clocks of the voters differ, and no majority of them agrees."""
+    """False if no majority of the voters' clocks agree."""
     machines: tuple[MachineReport, ...] = ()
     """All members. Empty while the agent is in no cluster."""
 
 
 def best_state(states: Iterable[PortState]) -> PortState:
-    """The result for a machine with several addresses, of which only one needs to work."""
+    """Return the best of the connection results for a machine's addresses: only one address needs to work."""
     return min(states, key=get_args(PortState).index, default="unknown_host")
 
 
 def tcp_ports(numbers: Sequence[int]) -> str:
-    """`TCP port 1` or `TCP ports 1, 2 and 3`."""
+    """Format port numbers as `TCP port 1` or `TCP ports 1, 2 and 3`."""
     *others, last = map(str, numbers)
     return f"TCP ports {', '.join(others)} and {last}" if others else f"TCP port {last}"

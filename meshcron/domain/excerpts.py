@@ -12,10 +12,10 @@ from itertools import islice
 from typing import NamedTuple
 
 LINE_CHARS_MAX = 300
-"""A longer line loses its middle. Most errors end with their cause."""
+"""Longer lines are shortened in the middle, because most error messages end with the cause."""
 
 LAST_LINES = 3
-"""How many lines from the end of an output an excerpt has."""
+"""The number of trailing output lines in an excerpt."""
 
 CONTROL_SEQUENCE = re.compile(
     r"\x1b\[([\d;:]*)m"  # colours
@@ -31,22 +31,22 @@ _CAUSES = (
     *("permission denied", "access denied", "not permitted", "no such file", "command not found", ": not found"),
     *("connection refused", "connection reset", "timed out", "no route to host", "is unreachable", "not resolve"),
     *("cannot allocate memory", "out of memory", "segmentation fault", "fatal:", "panic:"),
-    ", and the job expects ",  # an http job got another status
+    ", and the job expects ",  # an http job got an unexpected status
 )
-"""Phrases that name a cause. Most are from strerror(3)."""
+"""Phrases that name the cause of a failure. Most are from strerror(3)."""
 
 _SYMPTOMS = (
     *("error", "errors", "exception", "fatal", "critical", "fail", "failed", "failure", "failures", "aborted"),
     *("killed", "cannot", "can't", "could not", "couldn't", "unable to", "denied", "refused", "invalid", "not found"),
     *("does not exist", "does not contain"),
 )
-"""Words that only say that something failed."""
+"""Words that indicate a failure without naming its cause."""
 
 _SYMPTOM = re.compile(rf"(?<![\w/.=-])(?:{'|'.join(_SYMPTOMS)})(?![\w/-]|\.\w)|(?<=level=)(?:error|fatal)\b")
-"""A symptom as a whole word, and not as part of a path or an option."""
+"""Matches one of _SYMPTOMS as a whole word, but not as part of a path or an option."""
 
 _EXCEPTION = re.compile(r"[\w.]+(?:error|exception)(?::|$)")
-"""The line that ends a traceback."""
+"""Matches the last line of a traceback."""
 
 _WARNING = re.compile(r"\b(?:warn|warning|notice|info|debug)\b|warning:")
 
@@ -57,11 +57,11 @@ _NONE_FAILED = re.compile(
     r"\s*(?:[:=]\s*|\s(?=0\s*(?:$|[,;)])))(?:0|none|null|false)(?![\w.:/-]\w|\w)"
     r"|\bno errors?\b"
 )
-"""`0 errors`, `no files failed`, `failed=0`, but not `error: 0 rows exported`."""
+"""Matches reports of zero failures (`0 errors`, `no files failed`, `failed=0`), but not `error: 0 rows exported`."""
 
 
 class Excerpt(NamedTuple):
-    """What to show of a failed execution's output."""
+    """The lines of a failed execution's output that are shown to the user."""
 
     error: str = ""
     """The line that looks most like an error; "" if none does. Only this line may be shown as the cause."""
@@ -70,7 +70,7 @@ class Excerpt(NamedTuple):
 
 
 def excerpt_of(output: str) -> Excerpt:
-    """The excerpt of the end of an output."""
+    """Extract the most likely error line and the last lines from a job's output."""
     lines = output.split("\n")
     at = error_at(lines)
     error = "" if at is None else _shown(lines[at])
@@ -79,9 +79,10 @@ def excerpt_of(output: str) -> Excerpt:
 
 
 def error_at(lines: Sequence[str]) -> int | None:
-    """The index of the last line that names a cause, or else of the last that reports a failure."""
+    """Return the index of the last line that names a cause, or else of the last line that reports a failure."""
     whole = "\n".join(lines).lower()
-    phrases = [phrase for phrase in (*_CAUSES, *_SYMPTOMS) if phrase in whole]  # saves most of the work for each line
+    # a prefilter that saves most of the work per line
+    phrases = [phrase for phrase in (*_CAUSES, *_SYMPTOMS) if phrase in whole]
     symptom = None
     for at in reversed(range(len(lines))):
         line = lines[at].lower()
@@ -99,7 +100,7 @@ def error_at(lines: Sequence[str]) -> int | None:
 
 
 def last_line(output: str) -> str:
-    """The last line that is not empty."""
+    """Return the last non-empty line of the output, without control sequences."""
     return next(filter(None, map(_shown, reversed(output.rstrip().rsplit("\n", 5)[-5:]))), "")
 
 

@@ -12,10 +12,11 @@ from meshcron.domain.model import DAY_US, HOUR_US, Member, Resource
 
 LIFETIME_US = HOUR_US
 LIFETIME_MAX_US = 30 * DAY_US
-"""The default and the longest lifetime. A code stays in shell histories and chats, so it must expire."""
+"""The default and the maximum lifetime of an invitation. Codes stay in shell histories and chats, so they must
+expire."""
 
 USES_MAX = 100
-"""Each use is stored in the invitation, which must stay below RESOURCE_BYTES_MAX."""
+"""The maximum number of uses. Each use is stored in the invitation, which must stay below RESOURCE_BYTES_MAX."""
 
 ID_DIGITS = 12
 
@@ -23,7 +24,7 @@ InvitationState = Literal["open", "used", "expired", "key_changed"]
 
 
 class Use(Struct, frozen=True):
-    """A machine that has used an invitation."""
+    """The record of a machine that redeemed an invitation."""
 
     name: str
     public_key: str
@@ -32,12 +33,12 @@ class Use(Struct, frozen=True):
 
 
 class Invitation(Struct, frozen=True, kw_only=True):
-    """A stored invitation. It holds nothing from which the code can be rebuilt."""
+    """A stored invitation. The invitation code cannot be reconstructed from it."""
 
     credential: str
     """The public half of the code's key pair, in hex."""
     fingerprint: str
-    """The fingerprint of the cluster key. The invitation ends when that key changes."""
+    """The fingerprint of the cluster key. The invitation becomes invalid when that key changes."""
     uses: int
     created_wall_us: int
     expires_wall_us: int
@@ -50,11 +51,11 @@ class Invitation(Struct, frozen=True, kw_only=True):
 
     @property
     def resource(self) -> Resource:
-        """The invitation as it is stored."""
+        """The invitation encoded as a resource for storage."""
         return Resource("invitation", self.id, msgspec.json.encode(self).decode())
 
     def state(self, fingerprint: str, wall_us: int) -> InvitationState:
-        """The state at this time, in a cluster whose key has this fingerprint."""
+        """Return whether the invitation is open, used up, expired, or invalid for the cluster key `fingerprint`."""
         if len(self.used_by) >= self.uses:
             return "used"
         if fingerprint != self.fingerprint:
@@ -65,7 +66,8 @@ class Invitation(Struct, frozen=True, kw_only=True):
         return any(use.public_key == public_key for use in self.used_by)
 
     def refusal(self, use: Use, members: Iterable[Member]) -> str:
-        """Why a machine may not use this invitation, with the remedy; "" if it may. A machine may repeat its use."""
+        """Return the error message if a machine may not use this invitation, or "". A repeated use by one machine is
+        allowed."""
         again = 'run "meshcron invite" in the cluster for a new one'
         if use.wall_us >= self.expires_wall_us:
             return f"the invitation has expired; {again}"
@@ -81,7 +83,7 @@ class Invitation(Struct, frozen=True, kw_only=True):
 
 
 def id_of(credential: str) -> str:
-    """The id of the invitation that has this credential."""
+    """Derive the id of an invitation from its credential."""
     return credential[:ID_DIGITS]
 
 

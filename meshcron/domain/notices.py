@@ -24,76 +24,78 @@ RECEIVER_EVENTS = JOB_EVENTS + MACHINE_EVENTS
 """The events that a receiver can subscribe to."""
 
 MACHINE_EVENTS_SINCE = 4
-"""The first protocol with machine events. An older agent cannot read a receiver that has one."""
+"""The first protocol version with machine events. Older agents cannot read a receiver that subscribes to one."""
 
 DEFAULT_EVENTS: tuple[EventType, ...] = ("failure", "recovery", "missed")
-"""The events of a receiver without `on`. Stored receivers omit this value, so it must not change."""
+"""The default events of a receiver. Stored receivers omit this value, so it must not change."""
 
 NO_MACHINE_ALERTS = "it has no machine alerts, which need all machines to be online and to run this version of meshcron"
-"""The warning for a new receiver that got only the events of jobs."""
+"""The warning shown when a new receiver could only be subscribed to job events."""
 
 NAMES_MAX = 20
-"""How many jobs, and how many machines, a notice about a machine names."""
+"""The maximum number of jobs, and of machines, listed in a notification about a machine."""
 
 QUORUM_RESTORED = "the cluster has a leader again"
-"""The reason of a `machine_up` that follows `no_quorum`."""
+"""The reason text of the `machine_up` event that follows a `no_quorum` event."""
 
 SOMETIMES_OFFLINE = "meshcron.sometimes_offline"
 """The built-in tag of a machine with `sometimes_offline = true`. Tags stay known while a machine is offline."""
 
 
 FORMATS = ("json", "discord", "gotify", "mattermost", "ntfy", "slack", "teams", "telegram")
-"""The bodies that a webhook can have: meshcron's own JSON, or what a service expects."""
+"""The supported webhook payload formats: meshcron's own JSON, or the format of a specific service."""
 
 ENCRYPTED_SINCE = 4
-"""The first protocol in which the credentials of receivers are stored encrypted."""
+"""The first protocol version that stores the credentials of receivers encrypted."""
 
 HIDDEN = "..."
-"""Stands for a credential, such as the part of a URL that works like a password."""
+"""The placeholder for a redacted credential, such as the secret part of a URL."""
 
 _URL = re.compile(r"(?:[^/?#]*@)?(?P<host>[^/?#]*)/*(?P<path>[^?#]*)\??(?P<query>[^#]*)")
 
 
 class Receiver(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Who is told, and how: the body of a resource of the kind `receiver`."""
+    """A notification destination and its settings. Stored as the body of a `receiver` resource."""
 
     kind: Literal["mail", "webhook", "apprise", "ping"]
     to: str
     """A mail address, or a URL."""
     on: tuple[EventType, ...] = DEFAULT_EVENTS
     every_job: bool = True
-    """True: the receiver is notified of all jobs that name no receiver of their own."""
+    """True: the receiver is notified about every job that does not list its own receivers."""
     digest: str = ""
-    """When a daily summary is sent, as `07:00`; "" = never."""
+    """The time of day of the daily summary, such as `07:00`; "" = no summary."""
     timezone: str = ""
-    """The zone of `digest`; "" = UTC."""
+    """The time zone of `digest`; "" = UTC."""
     server: str = ""
     """The mail server, as `smtp://USER@HOST:587`."""
     sender: str = ""
-    """The address that mail comes from; "" = the user at the mail server, or a name of this machine's."""
+    """The From address of mail; "" = the user at the mail server, or an address derived from this machine's name."""
     password: str = ""
-    """The password at the mail server, or the key that signs the body of a webhook. No answer shows it."""
+    """The SMTP password, or the key that signs webhook payloads. Never included in API responses."""
     template: str = ""
-    """The JSON body of a webhook, with placeholders; "" = our own."""
+    """A template for the JSON payload of a webhook, with placeholders; "" = meshcron's own payload."""
     format: str = ""
-    """The body of a webhook without a template: one of FORMATS; "" = as the URL suggests. Since protocol 4."""
+    """The payload format of a webhook without a template: one of FORMATS; "" = detect from the URL. Since protocol
+    4."""
     headers: tuple[tuple[str, str], ...] = ()
-    """More HTTP headers of a webhook or ping, as (name, value). No answer shows the values. Since protocol 4."""
+    """Extra HTTP headers of a webhook or ping, as (name, value). API responses omit the values. Since protocol 4."""
     ca: str = ""
     """The certificates (PEM) to trust instead of the system's. Since protocol 4."""
     sealed: str = ""
-    """The encrypted `to`, `password`, `template` and `headers`. Those fields are then `masked`. Since protocol 4."""
+    """The encrypted `to`, `password`, `template` and `headers`. Those fields then hold placeholders. Since protocol
+    4."""
     data_key: str = ""
     """The name of the data key that decrypts `sealed`. Since protocol 4."""
 
     @property
     def is_plain(self) -> bool:
-        """Whether it has credentials that are not encrypted. Every URL counts as one."""
+        """Whether the receiver has unencrypted credentials. Every URL counts as a credential."""
         return not self.sealed and (self.kind != "mail" or bool(self.password))
 
 
 def masked(receiver: Receiver) -> Receiver:
-    """A receiver with placeholders for its credentials. The catalog stores the result, so it must not change."""
+    """Return a copy of the receiver with its credentials redacted. The result is replicated, so it must not change."""
     return replace(
         receiver,
         to=receiver.to if receiver.kind == "mail" else _masked_url(receiver),
@@ -104,7 +106,8 @@ def masked(receiver: Receiver) -> Receiver:
 
 
 def _masked_url(receiver: Receiver) -> str:
-    """Most of a chat service's URL is secret. In a URL of Apprise, the host may be a token too."""
+    """Redact a receiver's URL. The path of a chat service's URL is secret, and an Apprise URL may have a token as its
+    host."""
     scheme, _, rest = receiver.to.partition("://")
     url = _URL.match(rest)
     if receiver.kind == "apprise" or url is None:
@@ -113,20 +116,20 @@ def _masked_url(receiver: Receiver) -> str:
 
 
 class NotifyRule(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """Who is told of one job, and of what: the job's field `notify`."""
+    """A job's `notify` field: which receivers are notified, and of which events."""
 
     on: tuple[EventType, ...] | None = None
-    """None = use the `on` of each receiver."""
+    """The event types to send; None = each receiver's own `on` list."""
     to: tuple[str, ...] | None = None
     """Names of receivers. None = all receivers with `every_job`."""
     after: int = 1
-    """Notify only after this many failures in a row."""
+    """Notify only after this many consecutive failures."""
 
 
 class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """One thing that happened to a job or a machine.
+    """One event concerning a job or a machine, to be included in a notification message.
 
-    A daily summary has a first notice without a job, whose `count` is the number of runs that ended. One notice follows
+    A daily summary starts with a notice without a job, whose `count` is the number of finished runs. One notice follows
     for each job that failed or was skipped, with `status` and `count`.
     """
 
@@ -145,35 +148,36 @@ class Notice(Struct, frozen=True, omit_defaults=True, kw_only=True):
     output_tail: str = ""
     """The last lines of output, shortened."""
     count: int = 1
-    """How often it happened in a row."""
+    """The number of consecutive occurrences of the event."""
     last_success_wall_us: int = 0
     """When the job last succeeded; 0 = never, or not known."""
     last_success_agent: str = ""
-    """The machine that `last_success_wall_us` is about; "" = any. Set just before sending, and never stored."""
+    """The machine to which `last_success_wall_us` refers; "" = any machine. Set just before sending, and never
+    stored."""
     never_succeeded: bool = False
-    """There is certainly no earlier success. Set like `last_success_agent`."""
+    """True if the job is known to have never succeeded. Set just before sending, and never stored."""
     not_before_us: int = 0
-    """When a tick that was decided ahead of time is due, in cluster time; 0 = it is past. Since protocol 4."""
+    """The earliest cluster time for sending, if the tick was skipped before it was due; else 0. Since protocol 4."""
     jobs: tuple[str, ...] = ()
-    """The first of the jobs that a machine event affects. Since protocol 4."""
+    """The first NAMES_MAX jobs that a machine event affects. Since protocol 4."""
     job_count: int = 0
-    """How many jobs it affects in all. Since protocol 4."""
+    """The total number of jobs that a machine event affects. Since protocol 4."""
     offline: tuple[str, ...] = ()
     """The machines that are offline at `no_quorum`, or still offline at `machine_up`. Since protocol 4."""
 
 
 class Outage(Struct, frozen=True, kw_only=True):
-    """A time without a leader that was reported with `no_quorum`. Since protocol 4."""
+    """A period without a leader that was reported with a `no_quorum` notification. Since protocol 4."""
 
     number: int
-    """Higher than that of every outage that has ended."""
+    """A sequence number, higher than that of every earlier outage."""
     sender: str
-    """The name of the machine that reported it."""
+    """The name of the machine that sent the notification."""
     since_wall_us: int
     offline: tuple[str, ...]
-    """The machines that the report named."""
+    """The machines that the notification listed as offline."""
     receivers: tuple[str, ...] = ()
-    """The receivers that have the report."""
+    """The receivers that were already notified."""
 
 
 def is_sometimes_offline(facts: Mapping[str, str]) -> bool:
@@ -182,57 +186,57 @@ def is_sometimes_offline(facts: Mapping[str, str]) -> bool:
 
 
 def no_success(*, is_never: bool) -> str:
-    """What notifications and pages show instead of the time of a last success."""
+    """Return the text to show for a job without a known last success."""
     return "never" if is_never else "none in the stored history"
 
 
 class Message(Struct, frozen=True, kw_only=True):
-    """A batch of notices for one receiver. A retry has the same id, so the receiver can recognize it."""
+    """A batch of notices for one receiver. Retries reuse the id, so that the receiver can deduplicate them."""
 
     id: str
     receiver: str
     """The name of the receiver."""
     to: str = ""
-    """An address instead of the receiver's own: that of the owner of the job."""
+    """An address that overrides the receiver's own: the mail address of the job's owner."""
     notices: tuple[Notice, ...]
     omitted: int = 0
-    """How many older notices were dropped because too many waited."""
+    """The number of older notices that were dropped because the queue was full."""
 
 
 class SendResult(Struct, frozen=True):
     """The result of one attempt to send a message."""
 
     error: str = ""
-    """Why the receiver did not accept the message; "" = it did."""
+    """The delivery error; "" = the message was delivered."""
     is_final: bool = False
     """The error is permanent, so the message is not retried."""
     retry_after_us: int = 0
-    """How long the receiver wants no further request."""
+    """How long to wait before the next request, if the receiver asked for a delay (`Retry-After`)."""
     is_partial: bool = False
-    """Some recipients have the message, and others may accept it later. It is retried until the next one is due."""
+    """Only some recipients accepted the message. It is retried until the next message is due."""
 
 
 class Delivery(Struct, frozen=True, kw_only=True):
-    """How the last try to send a message to one address went."""
+    """The status of the last delivery attempt to one address of a receiver."""
 
     receiver: str
     to: str = ""
-    """As in Message."""
+    """The address that overrides the receiver's own, as in `Message.to`."""
     said: str = ""
-    """Why the receiver did not take the message; "" = it took it."""
+    """The delivery error; "" = the message was delivered."""
     at_wall_us: int
     next_wall_us: int = 0
-    """When the next try is due; 0 = no message waits for one."""
+    """When the next attempt is due; 0 = no retry is pending."""
     waiting: int = 0
-    """How many notices wait."""
+    """The number of queued notices."""
     given_up: int = 0
-    """How many notices were never delivered, since the receiver last took a message."""
+    """The number of notices abandoned since the last successful delivery."""
 
 
 class ReceiverTestResult(Struct, frozen=True, kw_only=True):
-    """The result of a test message sent by one agent."""
+    """The result of sending a test notification from one agent."""
 
     agent: str
     said: str
-    """Why the receiver did not take it; "" = it took it."""
+    """The delivery error; "" = the message was delivered."""
     took_ms: int = 0

@@ -19,20 +19,20 @@ class Paused(Struct, frozen=True, omit_defaults=True):
     """A pause of the whole cluster, or of the machines with a tag."""
 
     tag: str = ""
-    """`role=web`; "" = the whole cluster."""
+    """The tag of the paused machines, such as `role=web`; "" = the whole cluster."""
     since_wall_us: int = 0
     until_wall_us: int = 0
-    """0 = until somebody resumes."""
+    """When the pause expires; 0 = it lasts until resumed manually."""
     by: str = ""
     allow_new_jobs: bool = False
     """Whether jobs can be created during a pause of the whole cluster. Dkron's pause refuses them."""
 
     def covers(self, wall_us: int) -> bool:
-        """Whether a tick at this instant is skipped."""
+        """Whether the given time falls within the pause."""
         return self.since_wall_us <= wall_us and (not self.until_wall_us or wall_us < self.until_wall_us)
 
     def selects(self, tags: Mapping[str, str], facts: Mapping[str, str]) -> bool:
-        """Whether this is the pause of a tag that a machine has. Built-in tags match as they do for jobs."""
+        """Whether this pause targets a tag of the machine with these tags and host attributes."""
         key, _, value = self.tag.partition("=")
         return bool(self.tag) and has_tags({key: value}, tags, facts)
 
@@ -43,19 +43,19 @@ class Paused(Struct, frozen=True, omit_defaults=True):
 
 
 def of_job(job: Job) -> Paused | None:
-    """The pause of a job itself, None where it has none. It may be over."""
+    """Return the job's own pause, which may have expired, or None if it has none."""
     if not job.paused_until:
         return None
     return Paused(until_wall_us=job.paused_until if job.paused_until < FOR_GOOD_US else 0, by=job.paused_by)
 
 
 def pause_words(until_wall_us: int, by: str, whose: str = "") -> str:
-    """A pause in words. The time is UTC, since every agent must write the same record."""
+    """Format a pause as a stored skip reason. The time is in UTC, because every agent must produce the same text."""
     until = f" until {time_words(until_wall_us)}" if until_wall_us else ""
     return f"{whose}paused{until}{f' by {by}' if by else ''}"
 
 
 def time_words(wall_us: int) -> str:
-    """An instant as `2030-01-31 14:00 UTC`, with seconds where it has some."""
+    """Format a time as `2030-01-31 14:00 UTC`, with seconds if they are not zero."""
     moment = _EPOCH + timedelta(seconds=min(wall_us, FOR_GOOD_US) // SECOND_US)
     return moment.strftime("%Y-%m-%d %H:%M:%S UTC" if moment.second else "%Y-%m-%d %H:%M UTC")

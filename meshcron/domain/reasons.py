@@ -9,10 +9,10 @@ import re
 from enum import Enum, auto
 
 MACHINE_RESTARTED = "the machine restarted"
-"""The stored reason of an execution that a shutdown or a power loss ended."""
+"""The stored reason of an execution that was ended by a shutdown or a power loss."""
 
 WAS_LOST = "was lost: "
-"""Precedes the earlier reason of a lost execution whose machine reported on it later."""
+"""The prefix for the earlier reason of a lost execution, added when its machine reports the result later."""
 
 
 class Reason(Enum):
@@ -20,7 +20,7 @@ class Reason(Enum):
 
     AGENT_DOWN = auto()
     AGENT_DOWN_SUPERSEDED = auto()
-    """The machine was down, and a later run catches up."""
+    """The machine was offline, and a later run catches up instead."""
     NOT_A_MEMBER = auto()
     AGENT_GONE = auto()
     """The machine was removed, or its agent has restarted."""
@@ -30,7 +30,7 @@ class Reason(Enum):
     NO_MATCHING_AGENT = auto()
     MISSED = auto()
     MISSED_SUPERSEDED = auto()
-    """The cluster was down, and a later tick catches up."""
+    """The cluster was down, and a later tick catches up instead."""
     CLUSTER_RECOVERED = auto()
     LATE = auto()
     LOCK = auto()
@@ -63,7 +63,7 @@ _PREFIXES = {
     "calendar": Reason.CALENDAR,
     "stopped": Reason.STOPPED,
 }
-"""The first prefix that matches applies."""
+"""Maps prefixes of stored reasons to codes. The first matching prefix applies."""
 
 _SHOWN = {
     Reason.AGENT_SILENT: "the machine stopped responding",
@@ -88,9 +88,9 @@ _ENDING = re.compile(r"(killed by signal|exit code) ([0-9]{1,3})")
 
 
 def explained(text: str) -> str:
-    """A stored reason as pages, the command line and notifications show it.
+    """Translate a stored reason into the text shown on pages, in the terminal and in notifications.
 
-    A timeout or a kill by meshcron has no reason, so a signal in a reason came from elsewhere.
+    A timeout or a kill by meshcron stores no reason, so a signal named in a reason came from outside meshcron.
     """
     first, separator, rest = text.partition("; ")
     if first.startswith(WAS_LOST):
@@ -112,7 +112,7 @@ def _explained_ending(text: str) -> str:
 
 
 def reason_of(text: str) -> Reason:
-    """The code of a stored reason."""
+    """Classify a stored reason text."""
     tag, is_pause, _ = text.partition(" is paused")
     if is_pause and "=" in tag and not text.startswith("calendar "):
         return Reason.PAUSED
@@ -120,8 +120,8 @@ def reason_of(text: str) -> Reason:
 
 
 def prefix_reason_of(text: str) -> Reason:
-    """The code that released agents derive. It misreads the pause of a tag such as `latency=low` as LATE.
+    """Classify a stored reason as released agents do, including their bug: a paused tag `latency=low` is read as LATE.
 
-    Replicated state must use this before protocol 4, so that all agents compute the same rows.
+    Replicated state must use this function before protocol 4, so that all agents compute the same rows.
     """
     return next((reason for prefix, reason in _PREFIXES.items() if text.startswith(prefix)), Reason.OTHER)

@@ -13,13 +13,14 @@ FAILURES = frozenset({"failed", "timeout", "lost"})
 """The outcomes that count as failures. A retry may follow them."""
 
 _WORST_FIRST = ("running", "waiting", "armed", "failed", "timeout", "lost", "killed", "success", "skipped")
-"""A run with an open execution has no result yet. A run is skipped only if it ran nowhere."""
+"""Statuses in order of precedence. A run with an unfinished execution has no result yet, and a run is skipped only if
+it ran nowhere."""
 
 Item = TypeVar("Item")
 
 
 class Attempt(NamedTuple):
-    """The fields of an execution that decide the result."""
+    """The fields of an execution that determine the result of its run."""
 
     number: int
     machine: str
@@ -27,7 +28,7 @@ class Attempt(NamedTuple):
 
 
 def decisive(executions: Iterable[Item], attempt_of: Callable[[Item], Attempt]) -> list[Item]:
-    """The executions that decide the result of one run. Skipped ones count only if there are no others."""
+    """Return the executions that determine the result of one run. Skipped ones count only if there are no others."""
     every = list(executions)
     return last_attempts((one for one in every if attempt_of(one).status != "skipped"), attempt_of) or every
 
@@ -57,5 +58,5 @@ def last_attempts(executions: Iterable[Item], attempt_of: Callable[[Item], Attem
 
 
 def worst(statuses: Iterable[str]) -> str:
-    """The result of a run, from the statuses of its decisive executions. There must be at least one."""
+    """Return the result of a run, given the statuses of its decisive executions. `statuses` must not be empty."""
     return min(statuses, key=_WORST_FIRST.index)

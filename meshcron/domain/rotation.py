@@ -15,22 +15,22 @@ NAME = "current"
 """The kind and name of the resource that holds the `Rotation`."""
 
 ROTATION_SINCE = 4
-"""The first protocol with that resource."""
+"""The first protocol version that supports the `cluster_key` resource."""
 
 
 class Rotation(Struct, frozen=True):
-    """The result of the last rotation. A cluster that never had one has the default values."""
+    """The record of the last rotation of the cluster key. All fields are empty if the key was never rotated."""
 
     fingerprint: str = ""
     retired: dict[str, str] = {}
-    """The keys that rotations replaced, oldest first: fingerprint -> name of its vault (vault.py)."""
+    """The replaced keys, oldest first. Maps each fingerprint to the name of its vault (vault.py)."""
     sealed: dict[str, str] = {}
-    """The new key, encrypted for the public key of a member, by node id."""
+    """The new key, encrypted with each member's public key, by node id."""
     request: str = ""
     """The idempotency key of the request that asked for the rotation."""
 
     def as_resource(self) -> Resource:
-        """The stored form."""
+        """Encode the rotation as a resource for storage."""
         return Resource(KIND, NAME, msgspec.json.encode(self).decode())
 
 
@@ -47,7 +47,7 @@ class KeyReport(Struct, frozen=True):
 
 
 class MachineKey(Struct, frozen=True):
-    """The key of one member."""
+    """The status of the cluster key on one member."""
 
     name: str
     key: KeyReport | None
@@ -55,7 +55,7 @@ class MachineKey(Struct, frozen=True):
 
 
 def rotation_of(resources: Mapping[tuple[ResourceKind, str], Resource]) -> Rotation:
-    """The last rotation. Repeated calls decode nothing."""
+    """Return the last key rotation recorded in `resources`. The decoded value is cached."""
     stored = resources.get((KIND, NAME))
     return _decoded(stored.body if stored else "{}")
 

@@ -26,7 +26,7 @@ MAGIC = b"meshcron backup\n"
 VERSION = 1
 
 LABEL = "backup"
-"""The label with which the key of the records is derived from the cluster key."""
+"""The label used to derive the encryption key of the records from the cluster key."""
 
 BLOCK_BYTES_MAX = 16 * 1024 * 1024
 """The limit for one block, also after decompression. Rows come in chunks of 256 KiB."""
@@ -44,11 +44,11 @@ _MESSAGE = sodium.crypto_secretstream_xchacha20poly1305_TAG_MESSAGE
 _FINAL = sodium.crypto_secretstream_xchacha20poly1305_TAG_FINAL
 
 Read = Callable[[int], bytes]
-"""Returns that many bytes, or fewer at the end of the input."""
+"""A function that reads the given number of bytes, or fewer at the end of the input."""
 
 
 class BadBackup(MeshcronError):
-    """A backup cannot be read. The text says why, and follows the name of the file."""
+    """A backup file cannot be read. The message is worded to follow the file's name, as in "FILE is damaged"."""
 
     code = "bad_backup"
 
@@ -63,16 +63,16 @@ class SealedKey(Struct, frozen=True, kw_only=True):
 
 
 class Header(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What can be read without a key."""
+    """The unencrypted header of a backup file."""
 
     fingerprint: Annotated[str, msgspec.Meta(pattern=r"\A[0-9a-f]{16}\Z")]
-    """Names the cluster key that decrypts the records."""
+    """The fingerprint of the cluster key that decrypts the records."""
     taken_wall_us: int
     key: SealedKey | None = None
 
 
 class Manifest(Struct, frozen=True, kw_only=True):
-    """The first record."""
+    """The first encrypted record of a backup: its origin and the layout of its tables."""
 
     cluster: str
     taken_wall_us: int
@@ -82,14 +82,15 @@ class Manifest(Struct, frozen=True, kw_only=True):
     columns: dict[str, tuple[str, ...]]
     """The columns of each table, in the order of the values in a row."""
     gates: tuple[tuple[str, int], ...]
-    """The host and gate port of each member that may hold the log. A restore checks that they are gone."""
+    """The host and join port of each member that may be a replica. A restore checks that none of them is still
+    running."""
 
 
-# blocks: they need no key
+# Blocks (no key needed)
 
 
 def file_of(header: Header, blocks: Iterable[bytes]) -> Iterator[bytes]:
-    """The bytes of a file with this header and these encrypted blocks."""
+    """Yield the bytes of a backup file: the header, the encrypted blocks and the checksum."""
     first = msgspec.json.encode(header)
     start = MAGIC + _NUMBER.pack(VERSION) + _NUMBER.pack(len(first)) + first
     checksum = hashlib.sha256(start)
@@ -103,7 +104,7 @@ def file_of(header: Header, blocks: Iterable[bytes]) -> Iterator[bytes]:
 
 
 class Reader:
-    """Reads one file from its start. Every method raises BadBackup."""
+    """Reads a backup file sequentially. Every method raises BadBackup if the file is invalid."""
 
     def __init__(self, read: Read) -> None:
         self._read = read
@@ -120,7 +121,7 @@ class Reader:
             raise _damaged("its header is invalid") from None
 
     def blocks(self) -> Iterator[bytes]:
-        """The encrypted blocks. The file is known to be complete only when the iterator is exhausted."""
+        """Yield the encrypted blocks. The checksum is verified only when the iterator is exhausted."""
         while block := self._block():
             yield block
         expected = self._checksum.digest()
@@ -155,11 +156,11 @@ def _damaged(why: str) -> BadBackup:
     return BadBackup(f"is damaged: {why}; use another copy")
 
 
-# records: they need the key
+# Records (key needed)
 
 
 def encrypted(key: bytes, manifest: Manifest, chunks: Iterable[tuple[str, bytes]]) -> Iterator[bytes]:
-    """The blocks of a backup. Each chunk is the name of a table, and some of its rows as a JSON array of arrays."""
+    """Compress and encrypt a backup into blocks. Each chunk is a table name and some rows as a JSON array of arrays."""
     state = sodium.crypto_secretstream_xchacha20poly1305_state()
 
     def block(record: bytes, tag: int = _MESSAGE) -> bytes:
@@ -173,7 +174,7 @@ def encrypted(key: bytes, manifest: Manifest, chunks: Iterable[tuple[str, bytes]
 
 
 def decrypted(key: bytes, blocks: Iterator[bytes]) -> tuple[Manifest, Iterator[tuple[str, bytes]]]:
-    """The reverse of `encrypted`. This function and its iterator raise BadBackup."""
+    """Decrypt blocks into the manifest and the (table, rows) chunks. Both the call and the iterator raise BadBackup."""
     records = _records(key, blocks)
     try:
         manifest = msgspec.json.decode(next(records, b""), type=Manifest)
@@ -203,18 +204,18 @@ def _records(key: bytes, blocks: Iterator[bytes]) -> Iterator[bytes]:
     raise _damaged("its last records are missing")
 
 
-# the cluster key in the header
+# The cluster key in the header
 
 
 def seal_key(key_text: str, passphrase: str) -> SealedKey:
-    """Encrypt the text of a cluster key."""
+    """Encrypt a cluster key with a passphrase."""
     salt = random(argon2id.SALTBYTES)
     sealed = _box(passphrase, salt, PASSES, MEMORY_BYTES).encrypt(key_text.encode(), MAGIC)
     return SealedKey(salt=salt, passes=PASSES, memory_bytes=MEMORY_BYTES, sealed=bytes(sealed))
 
 
 def open_key(key: SealedKey, passphrase: str) -> str | None:
-    """The text of the cluster key; None if the passphrase is wrong. Raises BadBackup."""
+    """Decrypt the cluster key, or return None if the passphrase is wrong. Raises BadBackup."""
     affordable = 0 < key.passes <= PASSES_MAX and argon2id.MEMLIMIT_MIN <= key.memory_bytes <= MEMORY_BYTES_MAX
     if not affordable or len(key.salt) != argon2id.SALTBYTES:
         raise _damaged("its key has invalid parameters")
@@ -226,5 +227,5 @@ def open_key(key: SealedKey, passphrase: str) -> str | None:
 
 
 def _box(passphrase: str, salt: bytes, passes: int, memory_bytes: int) -> Aead:
-    typed = unicodedata.normalize("NFC", passphrase).encode()  # systems differ in how they store an accented letter
+    typed = unicodedata.normalize("NFC", passphrase).encode()  # systems encode accented letters differently
     return Aead(argon2id.kdf(Aead.KEY_SIZE, typed, salt, opslimit=passes, memlimit=memory_bytes))

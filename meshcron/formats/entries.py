@@ -1,7 +1,7 @@
 """The entries of the replicated log.
 
-An entry contains all its decisions, so applying it needs no clock and no random numbers. An entry has no effect if its
-assumptions no longer hold. Then the leader decides again.
+An entry contains every decision that it needs, so applying it requires no clock and no random numbers. If its
+preconditions no longer hold, the entry has no effect and the leader decides again.
 """
 
 from __future__ import annotations
@@ -23,13 +23,13 @@ ENTRY_BYTES_MAX = 256 * 1024
 """The largest size of an entry as JSON. It is checked before the entry enters the log."""
 
 UNCHANGED = -1
-"""In `next_wall_us`: this entry does not touch the job's cursor."""
+"""A value of `next_wall_us` which means that the entry does not move the job's schedule cursor."""
 
 
 class Once(Struct, frozen=True, array_like=True):
-    """The idempotency key of a call.
+    """The idempotency key of a request, and the time at which the request was received.
 
-    If this key was answered less than ten minutes ago, the entry has no effect and the call gets the first answer.
+    If the key was used less than ten minutes ago, the entry has no effect and the client gets the original response.
     """
 
     key: str
@@ -37,14 +37,14 @@ class Once(Struct, frozen=True, array_like=True):
 
 
 class Noted(Struct, frozen=True, kw_only=True):
-    """An entry that may carry an audit note."""
+    """The base class of entries that may carry an audit note."""
 
     note: Note | None = None
-    """Who asked for the entry. The note does not change the entry's effect, so it needs no new protocol."""
+    """Audit information. It does not change the entry's effect, so it needs no new protocol version."""
 
 
 class Noop(Struct, frozen=True, tag="noop"):
-    """First entry of a term. Carries cluster time and wall time, read at the same moment."""
+    """The first entry of a leader's term. It records cluster time and wall time, read at the same moment."""
 
     cluster_us: int
     wall_us: int
@@ -52,7 +52,7 @@ class Noop(Struct, frozen=True, tag="noop"):
 
 
 class Formed(Struct, frozen=True, tag="formed"):
-    """First entry of a cluster: its id, its first member and that member's and the admin's tokens."""
+    """The first entry of a cluster's log: the cluster id, the first member, and the initial API tokens."""
 
     cluster: str
     member: Member
@@ -60,10 +60,10 @@ class Formed(Struct, frozen=True, tag="formed"):
 
 
 class Recovered(Struct, frozen=True, tag="recovered"):
-    """An operator recovered the cluster.
+    """Records a manual recovery after the loss of quorum.
 
-    `member` becomes the only voter, and all other members that may hold the log are removed. Open executions become
-    `lost`. So does every tick up to `until_wall_us`, because it may have run.
+    `member` becomes the only voter, and all other members that may be replicas are removed. Unfinished executions
+    become `lost`. So does every tick up to `until_wall_us`, because it may have run.
     """
 
     member: Member
@@ -72,11 +72,11 @@ class Recovered(Struct, frozen=True, tag="recovered"):
 
 
 class MemberPut(Noted, frozen=True, tag="member_put", omit_defaults=True):
-    """Add a member, or change its committed facts.
+    """Add a member, or update its name, priority or flags.
 
-    `tokens`: the member's local token. `replaces`: the number of a silent member whose name the new member takes; -1 =
-    none. The silent member leaves at `cluster_us`. If it is a voter, it first loses only its name, and leaves once its
-    seat is gone.
+    `tokens` holds the member's local API token. `replaces` is the number of an offline member whose name the new member
+    takes; -1 = none. That member is removed at `cluster_us`. If it is a voter, it is renamed first, and removed after
+    it has lost its vote.
     """
 
     member: Member
@@ -87,7 +87,7 @@ class MemberPut(Noted, frozen=True, tag="member_put", omit_defaults=True):
 
 
 class Described(Struct, frozen=True, array_like=True):
-    """The tags and facts that a member, named by its roster number, last gave itself."""
+    """The tags and host attributes that a member last reported. `number` is the member number."""
 
     number: int
     tags: dict[str, str]
@@ -95,16 +95,16 @@ class Described(Struct, frozen=True, array_like=True):
 
 
 class MemberTags(Struct, frozen=True, tag="member_tags"):
-    """The tags and facts of members.
+    """Records the tags and host attributes of members. Since protocol 2.
 
-    They tell a new leader which jobs a member should run, before the leader has heard that member. Since protocol 2.
+    They tell a new leader which jobs a member should run, before that member's first heartbeat arrives.
     """
 
     items: tuple[Described, ...]
 
 
 class TagsAssigned(Noted, frozen=True, tag="tags_assigned", omit_defaults=True):
-    """An admin sets tags of a member, and removes those whose value is None. Since protocol 4."""
+    """Set admin-assigned tags on a member, and remove the tags whose value is None. Since protocol 4."""
 
     node_id: str
     changes: dict[str, str | None]
@@ -112,9 +112,9 @@ class TagsAssigned(Noted, frozen=True, tag="tags_assigned", omit_defaults=True):
 
 
 class MemberStarted(Struct, frozen=True, tag="member_started", kw_only=True):
-    """A member has started, and each of these `@reboot` jobs must run on it.
+    """Records that a member has booted, and lists the `@reboot` jobs that must run on it.
 
-    The entry has no effect if that start, or a later one, is already known.
+    The entry has no effect if this incarnation of the agent (`start`), or a later one, is already recorded.
     """
 
     number: int
@@ -125,7 +125,7 @@ class MemberStarted(Struct, frozen=True, tag="member_started", kw_only=True):
 
 
 class MemberRemove(Struct, frozen=True, tag="member_remove"):
-    """A member has left or was removed, and its open executions are lost. It has already stopped being a voter."""
+    """Remove a member that is no longer a voter. Its unfinished executions become `lost`."""
 
     number: int
     cluster_us: int
@@ -133,15 +133,15 @@ class MemberRemove(Struct, frozen=True, tag="member_remove"):
 
 
 class Roster(Struct, frozen=True, tag="roster"):
-    """The node ids of the voters. The change takes effect as soon as the entry is in a log (Raft, section 6)."""
+    """A Raft configuration change: the node ids of the new voters. It takes effect when appended (Raft, section 6)."""
 
     voters: tuple[str, ...]
 
 
 class HandOver(Struct, frozen=True, tag="hand_over"):
-    """The leader hands over to a voter of higher priority.
+    """Records a leadership transfer to a voter of higher priority.
 
-    The entry tells every later leader when the last hand-over happened.
+    Later leaders use the entry to rate-limit transfers.
     """
 
     to: str
@@ -158,13 +158,14 @@ class Dissolve(Struct, frozen=True, tag="dissolve"):
 
 
 class ProtocolVersion(Struct, frozen=True, tag="config"):
-    """From here on the cluster speaks this protocol (protocol.py). It only rises."""
+    """Raise the protocol version of the cluster (protocol.py). The version never decreases."""
 
     protocol: int
 
 
 class JobPut(Noted, frozen=True, tag="job_put", kw_only=True, omit_defaults=True):
-    """Create or replace a job. Assumes that the job's revision (0 = none) and cursor are as the leader saw them."""
+    """Create or replace a job, provided that its revision (0 = new job) and cursor are still those that the leader
+    saw."""
 
     job: Job
     seen_revision: int
@@ -172,13 +173,13 @@ class JobPut(Noted, frozen=True, tag="job_put", kw_only=True, omit_defaults=True
     wall_us: int
     cursor_wall_us: int
     next_wall_us: int
-    """First tick of the new definition after the cursor, 0 = never."""
+    """The first tick of the new definition after the cursor; 0 = never."""
     call: str = ""
     once: Once | None = None
 
 
 class JobDelete(Noted, frozen=True, tag="job_delete", omit_defaults=True):
-    """Delete a job. Assumes its revision."""
+    """Delete a job, provided that its revision is still `seen_revision`."""
 
     uid: int
     seen_revision: int
@@ -187,7 +188,10 @@ class JobDelete(Noted, frozen=True, tag="job_delete", omit_defaults=True):
 
 
 class Intent(Struct, frozen=True, array_like=True):
-    """Launch one attempt of one run on `targets`. Without targets: one `skipped` record with `reason`."""
+    """The leader's decision to launch one attempt of a run on the members in `targets`.
+
+    Without targets, the run is recorded as `skipped` with `reason`.
+    """
 
     uid: int
     revision: int
@@ -200,20 +204,20 @@ class Intent(Struct, frozen=True, array_like=True):
     targets: tuple[int, ...]
     next_wall_us: int = UNCHANGED
     run_id: str = ""
-    """"" = the run of (uid, epoch, tick)."""
+    """The id of the run; "" = derive it from (uid, epoch, tick)."""
     owed_key: str = ""
-    """The owed row that this intent consumes. Without that row the intent has no effect."""
+    """The key of the pending run that this intent consumes. If that row no longer exists, the intent has no effect."""
     reason: str = ""
     env: dict[str, str] | None = None
     down: tuple[int, ...] = ()
-    """Members that should run it and are known to be down: each gets a `skipped` record."""
+    """Selected members that are offline. Each gets a `skipped` record."""
     held: tuple[int, ...] = ()
-    """Members that should run it and are paused: each gets a `skipped` record with `reason`. Since protocol 3."""
+    """Selected members that are paused. Each gets a `skipped` record with `reason`. Since protocol 3."""
 
 
 class Intents(Noted, frozen=True, tag="intents", omit_defaults=True):
-    """Decisions to launch, each with its job's new cursor (an intent whose `next_wall_us` is given moves the cursor to
-    its tick)."""
+    """A batch of decisions to launch runs. An intent that sets `next_wall_us` also advances its job's cursor to its
+    tick."""
 
     cluster_us: int
     wall_us: int
@@ -222,17 +226,17 @@ class Intents(Noted, frozen=True, tag="intents", omit_defaults=True):
     call: str = ""
     once: Once | None = None
     named: bool = False
-    """Somebody chose the agents by name. Since protocol 3."""
+    """True if the user selected the machines by name. Since protocol 3."""
 
 
 class Started(Struct, frozen=True, tag="started"):
-    """Processes have started. This entry is logged lazily, and nothing waits for it."""
+    """Records that processes have started. The entry is written lazily, and nothing waits for it."""
 
     items: tuple[StartedItem, ...]
 
 
 class Results(Struct, frozen=True, tag="results"):
-    """The final results of executions, with the instant from which retry delays count."""
+    """Records the final results of executions. Retry delays are measured from `cluster_us`."""
 
     cluster_us: int
     items: tuple[ResultItem, ...]
@@ -241,16 +245,16 @@ class Results(Struct, frozen=True, tag="results"):
 
 
 class Joined(Struct, frozen=True, array_like=True):
-    """Identifies a job's last record, which holds ticks that were skipped for the same reason."""
+    """Identifies the existing record of skipped ticks that a `Skip` entry extends."""
 
     index: int
-    """The `index` of that record."""
+    """The `index` of the record."""
     from_wall_us: int
     count: int
 
 
 class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
-    """Ticks of one job that do not run, from first to last, for one reason. Moves the cursor to the last."""
+    """Record a range of a job's ticks as skipped for one reason, and advance the job's cursor to the last of them."""
 
     uid: int
     revision: int
@@ -261,16 +265,16 @@ class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
     reason: str
     next_wall_us: int
     lost: bool = False
-    """Whether they ran is unknown: recorded as `lost`, not as `skipped`."""
+    """True if it is unknown whether the ticks ran. They are then recorded as `lost` instead of `skipped`."""
     joins: Joined | None = None
-    """The record that these ticks are added to; None = they get one of their own. Since protocol 3."""
+    """The existing record to extend with these ticks; None = create a new record. Since protocol 3."""
 
 
 class Queued(Noted, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
-    """A tick that has to wait.
+    """Queue a run that cannot start yet.
 
-    It waits until the job's open run is final (`queue`), until that run is killed (`replace`), or until the job's lock
-    is free (`lock`, since protocol 3).
+    It waits until the job's current run has finished (`queued`), until that run is killed (`replace`), or until the
+    job's lock is free (`lock`, since protocol 3).
     """
 
     uid: int
@@ -282,27 +286,29 @@ class Queued(Noted, frozen=True, tag="queued", kw_only=True, omit_defaults=True)
     trigger: Trigger = "schedule"
     run_id: str = ""
     owed_key: str = ""
-    """The owed row of a child that this entry replaces. Without that row the entry has no effect."""
+    """The key of the pending child run that this entry replaces. If that row no longer exists, the entry has no
+    effect."""
     env: dict[str, str] | None = None
     node_id: str = ""
-    """For `@reboot`: the agent that started. With `named`: the chosen agents' node ids, separated by spaces."""
+    """For `@reboot`, the node id of the agent that started. With `named`, the selected node ids, separated by
+    spaces."""
     call: str = ""
     once: Once | None = None
     named: bool = False
-    """Somebody chose the agents by name. Since protocol 3."""
+    """True if the user selected the machines by name. Since protocol 3."""
 
 
 class Reseat(Struct, frozen=True, tag="reseat"):
-    """New cursors after a change of the clock epoch: (uid, revision, epoch, cursor, next)."""
+    """Reset the schedule cursors of jobs after the clock stepped back. Each item is (uid, revision, epoch, cursor,
+    next)."""
 
     items: tuple[tuple[int, int, int, int, int], ...]
 
 
 class StopEntry(Noted, frozen=True, tag="stop", omit_defaults=True):
-    """Stop executions.
+    """Cancel executions that have not started. With `kill`, also terminate their running processes.
 
-    With `kill`, running processes are ended too. The owed attempts of `run_ids` and the retries of the executions
-    become `skipped: stopped`.
+    The pending attempts of `run_ids` and the retries of the executions are recorded as `skipped: stopped`.
     """
 
     execution_ids: tuple[str, ...]
@@ -311,11 +317,11 @@ class StopEntry(Noted, frozen=True, tag="stop", omit_defaults=True):
     call: str = ""
     once: Once | None = None
     reason: str = ""
-    """Why those that have not started are skipped; "" = somebody stopped them. Since protocol 3."""
+    """The skip reason for executions that have not started; "" = stopped by a user. Since protocol 3."""
 
 
 class Pause(Noted, frozen=True, tag="pause", omit_defaults=True):
-    """Scheduling stops (or goes on) at a wall instant, on the whole cluster or on the machines with a tag."""
+    """Pause or resume scheduling at `wall_us`, on the whole cluster or on the machines with a tag."""
 
     paused: bool
     wall_us: int
@@ -333,9 +339,10 @@ class Pause(Noted, frozen=True, tag="pause", omit_defaults=True):
 
 
 class Prune(Noted, frozen=True, tag="prune", omit_defaults=True):
-    """Delete old final executions of one job.
+    """Delete old finished executions of one job.
 
-    The newest `keep_newest` stay, unless they are older than `before_wall_us`. `clear` also resets the job's counters.
+    The newest `keep_newest` are kept, unless they are older than `before_wall_us`. `clear` also resets the job's
+    counters.
     """
 
     uid: int
@@ -359,7 +366,7 @@ class TokenRevoke(Noted, frozen=True, tag="token_revoke", omit_defaults=True):
 
 
 class ResourcePut(Noted, frozen=True, tag="resource_put", omit_defaults=True):
-    """Store a resource, a named thing that jobs refer to (model.py). Since protocol 3."""
+    """Store a resource, such as a calendar, a secret or a receiver. Since protocol 3."""
 
     resource: Resource
     call: str = ""
@@ -376,7 +383,7 @@ class ResourceDelete(Noted, frozen=True, tag="resource_delete", omit_defaults=Tr
 
 
 class InvitationUse(Noted, frozen=True, tag="invitation_use", omit_defaults=True):
-    """A machine uses an invitation, and may then get the cluster key. Since protocol 4."""
+    """Records that a machine redeemed an invitation, which entitles it to the cluster key. Since protocol 4."""
 
     id: str
     use: Use
@@ -385,7 +392,7 @@ class InvitationUse(Noted, frozen=True, tag="invitation_use", omit_defaults=True
 
 
 class OverdueItem(Struct, frozen=True, array_like=True):
-    """An open execution that starts late or takes long, and how late or long."""
+    """An unfinished execution that is late to start or is running unusually long. `reason` says by how much."""
 
     execution_id: str
     occasion: Literal["late", "long"]
@@ -393,14 +400,15 @@ class OverdueItem(Struct, frozen=True, array_like=True):
 
 
 class Overdue(Struct, frozen=True, tag="overdue"):
-    """Open executions that are late or slow and need a notification. Since protocol 3."""
+    """Queue notifications about unfinished executions that are late or running unusually long. Since protocol 3."""
 
     cluster_us: int
     items: tuple[OverdueItem, ...]
 
 
 class SummaryDue(Struct, frozen=True, tag="summary_due"):
-    """The daily summary of a receiver is due. The first one only begins to count. Since protocol 3."""
+    """Queue the daily summary of a receiver. A receiver's first such entry only starts the counters. Since protocol
+    3."""
 
     receiver: str
     cluster_us: int
@@ -408,8 +416,8 @@ class SummaryDue(Struct, frozen=True, tag="summary_due"):
 
 
 class NoticeTry(Struct, frozen=True, tag="notice_try"):
-    """The leader sends the waiting notices of these addresses once this is committed: (receiver, address). Since
-    protocol 3."""
+    """Begin a delivery attempt for each (receiver, address). The leader sends once this is committed. Since protocol
+    3."""
 
     cluster_us: int
     items: tuple[tuple[str, str], ...]
@@ -419,24 +427,27 @@ class NoticeOutcome(Struct, frozen=True, tag="notice_outcome"):
     """The results of delivery attempts: (message, receiver, address, error or ""). Since protocol 3."""
 
     cluster_us: int
-    """Only decides whether a failed message has expired. For permanent errors it is a day in the future."""
+    """Only used to decide whether a failed message has expired. For permanent errors it is set a day in the future."""
     items: tuple[tuple[str, str, str, str], ...]
 
 
 class MachineStates(Struct, frozen=True, tag="machine_states", omit_defaults=True):
-    """Machines to report as down or as back, by name. Since protocol 4."""
+    """Records the machines to report as offline or as back online, by name. Since protocol 4."""
 
     cluster_us: int
     wall_us: int
     down: tuple[tuple[str, int], ...] = ()
-    """Each with the time when it was last heard."""
+    """The name of each offline machine, and the time of its last heartbeat."""
     up: tuple[str, ...] = ()
     outage: Outage | None = None
     """The outage that has ended."""
 
 
 class ClockStep(Struct, frozen=True, tag="clock_step"):
-    """The wall clocks stepped by more than 30 s. Changes `wall_offset` only; backward opens a new clock epoch."""
+    """Records a jump of the wall clock by more than 30 s.
+
+    Only the offset between cluster time and wall time changes. A backward jump starts a new clock epoch.
+    """
 
     cluster_us: int
     wall_us: int
@@ -497,14 +508,14 @@ Repeatable = (
     | ResourceDelete
     | InvitationUse
 )
-"""Entries that answer a call."""
+"""The entries that can result from a client request, and can therefore carry an idempotency key."""
 
 _encoder = msgspec.json.Encoder()
 _decoder: msgspec.json.Decoder[Entry] = msgspec.json.Decoder(Entry)
 
 
 def encode(entry: Entry) -> bytes:
-    """An entry as the bytes that are logged, chained and sent."""
+    """Serialize an entry to the bytes that are stored, checksummed and replicated."""
     return _encoder.encode(entry)
 
 
@@ -520,5 +531,5 @@ _HEAD = struct.Struct(">QQ")
 
 
 def chain(previous_crc: int, index: int, term: int, body: bytes) -> int:
-    """The CRC-32 of an entry after one whose CRC is `previous_crc`; the same on every machine, 0 <= crc < 2**32."""
+    """Compute the chained CRC-32 of a log entry from the previous entry's CRC. The result is unsigned and portable."""
     return zlib.crc32(body, zlib.crc32(_HEAD.pack(index, term), previous_crc))

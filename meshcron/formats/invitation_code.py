@@ -1,8 +1,8 @@
-"""The text of an invitation, which a person copies to the next machine.
+"""The invitation code: the text that a user copies to a new machine.
 
-After the prefix, in base32: the gate's public key, a random secret, a hash of the cluster id, the addresses, and a
-checksum. An address is a port, a length and the host. The lengths 0 and 1 stand for a packed IPv4 and IPv6 address;
-any other length is that of a name, plus 2.
+After the prefix come, in base32: the public key of the join port, a random secret, a hash of the cluster id, the
+addresses, and a checksum. An address is a port, a length and the host. The lengths 0 and 1 mean a packed IPv4 and IPv6
+address; any other value is the length of a host name plus 2.
 """
 
 from __future__ import annotations
@@ -34,13 +34,13 @@ REMEDY = 'copy the whole code again, or run "meshcron invite" in the cluster for
 
 
 class InvitationCode(Struct, frozen=True, kw_only=True):
-    """The content of a code. `repr` leaves the secret out."""
+    """A parsed invitation code. `repr` omits the secret."""
 
     gate_key: bytes
-    """The public key of the cluster's gates, so that the newcomer talks to nobody else."""
+    """The public key of the cluster's join ports. The joining machine uses it to authenticate the cluster."""
     secret: bytes
     cluster_tag: bytes
-    """Lets a machine see that it already belongs to the cluster."""
+    """A hash of the cluster id, by which a machine detects that it is already a member."""
     gates: tuple[tuple[str, int], ...]
 
     @property
@@ -50,11 +50,12 @@ class InvitationCode(Struct, frozen=True, kw_only=True):
 
     @property
     def credential(self) -> bytes:
-        """The secret X25519 key for the gate. It depends on every byte, so no altered code is known to a gate."""
+        """The secret X25519 key used to connect to the join port. It hashes the whole code, so an altered code is
+        rejected."""
         return hashlib.sha256(b"meshcron invitation credential" + self._body()).digest()
 
     def is_for(self, cluster: str) -> bool:
-        """Whether the code invites to the cluster with this id."""
+        """Whether the code was issued by the cluster with this id."""
         return bool(cluster) and cluster_tag(cluster) == self.cluster_tag
 
     def _body(self) -> bytes:
@@ -66,12 +67,13 @@ class InvitationCode(Struct, frozen=True, kw_only=True):
 
 
 def cluster_tag(cluster: str) -> bytes:
-    """What a code holds of a cluster id."""
+    """Return the truncated hash of a cluster id that invitation codes contain."""
     return hashlib.sha256(cluster.encode()).digest()[:CLUSTER_TAG_BYTES]
 
 
 def parse_code(text: str) -> InvitationCode:
-    """Read a code; case and white space do not matter. Raises InvalidRequest, which never shows the text."""
+    """Parse an invitation code, ignoring case and white space. Raises InvalidRequest, whose message never quotes the
+    code."""
     letters = "".join(text.split()).lower().removeprefix("".join(COMMAND.split()))
     if not letters:
         raise InvalidRequest("invitation", "is empty", REMEDY)
@@ -79,7 +81,7 @@ def parse_code(text: str) -> InvitationCode:
         raise InvalidRequest("invitation", f'does not begin with "{PREFIX}"', REMEDY)
     with suppress(ValueError, struct.error):
         code = _unpacked(letters.removeprefix(PREFIX))
-        if code.gates and code.text == letters:  # covers the checksum, and the unused bits of the last letter
+        if code.gates and code.text == letters:  # verifies the checksum and the padding bits of the last character
             return code
     raise InvalidRequest("invitation", "is mistyped or incomplete", REMEDY)
 

@@ -1,4 +1,4 @@
-"""The Raft messages for elections and log replication (Raft, figure 2), and the leader's fence."""
+"""The Raft messages for elections and log replication (Raft, figure 2), and the leader's fencing token."""
 
 from __future__ import annotations
 
@@ -8,7 +8,8 @@ from msgspec import Struct
 
 
 class Fence(Struct, frozen=True, order=True, array_like=True):
-    """(generation, term): an order with a lower fence than the highest an agent has stored is stale."""
+    """A leader's fencing token: (generation, term). Agents reject orders with a lower token than the highest they
+    stored."""
 
     generation: int = 0
     term: int = 0
@@ -18,26 +19,26 @@ _NUMBER_SHIFT = 32
 
 
 def next_generation(after: int, node_id: str) -> int:
-    """The generation that follows `after` when this agent recovers the cluster.
+    """Return the cluster generation that follows `after` when the agent `node_id` performs a recovery.
 
-    It packs the next number and a hash of the node id into 63 bits, and keeps the order. So two agents that recover the
-    same cluster separately open different generations.
+    The value packs the next generation number and a hash of the node id into 63 bits, and preserves the order. Two
+    agents that recover the same cluster independently therefore get different generations.
     """
     return generation_number(after) + 1 << _NUMBER_SHIFT | crc32(node_id.encode())
 
 
 def restored_generation(after: int, wall_seconds: int) -> int:
-    """The generation that a restore opens. The time replaces the hash, so the later of two restores wins."""
+    """Return the cluster generation for a restore. A timestamp replaces the hash, so the later of two restores wins."""
     return generation_number(after) + 1 << _NUMBER_SHIFT | wall_seconds % (1 << _NUMBER_SHIFT)
 
 
 def generation_number(generation: int) -> int:
-    """How often the cluster was recovered. People are shown this number."""
+    """Return how many times the cluster was recovered. This is the generation number that users see."""
     return generation >> _NUMBER_SHIFT
 
 
 class PreVote(Struct, frozen=True, tag="pre_vote", kw_only=True):
-    """Would you vote for me in this term? Grants nothing, changes no term."""
+    """A Raft pre-vote request: asks whether the receiver would vote for the sender in `term`. It changes no state."""
 
     term: int
     last_index: int
@@ -45,10 +46,10 @@ class PreVote(Struct, frozen=True, tag="pre_vote", kw_only=True):
 
 
 class PreVoteReply(Struct, frozen=True, tag="pre_vote_reply", kw_only=True):
-    """The answer to a PreVote.
+    """The response to a PreVote.
 
-    `standing` is the ANSWER of the bully election: the sender ranks higher, has an equally complete log and is a
-    candidate itself. The receiver waits for one timeout.
+    `standing` corresponds to ANSWER in the bully algorithm: the sender has a higher rank and an equally complete log,
+    and will start an election itself. The receiver then waits for one election timeout.
     """
 
     term: int
@@ -58,7 +59,7 @@ class PreVoteReply(Struct, frozen=True, tag="pre_vote_reply", kw_only=True):
 
 
 class Vote(Struct, frozen=True, tag="vote", kw_only=True):
-    """Vote for me in this term. `hand_over`: the leader itself asked me to stand."""
+    """Raft's RequestVote. `hand_over` is set if the current leader asked the sender to take over."""
 
     term: int
     last_index: int
@@ -67,7 +68,8 @@ class Vote(Struct, frozen=True, tag="vote", kw_only=True):
 
 
 class VoteReply(Struct, frozen=True, tag="vote_reply", kw_only=True):
-    """Sent once the vote is durable. Carries the clock readings from which a new leader continues."""
+    """The response to a Vote, sent once the vote is durable. It carries clock readings from which a new leader
+    continues."""
 
     term: int
     granted: bool
@@ -76,7 +78,7 @@ class VoteReply(Struct, frozen=True, tag="vote_reply", kw_only=True):
 
 
 class LogHead(Struct, frozen=True, array_like=True):
-    """An entry without its body; the bodies are the message's payload."""
+    """The metadata of a log entry in an Append. The entry bodies travel separately, in the message's payload."""
 
     index: int
     term: int
@@ -84,38 +86,39 @@ class LogHead(Struct, frozen=True, array_like=True):
 
 
 class Append(Struct, frozen=True, tag="append", kw_only=True):
-    """The leader's entries after (prev_index, prev_term). An Append without entries is a heartbeat."""
+    """Raft's AppendEntries: the leader's entries after (prev_index, prev_term). Without entries it is a heartbeat."""
 
     term: int
     prev_index: int
     prev_term: int
     commit_index: int
     sent_boot_us: int
-    """The leader's own clock; comes back in Appended, for the lease."""
+    """The send time on the leader's monotonic clock. It is echoed in Appended, to renew the lease."""
     cluster_us: int
     patience_us: int = 0
-    """How long the voters should wait for this leader once it is silent. 0 = their usual timeout."""
+    """The election timeout that the leader asks the voters to use; 0 = their default."""
     heads: tuple[LogHead, ...] = ()
     payload: tuple[bytes, ...] = ()
 
 
 class Appended(Struct, frozen=True, tag="appended", kw_only=True):
-    """The answer to an Append. If `ok`, the log is durable up to `match_index`; otherwise retry from there."""
+    """The response to an Append. If `ok`, the log is durable up to `match_index`; otherwise the leader retries from
+    there."""
 
     term: int
     ok: bool
     match_index: int
     sent_boot_us: int
     last_index: int = -1
-    """The last index of the sender's log, perhaps not durable. It only serves to detect a loss. -1 = not sent."""
+    """The last index of the sender's log, which may not be durable. Only used to detect data loss. -1 = not sent."""
     patience_us: int = 0
-    """How long the sender waits for a silent leader. 0 = an older release, which uses its usual timeout."""
+    """The sender's election timeout; 0 = an older release, which uses its default."""
 
 
 class Forgotten(Struct, frozen=True, tag="forgotten", kw_only=True):
-    """Leader to follower: your log ends before `match_index`, which you acknowledged in this term.
+    """Tells a follower that its log ends before `match_index`, which it acknowledged earlier in this term.
 
-    The follower has lost entries that the leader relied on, and perhaps a vote too.
+    The follower has lost entries that the leader relied on, and perhaps its vote too.
     """
 
     term: int
@@ -123,14 +126,16 @@ class Forgotten(Struct, frozen=True, tag="forgotten", kw_only=True):
 
 
 class TakeOver(Struct, frozen=True, tag="take_over"):
-    """Leader to an up-to-date voter: start an election now; I have stopped leading."""
+    """Raft's TimeoutNow: the leader asks an up-to-date voter to start an election immediately."""
 
     term: int
 
 
 class SnapshotChunk(Struct, frozen=True, tag="snapshot_chunk", kw_only=True):
-    """A piece of the catalog for an agent that is too far behind the log. `number` counts from 0, and the last piece
-    says so."""
+    """One chunk of a state snapshot, for a follower that is too far behind to catch up from the log.
+
+    `number` counts from 0, and `last` marks the final chunk.
+    """
 
     term: int
     index: int
@@ -142,7 +147,7 @@ class SnapshotChunk(Struct, frozen=True, tag="snapshot_chunk", kw_only=True):
 
 
 class SnapshotWanted(Struct, frozen=True, tag="snapshot_wanted"):
-    """Receiver to sender: the next chunk I lack."""
+    """A follower's request for the next snapshot chunk that it needs."""
 
     index: int
     number: int

@@ -1,8 +1,8 @@
 """The messages between agents: one Struct for each, and one tagged union of them all.
 
-An agent talks to itself with the same messages, so one agent and a mesh take the same path. Messages about executions
-carry many of them, so that ten thousand ticks in one second are a handful of messages. On the wire a message is JSON. A
-field named `payload` (bytes) travels in frames of its own behind it.
+An agent sends the same messages to itself, so a single agent and a cluster use the same code. Messages about executions
+are batched, so that ten thousand ticks in one second need only a few messages. On the wire a message is JSON. A field
+named `payload` (bytes) is sent in separate frames after the JSON.
 """
 
 from __future__ import annotations
@@ -29,11 +29,11 @@ from meshcron.formats.ledger_messages import (
 
 
 class Order(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Run one execution. `digest` names the Spec it needs."""
+    """The leader's instruction to one agent to run one execution. `digest` identifies the job's Spec."""
 
     execution_id: str
     node_id: str
-    """The agent that gets the order: a published Run carries the orders of many agents."""
+    """The target agent. A published Run message carries the orders of many agents."""
     uid: int
     revision: int
     digest: str
@@ -47,11 +47,12 @@ class Order(Struct, frozen=True, kw_only=True, omit_defaults=True):
     timeout_us: int = 0
     env: dict[str, str] | None = None
     start_id: str = ""
-    """The target agent's newest start that the sender has heard; "" = none. Any other start refuses the order."""
+    """The id of the target agent's latest incarnation known to the sender; "" = unknown. Other incarnations reject the
+    order."""
 
 
 class Run(Struct, frozen=True, tag="run"):
-    """Leader to agents: these executions are yours. Repeated until acknowledged."""
+    """A batch of run orders from the leader to agents. Retransmitted until acknowledged."""
 
     fence: Fence
     cluster_us: int
@@ -65,16 +66,16 @@ AckState = Literal["accepted", "known", "stale", "late", "need_spec", "not_now"]
 
 
 class Ack(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """An agent's answer to one order."""
+    """An agent's acknowledgement or rejection of one run order."""
 
     execution_id: str
     state: AckState
     known: str = ""
-    """With state `known`: accepted, starting, running, ended, late, stopped."""
+    """The execution's local state if `state` is `known`: accepted, starting, running, ended, late or stopped."""
 
 
 class RunAck(Struct, frozen=True, tag="run_ack"):
-    """Agent to leader: the answers to a Run."""
+    """An agent's response to a Run message, with one acknowledgement for each order."""
 
     fence: Fence
     acks: tuple[Ack, ...]
@@ -86,7 +87,7 @@ class StartedItem(Struct, frozen=True):
 
 
 class StartedReport(Struct, frozen=True, tag="started"):
-    """Agent to leader: these processes run. Never waited for, never acknowledged."""
+    """An agent's notice to the leader that processes have started. Best effort: it is never acknowledged."""
 
     items: tuple[StartedItem, ...]
 
@@ -96,7 +97,7 @@ ResultKind = Literal["ended", "timeout", "killed", "failed", "lost", "skipped"]
 
 AGENT_WAS_AWAY = "late: the agent was away"
 ORDER_TOO_LATE = "late"
-"""The reasons for an execution that never started because its machine or network was down when it was due."""
+"""The stored reasons of an execution that never started because its machine or network was down when it was due."""
 
 
 class ResultItem(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -111,13 +112,13 @@ class ResultItem(Struct, frozen=True, kw_only=True, omit_defaults=True):
 
 
 class Result(Struct, frozen=True, tag="result"):
-    """Agent to leader: outcomes. Repeated until acknowledged."""
+    """A batch of execution results from an agent to the leader. Retransmitted until acknowledged."""
 
     items: tuple[ResultItem, ...]
 
 
 class ResultAck(Struct, frozen=True, tag="result_ack"):
-    """Leader to agent: these outcomes are committed; the outbox may forget them."""
+    """The leader's confirmation that results are committed, so the agent may remove them from its outbox."""
 
     execution_ids: tuple[str, ...]
     cluster_us: int
@@ -126,13 +127,15 @@ class ResultAck(Struct, frozen=True, tag="result_ack"):
 class StopItem(Struct, frozen=True, kw_only=True):
     execution_id: str
     kill: bool
-    """False: only what has not started is stopped; a running process is left alone."""
+    """True: also kill a running process. False: only cancel the execution if it has not started."""
     start_by_cluster_us: int
 
 
 class Stop(Struct, frozen=True, tag="stop"):
-    """Leader to agent: stop or kill these executions. Written down even for an unknown id, so that a later copy of
-    its Run starts nothing."""
+    """The leader's request to an agent to cancel or kill executions.
+
+    The agent persists even unknown ids, so that a delayed Run message for them starts nothing.
+    """
 
     fence: Fence
     cluster_us: int
@@ -145,19 +148,19 @@ class StopAckItem(Struct, frozen=True):
 
 
 class StopAck(Struct, frozen=True, tag="stop_ack"):
-    """Agent to leader: the state of each execution when the Stop arrived."""
+    """An agent's response to a Stop: the state of each execution when the Stop arrived."""
 
     items: tuple[StopAckItem, ...]
 
 
-# membership: heartbeats on PUB, admission at the gate
+# Membership: heartbeats on the publish port, admission on the join port
 
 ADDRESSES_MAX = 8
-"""The most addresses that an agent names for itself, more than the networks of a usual machine."""
+"""The maximum number of addresses that an agent advertises. A typical machine has fewer networks."""
 
 
 class Endpoint(Struct, frozen=True, array_like=True):
-    """Where an agent listens. This may change with each start."""
+    """The host and ports on which an agent listens. They may change with each restart."""
 
     host: str
     gate_port: int
@@ -166,33 +169,34 @@ class Endpoint(Struct, frozen=True, array_like=True):
 
 
 class Profile(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """How an agent describes itself. It is trusted only for its own tags and address."""
+    """An agent's description of itself. Other agents trust it only for the agent's own tags and address."""
 
     node_id: str
     name: str
     public_key: str
-    """The agent's CURVE key (Z85), by which a newcomer will be known. The key of a node id never changes."""
+    """The agent's CURVE public key (Z85), which authenticates it after it joins. The key of a node id never changes."""
     endpoint: Endpoint
     tags: dict[str, str]
     facts: dict[str, str]
     incarnation: int = field(name="session")
-    """The number of this start of the agent. Messages with a lower number are stale."""
+    """A counter that increases with each start of the agent. Messages with a lower number are stale."""
     priority: int = 100
     can_vote: bool = field(default=True, name="eligible")
-    """False: `voter = never`, this agent neither votes nor holds the log."""
+    """False with `voter = never`: the agent neither votes nor replicates the log."""
     version: str = ""
     protocol: int = 1
-    """The highest protocol that the agent speaks (protocol.py)."""
+    """The highest protocol version that the agent supports (protocol.py)."""
     start_id: str = ""
-    """The random id of this start. Two ids with one start number are two copies of a data directory. "" = not told."""
+    """A random id of this incarnation. Two ids with one incarnation number reveal a copied data directory. "" = not
+    sent."""
     boot_start: int = 0
-    """The number of this agent's first start since its machine booted. 0 = not told."""
+    """The number of the agent's first incarnation since its machine booted; 0 = not sent."""
     addresses: tuple[str, ...] = ()
-    """Every host (address or name) at which this agent may be reached, the best first, ADDRESSES_MAX at most. The ports
-    are those of `endpoint`. Empty = only `endpoint.host`: agents without this field read that alone."""
+    """The hosts (addresses or names) at which the agent may be reached, best first, at most ADDRESSES_MAX. The ports
+    are those of `endpoint`. Empty = only `endpoint.host`, which is all that older agents read."""
     page: str = ""
-    """Where others open this agent's web page: `http://:8080`, without a host where it listens on every address. "" =
-    nowhere, or not told."""
+    """The URL of the agent's web UI. It has no host (`http://:8080`) if the agent listens on every address. "" = none,
+    or not sent."""
 
 
 class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
@@ -200,35 +204,36 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
 
     profile: Profile
     fence: Fence
-    """The highest fence that the sender knows; a leader sends its own."""
+    """The highest fencing token that the sender knows. A leader sends its own."""
     leader: str
-    """Node id of the leader, as far as the sender knows; "" = it knows none."""
+    """The node id of the leader known to the sender; "" = none."""
     cluster_us: int
-    """The leader's stamp of cluster time; 0 from anybody else."""
+    """The current cluster time if the sender is the leader; otherwise 0."""
     wall_us: int
     running: int
     applied_index: int
-    """0 where the sender does not hold the log."""
+    """The sender's last applied log index; 0 if the sender is not a replica."""
     roster_index: int
-    """The last change of members that the sender knows."""
+    """The log index of the last membership change that the sender knows."""
     protocol: int = 1
-    """The protocol that the cluster speaks, as far as the sender knows. The profile tells the highest that the sender
-    speaks."""
+    """The cluster's protocol version as known to the sender. `profile` has the highest version that the sender
+    supports."""
     digest_index: int = 0
-    """The index at which agents compare their rows, set by the leader. `digest`: the sender's there, 0 = none."""
+    """The log index, chosen by the leader, at which replicas compare state checksums. `digest` is the sender's checksum
+    at that index; 0 = none."""
     digest: int = 0
     suspects: tuple[str, ...] = ()
-    """The node ids that the sender has not heard for too long."""
+    """The node ids of members whose heartbeats are overdue at the sender."""
     failed: tuple[str, ...] = ()
-    """The node ids of failed members, by the leader's verdict. Any other sender leaves this empty."""
+    """The node ids of the members that the leader has declared failed. Empty if the sender is not the leader."""
     unheard: tuple[str, ...] = ()
-    """The node ids of members that the sender listens to and does not hear: it may lack their addresses."""
+    """The node ids of members whose heartbeats the sender expects but does not receive. It may lack their addresses."""
     pause_us: int = 0
-    """The longest time until the sender's next heartbeat. 0 = `Timing.beat_us`, as agents of the first release do."""
+    """The maximum time until the sender's next heartbeat; 0 = `Timing.beat_us`, as in the first release."""
     may_pause: bool = False
-    """The leader says that every member reads `pause_us`. False from any other sender."""
+    """Set by the leader if every member understands `pause_us`. False from any other sender."""
     condition: Condition | None = None
-    """None = not told, as by agents of the first release."""
+    """The sender's capacity and load; None = not sent, as in the first release."""
     unreached: tuple[str, ...] = ()
     """The node ids of members whose mesh port the sender dials without success. Older agents leave it empty."""
     unsubscribed: tuple[str, ...] = ()
@@ -238,25 +243,25 @@ class Heartbeat(Struct, frozen=True, tag="heartbeat", kw_only=True):
 
 
 class Hello(Struct, frozen=True, tag="hello"):
-    """An agent knocks at a gate, and says to which cluster it belongs already ("" = none yet)."""
+    """A join request, sent to another agent's join port. `cluster` is the sender's current cluster; "" = none yet."""
 
     profile: Profile
     cluster: str
     generation: int
     unused: bool = field(default=True, name="virgin")
-    """The sender's cluster has no job yet. It may dissolve into another one with the same key."""
+    """True if the sender's cluster has no job yet, so it may be merged into another cluster with the same key."""
     token: Token | None = None
-    """The sender's own local token (the hash), committed with its admission."""
+    """The hash of the sender's local API token, which is committed when the sender is admitted."""
     echo: str = ""
-    """The gate's last `Wait.nonce`. An old Hello that was stuck in a queue cannot contain it."""
+    """The last `Wait.nonce` received from this peer. It proves that the Hello is not an old, delayed message."""
     remembers: str = ""
-    """If the sender has no cluster: the cluster whose orders it obeyed before this start, under this node id."""
+    """If the sender has no cluster: the cluster that it belonged to before its restart, under the same node id."""
     gate_key: str = ""
-    """The fingerprint of the cluster key of the gate that received this Hello. The receiver sets it."""
+    """The fingerprint of the cluster key of the join port that received this Hello. Set by the receiver."""
 
 
 class MemberInfo(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A member, as agents without the log are told: committed facts, and where it was last heard."""
+    """A member as described to agents that are not replicas: its committed record and its last known addresses."""
 
     node_id: str
     name: str
@@ -267,16 +272,16 @@ class MemberInfo(Struct, frozen=True, kw_only=True, omit_defaults=True):
     can_vote: bool = field(default=True, name="eligible")
     leaving: bool = False
     endpoint: Endpoint | None = None
-    """Where the member listens; None = the sender has not heard it since its own start."""
+    """Where the member listens; None = unknown to the sender since the sender's own start."""
     addresses: tuple[str, ...] = ()
     incarnation: int = field(default=0, name="session")
-    """The incarnation of the member that listens there; 0 = not told."""
+    """The incarnation of the member that listens at `endpoint`; 0 = not sent."""
     assigned_tags: tuple[tuple[str, str], ...] = ()
-    """The tags that admins have assigned to it. Since protocol 4."""
+    """The tags that admins have assigned to the member. Since protocol 4."""
 
 
 class Welcome(Struct, frozen=True, tag="welcome", kw_only=True):
-    """A gate's answer to a member: the cluster as it stands."""
+    """The response to a join request from an existing member: the current membership and leader."""
 
     profile: Profile
     cluster: str
@@ -285,44 +290,45 @@ class Welcome(Struct, frozen=True, tag="welcome", kw_only=True):
     members: tuple[MemberInfo, ...]
     leader: str
     last_index: int = 0
-    """The last index of the answerer's log, with its term. An operator's `recover` looks for the newest. 0 = no log."""
+    """The last index of the responder's log; 0 = no log. `meshcron recover` uses it and `last_term` to find the newest
+    log."""
     last_term: int = 0
 
 
 class Wait(Struct, frozen=True, tag="wait"):
-    """A gate's answer: try again, and do not form a cluster of your own while one is there."""
+    """A response to a join request: retry later, and do not form a new cluster if `cluster` names an existing one."""
 
     profile: Profile
     cluster: str
-    """"" = the answering agent is looking for a cluster too."""
+    """The responder's cluster; "" = the responder is also looking for a cluster."""
     why: str
     unused: bool = field(default=True, name="virgin")
     gates: tuple[Endpoint, ...] = ()
-    """Other gates that the newcomer should try, because the answering agent cannot admit members."""
+    """Other join endpoints to try, because the responder cannot admit members."""
     led: bool = False
     nonce: str = ""
-    """The newcomer sends this back in `Hello.echo`, to prove that its Hello is fresh."""
+    """A challenge that the requester sends back in `Hello.echo`, to prove that its request is fresh."""
     remembers: str = ""
-    """As in Hello, where the answerer looks for a cluster, too."""
+    """The responder's former cluster, as in `Hello.remembers`, if the responder is also looking for a cluster."""
 
 
 REMOVED = "it was removed from this cluster; start with an empty data directory"
-"""The reason in `Refused` for a former member. `meshcron uninstall` recognizes it, also from older agents."""
+"""The reason in `Refused` for a removed member. `meshcron uninstall` recognizes this text, also from older agents."""
 
 
 class Refused(Struct, frozen=True, tag="refused"):
-    """A gate's answer: no, for this reason; a person has to act."""
+    """The rejection of a join request. `why` is the reason; an operator must fix the cause."""
 
     why: str
     is_copy: bool = False
     """Another agent is running with a copy of the same data directory. The receiver must exit."""
     cluster: str = ""
-    """Set if the sender's cluster was recovered without the receiver. That recovery opened `generation`."""
+    """The sender's cluster id if that cluster was recovered without the receiver. The recovery created `generation`."""
     generation: int = 0
 
 
 class Redeem(Struct, frozen=True, tag="redeem"):
-    """An invited machine asks a gate for the cluster key. The credential of the connection names the invitation."""
+    """An invited machine's request for the cluster key. The connection's credential identifies the invitation."""
 
     name: str
     public_key: str
@@ -331,33 +337,33 @@ class Redeem(Struct, frozen=True, tag="redeem"):
 
 
 class Pending(Struct, frozen=True, tag="pending"):
-    """A gate's answer to Redeem: the use is not committed yet. Ask again, also at the leader's `gates`."""
+    """A response to Redeem: the use of the invitation is not committed yet. Retry, also at the leader's `gates`."""
 
     gates: tuple[tuple[str, int], ...] = ()
 
 
 class Granted(Struct, frozen=True, tag="granted"):
-    """The leader's answer to Redeem: the cluster key, encrypted for the key in the request."""
+    """The leader's response to Redeem: the cluster key, encrypted with the public key in the request."""
 
     sealed_key: str
 
 
 class Admit(Struct, frozen=True, tag="admit"):
-    """A member asks the leader to commit a newcomer that knocked at its gate."""
+    """A member's request to the leader to add an agent that sent a join request."""
 
     profile: Profile
     token: Token | None = None
     roster_index: int = -1
-    """The last change of members that the gate knew; -1 = an older release.
+    """The log index of the last membership change known to the sender; -1 = an older release.
 
-    The leader ignores this Admit if a member was removed after that change.
+    The leader ignores this Admit if a member was removed after that index.
     """
     gate_key: str = ""
-    """As in Hello. The leader ignores this Admit if a rotation has replaced that key."""
+    """Copied from `Hello.gate_key`. The leader ignores this Admit if a rotation has replaced that key."""
 
 
 class RosterNews(Struct, frozen=True, tag="roster_news", kw_only=True):
-    """A voter to an agent that does not hold the log: the members as of an index."""
+    """The member list as of `roster_index`, sent by a replica to an agent that has no log or is behind."""
 
     fence: Fence
     cluster: str
@@ -365,36 +371,36 @@ class RosterNews(Struct, frozen=True, tag="roster_news", kw_only=True):
     members: tuple[MemberInfo, ...]
 
 
-# asking another agent
+# Request forwarding
 
 
 class Call(Struct, frozen=True, tag="call", kw_only=True):
-    """An HTTP request that another agent must answer. The receiver checks the token again and trusts no agent."""
+    """An HTTP request forwarded to another agent. The receiver authenticates the token again and trusts no agent."""
 
     call_id: str
-    """Rises with each call and each start of the asking agent, so that a forgotten call is not done again."""
+    """Increases with each request and each restart of the sender, so that the receiver never repeats an old request."""
     method: str
     path: str
     headers: dict[str, str]
     incarnation: int = field(default=0, name="session")
-    """The receiver's incarnation, as the caller knows it.
+    """The receiver's incarnation, as known to the sender.
 
-    Only that incarnation answers. 0 = unknown; then a write is sent only once.
+    Only that incarnation responds. 0 = unknown; a write is then sent only once.
     """
     payload: tuple[bytes, ...] = ()
 
 
 class Reply(Struct, frozen=True, tag="reply", kw_only=True):
-    """A chunk of the answer to a Call, numbered from 0.
+    """One chunk of the response to a forwarded request (Call), numbered from 0.
 
-    The caller confirms a write only after it has applied `applied_index` itself.
+    The requester confirms a write to its client only after it has applied `applied_index` itself.
     """
 
     call_id: str
     number: int
     last: bool
     status: int = 0
-    """The HTTP status, in the first chunk. A 0 in that chunk means that the outcome of the call is unknown."""
+    """The HTTP status, in the first chunk. A 0 in that chunk means that the outcome of the request is unknown."""
     headers: dict[str, str] = {}
     applied_index: int = 0
     payload: tuple[bytes, ...] = ()

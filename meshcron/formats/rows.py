@@ -1,7 +1,7 @@
-"""The rows that an agent keeps on disk, as Structs. The core chooses the rows; `store/` writes them.
+"""The database rows of an agent, as Structs. The core produces the rows; `store/` writes them.
 
 Writing a row is an upsert by its key; `Drop` deletes by key. The catalog's rows are derived from the log. The runner's
-rows (SeenRow, MarkRow) and the ballot belong to this agent alone and are never part of a snapshot.
+rows (SeenRow, MarkRow) and the ballot are local to this agent and are never part of a snapshot.
 """
 
 from __future__ import annotations
@@ -14,7 +14,7 @@ from meshcron.domain.model import Execution, Member, Token
 
 
 class LogRow(Struct, frozen=True, array_like=True):
-    """One entry of the replicated log. `body` is the entry as JSON; `crc` chains over all entries before it."""
+    """One entry of the replicated log. `body` is the entry as JSON; `crc` is chained over all earlier entries."""
 
     index: int
     term: int
@@ -23,7 +23,7 @@ class LogRow(Struct, frozen=True, array_like=True):
 
 
 class LogCut(Struct, frozen=True):
-    """Delete the log up to and including `index`. The catalog's rows already contain its effects."""
+    """Compact the log: delete the entries up to and including `index`, which have already been applied."""
 
     index: int
     erase: bool = False
@@ -31,25 +31,26 @@ class LogCut(Struct, frozen=True):
 
 
 class BallotRow(Struct, frozen=True):
-    """Term and vote: durable before anybody learns of them."""
+    """The Raft term and vote of this agent. They are persisted before any other agent learns of them."""
 
     term: int
     voted_for: str
 
 
 class MetaRow(Struct, frozen=True, array_like=True):
-    """The catalog's own scalars by name: applied index, term and chain CRC, clock, pause."""
+    """A key-value row of the `meta` table, for state such as the applied index, the clock or a pause."""
 
     key: str
     value: str
 
 
 LOCK = "lock "
-"""The key prefix of the meta row that names a lock's holder. The name of the lock follows."""
+"""The key prefix of the `meta` row that records a lock's holder. The name of the lock follows."""
 
 
 class JobRow(Struct, frozen=True, array_like=True):
-    """A job's definition at one revision, as JSON. `hidden` = deleted, kept while executions are open."""
+    """A job's definition at one revision, as JSON. `hidden` marks a deleted job that still has unfinished
+    executions."""
 
     uid: int
     revision: int
@@ -61,7 +62,7 @@ class JobRow(Struct, frozen=True, array_like=True):
 
 
 class JobStateRow(Struct, frozen=True, array_like=True):
-    """What the cluster knows of a job besides its definition. `next_wall_us` 0 = never."""
+    """A job's schedule position and counters. `next_wall_us` is 0 if the job has no next tick."""
 
     uid: int
     epoch: int
@@ -73,25 +74,25 @@ class JobStateRow(Struct, frozen=True, array_like=True):
     last_error_wall_us: int
     last_status: str
     recorded: int
-    """Finished executions kept: when it passes the job's `history.runs`, the leader prunes."""
+    """The number of finished executions stored. The leader prunes the history when this exceeds `history.runs`."""
 
 
 class ExecutionRow(Struct, frozen=True):
-    """An execution, open or final."""
+    """The row of one execution, finished or not."""
 
     execution: Execution
 
 
 class PendingRow(Struct, frozen=True, array_like=True):
-    """A run that the leader must still decide.
+    """A pending run: a run that the leader has yet to launch or skip. Its `kind` is one of:
 
-    - `retry`, `child`, `queued`, `replace`: a retry, a child's run, a queued run, a replacing run.
-    - `reboot`: the run for an agent's start.
+    - `retry`, `child`, `queued`, `replace`: a retry, a child job's run, a queued run, a replacing run.
+    - `reboot`: the run of an `@reboot` job after a boot.
     - `lock`: a run that waits for its job's lock.
-    - `join`: a child that waits for its other parents.
-    - `late`: a lost execution whose result may still come. `env` holds the Execution.
-    - `away`: a run that waits for a machine that is down (core/catalog/away.py). `env` holds the index and `env` of the
-      run's record, and the time since which the machine is down.
+    - `join`: a child job that waits for its other parents.
+    - `late`: a lost execution whose result may still arrive. `env` holds the Execution.
+    - `away`: a run that waits for an offline machine (core/catalog/away.py). `env` holds the index and `env` of the
+      run's record, and the time since which the machine is offline.
     """
 
     key: str
@@ -108,31 +109,29 @@ class PendingRow(Struct, frozen=True, array_like=True):
 
 
 class CallRow(Struct, frozen=True, array_like=True):
-    """The answer to a repeatable call, kept for ten minutes after the call's entry. `answer` is JSON."""
+    """The cached response to a request with an idempotency key, kept for ten minutes. `answer` is JSON."""
 
     key: str
     entry_index: int
     cluster_us: int
     kind: str
-    """Which answer: job, stop, paused, member, token, resource."""
+    """The type of the response: job, stop, paused, member, token or resource."""
     answer: str
 
 
 class MemberRow(Struct, frozen=True):
-    """A member of the roster."""
-
     member: Member
 
 
 class TokenRow(Struct, frozen=True):
-    """A token of the API."""
-
     token: Token
 
 
 class SeenRow(Struct, frozen=True, array_like=True):
-    """What this agent knows of an execution it was ordered to run. `order` is the Order as JSON,
-    `result` the ResultItem as JSON once there is one (the outbox)."""
+    """This agent's local record of an execution that it was ordered to run.
+
+    `order` is the Order as JSON. `result` is the ResultItem as JSON, kept until the leader acknowledges it.
+    """
 
     execution_id: str
     state: str
@@ -147,20 +146,20 @@ class SeenRow(Struct, frozen=True, array_like=True):
 
 
 class SpecRow(Struct, frozen=True, array_like=True):
-    """A Spec this agent has accepted an order for, by digest."""
+    """A cached job Spec, stored by its digest when this agent accepts an order that needs it."""
 
     digest: str
     spec: str
 
 
 class MarkRow(Struct, frozen=True):
-    """The runner's high-water mark of cluster time, and the highest fence it has obeyed."""
+    """The runner's high-water mark of cluster time, and the highest fencing token that it has accepted."""
 
     cluster_us: int
     generation: int
     term: int
     cluster: str = ""
-    """The cluster to which these values belong; "" = the runner knows none."""
+    """The cluster to which these values belong; "" = none yet."""
 
 
 Table = Literal["jobs", "job_states", "executions", "owed", "members", "tokens", "calls", "seen", "specs", "meta"]
@@ -177,9 +176,9 @@ class Drop(Struct, frozen=True):
 
 
 class DropHistory(Struct, frozen=True):
-    """Delete old final executions of one job. Open executions always stay.
+    """Delete old finished executions of one job. Unfinished executions are always kept.
 
-    The `keep_newest` newest by index stay, unless their last instant is before `before_wall_us`. The last instant is
+    The newest `keep_newest` by index are kept, unless their timestamp is before `before_wall_us`. The timestamp is
     `finished_wall_us`, or else `scheduled_wall_us`.
     """
 
@@ -206,7 +205,7 @@ Row = LogRow | LogCut | KeyedRow | Drop | DropHistory
 
 
 class Loaded(Struct, kw_only=True):
-    """Everything an agent reads at start, in key order; made by `store/`, taken by the core."""
+    """All stored state that an agent loads at startup, in key order. `store/` builds it for the core."""
 
     ballot: BallotRow
     log: list[LogRow]
