@@ -1,7 +1,8 @@
-"""Elects the leader: the bully order says who tries first, and a majority of durable votes decides.
+"""Raft leader election. Rank, as in the bully algorithm, decides which voter tries first; a majority decides who wins.
 
-Safety is Raft's (Ongaro & Ousterhout, figure 2 and sections 5.2, 5.4.1 and 9.6): one durable vote a term, for a log at
-least as complete as the voter's own. Everything else here (rank, answers, evidence, stickiness) only says when to try.
+Safety comes from Raft (Ongaro & Ousterhout, figure 2 and sections 5.2, 5.4.1 and 9.6): each voter casts one durable
+vote per term, for a log at least as complete as its own. Everything else here (rank, failure evidence, leader
+stickiness) only affects timing.
 """
 
 from __future__ import annotations
@@ -17,11 +18,11 @@ from meshcron.core.turn import Turn
 from meshcron.formats.ledger_messages import Append, PreVote, PreVoteReply, TakeOver, Vote, VoteReply
 
 Rank = tuple[int, str]
-"""(priority, node id): the higher one tries first."""
+"""A voter's (priority, node id). The voter with the highest rank starts an election first."""
 
 
 class Election:
-    """The timers and votes of one voter."""
+    """The election timer and the vote handling of one voter."""
 
     def __init__(self, raft: RaftState, priority_of: Callable[[str], int], mark_cluster_us: Callable[[], int]) -> None:
         self._raft = raft
@@ -31,24 +32,24 @@ class Election:
         self._tries = 0
         self._granted: set[str] = set()
         self._deaf = False
-        """A voter of higher rank answered, and then did nothing for a whole timeout. This agent does not wait for its
-        next answer."""
+        """True if this agent has already deferred to a higher-ranked voter that then did not win. It does not defer
+        again."""
         self._gone = ""
-        """The leader whose process is gone, as far as this agent has evidence. "" = none."""
+        """The node id of the leader if its process is known to have exited; otherwise ""."""
         self._lease_lost_term: int | None = None
-        """The last term that this agent led until its lease ran out."""
+        """The last term in which this agent stepped down because its lease expired."""
         self._vote_due_boot_us = 0
-        """This agent said that it would vote for an asker. It expects the `Vote` until this time."""
+        """After granting a pre-vote, this agent expects the `Vote` request until this time."""
         self._hand_over = False
         self._marks: dict[str, int] = {}
         self._walls: dict[str, int] = {}
         self.won = False
-        """A majority has voted for this agent. It is set back when this agent begins to lead."""
+        """True once a majority has voted for this agent. Reset when the agent starts to lead."""
 
-    # when
+    # Election timer
 
     def start(self, turn: Turn) -> None:
-        """Begin. The only voter stands at once; several listen first."""
+        """Start the election timer. If this agent is the only voter, it becomes a candidate immediately."""
         self._raft.heard_boot_us = turn.now.boot_us
         self._set_timer(turn)
         self._stand_alone(turn)
@@ -58,19 +59,20 @@ class Election:
             self._stand(turn)
 
     def next_wakeup(self) -> int | None:
-        """When to try, or to try again, on the clock that counts suspension."""
+        """Return the monotonic time at which the election timer expires, or None if this agent is the leader or no
+        voter."""
         return self._due_boot_us if self._raft.votes and self._raft.role != "leader" else None
 
     def woke(self, turn: Turn) -> None:
-        """Try once the timer says so."""
+        """Start a pre-vote or an election if the election timer has expired."""
         if not self._raft.votes or self._raft.role == "leader" or turn.now.boot_us < self._due_boot_us:
             return
         if self._raft.role == "candidate":
-            # A majority would have voted for us, and its votes came too late: give them more time.
+            # The pre-vote succeeded, but the votes did not arrive in time: double the timeout.
             self._raft.patience_us = bounded(2 * self._raft.patience_us, self._raft.timing)
         self._set_timer(turn)
         if self._raft.role == "candidate" and self._raft.node_id not in self._granted:
-            return  # our own vote is still on its way to a slow disk
+            return  # this agent's own vote is not durable yet
         if self._raft.voters == {self._raft.node_id}:
             self._stand(turn)
         else:
@@ -85,31 +87,31 @@ class Election:
         self._set_timer(turn)
 
     def ignores(self, sender: str, message: Append, turn: Turn) -> bool:
-        """Whether to drop an append of the lost leader, because a `Vote` is about to arrive.
+        """Whether to drop an Append from the old leader because a `Vote` request is about to arrive.
 
-        TCP delivers old appends when a cut ends. One of them would make this voter sticky again. The candidate would
-        then lack its vote, although the old leader has stepped down.
+        TCP delivers delayed Appends when a partition heals. One of them would make this voter reject the candidate,
+        although the old leader has stepped down.
         """
         raft = self._raft
         return turn.now.boot_us < self._vote_due_boot_us and (sender, message.term) == (raft.leader, raft.term)
 
     def lease_lost(self) -> None:
-        """Note that this agent's lease ran out. For the rest of this term its timer does not grow with the patience.
+        """Note that this agent's lease expired, so that it uses the base election timeout for the rest of the term.
 
-        Patience is for a leader that may only be slow. This agent knows that it does not lead, and its voters learn
-        that only when it asks for their votes.
+        The extended timeout protects a leader that may only be slow. This agent knows that it has stepped down, and the
+        other voters learn that only when it requests their votes.
         """
         self._lease_lost_term = self._raft.term
 
     def gone(self, node_id: str, turn: Turn) -> None:
-        """Take in our own evidence that a process is gone: its host closed our connection and refuses new ones."""
+        """Start an election early if `node_id`, whose process is known to have exited, is the leader."""
         if node_id != self._raft.leader or self._raft.role != "follower":
             return
         self._gone = node_id
         self._stand_soon(turn)
 
     def _stand_soon(self, turn: Turn) -> None:
-        """Try before the timer says so, but after the voters of higher rank."""
+        """Shorten the election timer, while still letting voters of higher rank go first."""
         delay_us = self._place() * self._raft.timing.stand_us + self._dice(self._raft.timing.stand_us // 2)
         self._due_boot_us = min(self._due_boot_us, turn.now.boot_us + delay_us)
 
@@ -121,12 +123,13 @@ class Election:
         self._due_boot_us = turn.now.boot_us + wait_us
 
     def _place(self) -> int:
-        """This agent's place among the voters by rank; 0 = the highest."""
+        """Return the number of voters that rank higher than this agent."""
         mine = self.rank(self._raft.node_id)
         return sum(self.rank(other) > mine for other in self._raft.voters)
 
     def _dice(self, below_us: int) -> int:
-        """A number that differs from voter to voter and from try to try, and is the same when a seed is replayed."""
+        """Return a pseudo-random jitter below `below_us`. It varies by voter and attempt, but is reproducible in
+        simulations."""
         self._tries += 1
         return crc32(f"{self._raft.node_id}|{self._raft.term}|{self._tries}".encode()) % below_us
 
@@ -141,7 +144,7 @@ class Election:
             return True
         return turn.now.boot_us - raft.heard_boot_us >= raft.patience_us
 
-    # asking: would you vote for me?
+    # Pre-vote
 
     def _ask(self, turn: Turn) -> None:
         raft = self._raft
@@ -152,11 +155,11 @@ class Election:
             turn.at_once(Send(other, message))
 
     def pre_vote(self, sender: str, message: PreVote, turn: Turn) -> None:
-        """Answer a voter that asks who would vote for it."""
+        """Handle a PreVote request: tell the sender whether this voter would vote for it."""
         raft = self._raft
         silent_us = turn.now.boot_us - raft.heard_boot_us
         if sender == raft.leader and message.term > raft.term and silent_us >= raft.timing.sticky_us:
-            self._gone = sender  # our leader asks for votes: it was restarted, or its lease ran out
+            self._gone = sender  # the leader itself requests votes: it has restarted, or its lease has expired
         theirs = message.last_term, message.last_index
         ours = raft.log.last_term, raft.log.last_index
         lost = self._lost_leader(turn)
@@ -165,7 +168,7 @@ class Election:
             self._vote_due_boot_us = turn.now.boot_us + raft.timing.vote_us
         standing = False
         if raft.votes and raft.role == "follower" and lost and message.term > raft.term and ours > theirs:
-            # The asker lacks entries, so it cannot win. This voter may, and its own timer may be long.
+            # The sender's log is behind, so it cannot win. This voter can, but its own timer may be long.
             self._stand_soon(turn)
         if raft.votes and granted and ours >= theirs and self.rank(raft.node_id) > self.rank(sender):
             standing = True
@@ -174,7 +177,7 @@ class Election:
         turn.at_once(Send(sender, PreVoteReply(term=term, granted=granted, standing=standing)))
 
     def pre_vote_reply(self, sender: str, message: PreVoteReply, turn: Turn) -> None:
-        """Count who would vote for this agent, or let a voter of higher rank stand first. Only voters were asked."""
+        """Count a pre-vote, or defer to a voter of higher rank. Responses from non-voters are ignored."""
         raft = self._raft
         if sender not in raft.voters:
             return
@@ -193,7 +196,7 @@ class Election:
         if raft.is_majority(self._granted):
             self._stand(turn)
 
-    # standing: vote for me
+    # Voting
 
     def _stand(self, turn: Turn) -> None:
         raft = self._raft
@@ -214,22 +217,22 @@ class Election:
             turn.after_writes(Send(other, message))
 
     def persisted(self, n: int) -> None:
-        """Our own vote counts once it is durable."""
+        """Count this agent's vote for itself once the write number `n` has made the vote durable."""
         raft = self._raft
         if raft.role == "candidate" and 0 < raft.vote_persist <= n:
             self._count(raft.node_id)
 
     def vote(self, sender: str, message: Vote, turn: Turn) -> None:
-        """Vote for a candidate, or refuse. A vote is durable before it is sent."""
+        """Handle a Vote request: grant or deny the vote. A vote is persisted before the response is sent."""
         raft = self._raft
         if message.term > raft.term and not message.hand_over and not self._lost_leader(turn):
-            return  # sticky: our leader lives, whatever the term
+            return  # leader stickiness: ignore even a higher term while the leader is alive
         if message.term < raft.term:
             turn.at_once(Send(sender, VoteReply(term=raft.term, granted=False)))
             return
         if message.term > raft.term:
             raft.enter_term(message.term, turn)
-            # The candidate may win without our vote. If we asked for the next term now, we would depose it.
+            # The candidate may win without this vote. Starting an election in the next term now would depose it.
             self._due_boot_us = max(self._due_boot_us, turn.now.boot_us + raft.timing.sticky_us)
         complete = (message.last_term, message.last_index) >= (raft.log.last_term, raft.log.last_index)
         granted = complete and raft.voted_for in ("", sender) and raft.role != "leader"
@@ -242,7 +245,7 @@ class Election:
         turn.after_writes(Send(sender, reply))
 
     def vote_reply(self, sender: str, message: VoteReply, turn: Turn) -> None:
-        """Count a vote of our term. Only voters were asked."""
+        """Count a vote for the current term. Responses from non-voters are ignored."""
         raft = self._raft
         if sender not in raft.voters:
             return
@@ -258,12 +261,12 @@ class Election:
             self.won = True
 
     def clocks(self) -> Clocks:
-        """What the voters of the last election said about time."""
+        """Return the clock readings that the voters sent with their votes in the last election."""
         return Clocks(dict(self._marks), dict(self._walls))
 
     def take_over(self, sender: str, message: TakeOver, turn: Turn) -> None:
-        """Stand at once, because the leader asks this agent to take its place. The other voters do not wait for the old
-        leader."""
+        """Start an election immediately for a leadership transfer. The other voters then skip their election
+        timeout."""
         raft = self._raft
         if sender == raft.leader and message.term == raft.term and raft.votes and raft.role == "follower":
             self._hand_over = True

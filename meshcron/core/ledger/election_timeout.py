@@ -1,9 +1,8 @@
-"""Decides how long the voters wait for a silent leader before they look for another one.
+"""Adapts the election timeout to the response times of the voters.
 
-On an idle machine that is `sticky_us`, three quarters of a second. Where answers come late, because processors or links
-are busy, it grows with them. So a slow leader keeps its place, and elections become rarer. The leader names the time in
-each append, and each voter promises it in its answer. An agent of an older release promises nothing, and counts as one
-that waits for `sticky_us`.
+The base timeout is `sticky_us`, 750 ms. It grows when responses are slow because processors or links are busy, so that
+a slow leader is not replaced and elections become rarer. The leader requests a timeout in each Append, and each voter
+confirms it in its response. An older release confirms nothing, and is assumed to use `sticky_us`.
 """
 
 from __future__ import annotations
@@ -14,21 +13,21 @@ from meshcron.core.timing import Timing
 from meshcron.domain.model import SECOND_US
 
 ANSWERS = 4
-"""A leader may be silent for as long as this many of the slowest answers of late."""
+"""The election timeout is this multiple of the slowest recent response time."""
 
 PATIENCE_MAX_US = 6 * SECOND_US
-"""The longest patience: a leader that is really gone is replaced within ten seconds."""
+"""The maximum election timeout. It ensures that a dead leader is replaced within ten seconds."""
 
 WINDOW_US = 10 * SECOND_US
-"""The slowest answer of this window and of the one before it counts."""
+"""The length of a measurement window. The slowest response of the current and the previous window counts."""
 
 
 class Slowest(Struct):
-    """The slowest recent answer of one follower."""
+    """Tracks the maximum recent response time of one follower."""
 
     worst_us: int = 0
     before_us: int = 0
-    """The slowest answer in the window before."""
+    """The maximum response time in the previous window."""
     window_boot_us: int = 0
 
     def add(self, took_us: int, now_boot_us: int) -> None:
@@ -37,27 +36,29 @@ class Slowest(Struct):
         self.worst_us = max(self.worst_us, took_us)
 
     def at(self, now_boot_us: int) -> int:
-        """How long the slowest answer took; 0 = none came recently."""
+        """Return the maximum recent response time, or 0 if there was no recent response."""
         if now_boot_us - self.window_boot_us >= 2 * WINDOW_US:
             return 0
         return max(self.worst_us, self.before_us)
 
 
 def patience_for(answer_us: int, timing: Timing) -> int:
-    """The patience that a leader asks for when its voters answer this late."""
+    """Return the election timeout that a leader requests when its voters take `answer_us` to respond."""
     return bounded(ANSWERS * answer_us, timing)
 
 
 def bounded(patience_us: int, timing: Timing) -> int:
-    """A patience that a voter may promise, whatever it is asked for."""
+    """Clamp an election timeout to the range that a voter accepts."""
     return max(timing.sticky_us, min(patience_us, PATIENCE_MAX_US))
 
 
 def lease_for(patience_us: int, timing: Timing) -> int:
-    """How long a leader may rely on a promise. It stops before any voter helps another one."""
+    """Return the leader's lease for an election timeout. The lease expires before any voter supports another
+    candidate."""
     return patience_us * timing.lease_us // timing.sticky_us
 
 
 def disk_limit_for(patience_us: int, timing: Timing) -> int:
-    """How long a leader waits for its own disk. On a busy machine that answers late, too."""
+    """Return how long a leader waits for its own disk. The limit scales with the election timeout, since load slows
+    both."""
     return patience_us * timing.fsync_us // timing.sticky_us

@@ -1,4 +1,5 @@
-"""How a follower takes over the log of its leader, and says what is durable here (Raft, 5.3)."""
+"""The follower's side of log replication: appends the leader's entries and acknowledges the durable ones (Raft,
+5.3)."""
 
 from __future__ import annotations
 
@@ -11,19 +12,20 @@ from meshcron.formats.rows import LogRow
 
 
 class Follower:
-    """The part of a voter or learner that obeys the leader of the term."""
+    """Handles the leader's Append messages on a voter or a learner."""
 
     def __init__(self, raft: RaftState) -> None:
         self._raft = raft
 
     def has_forgotten(self, sender: str, message: Forgotten) -> bool:
-        """Whether the leader of our term is right that this agent has lost entries which it had acknowledged."""
+        """Whether a Forgotten message from the current leader is correct: this agent has lost entries that it
+        acknowledged."""
         raft = self._raft
         leads = message.term == raft.term and raft.leader in ("", sender) and raft.role != "leader"
         return leads and message.match_index > raft.log.last_index
 
     def append(self, sender: str, message: Append, turn: Turn) -> bool:
-        """Take in an append of the leader. Returns False where the sender does not lead our term."""
+        """Handle an Append message. Returns False if the sender is not the leader of the current term."""
         raft = self._raft
         if len(message.heads) != len(message.payload):
             return False
@@ -39,7 +41,8 @@ class Follower:
         raft.leader = sender
         raft.patience_us = bounded(message.patience_us, raft.timing)
         if message.prev_index == 0 and not message.heads and raft.log.last_index:
-            # It keeps us calm while a snapshot comes, and must hear once that is there: all have what is committed.
+            # A heartbeat during a snapshot transfer. Reporting the commit index tells the leader when the snapshot is
+            # installed, and is safe because committed entries are the same everywhere.
             self._answer(sender, message, ok=True, match=raft.commit_index, turn=turn)
             return True
         conflict = self._conflict(message)
@@ -54,8 +57,7 @@ class Follower:
         return True
 
     def _conflict(self, message: Append) -> int | None:
-        """The index after which the leader should try next, where our log does not hold the entry before the new
-        ones."""
+        """Run Raft's consistency check on an Append. Returns None if it passes, else the index after which to retry."""
         raft, previous = self._raft, message.prev_index
         if previous <= raft.commit_index:
             return None  # committed entries are the same everywhere

@@ -1,4 +1,4 @@
-"""The embedded ledger (`interface.Ledger`): proposes entries, and hears what is committed and at which fence."""
+"""The Raft implementation of `interface.Ledger`. It combines election, replication and the follower's side."""
 
 from __future__ import annotations
 
@@ -36,7 +36,7 @@ UPGRADE_ALL = "upgrade every agent; the cluster follows by itself"
 
 
 class RaftLedger:
-    """Term, vote and log of one agent, and its part in replicating the log."""
+    """One agent's Raft node: its term, vote and log, and its part in elections and replication."""
 
     def __init__(
         self,
@@ -50,7 +50,8 @@ class RaftLedger:
         protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA,
         protocol: Callable[[], int] = lambda: FIRST,
     ) -> None:
-        """`protocol`: the protocol that the cluster speaks now. Raises NewerProtocol."""
+        """`protocol` returns the cluster's current protocol version. Raises NewerProtocol if the log has unknown
+        entries."""
         self._vocabulary = protocol_schema
         self._protocol = protocol
         self._raft = RaftState(node_id, timing, protocol_schema, loaded.ballot, loaded.log, applied)
@@ -58,10 +59,10 @@ class RaftLedger:
         self._replication = Replication(self._raft)
         self._follower = Follower(self._raft)
         self.has_forgotten = False
-        """True once this agent's log ends before entries that it has acknowledged. Then it must not vote, and its
-        copies do not count."""
+        """True once this agent has lost entries that it had acknowledged. It must then neither vote nor count toward a
+        quorum."""
         self._lost_leader = True
-        """Whether the leader was silent for so long, when we last looked, that the others may have a new one."""
+        """Whether the leader had been silent for a whole election timeout at the last check."""
         known = frozenset(member.node_id for member in loaded.members if member.voter)
         if known:
             self._raft.rosters.append((applied[0], known))
@@ -69,51 +70,52 @@ class RaftLedger:
             if row.index > applied[0]:
                 self._raft.note(row.index, protocol_schema.decode(row.body))
 
-    # what others may know
+    # Status queries
 
     @property
     def term(self) -> int:
-        """The highest term this agent knows of."""
+        """The highest Raft term that this agent has seen."""
         return self._raft.term
 
     @property
     def leads(self) -> bool:
-        """Whether this agent leads in `term`."""
+        """Whether this agent is the leader of the current term."""
         return self._raft.role == "leader"
 
     @property
     def role(self) -> str:
-        """follower, asking, candidate or leader."""
+        """The Raft role: follower, asking (pre-candidate), candidate or leader."""
         return self._raft.role
 
     @property
     def leader(self) -> str:
-        """Node id of this term's leader. "" while none is heard: a leader that we lost may lead no longer, and does not
-        get what we send."""
+        """The node id of the current leader; "" after an election timeout of silence, since it may be deposed or
+        unreachable."""
         return "" if self._lost_leader else self._raft.leader
 
     @property
     def first_index(self) -> int:
-        """The index of the first entry of the leader's own term. The state is current once that entry is applied."""
+        """The index of the first entry of this leader's term. The state is up to date once that entry is applied."""
         return self._raft.first_index
 
     @property
     def voters(self) -> frozenset[str]:
-        """The node ids of the agents whose votes and copies count."""
+        """The node ids of the voters, which count toward the quorum."""
         return self._raft.voters
 
     @property
     def votes(self) -> bool:
-        """Whether this agent is a voter, as far as its own log tells."""
+        """Whether this agent is a voter according to its own log."""
         return self._raft.votes
 
     def stand_back(self, voters: frozenset[str]) -> None:
-        """Ask nobody for votes: others vote now, and the log went on without this agent."""
+        """Replace the voter set with `voters` and stop starting elections. Used when this agent's log missed the
+        change."""
         self._raft.rosters = [(self._raft.commit_index, voters)]
 
     @property
     def commit_index(self) -> int:
-        """The last entry known to be committed."""
+        """The index of the last entry known to be committed."""
         return self._raft.commit_index
 
     @property
@@ -126,38 +128,40 @@ class RaftLedger:
 
     @property
     def syncing(self) -> bool:
-        """True while entries are being written to the disk. More entries gathered meanwhile share the next write."""
+        """Whether entries are being written to disk. Entries batched meanwhile share the next write."""
         return self._raft.syncing
 
     def has_lost_leader(self, now_boot_us: int) -> bool:
-        """Whether no leader was heard within the time that keeps a voter sticky."""
+        """Whether this agent has received nothing from a leader within the election timeout."""
         raft = self._raft
         if raft.role == "leader":
             return False
         return not raft.leader or now_boot_us - raft.heard_boot_us >= raft.patience_us
 
-    # time
+    # Startup and timers
 
     def start(self, turn: Turn) -> None:
         self._election.start(turn)
 
     def recover(self) -> None:
-        """Let this agent alone vote from here on, as an operator asked (`recover`). Call it before `start`; the first
-        entry tells all members."""
+        """Make this agent the only voter, for `meshcron recover`. Call this before `start`.
+
+        The other members learn of the recovery from the first entries of the new term.
+        """
         self._raft.rosters.append((self._raft.log.last_index, frozenset({self._raft.node_id})))
 
     def form(self, turn: Turn) -> None:
-        """Become the first and only voter of a new cluster; its first entry must be Formed."""
+        """Bootstrap a new cluster with this agent as the only voter. The cluster's first entry must be Formed."""
         self._raft.rosters = [(0, frozenset({self._raft.node_id}))]
         self._election.start(turn)
 
     def next_wakeup(self, now_boot_us: int) -> int | None:
-        """The time of the next timer, on the clock that counts suspension."""
+        """Return the monotonic time at which the next Raft timer expires."""
         applying = now_boot_us if self.has_committed() else None
         return earliest(self._election.next_wakeup(), self._replication.next_wakeup(now_boot_us), applying)
 
     def check_lease(self, turn: Turn) -> str:
-        """Stop leading if this leader must, before anything else happens in this turn. Returns the reason, or ""."""
+        """Step down if this agent may no longer lead. Returns the reason, or "". Call this first in every turn."""
         why = self._replication.why_step_down(turn)
         if why:
             self._raft.become("follower")
@@ -174,12 +178,14 @@ class RaftLedger:
         self._replication.count_copies(turn.now.boot_us)
 
     def gone(self, node_id: str, turn: Turn) -> None:
-        """Take in this agent's own evidence that another agent's process is gone."""
+        """Report that another agent's process has exited. If that agent was the leader, an election starts early."""
         self._election.gone(node_id, turn)
 
     def won(self) -> Clocks | None:
-        """The clocks of the voters, once after a majority has voted for this agent; then call `lead`, and propose the
-        term's first entry."""
+        """Return the voters' clock readings once after this agent wins an election; otherwise None.
+
+        The caller must then call `lead` and propose the first entry of the term.
+        """
         if not self._election.won:
             return None
         self._election.won = False
@@ -189,10 +195,10 @@ class RaftLedger:
         self._lost_leader = False
         self._replication.lead(turn)
 
-    # messages
+    # Messages
 
     def message(self, sender: str, message: LedgerMessage, turn: Turn) -> bool:
-        """Take in a message of another voter. Returns True where it shows that the leader lives."""
+        """Handle a Raft message. Returns True if it is a valid Append, which shows that the leader is alive."""
         match message:
             case PreVote():
                 self._election.pre_vote(sender, message, turn)
@@ -216,38 +222,40 @@ class RaftLedger:
         return False
 
     def send(self, turn: Turn, others: frozenset[str], cluster_us: int) -> None:
-        """Send each holder of the log the entries that it lacks. A leader does so once a turn, at its end."""
+        """Send each replica in `others` the entries that it is missing. The leader calls this at the end of every
+        turn."""
         if self._raft.role == "leader":
             self._replication.follow(others - {self._raft.node_id}, turn)
             self._replication.send(turn, cluster_us)
 
     def turn_closed(self, n: int, boot_us: int) -> None:
-        """Learn the number of the Persist that carries what this turn wrote."""
+        """Record that the Persist effect number `n` contains the writes of the turn that just ended."""
         self._raft.turn_closed(n, boot_us)
 
     def persisted(self, n: int, now_boot_us: int) -> None:
-        """Everything up to Persist n is durable here: count our own vote and copy."""
+        """Count this agent's own vote and log entries, now that all writes up to number `n` are durable."""
         self._raft.persisted(n)
         self._election.persisted(n)
         self._replication.count_copies(now_boot_us)
 
-    # entries
+    # Entries
 
     def propose(self, entry: Entry, turn: Turn) -> int:
-        """Append an entry; it is committed when `take_committed` gives it back, on every agent. Returns its index.
+        """Append an entry to the log and return its index. Once committed, `take_committed` returns it on every
+        replica.
 
-        Raises NotLeader, TooLarge, Conflict (of a later protocol than the cluster speaks); none changes anything.
+        Raises NotLeader, TooLarge, or Conflict if the entry needs a newer protocol version. An error changes nothing.
         """
         return self.propose_all((entry,), turn)
 
     def propose_all(self, some: Sequence[Entry], turn: Turn) -> int:
-        """Append entries that belong together: all of them or none. Returns the index of the last one."""
+        """Append several entries, either all or none. Returns the index of the last one."""
         spoken = max([self._protocol(), *(entry.protocol for entry in some if isinstance(entry, ProtocolVersion))])
         bodies = [self._body(entry, spoken, turn) for entry in some]
         return [self._raft.append(entry, body, turn) for entry, body in zip(some, bodies, strict=True)][-1]
 
     def _body(self, entry: Entry, spoken: int, turn: Turn) -> bytes:
-        """The text of an entry as the log holds it. Raises what `propose` raises."""
+        """Validate and serialize an entry for the log. Raises the same errors as `propose`."""
         if self._raft.role != "leader" or self._replication.is_handing_over(turn.now.boot_us):
             raise NotLeader("this agent does not lead")
         needed = self._vocabulary.needs(entry)
@@ -259,61 +267,59 @@ class RaftLedger:
         return body
 
     def speaks(self, kind: type[Struct]) -> bool:
-        """Whether all agents of the cluster can read entries of this kind."""
+        """Whether the cluster's protocol version supports entries of this kind."""
         return self._vocabulary.kinds.get(kind, FIRST) <= self._protocol()
 
     def can_propose(self, now_boot_us: int) -> bool:
         return self._raft.role == "leader" and not self._replication.is_handing_over(now_boot_us)
 
     def waiting_entries(self) -> list[Entry]:
-        """Entries in the log that are not applied yet."""
+        """Return the entries that are in the log but not applied yet."""
         return self._raft.waiting_entries()
 
     def has_committed(self) -> bool:
-        """True while `take_committed` has something to give."""
+        """Whether there are committed entries that have not been applied yet."""
         return self._raft.has_committed()
 
     def take_committed(self) -> Committed:
-        """The next committed entry, in order, once each."""
+        """Return the next committed entry to apply. Each entry is returned once, in log order."""
         return self._raft.take_committed()
 
     def cut(self, turn: Turn) -> None:
         self._raft.cut(turn)
 
     def erase(self, index: int, turn: Turn) -> None:
-        """Forget the applied entries up to `index`, and have the store erase the old versions of its rows."""
+        """Compact the log up to `index`, and make the store erase old versions of its rows."""
         self._raft.erase(index, turn)
 
-    # snapshots
+    # Snapshots
 
     def holds(self, index: int, term: int) -> bool:
-        """Whether our log has this entry: then it has all before it as well."""
+        """Whether the log contains the entry with this index and term, and therefore all entries before it."""
         return self._raft.log.term_at(index) == term
 
     def installed(self, index: int, term: int, crc: int, voters: frozenset[str]) -> None:
-        """A snapshot took the place of catalog and log."""
+        """Reset the log and the voter set after a snapshot was installed."""
         self._raft.reset(index, term, crc, voters)
 
     def snapshot_sent(self, node_id: str, *, arrived: bool) -> None:
-        """A follower has taken over the snapshot that we sent, or has not."""
+        """Record whether a snapshot transfer to a follower succeeded."""
         self._replication.snapshot_sent(node_id, arrived=arrived)
 
-    # who votes
+    # Voter changes
 
     def roster_may_change(self) -> bool:
-        """Whether the next change of voters may begin: the last one is committed, and so is an entry of this leader's
-        own term."""
+        """Whether the voter set may change: the previous change and an entry of the current term are both committed."""
         raft = self._raft
         return self.leads and raft.roster_is_committed() and raft.commit_index >= raft.first_index
 
     def lag(self, node_id: str) -> int | None:
-        """How many entries a follower lacks; None = it holds no log yet."""
+        """Return how many entries a follower is behind, or None if it has no log yet."""
         one = self._replication.progress(node_id)
         return None if one is None or not one.match_index else self.last_index - one.match_index
 
     def hand_over_to(self, priorities: Mapping[str, int], health: Mapping[str, VoterHealth], stable_us: int) -> str:
-        """The voter that should lead instead: it has the whole log and a higher priority than this agent. "" = there is
-        none."""
+        """Return the up-to-date voter of higher priority that should take over leadership; "" if there is none."""
         mine = priorities[self._raft.node_id]
         better = [
             (priorities[one], one)
@@ -324,10 +330,10 @@ class RaftLedger:
         return max(better)[1] if better else ""
 
     def heir(self, health: Mapping[str, VoterHealth]) -> str:
-        """A voter that has the whole log and could lead in our place. "" = there is none."""
+        """Return any up-to-date voter that could take over leadership; "" if there is none."""
         able = [one for one in self.voters if one in health and self.lag(one) == 0 and health[one].stable_us]
         return max(able, key=lambda one: (health[one].stable_us, one), default="")
 
     def hand_over(self, to: str, turn: Turn) -> None:
-        """Ask a voter to stand for leader. Nothing is proposed until it has won, or has had its time."""
+        """Transfer leadership to the voter `to`. Proposals are rejected until it wins or the transfer times out."""
         self._replication.hand_over(to, turn)

@@ -1,4 +1,4 @@
-"""The replicated log in memory: the entries that followers may still need, behind a base."""
+"""The in-memory part of the replicated log: the recent entries that followers may still need."""
 
 from __future__ import annotations
 
@@ -6,30 +6,30 @@ from meshcron.formats.entries import CHAIN_START, chain
 from meshcron.formats.rows import LogRow
 
 KEPT_ENTRIES = 10_000
-"""How many applied entries the log keeps for slow followers. A follower that needs more gets a snapshot."""
+"""How many applied entries the log keeps for slow followers. A follower that is further behind gets a snapshot."""
 
 KEPT_BYTES = 8 * 1024 * 1024
-"""How many bytes of applied entries the log keeps: ten thousand ticks a second make large entries."""
+"""How many bytes of applied entries the log keeps. At ten thousand ticks a second, entries are large."""
 
 HEAD_BYTES = 64
-"""What an entry takes in an Append besides its body: its head as JSON, and a frame of its own. A message may have 4,096
-frames; 300 KiB hold fewer entries, even of the smallest ones."""
+"""The overhead of one entry in an Append: its JSON header and its own frame. Counting it keeps a 300 KiB Append below
+the limit of 4,096 frames, even with the smallest entries."""
 
 
 class MemoryLog:
-    """The entries from `first_index` to `last_index`, without a gap. The base is the entry before the first one."""
+    """A contiguous range of log entries in memory. The base is the last compacted entry, just before the range."""
 
     def __init__(self, base_index: int, base_term: int | None, base_crc: int | None) -> None:
         self.base_index = base_index
         self.base_term = base_term
-        """The term of the base. None = not known, because the entry was cut off before this start."""
+        """The term of the base entry; None = unknown, because the entry was compacted before the last restart."""
         self._base_crc = base_crc
         self._rows: list[LogRow] = []
         self._bytes = 0
 
     @staticmethod
     def load(rows: list[LogRow], applied: tuple[int, int, int]) -> MemoryLog:
-        """The log as the disk holds it, behind or around the entry up to which the catalog is complete."""
+        """Build the log from stored rows. `applied` is the (index, term, CRC) of the last applied entry."""
         if not rows:
             return MemoryLog(*applied) if applied[0] else MemoryLog(0, 0, CHAIN_START)
         first = rows[0].index
@@ -49,7 +49,7 @@ class MemoryLog:
 
     @property
     def last_term(self) -> int:
-        """Term of the last entry; 0 of an empty log."""
+        """The term of the last entry; 0 for an empty log."""
         return self._rows[-1].term if self._rows else self.base_term or 0
 
     @property
@@ -59,11 +59,11 @@ class MemoryLog:
         return crc
 
     def row(self, index: int) -> LogRow:
-        """An entry that is kept."""
+        """Return the entry at `index`, which must not have been compacted."""
         return self._rows[index - self.base_index - 1]
 
     def term_at(self, index: int) -> int | None:
-        """The term of an entry; None where the log does not hold the entry."""
+        """Return the term of the entry at `index`, or None if the log does not contain it."""
         if index == self.base_index:
             return self.base_term
         if self.base_index < index <= self.last_index:
@@ -77,20 +77,20 @@ class MemoryLog:
         return row
 
     def take(self, row: LogRow) -> bool:
-        """Take over the leader's next entry. Returns False where its chain CRC does not continue ours."""
+        """Append an entry received from the leader. Returns False if its chained CRC does not match this log."""
         if row.crc != chain(self.last_crc, row.index, row.term, row.body):
             return False
         self._push(row)
         return True
 
     def truncate(self, first: int) -> None:
-        """Remove the entries from `first` on: another leader's log has others there."""
+        """Remove the entries from index `first` on, because they conflict with the leader's log."""
         for row in self._rows[first - self.base_index - 1 :]:
             self._bytes -= len(row.body)
         del self._rows[first - self.base_index - 1 :]
 
     def after(self, index: int, bytes_max: int) -> tuple[LogRow, ...]:
-        """Some entries after `index`: at least one if there is any, and more up to `bytes_max`, heads included."""
+        """Return the entries after `index`, up to `bytes_max` including headers, but at least one if any exists."""
         some: list[LogRow] = []
         size = 0
         for at in range(index - self.base_index, len(self._rows)):
@@ -102,8 +102,7 @@ class MemoryLog:
         return tuple(some)
 
     def cut(self, applied_index: int) -> int | None:
-        """Forget applied entries in bulk once there are far too many. Returns the new base index, or None where nothing
-        was cut."""
+        """Compact applied entries once the log is twice its retention limit. Returns the new base index, or None."""
         applied = applied_index - self.base_index
         if applied <= 2 * KEPT_ENTRIES and self._bytes <= 2 * KEPT_BYTES:
             return None
@@ -113,7 +112,7 @@ class MemoryLog:
         return self.cut_through(applied_index - keep)
 
     def cut_through(self, index: int) -> int:
-        """Forget the entries up to `index`, which the log holds. Returns the new base index."""
+        """Remove the entries up to and including `index`, which must be in the log. Returns the new base index."""
         cut = index - self.base_index
         last = self._rows[cut - 1]
         self._bytes -= sum(len(row.body) for row in self._rows[:cut])
@@ -131,7 +130,7 @@ class MemoryLog:
         return kept
 
     def reset(self, index: int, term: int, crc: int) -> None:
-        """Begin anew after the entry up to which a snapshot goes."""
+        """Empty the log, and make the last entry covered by a snapshot its base."""
         self.base_index, self.base_term, self._base_crc = index, term, crc
         self._rows.clear()
         self._bytes = 0

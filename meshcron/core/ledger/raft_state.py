@@ -1,5 +1,4 @@
-"""The state of Raft (figure 2) of one agent: term, vote, log, commit index and voters. Election and replication share
-it."""
+"""The Raft state of one agent (Raft, figure 2): term, vote, log, commit index and voters."""
 
 from __future__ import annotations
 
@@ -16,7 +15,7 @@ from meshcron.formats.protocol import ProtocolSchema
 from meshcron.formats.rows import BallotRow, LogCut, LogRow
 
 Role = Literal["follower", "asking", "candidate", "leader"]
-"""`asking` = pre-vote: would you vote for me?"""
+"""A Raft role. `asking` is the pre-candidate state, in which the agent collects pre-votes."""
 
 ROLE_CHANGES: dict[tuple[Role, Role], str] = {
     ("follower", "asking"): "election timer, or evidence that the leader's process is gone",
@@ -28,11 +27,11 @@ ROLE_CHANGES: dict[tuple[Role, Role], str] = {
     ("candidate", "follower"): "a leader, a higher term",
     ("leader", "follower"): "lease lost, disk mute for 1 s, no voter any more, a higher term",
 }
-"""Every change of role that there is, and what brings it about. core/ledger/DESIGN.md draws it."""
+"""The allowed role transitions, with their causes. core/ledger/DESIGN.md has the diagram."""
 
 
 class RaftState:
-    """The state that the files of this package share; nothing outside changes it."""
+    """The Raft state shared by election and replication. Only this package modifies it."""
 
     def __init__(
         self,
@@ -50,38 +49,40 @@ class RaftState:
         self.voted_for = ballot.voted_for if ballot.term == self.term else ""
         self._role: Role = "follower"
         self.leader = ""
-        """Node id of this term's leader; "" while none was heard."""
+        """The node id of the current term's leader; "" until a message from it has arrived."""
         self.heard_boot_us = 0
-        """When the leader was last heard, or the timer was set anew."""
+        """When the last message from the leader arrived, or the election timer was restarted."""
         self.patience_us = timing.sticky_us
-        """How long this agent waits for a silent leader (election_timeout.py)."""
+        """The current election timeout (election_timeout.py)."""
         self.log = MemoryLog.load(rows, applied)
         self.commit_index = applied[0]
         self.applied_index = applied[0]
         self.durable_index = self.log.last_index
         self.first_index = 0
-        """The index of the first entry of the leader's own term."""
+        """The index of the first entry of this leader's term."""
         self.vote_persist = 0
-        """Number of the Persist with our own vote; -1 = in this turn's."""
+        """The number of the Persist effect that stores this agent's vote for itself; -1 = that of the current turn."""
         self.rosters: list[tuple[int, frozenset[str]]] = []
-        """The voters by the index of the entry that named them. The last item counts, committed or not (Raft, section
+        """The history of voter sets, as (log index, voters). The last one applies, committed or not (Raft, section
         6)."""
         self._decoded: dict[int, Entry] = {}
         self._unsynced: deque[tuple[int, int, int]] = deque()
         self._touched = False
 
-    # who votes
+    # Voters
 
     @property
     def voters(self) -> frozenset[str]:
-        """The node ids of the agents whose votes and copies count. Empty before the cluster is formed or joined."""
+        """The node ids of the voters, which count toward the quorum. Empty until a cluster is formed or joined."""
         return self.rosters[-1][1] if self.rosters else frozenset()
 
     @property
     def votes(self) -> bool:
-        """Whether this agent is a voter: in its last roster, or in an earlier one that is in force until a later one is
-        committed. An agent that is being removed may be the only one that can be elected, and so the only one that can
-        commit its own removal (Ongaro's dissertation, 4.2.2). It does not count for the majority."""
+        """Whether this agent may vote and campaign: it is a voter, or its removal from the voters is not committed yet.
+
+        An agent that is being removed may be the only one that can be elected, and so the only one that can commit its
+        own removal (Ongaro's dissertation, 4.2.2). It does not count toward the majority.
+        """
         for index, roster in reversed(self.rosters):
             if self.node_id in roster:
                 return True
@@ -92,20 +93,21 @@ class RaftState:
     def is_majority(self, some: set[str] | frozenset[str]) -> bool:
         return 2 * len(self.voters & some) > len(self.voters)
 
-    # term and log
+    # Term and log
 
     @property
     def role(self) -> Role:
         return self._role
 
     def become(self, role: Role) -> None:
-        """Take another role. A change that ROLE_CHANGES does not list is a defect, and ends the agent."""
+        """Change the Raft role. A transition missing from ROLE_CHANGES is a bug, and crashes the agent."""
         if role != self._role:
             assert (self._role, role) in ROLE_CHANGES, f"{self._role} becomes {role}"
             self._role = role
 
     def enter_term(self, term: int, turn: Turn, vote: str = "") -> None:
-        """Go to a higher term, or vote in this one. Both are durable before anybody learns of them."""
+        """Advance to a higher term, or cast a vote in the current one. Both are persisted before other agents learn of
+        them."""
         assert term > self.term or (term == self.term and not self.voted_for), "a term or a vote is taken back"
         if term > self.term:
             self.leader = ""
@@ -115,8 +117,8 @@ class RaftState:
 
     def append(self, entry: Entry, body: bytes, turn: Turn) -> int:
         row = self.log.append(self.term, body)
-        # As all others read it: two equal values may be written differently (msgspec leaves out what is the very
-        # object of a default), and our rows of the entry must be theirs.
+        # Decode the entry as followers will. Equal values may serialize differently (msgspec omits a value that is the
+        # default object itself), and the leader must derive the same rows as the followers.
         self._decoded[row.index] = self._vocabulary.decode(body)
         self.note(row.index, entry)
         turn.write(row)
@@ -124,7 +126,7 @@ class RaftState:
         return row.index
 
     def take(self, row: LogRow, turn: Turn) -> bool:
-        """Take over the leader's next entry. Returns False where it does not continue our chain. Raises
+        """Append an entry received from the leader. Returns False if its chained CRC does not match. Raises
         NewerProtocol."""
         if not self.log.take(row):
             return False
@@ -136,7 +138,7 @@ class RaftState:
         return True
 
     def truncate(self, first: int) -> None:
-        """Remove the entries from here on: the leader's log has others there, so none of ours is committed."""
+        """Remove the uncommitted entries from index `first` on, because they conflict with the leader's log."""
         assert first > self.commit_index, "a committed entry would be taken back"
         self.log.truncate(first)
         self.rosters = [one for one in self.rosters if one[0] < first]
@@ -145,17 +147,17 @@ class RaftState:
         self._unsynced = deque((n, min(index, first - 1), boot_us) for n, index, boot_us in self._unsynced)
 
     def note(self, index: int, entry: Entry) -> None:
-        """Look at an entry that is in the log now. If it names the voters, it holds from now on."""
+        """Update the voter set if a newly appended entry changes it. The change applies before it is committed."""
         if isinstance(entry, entries.Formed | entries.Recovered):
             self.rosters.append((index, frozenset({entry.member.node_id})))
         elif isinstance(entry, entries.Roster):
             self.rosters.append((index, frozenset(entry.voters)))
 
     def roster_is_committed(self) -> bool:
-        """Whether the next change of the roster may begin."""
+        """Whether the last change of the voter set is committed."""
         return not self.rosters or self.rosters[-1][0] <= self.commit_index
 
-    # what is durable
+    # Durability
 
     def turn_closed(self, n: int, boot_us: int) -> None:
         if self.vote_persist == -1:
@@ -170,14 +172,14 @@ class RaftState:
 
     @property
     def syncing(self) -> bool:
-        """Whether entries of ours are on their way to the disk."""
+        """Whether log entries are being written to disk."""
         return bool(self._unsynced)
 
     def syncing_since_us(self) -> int | None:
-        """Since when the oldest of these entries is on its way."""
+        """Return when the oldest unfinished log write began, or None if all entries are durable."""
         return self._unsynced[0][2] if self._unsynced else None
 
-    # what is committed
+    # Committed entries
 
     def has_committed(self) -> bool:
         return self.applied_index < self.commit_index
@@ -193,7 +195,7 @@ class RaftState:
         return [self._decoded.get(row.index) or self._vocabulary.decode(row.body) for row in rows]
 
     def cut(self, turn: Turn) -> None:
-        """Forget old entries in bulk, so that the cut costs little per entry."""
+        """Compact the log if it has grown too long. Compacting in bulk keeps the cost per entry low."""
         base = self.log.cut(self.applied_index)
         if base is not None:
             turn.write(LogCut(base))
@@ -210,4 +212,4 @@ class RaftState:
         self._unsynced.clear()
         self.commit_index = self.applied_index = index
         self.durable_index = 0
-        self._touched = True  # durable with the Persist that installs it
+        self._touched = True  # becomes durable with the write that installs the snapshot

@@ -1,8 +1,8 @@
-"""How a leader copies its log to the followers and counts the durable copies (Raft, 5.3 and 5.4.2).
+"""The leader's side of log replication: sends entries to followers and advances the commit index (Raft, 5.3 and 5.4.2).
 
-Its own copy counts once it is durable here, a follower's copy once the follower said so. An entry of an earlier term is
-committed only together with one of the leader's own term. A follower that is too far behind the kept entries gets a
-snapshot.
+The leader's own copy counts once it is durable, and a follower's copy once the follower acknowledges it. An entry of an
+earlier term is committed only together with an entry of the current term. A follower that needs compacted entries gets
+a snapshot.
 """
 
 from __future__ import annotations
@@ -27,59 +27,60 @@ from meshcron.formats.ledger_messages import Append, Appended, Forgotten, LogHea
 from meshcron.formats.rows import LogRow
 
 APPEND_BYTES = 300 * 1024
-"""The most bytes of entries in one Append. With an entry of at most 256 KiB, the message stays under 512 KiB."""
+"""The maximum size of the entries in one Append. With entries of at most 256 KiB, the message stays under 512 KiB."""
 
 IN_FLIGHT_MAX = 16
-"""The most appends with entries that may be on their way to one follower: enough to fill a LAN while it fsyncs."""
+"""The maximum number of unacknowledged Appends per follower: enough to saturate a LAN while the follower syncs."""
 
 
 AWAY_BEATS = 3
-"""A follower is away when it has answered nothing for this many idle appends. Then nothing is in flight to it."""
+"""A follower counts as offline after this many heartbeat intervals without a response. Its in-flight list is then
+cleared."""
 
 LEASE_LOST = "no majority has answered within the lease"
-"""One of the reasons to step down."""
+"""The reason for stepping down when the leader's lease expires."""
 
 
 class Progress(Struct):
-    """What the leader knows of one follower."""
+    """The leader's replication state for one follower."""
 
     next_index: int
     match_index: int = 0
-    """The last entry that is durable at the follower."""
+    """The index of the last entry known to be durable on the follower."""
     matched_boot_us: int = 0
-    """When this agent learnt `match_index`. An answer to an earlier append may be older."""
+    """When the leader learned `match_index`. A response to an Append sent before then may report less."""
     forgotten_index: int = 0
-    """The follower acknowledged the entries up to here and has lost some of them. It does not count any more, and is
-    only told so. 0 = it has lost nothing."""
+    """The index that the follower had acknowledged before it lost data; 0 = no loss. Such a follower no longer counts
+    toward the quorum, and only receives Forgotten messages."""
     slowest: Slowest = msgspec.field(default_factory=Slowest)
     promised_us: int = 0
-    """How long the follower waits for this leader before it helps another one."""
+    """The election timeout that the follower has confirmed. It supports no other candidate within this time."""
     acked_sent_us: int = 0
-    """When the last append that the follower has answered was sent, on our clock."""
+    """The send time of the last Append that the follower has acknowledged, on the leader's monotonic clock."""
     heard_boot_us: int = 0
     back_boot_us: int = 0
-    """When the follower was first heard after its last outage."""
+    """When the follower first responded after its last outage."""
     beat_boot_us: int = 0
-    """When the last append without entries was sent to the follower. One is sent every `append_us`, whatever else is
-    sent: an answer to entries waits for the follower's disk, and the lease must not wait for it."""
+    """When the last empty Append was sent to the follower. One is sent every `append_us` regardless of other traffic,
+    because a response to entries waits for the follower's disk, and the lease must not."""
     told_commit: int = 0
-    """The commit index that the follower was told. An agent that forwarded a write answers it once it knows that index,
-    so it is told at once."""
+    """The last commit index sent to the follower. Updates are sent immediately, because an agent that forwarded a write
+    waits for the commit before it responds to its client."""
     in_flight: list[int] = []
-    """The last entry of each append that may not be durable at the follower yet. Every answer of the follower says how
-    far its log is. Where an append was lost, the follower refuses the next one."""
+    """The last index of each unacknowledged Append. Every response reports the follower's progress. If an Append is
+    lost, the follower rejects the next one."""
     snapshot: bool = False
-    """A snapshot is on its way. No entries are sent until it has arrived or failed."""
+    """True while a snapshot is being transferred. No entries are sent until the transfer succeeds or fails."""
     arrived: bool = False
-    """The follower has taken over the snapshot. Its next answer that goes beyond `match_index` is about the
-    snapshot."""
+    """True once the follower has received the snapshot. Its next response beyond `match_index` confirms the
+    installation."""
     arrived_beat_us: int = 0
-    """When the last append was sent before the snapshot arrived. At the next append the follower has the snapshot, or
-    has died with it."""
+    """The send time of the last Append before the snapshot arrived. By the next Append the follower has either
+    installed the snapshot or crashed and lost it."""
 
 
 class Replication:
-    """What a leader knows of everyone's progress."""
+    """Replicates the leader's log to the followers, advances the commit index, and maintains the leader's lease."""
 
     def __init__(self, raft: RaftState) -> None:
         self._raft = raft
@@ -88,12 +89,13 @@ class Replication:
         self._led_boot_us = 0
         self._handing_until_us = 0
         self._heir = ""
-        """The voter that is asked to stand for leader once it has the whole log."""
+        """The target of a leadership transfer. It is asked to start an election once it has the whole log."""
 
-    # leading
+    # Leadership
 
     def lead(self, turn: Turn) -> None:
-        """Begin a new term. Its first entry is proposed next."""
+        """Become the leader and reset the progress of all followers. The caller then proposes the term's first
+        entry."""
         raft = self._raft
         raft.become("leader")
         raft.leader = raft.node_id
@@ -104,20 +106,21 @@ class Replication:
         self._second = SecondCopy()
 
     def follow(self, others: frozenset[str], turn: Turn) -> None:
-        """Learn which other agents hold the log: the voters and the learners."""
+        """Set the followers to replicate to: the other voters and the learners."""
         if self._progress.keys() == others:
             return
         for node_id in self._progress.keys() - others:
             del self._progress[node_id]
         for node_id in sorted(others - self._progress.keys()):
-            # An added follower is taken as heard now: its first append has not had time to be answered.
+            # A new follower counts as responsive for now, because it has had no time to respond to its first Append.
             self._progress[node_id] = Progress(self._raft.log.last_index + 1, acked_sent_us=turn.now.boot_us)
 
     def progress(self, node_id: str) -> Progress | None:
         return self._progress.get(node_id)
 
     def next_wakeup(self, now_boot_us: int) -> int | None:
-        """The time of the next idle append, of the end of the lease, or of the end of the wait for a learner."""
+        """Return the monotonic time of the next heartbeat, the lease's expiry, or the end of a wait for a learner or
+        the disk."""
         if self._raft.role != "leader":
             return None
         beats = [one.beat_boot_us + self._pace_us(id_) for id_, one in self._progress.items()]
@@ -132,11 +135,12 @@ class Replication:
         return min(wishes) if wishes else None
 
     def _lease_until_us(self) -> int:
-        """Until when a majority, this agent included, follows this leader. It counts from the moment of sending."""
+        """Return when the leader's lease expires. It is measured from the send times of Appends that a majority
+        acknowledged."""
         raft, voters = self._raft, self._raft.voters
         others = [self._relied_on_until_us(one) for id_, one in self._progress.items() if id_ in voters]
         others.sort()
-        needed = len(voters) // 2 + (raft.node_id not in voters)  # besides ourselves
+        needed = len(voters) // 2 + (raft.node_id not in voters)  # not counting this agent
         if needed == 0:
             return 1 << 62
         if len(others) < needed:
@@ -144,7 +148,7 @@ class Replication:
         return others[-needed]
 
     def _relied_on_until_us(self, one: Progress) -> int:
-        """Until when a voter helps nobody to replace this leader."""
+        """Return the time until which this voter is guaranteed not to support another candidate."""
         raft = self._raft
         if one.acked_sent_us <= self._led_boot_us:
             return self._led_boot_us + lease_for(raft.patience_us, raft.timing)
@@ -154,7 +158,7 @@ class Replication:
         return one.acked_sent_us + lease_for(promised_us, raft.timing)
 
     def _choose_patience(self, now_boot_us: int) -> None:
-        """Ask the voters for the patience that the quickest majority needs."""
+        """Adapt the requested election timeout to the response times of the fastest majority of voters."""
         raft = self._raft
         answers = sorted(
             took_us
@@ -171,7 +175,7 @@ class Replication:
         return self._raft.voters != {self._raft.node_id}
 
     def why_step_down(self, turn: Turn) -> str:
-        """Why this leader must step down now; "" = it may go on. Ask before anything is read from a socket."""
+        """Return why this leader must step down, or "" if it may continue. Call this before handling any message."""
         raft, now_us = self._raft, turn.now.boot_us
         if raft.role != "leader":
             return ""
@@ -189,24 +193,24 @@ class Replication:
         return ""
 
     def is_handing_over(self, now_boot_us: int) -> bool:
-        """Whether a successor was asked to stand. Meanwhile nothing new is proposed."""
+        """Whether a leadership transfer is in progress. No entries may be proposed meanwhile."""
         return now_boot_us < self._handing_until_us
 
     def hand_over(self, to: str, turn: Turn) -> None:
-        """Ask a voter to stand in our place as soon as it has our whole log, and propose nothing meanwhile."""
+        """Begin a leadership transfer: stop proposing, and ask `to` to start an election once it has the whole log."""
         self._handing_until_us, self._heir = turn.now.boot_us + self._raft.timing.sticky_us, to
         self._ask_heir(turn)
 
     def _ask_heir(self, turn: Turn) -> None:
-        # What this turn proposed before the hand-over, or an earlier one did, may be on its way still. Asked without
-        # it, the heir would stand with a shorter log than the others and be refused.
+        # Entries proposed before the transfer may still be in flight. Without them the successor's log would be shorter
+        # than the other voters' logs, and it would lose the election.
         one = self._progress.get(self._heir)
         if one is not None and one.match_index >= self._raft.log.last_index and self.is_handing_over(turn.now.boot_us):
             turn.at_once(Send(self._heir, TakeOver(self._raft.term)))
             self._heir = ""
 
     def send(self, turn: Turn, cluster_us: int) -> None:
-        """Send each follower the entries that it lacks, or the news that this agent still leads."""
+        """Send each follower the entries that it is missing, or a heartbeat."""
         raft, now_us = self._raft, turn.now.boot_us
         for node_id, one in self._progress.items():
             idle = now_us - one.beat_boot_us >= self._pace_us(node_id)
@@ -216,7 +220,8 @@ class Replication:
                     turn.at_once(Send(node_id, Forgotten(term=raft.term, match_index=one.forgotten_index)))
                 continue
             if one.in_flight and self._is_away(node_id, one, now_us):
-                one.in_flight = []  # its place keeps up with our log: when it is back, its answer says where to go on
+                # `next_index` keeps advancing; when the follower returns, its response says where to resume
+                one.in_flight = []
             if not one.snapshot and self._lacks_log(one):
                 one.snapshot, one.in_flight = True, []
                 turn.at_once(SendSnapshot(node_id, raft.term))
@@ -232,8 +237,10 @@ class Replication:
                 self._append(node_id, one, (), turn, cluster_us)
 
     def _pace_us(self, node_id: str) -> int:
-        """The time between two idle appends to a follower. A learner is asked rarely where others vote, for only voters
-        keep the leader's lease."""
+        """Return the heartbeat interval for a follower.
+
+        Learners get fewer heartbeats unless the leader is the only voter, because only voters renew the lease.
+        """
         waited_for = node_id in self._raft.voters or not self._needs_others()
         return self._raft.timing.append_us if waited_for else self._raft.timing.beat_us
 
@@ -261,7 +268,7 @@ class Replication:
             one.beat_boot_us = turn.now.boot_us
         one.told_commit = raft.commit_index
         one.next_index += len(rows)
-        # A leader's Append need not wait for its own write: its own copy counts at Persisted only.
+        # The Append need not wait for the leader's own write: the leader's copy counts only once it is durable.
         turn.at_once(Send(to, message))
 
     def appended(self, sender: str, message: Appended, turn: Turn) -> None:
@@ -282,14 +289,15 @@ class Replication:
             one.acked_sent_us, one.promised_us = message.sent_boot_us, message.patience_us
         self._choose_patience(turn.now.boot_us)
         if one.snapshot:
-            # Our log may have been cut beyond it meanwhile: then `send` finds that it lacks the log still.
+            # The log may have been compacted past the snapshot meanwhile. `send` then starts another transfer.
             reaches = one.arrived or message.match_index >= raft.log.base_index
             if message.ok and reaches and message.match_index > one.match_index:
                 one.snapshot = one.arrived = False
                 self._matched(one, message.match_index, turn)
                 one.next_index = message.match_index + 1
             elif one.arrived and 0 <= message.last_index < raft.log.base_index:
-                # A snapshot that is not yet durable is in its log already. It started anew without: send another one.
+                # A follower reports a received snapshot even before it is durable, so this one restarted and lost it.
+                # Send another one.
                 one.snapshot = one.arrived = message.sent_boot_us <= one.arrived_beat_us
             return
         if message.ok:
@@ -304,8 +312,11 @@ class Replication:
 
     @staticmethod
     def _time_answer(one: Progress, message: Appended, now_boot_us: int) -> None:
-        """Note how long an answer took. A silence that no patience would bridge is an outage. TCP may deliver old
-        appends after it, and their answers say nothing about the follower's speed."""
+        """Record a follower's response time.
+
+        A silence longer than the maximum election timeout is an outage. TCP may deliver old Appends after it, and their
+        responses are ignored because they say nothing about the follower's speed.
+        """
         if now_boot_us - max(one.heard_boot_us, one.acked_sent_us) > PATIENCE_MAX_US:
             one.back_boot_us = now_boot_us
         one.heard_boot_us = now_boot_us
@@ -319,27 +330,30 @@ class Replication:
 
     @staticmethod
     def _has_lost(one: Progress, message: Appended) -> bool:
-        """Whether an answer proves that the follower has lost entries. Within a term its log never ends before what it
-        has acknowledged to that term's leader: only other entries of ours could cut it, and those follow. An answer to
-        an append that was sent before we knew `match_index` may only be late."""
+        """Whether a response proves that the follower has lost acknowledged entries.
+
+        Within a term, a follower's log never shrinks below what it acknowledged to the leader. A response to an Append
+        that was sent before the leader learned `match_index` may simply be delayed, and proves nothing.
+        """
         return 0 <= message.last_index < one.match_index and message.sent_boot_us > one.matched_boot_us
 
     def _disown(self, node_id: str, one: Progress, turn: Turn) -> None:
-        """A follower has lost entries, and perhaps a vote. Nothing that it says counts in this term any more."""
+        """Exclude a follower that has lost entries, and perhaps its vote, for the rest of the term, and raise an
+        alarm."""
         one.forgotten_index, one.match_index = one.match_index, 0
         one.beat_boot_us = 0
         text = f"the agent {node_id[:8]} has lost entries that it had acknowledged: look at its disk; it joins anew"
         turn.at_once(Alarm("amnesia", text))
 
     def snapshot_sent(self, node_id: str, *, arrived: bool) -> None:
-        """The snapshot has arrived or failed. After an arrival, the follower says how far its log is, or the next
-        append finds out."""
+        """Record whether a snapshot transfer succeeded. The follower's next response shows how far its log reaches."""
         if one := self._progress.get(node_id):
             one.snapshot = one.snapshot and arrived
             one.arrived, one.arrived_beat_us = one.snapshot, one.beat_boot_us
 
     def count_copies(self, now_boot_us: int) -> None:
-        """Commit what a majority of the voters holds durably, from the first entry of our own term on."""
+        """Advance the commit index to the last entry that a majority has on disk, if that entry is of the current
+        term."""
         raft = self._raft
         if raft.role != "leader":
             return
@@ -352,8 +366,7 @@ class Replication:
             raft.commit_index = index
 
     def _with_second(self, index: int, now_boot_us: int) -> int:
-        """Up to which index to commit. Where this agent votes alone, its entries wait a moment for the copies of a
-        living learner."""
+        """Limit the commit index: a sole voter waits briefly until an online learner also has the entries."""
         learners = () if self._needs_others() else self._progress.items()
         living = [one.match_index for id_, one in learners if not self._is_away(id_, one, now_boot_us)]
         if not any(living):
@@ -369,35 +382,39 @@ class Replication:
 
 
 PATIENCE_US = 50_000
-"""How long an entry that is durable here waits for a learner. A LAN and an fsync take a few milliseconds, and nobody
-notices 50 at a write."""
+"""How long a sole voter waits for a learner's copy of an entry. The network and an fsync take a few milliseconds, and
+users do not notice 50 ms on a write."""
 
 MISSES_MAX = 2
-"""After this many entries in a row that no learner had in time, no learner is waited for until it has caught up."""
+"""After this many consecutive timeouts, the voter stops waiting until a learner has caught up."""
 
 
 class SecondCopy:
-    """Decides how far an agent that votes alone may commit."""
+    """Delays the commits of a sole voter briefly, so that a learner has a second copy of each entry."""
 
     def __init__(self) -> None:
         self._misses = MISSES_MAX
         self._waiting: deque[tuple[int, int]] = deque()
-        """(index, time): entries up to this index are durable here and wait for a learner until that time."""
+        """(index, deadline): the entries up to the index are durable locally, and wait for a learner until the
+        deadline."""
         self._done = 0
-        """No entry up to this index waits any more."""
+        """The entries up to this index no longer wait for a learner."""
 
     def forget(self) -> None:
-        """Wait for nobody: no learner is there. One that comes has to catch up first."""
+        """Stop waiting for learners until one has caught up with the log."""
         self._misses = MISSES_MAX
         self._waiting.clear()
 
     def next_wakeup(self) -> int | None:
-        """When the first of the waiting entries has waited for long enough."""
+        """Return when the oldest wait for a learner times out."""
         return self._waiting[0][1] if self._waiting else None
 
     def reaches(self, durable: int, learner: int, last: int, now_boot_us: int) -> int:
-        """Up to which index to commit: entries that are durable here and at the best living learner, and entries that
-        have waited for it in vain. `last`: the last index of the log."""
+        """Return the highest index to commit: entries that are durable locally, and either on a learner or past their
+        wait.
+
+        `learner` is the highest match index of an online learner. `last` is the last index of the log.
+        """
         if learner >= last:
             self._misses = 0
         if self._misses < MISSES_MAX:

@@ -1,8 +1,9 @@
-"""Chooses which members should vote: 1, 3 or 5, an odd number at rest. Chooses who else should hold the log.
+"""Chooses the voters (1, 3 or 5, except during a change) and the other replicas.
 
-One voter changes at a time, and the change is committed before the next one. The majorities of two rosters that differ
-by one voter overlap (Raft's single-server change). No voter changes before an entry of the leader's own term is
-committed (Raft's correction of 2015). What agents say of others never changes who votes.
+One voter changes at a time, and each change is committed before the next. The majorities of two voter sets that differ
+by one member overlap (Raft's single-server change). No change happens before an entry of the leader's own term is
+committed (Raft's correction of 2015). Only the leader's own observations change the voters, never the reports of other
+agents.
 """
 
 from __future__ import annotations
@@ -15,20 +16,20 @@ from meshcron.domain.model import SECOND_US, Member
 from meshcron.formats.messages import MemberInfo
 
 FRESH_BEATS = 2
-"""A change of voters may rely only on members heard within this many heartbeats (500 ms)."""
+"""A voter change may rely only on members whose last heartbeat is at most this many intervals old (500 ms)."""
 
 DEAD_US = 600 * SECOND_US
-"""How long a voter may be silent before a live learner replaces it."""
+"""How long a voter may be offline before an online learner replaces it."""
 
 LAG_MAX = 100
-"""The most entries that a learner may lack and still count as caught up."""
+"""The maximum number of entries that a learner may be behind and still count as caught up."""
 
 SIZES = (5, 3, 1)
-"""The possible numbers of voters. The largest one for which there are members counts."""
+"""The possible numbers of voters. The largest one for which there are enough members is used."""
 
 SMALL = 8
-"""In a cluster of up to this many members, everyone who may vote holds the log. In a larger one the voters and a few
-learners hold it."""
+"""In a cluster of up to this many members, every member that may vote is a replica. In a larger cluster, only the
+voters and a few learners are."""
 
 LEARNERS = 3
 
@@ -36,8 +37,10 @@ LEARNERS = 3
 def log_holders(
     members: Collection[Member | MemberInfo], voters: frozenset[str], failed: frozenset[str]
 ) -> frozenset[str]:
-    """The node ids of the members that should hold the log. Where only some do, a learner that has `failed` gives its
-    place to another one: a dead learner will never vote."""
+    """Return the node ids of the members that should replicate the log.
+
+    In a large cluster a `failed` learner is replaced by another member, because it could never become a voter.
+    """
     can_vote = [member for member in members if member.can_vote]
     if len(members) <= SMALL:
         return frozenset(member.node_id for member in can_vote) | voters
@@ -53,8 +56,10 @@ def next_voters(
     health: Mapping[str, VoterHealth],
     timing: Timing,
 ) -> frozenset[str] | None:
-    """The voters after the next single change; None = no change is needed. Nobody votes before it was heard for
-    `timing.stable_us` without a gap."""
+    """Return the voter set after the next single-member change, or None if no change is needed.
+
+    A member becomes a voter only after it has been continuously online for `timing.stable_us`.
+    """
     can_vote = {one.node_id: one for one in members.values() if one.can_vote and not one.leaving}
     away = sorted(voters - can_vote.keys() - {leader})
     smaller = [voters - {one} for one in away if len(voters) > 2]
@@ -80,12 +85,12 @@ def next_voters(
 
 
 def _make_way(voters: frozenset[str], ready: list[Member]) -> frozenset[str] | None:
-    """The next change when the leader leaves. Where it votes alone, another member must vote first and take over."""
+    """Return the next voter set when the leader is leaving. A sole voter must first add another voter to take over."""
     return voters | {ready[0].node_id} if len(voters) == 1 and ready else None
 
 
 def _make_odd(leader: str, voters: frozenset[str], dead: list[str], ready: list[Member]) -> frozenset[str] | None:
-    """The second half of a change, which follows the first half at once."""
+    """Return the voter set that restores an odd number of voters. This is the immediate second step of a change."""
     if dead:
         return voters - {dead[0]}
     if ready and len(voters) < SIZES[0]:
@@ -94,8 +99,11 @@ def _make_odd(leader: str, voters: frozenset[str], dead: list[str], ready: list[
 
 
 def _is_carried(leader: str, voters: frozenset[str], health: Mapping[str, VoterHealth], timing: Timing) -> bool:
-    """Whether a majority of these voters is heard. A voter that leaves while others are dead must not take the last
-    majority along. The same holds while a voter has just died and does not count as dead yet."""
+    """Whether a majority of these voters is online.
+
+    Removing a voter must not destroy the quorum while others are down, even if they failed too recently to count as
+    dead.
+    """
     alive = sum(one == leader or (one in health and _is_fresh(health[one], timing)) for one in voters)
     return 2 * alive > len(voters)
 
