@@ -1,4 +1,4 @@
-"""A queue of the instants at which processes get a TERM or a KILL. runner.py decides on the signals."""
+"""A queue of the times at which processes must get SIGTERM or SIGKILL. runner.py sends the signals."""
 
 from __future__ import annotations
 
@@ -6,15 +6,15 @@ import heapq
 from collections.abc import Callable, Iterator
 
 DEAD_DEADLINES_MAX = 64
-"""How many deadlines are kept, beside four for each execution that runs, before those of ended executions are dropped.
-Two for each may still come true."""
+"""Deadlines of finished executions are pruned when the queue exceeds this size plus four per running execution. A
+running execution has at most two live deadlines."""
 
 
 class Deadlines:
-    """The deadlines of an agent's processes, on the suspend-counting clock."""
+    """A priority queue of the signal deadlines of this agent's processes, in monotonic time."""
 
     def __init__(self, runs: Callable[[str], bool]) -> None:
-        """`runs`: whether an execution's process runs."""
+        """`runs` returns whether the process of an execution is running."""
         self._runs = runs
         self._heap: list[tuple[int, str, bool]] = []
 
@@ -25,27 +25,27 @@ class Deadlines:
         return self._heap[0][0] if self._heap else None
 
     def add(self, boot_us: int, execution_id: str, *, force: bool, busy: int) -> None:
-        """Remember that an execution must get TERM, or KILL with `force`, at that time. `busy`: as for `prune`."""
+        """Schedule SIGTERM, or SIGKILL with `force`, for an execution. `busy` is the number of running executions."""
         heapq.heappush(self._heap, (boot_us, execution_id, force))
         self.prune(busy)
 
     def passed(self, now_boot_us: int) -> Iterator[tuple[str, bool]]:
-        """The executions that run past a deadline, and whether they are to be killed."""
+        """Pop the expired deadlines of running executions. Yields (execution id, whether to send SIGKILL)."""
         while self._heap and self._heap[0][0] <= now_boot_us:
             _, execution_id, force = heapq.heappop(self._heap)
             if self._runs(execution_id):
                 yield execution_id, force
 
     def prune(self, busy: int) -> None:
-        """Drop the deadlines of what has ended, once there are too many for the `busy` executions that hold a slot.
+        """Drop the deadlines of finished executions if the queue is too long for `busy` running executions.
 
-        A job of every second with a timeout of a day would leave 86,400 of them. This costs little: at least half of
-        the deadlines that are looked through go.
+        Otherwise a job that runs every second with a timeout of a day would leave 86,400 deadlines. The amortized cost
+        is low, because each pass removes at least half of the queue.
         """
         if self.too_many(busy):
             self._heap = [one for one in self._heap if self._runs(one[1])]
             heapq.heapify(self._heap)
 
     def too_many(self, busy: int) -> bool:
-        """Whether there are more than so many executions can need."""
+        """Whether the queue holds more deadlines than `busy` running executions can need."""
         return len(self._heap) > DEAD_DEADLINES_MAX + 4 * busy

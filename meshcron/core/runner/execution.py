@@ -1,4 +1,4 @@
-"""What an agent knows of one execution: its states since the order, and what brings each about."""
+"""The local state of one execution on the agent that runs it, and the allowed state transitions."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ SEEN_CHANGES: dict[tuple[SeenState | None, SeenState], str] = {
     ("starting", "ended"): "it could not start, ended at once, or its end is unknown",
     ("running", "ended"): "the process ended, or its end is unknown",
 }
-"""Each change of what an agent knows of an execution, and its cause. None = the agent knows nothing. DESIGN.md beside
-this file draws them. A row in a last state (DEAD) is forgotten once nothing can ask for it."""
+"""The allowed state transitions of a local execution, with their causes; None = no record. DESIGN.md has the diagram. A
+record in a terminal state (DEAD) is deleted once no message can refer to it any more."""
 
 DEAD: frozenset[SeenState] = frozenset({new for _, new in SEEN_CHANGES} - {old for old, _ in SEEN_CHANGES})
 
 
 class LocalExecution(Struct):
-    """What this agent knows of one execution."""
+    """This agent's record of one execution that it was ordered to run."""
 
     execution_id: str
     state: SeenState
@@ -46,14 +46,13 @@ class LocalExecution(Struct):
     sent_boot_us: int = 0
 
     def become(self, state: SeenState) -> None:
-        """Go on to another state. A change that SEEN_CHANGES does not list is a defect: it ends the agent, but no
-        process."""
+        """Change the state. A transition missing from SEEN_CHANGES is a bug, and crashes the agent but not its jobs."""
         if state != self.state:
             assert (self.state, state) in SEEN_CHANGES, f"{self.execution_id}: {self.state} becomes {state}"
             self.state = state
 
     def row(self) -> SeenRow:
-        """The row that stores this on the disk."""
+        """Convert the record to a database row."""
         return SeenRow(
             self.execution_id,
             self.state,
@@ -69,7 +68,7 @@ class LocalExecution(Struct):
 
     @staticmethod
     def from_row(row: SeenRow) -> LocalExecution:
-        """What an earlier start of this agent wrote down."""
+        """Restore the record from a database row after a restart."""
         return LocalExecution(
             row.execution_id,
             row.state,  # type: ignore[arg-type] # our own rows

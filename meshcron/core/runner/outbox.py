@@ -1,4 +1,4 @@
-"""Holds the outcomes of this agent's executions until the leader has acknowledged them."""
+"""Holds the results of this agent's executions until the leader has acknowledged them."""
 
 from __future__ import annotations
 
@@ -10,26 +10,26 @@ from meshcron.domain.model import SECOND_US
 from meshcron.formats.messages import ResultItem
 
 RESEND_US = SECOND_US
-"""How long an outcome waits for its acknowledgement before it is sent again."""
+"""How long to wait for the acknowledgement of a result before it is sent again."""
 
 OUTCOMES_PER_MESSAGE = 200
-"""The most outcomes in one message. The leader commits them in a few milliseconds."""
+"""The maximum number of results in one message. The leader commits that many in a few milliseconds."""
 
 ANSWER_US = SECOND_US // 10
-"""How long new outcomes wait for the acknowledgement of those that were sent before, so that many leave together. A
-leader acknowledges nothing of an execution that belongs to another agent, so they never wait for longer."""
+"""How long new results wait for the acknowledgement of the previous message, so that they are batched. The wait is
+bounded because the leader never acknowledges an execution that belongs to another agent."""
 
 
 class Outbox:
-    """The outcomes that are durable here, in the order in which they are sent."""
+    """A queue of persisted execution results, which are sent to the leader until it acknowledges them."""
 
     def __init__(self) -> None:
         self._waiting: OrderedDict[str, ResultItem] = OrderedDict()
-        """Outcomes to send next, for the first time or again."""
+        """The results to send next, for the first time or again."""
         self._sent: OrderedDict[str, tuple[int, ResultItem]] = OrderedDict()
-        """Outcomes that were sent and not acknowledged, the oldest first, and when each was sent."""
+        """The results that were sent but not acknowledged, oldest first, with their send times."""
         self._last: set[str] = set()
-        """The outcomes of the last message that are not acknowledged yet."""
+        """The ids of the unacknowledged results in the last message."""
         self._last_boot_us = 0
 
     def __len__(self) -> int:
@@ -44,7 +44,7 @@ class Outbox:
         self._last.discard(execution_id)
 
     def next_wakeup(self) -> int | None:
-        """The time of the next message, on the clock that counts suspension."""
+        """Return the monotonic time at which the next message is due, or None if the outbox is empty."""
         if self._waiting:
             return self._last_boot_us + ANSWER_US if self._last else 0
         if self._sent:
@@ -52,7 +52,7 @@ class Outbox:
         return None
 
     def take(self, now_boot_us: int) -> tuple[ResultItem, ...]:
-        """The outcomes of the next message, or nothing where none may leave now."""
+        """Return the next batch of results and mark it as sent. The batch is empty if nothing is due."""
         while self._sent and next(iter(self._sent.values()))[0] + RESEND_US <= now_boot_us:
             execution_id, (_, item) = self._sent.popitem(last=False)
             self._waiting[execution_id] = item

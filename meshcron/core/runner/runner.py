@@ -1,8 +1,8 @@
-"""Runs the executions of this agent: it accepts an order once, starts it at its time, and reports until acknowledged.
+"""Runs this agent's executions: accepts each order once, starts it on time, and reports the result until acknowledged.
 
-At most one process starts for an execution id (P1). The id is written down before it is acknowledged, and `starting` is
-durable before the process starts. A row is forgotten only when its result is acknowledged and no copy of its order can
-be accepted any more (start_by <= the durable mark of cluster time).
+At most one process starts for an execution id. The id is persisted before it is acknowledged, and the state `starting`
+is durable before the process starts. A row is deleted only when its result is acknowledged and no duplicate of its
+order can be accepted any more (start_by <= the durable high-water mark of cluster time).
 """
 
 from __future__ import annotations
@@ -45,20 +45,20 @@ from meshcron.formats.messages import (
 from meshcron.formats.rows import Drop, Loaded
 
 GRACE_US = 10 * SECOND_US
-"""How long a process may take to end after a TERM, before it gets a KILL."""
+"""How long a process may take to exit after SIGTERM, before it gets SIGKILL."""
 
 STARTS_PER_TURN = 64
-"""How many processes one event may start, so that no turn of the loop takes over 20 ms."""
+"""The maximum number of processes started in one turn, so that no turn of the event loop takes over 20 ms."""
 
 FORGET_EVERY_US = SECOND_US
-"""How often this agent looks for acknowledged rows that it may forget."""
+"""The interval at which the rows of acknowledged executions are garbage-collected."""
 
 TICKS_PER_SECOND = 100
 """The kernel's unit of a process's start time (USER_HZ, fixed at 100 on Linux for user space)."""
 
 
 class Runner:
-    """The executions of this agent."""
+    """Accepts the leader's orders, starts and stops this agent's processes, and reports their results."""
 
     def __init__(
         self, node_id: str, agent: str, incarnation: int, slots: int, loaded: Loaded, clock: ClusterClock
@@ -67,19 +67,19 @@ class Runner:
         self._agent = agent
         self._incarnation = incarnation
         self.start_id = ""
-        """The random id of this start. An order for another start is not ours."""
+        """The random id of this incarnation. Orders addressed to another incarnation are rejected."""
         self._slots = slots
         self._specs = Specs(loaded.specs)
         self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}
         self.obeyed = Obeyed(loaded.mark)
-        """The leadership whose orders count."""
+        """The fencing state, which decides whose orders are accepted."""
         self._clock = clock
         self.leader = ""
-        """The node id of the leader, which gets the results. The agent keeps it current."""
+        """The node id of the leader, to which results are sent. Updated at the end of each turn."""
         self._queue = SlotQueue(self._seen, incarnation)
         self._unconfirmed: set[str] = set()
-        """Executions that an earlier start accepted. A copy of this directory may hold them, too. So they start only
-        once a leader has ordered them of this very start; at their start_by it is too late."""
+        """Executions accepted before the last restart. A copy of this data directory may hold them too, so they start
+        only if the leader repeats the order to this incarnation before their start deadline."""
         self._busy = 0
         self._deadlines = Deadlines(self._runs)
         self._outbox = Outbox()
@@ -88,9 +88,12 @@ class Runner:
         self.more = False
 
     def resume(self, turn: Turn, *, disown: bool = False, boot_start: int = 0) -> None:
-        """Take up what earlier starts left: adopt processes, and wait for a leader's word about the rest. `disown`:
-        drop what has not started, because the cluster is about to record it as lost (recover, --adopt-data-dir).
-        `boot_start`: the number of the first start since the machine booted."""
+        """Resume after a restart: reattach to running processes, and wait for the leader to confirm unstarted
+        executions.
+
+        `disown` drops the unstarted executions, because the cluster is about to record them as lost (recover,
+        --adopt-data-dir). `boot_start` is the number of the first incarnation since the machine booted.
+        """
         if disown:
             dropped = tuple(id_ for id_, seen in self._seen.items() if seen.state == "accepted")
             for execution_id in dropped:
@@ -110,10 +113,10 @@ class Runner:
             elif seen.acknowledged:
                 heapq.heappush(self._forgettable, (seen.start_by_cluster_us, seen.execution_id))
 
-    # time
+    # Timers
 
     def next_wakeup(self) -> int | None:
-        """The time of the next start, deadline or repeated message."""
+        """Return the monotonic time of the next process start, signal deadline or retransmission."""
         wishes: list[int] = []
         if self._clock.running and (next_us := self._queue.next_cluster_us()) is not None:
             wishes.append(self._clock.boot_us(next_us))
@@ -136,10 +139,10 @@ class Runner:
         self._forget_old(turn)
         self._specs.woke((seen.order.digest for seen in self._seen.values() if seen.order), turn)
 
-    # orders
+    # Orders
 
     def run(self, sender: str, message: Run, turn: Turn) -> None:
-        """Take in a leader's orders: write each down, then acknowledge it."""
+        """Handle a batch of run orders from the leader: persist each order, then acknowledge it."""
         if message.fence < self.obeyed.fence:
             stale = tuple(
                 Ack(execution_id=order.execution_id, state="stale")
@@ -180,7 +183,8 @@ class Runner:
         return Ack(execution_id=order.execution_id, state="accepted")
 
     def _is_confirmed(self, order: Order) -> bool:
-        """Whether an accepted order holds for this start: it was given to it, or has been repeated to it."""
+        """Whether an accepted order is valid for this incarnation. An order that is repeated after a restart becomes
+        valid."""
         if order.execution_id not in self._unconfirmed:
             return True
         if order.start_id != self.start_id:
@@ -190,7 +194,7 @@ class Runner:
         return True
 
     def _decline(self, order: Order, turn: Turn) -> Ack:
-        """Refuse an order that comes too late. Every later copy gets the same answer."""
+        """Reject an order that arrived after its start deadline. Duplicates of the order get the same response."""
         self._remember(
             LocalExecution(order.execution_id, "late", self._incarnation, order.start_by_cluster_us, acknowledged=True),
             turn,
@@ -205,10 +209,11 @@ class Runner:
         self._seen[seen.execution_id] = seen
         turn.write(seen.row())
 
-    # starting
+    # Starting processes
 
     def _fire(self, turn: Turn) -> None:
-        """Start the due executions for which there are slots. The rest waits in the order of the due times."""
+        """Start the due executions for which slots are free. The others keep waiting, in the order of their due
+        times."""
         if not self._clock.running:
             return
         cluster_us = self._clock.cluster_us(turn.now)
@@ -216,7 +221,7 @@ class Runner:
         for seen, why in self._queue.give_up(cluster_us):
             self._finish(seen, ResultItem(execution_id=seen.execution_id, kind="skipped", reason=why), turn)
         if self._queue.is_late(cluster_us):
-            self.more = True  # too many for one turn, and none of them may start
+            self.more = True  # more have expired than one turn can handle, and none of those may start
             return
         started = 0
         while self._busy < self._slots and started < STARTS_PER_TURN and (waiting := self._queue.take()):
@@ -230,11 +235,11 @@ class Runner:
         turn.write(seen.row())
         turn.after_writes(StartProcess(launch_of(order, self._specs[order.digest], self._agent)))
 
-    # what processes do
+    # Process events
 
     def process(self, event: ProcessEvent | ProcessesChanged, turn: Turn) -> None:
-        """Take in what happened to processes. The leader hears of all of them in one message, and free slots are filled
-        once."""
+        """Handle a batch of process events. The leader is notified and free slots are refilled once for the whole
+        batch."""
         busy = self._busy
         started: list[StartedItem] = []
         for change in event.changes if isinstance(event, ProcessesChanged) else (event,):
@@ -255,8 +260,8 @@ class Runner:
         self._send_outcomes(turn)
 
     def _process_started(self, event: ProcessStarted, turn: Turn) -> list[StartedItem]:
-        """Write the pid down, so that a restarted agent finds the process. Returns what to tell the leader, which
-        nothing waits for."""
+        """Persist the pid, so that the agent finds the process after a restart. Returns the start report for the
+        leader."""
         seen = self._seen.get(event.execution_id)
         if seen is None or seen.state not in ("starting", "running"):
             return []
@@ -264,7 +269,7 @@ class Runner:
         seen.pid, seen.process_start = event.pid, event.process_start
         seen.started_wall_us = seen.started_wall_us or event.started_wall_us
         turn.write(seen.row())
-        if seen.ending_as:  # asked for while it was on its way
+        if seen.ending_as:  # a stop was requested while the process was starting
             self._terminate(seen, seen.ending_as, turn)
         if seen.order and seen.order.timeout_us:
             started_boot_us = min(turn.now.boot_us, event.process_start * SECOND_US // TICKS_PER_SECOND)
@@ -273,7 +278,7 @@ class Runner:
         return [StartedItem(seen.execution_id, seen.started_wall_us)]
 
     def _process_not_started(self, event: ProcessNotStarted, turn: Turn) -> None:
-        """The process could not start. Nothing ran, for certain."""
+        """Record the execution as failed, because its process could not be started."""
         self._ended(
             event.execution_id, ResultItem(execution_id=event.execution_id, kind="failed", reason=event.why), turn
         )
@@ -296,7 +301,7 @@ class Runner:
         self._ended(event.execution_id, item, turn)
 
     def _process_lost(self, event: ProcessLost, turn: Turn) -> None:
-        """Neither a process nor a status was found. What became of the execution is unknown."""
+        """Record the execution as lost, because neither its process nor its exit status was found."""
         self._ended(
             event.execution_id, ResultItem(execution_id=event.execution_id, kind="lost", reason=event.why), turn
         )
@@ -309,21 +314,22 @@ class Runner:
         self._finish(seen, item, turn)
 
     def _finish(self, seen: LocalExecution, item: ResultItem, turn: Turn) -> None:
-        """Put an outcome into the durable outbox. It is sent at the end of the turn, together with the other
-        outcomes."""
+        """Persist a result and add it to the outbox. It is sent with the other results at the end of the turn."""
         seen.become("ended")
         seen.result = item
         turn.write(seen.row())
         self._outbox.put(item)
 
     def _send_outcomes(self, turn: Turn) -> None:
-        """Send the next message from the outbox, once the leader has acknowledged the last one."""
+        """Send the next batch of results to the leader, if one is due."""
         if self.leader and (some := self._outbox.take(turn.now.boot_us)):
             turn.after_writes(Send(self.leader, Result(some)))
 
     def result_ack(self, message: ResultAck, turn: Turn) -> None:
-        """The leader has committed these outcomes. The outbox forgets them; their rows stay until no copy of their
-        orders can be accepted."""
+        """Remove the results that the leader has committed from the outbox.
+
+        Their rows are kept until no duplicate of their orders can be accepted.
+        """
         self._clock.hear(turn.now, message.cluster_us)
         for execution_id in message.execution_ids:
             seen = self._seen.get(execution_id)
@@ -351,14 +357,15 @@ class Runner:
         while self._forgettable and self._forgettable[0][0] <= cluster_us:
             old.append(heapq.heappop(self._forgettable)[1])
             self._seen.pop(old[-1], None)
-        # The mark goes into the same transaction: what is forgotten can never be accepted again (P1).
+        # The high-water mark is raised in the same transaction, so a deleted execution can never be accepted again.
         self.obeyed.mark(cluster_us, turn)
         turn.write(Drop("seen", tuple(old)))
 
-    # stopping
+    # Stopping
 
     def stop(self, sender: str, message: Stop, turn: Turn) -> None:
-        """Stop or kill executions. An unknown id is written down first, so that a later order for it starts nothing."""
+        """Cancel or kill executions. An unknown id is persisted first, so that a delayed order for it starts
+        nothing."""
         if message.fence < self.obeyed.fence:
             return
         self.obeyed.obey(message.fence, turn)
@@ -390,7 +397,7 @@ class Runner:
     def _terminate(self, seen: LocalExecution, ending_as: Literal["timeout", "killed"], turn: Turn) -> None:
         seen.ending_as = ending_as
         if seen.state == "starting":
-            return  # nobody is there to hear it yet
+            return  # there is no process to signal yet
         turn.at_once(SignalProcess(seen.execution_id, force=False))
         self._deadlines.add(turn.now.boot_us + GRACE_US, seen.execution_id, force=True, busy=self._busy)
 
@@ -405,18 +412,18 @@ class Runner:
             elif not self._seen[execution_id].ending_as:
                 self._terminate(self._seen[execution_id], "timeout", turn)
 
-    # what the status page and the tests ask
+    # Status and invariants
 
     @property
     def running(self) -> int:
-        """How many executions hold a slot."""
+        """The number of executions that occupy a slot."""
         return self._busy
 
     def check(self) -> None:
-        """Check the invariants of the runner. Raises AssertionError with what does not hold."""
+        """Assert the invariants of the runner."""
         active = [seen for seen in self._seen.values() if seen.state in ("starting", "running")]
         assert len(active) == self._busy, f"{len(active)} executions hold a slot, {self._busy} are counted"
-        ours = sum(seen.incarnation == self._incarnation for seen in active)  # there may be more that were adopted
+        ours = sum(seen.incarnation == self._incarnation for seen in active)  # adopted processes may exceed the slots
         assert ours <= self._slots, f"{ours} executions of this start in {self._slots} slots"
         assert not self._deadlines.too_many(self._busy), f"{len(self._deadlines)} deadlines, {self._busy} executions"
         unacknowledged = sum(seen.result is not None and not seen.acknowledged for seen in self._seen.values())

@@ -1,4 +1,4 @@
-"""Keeps the accepted executions in order: first they wait for their due time, then for a free slot."""
+"""Queues the accepted executions: they wait first for their due time, then for a free slot."""
 
 from __future__ import annotations
 
@@ -10,44 +10,47 @@ from meshcron.core.runner.execution import LocalExecution
 from meshcron.formats.messages import AGENT_WAS_AWAY, Order
 
 GIVEN_UP_PER_TURN = 200
-"""How many executions that have waited for too long end in one turn, so that no turn of the loop takes over 20 ms."""
+"""The maximum number of waiting executions that expire in one turn, so that no turn takes over 20 ms."""
 
 
 class SlotQueue:
-    """The executions of this agent that wait. All times are in cluster time."""
+    """The executions on this agent that wait for their due time or for a free slot. All times are in cluster time."""
 
     def __init__(self, seen: Mapping[str, LocalExecution], incarnation: int) -> None:
-        """`seen`: what this agent knows of each execution. `incarnation`: the number of this start."""
+        """`seen` holds the runner's executions by id. `incarnation` is the agent's current start number."""
         self._seen = seen
         self._incarnation = incarnation
         self._due: list[tuple[int, str]] = []
         self._waiting: OrderedDict[str, int] = OrderedDict()
-        """Executions that are due and have no slot yet, in the order of their due times, and since when each has
-        waited."""
+        """The due executions that have no slot yet, in the order of their due times, with the time each began to
+        wait."""
         self._given_up: list[tuple[int, str]] = []
-        """(time, execution id): until when each of them waits."""
+        """A heap of (expiry time, execution id) for the executions that wait for a slot."""
 
     def __len__(self) -> int:
-        """How many executions wait for a slot."""
+        """Return the number of executions that wait for a slot."""
         return len(self._waiting)
 
     def add(self, due_cluster_us: int, execution_id: str) -> None:
         heapq.heappush(self._due, (due_cluster_us, execution_id))
 
     def next_cluster_us(self) -> int | None:
-        """When the next execution is due, or has waited for too long."""
+        """Return the cluster time at which the next execution becomes due or expires."""
         while self._given_up and self._given_up[0][1] not in self._waiting:
             heapq.heappop(self._given_up)
         return min((heap[0][0] for heap in (self._due, self._given_up) if heap), default=None)
 
     def fall_due(self, cluster_us: int) -> None:
-        """Let the executions that are due wait for a slot."""
+        """Move the executions that have become due to the queue for a free slot."""
         while self._due and self._due[0][0] <= cluster_us:
             self._wait(heapq.heappop(self._due)[1], cluster_us)
 
     def _wait(self, execution_id: str, cluster_us: int) -> None:
-        """An execution is due, and waits for a slot. After a restart it may wait until start_by only; the start that
-        accepted it may let it wait for longer."""
+        """Queue a due execution for a free slot.
+
+        After an agent restart it may wait only until `start_by`. The incarnation that accepted it may let it wait
+        longer.
+        """
         seen = self._seen.get(execution_id)
         if seen is None or seen.state != "accepted" or seen.order is None:
             return
@@ -58,7 +61,8 @@ class SlotQueue:
         heapq.heappush(self._given_up, (until, execution_id))
 
     def give_up(self, cluster_us: int) -> Iterator[tuple[LocalExecution, str]]:
-        """The executions that have waited for too long, and why, whether or not a slot is free by now."""
+        """Pop the executions that have waited too long, with the skip reason. They expire even if a slot is free by
+        now."""
         for _ in range(GIVEN_UP_PER_TURN):
             if not self.is_late(cluster_us):
                 return
@@ -71,11 +75,11 @@ class SlotQueue:
                 yield seen, "late: no free slot in time" if waited_here else AGENT_WAS_AWAY
 
     def is_late(self, cluster_us: int) -> bool:
-        """Whether `give_up` has more to do."""
+        """Whether an expiry time has passed that `give_up` has not processed yet."""
         return bool(self._given_up) and self._given_up[0][0] <= cluster_us
 
     def take(self) -> tuple[LocalExecution, Order] | None:
-        """The next execution to start; None = no other one waits for a slot."""
+        """Pop the next execution to start, or return None if none is waiting for a slot."""
         while self._waiting:
             seen = self._seen.get(self._waiting.popitem(last=False)[0])
             if seen is not None and seen.state == "accepted" and seen.order is not None:

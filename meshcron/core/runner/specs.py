@@ -1,4 +1,4 @@
-"""Specs: the part of a job's definition that a process needs. An agent is told it once, and keeps it by its digest."""
+"""A Spec is the part of a job's definition that is needed to start its process. Agents cache Specs by their digest."""
 
 from __future__ import annotations
 
@@ -16,14 +16,14 @@ from meshcron.formats.rows import Drop, SpecRow
 from meshcron.text.sizes import size_bytes
 
 SPEC_KEPT_US = 3600 * SECOND_US
-"""How long a Spec is kept that no order needs. The next order brings it again."""
+"""How long an unused Spec is cached. If a later order needs it, the leader sends it again."""
 
 SPEC_LOOK_US = 60 * SECOND_US
 
 
 def limits_of(job: Job) -> Limits:
-    """The limits of a job's processes. `mem_limit` in `executor_config` is Dkron's way to write `limits.memory`, which
-    counts where both are given."""
+    """Return the resource limits of a job. Dkron's `mem_limit` in `executor_config` applies unless `limits.memory` is
+    set."""
     written = (job.executor_config or {}).get("mem_limit", "")
     if job.limits.memory_bytes or not written:
         return job.limits
@@ -31,7 +31,7 @@ def limits_of(job: Job) -> Limits:
 
 
 def spec_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...] = ()) -> Spec:
-    """The part of a definition that reaches a process, with the job's secrets."""
+    """Build the Spec of a job revision: the fields needed to start its process, and its encrypted secrets."""
     return Spec(
         uid=uid,
         revision=revision,
@@ -52,17 +52,17 @@ def spec_of(job: Job, uid: int, revision: int, secrets: tuple[SealedSecret, ...]
 
 
 def _request(job: Job) -> str:
-    """The standard input of runtime/processes/http_request.py."""
+    """Encode the request of an http job as the standard input of runtime/processes/http_request.py."""
     return msgspec.json.encode({**(job.executor_config or {}), "has_timeout": "yes" if job.timeout_us else ""}).decode()
 
 
 def spec_digest(spec: Spec) -> str:
-    """The name under which an agent keeps a Spec."""
+    """Return the content hash that identifies a Spec in orders and in the cache."""
     return hashlib.sha256(msgspec.json.encode(spec)).hexdigest()[:32]
 
 
 def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
-    """What the agent of that name is to start for an order."""
+    """Build the process parameters for an order, including the MESHCRON_* variables. `agent` is this agent's name."""
     scheduled = datetime.fromtimestamp(order.scheduled_wall_us // SECOND_US, UTC).strftime("%Y-%m-%dT%H:%M:%SZ")
     env = {
         **(spec.env or {}),
@@ -91,12 +91,12 @@ def launch_of(order: Order, spec: Spec, agent: str) -> Launch:
 
 
 class Specs:
-    """The Specs that this agent has been told."""
+    """This agent's persistent cache of job Specs, by digest."""
 
     def __init__(self, rows: Iterable[SpecRow]) -> None:
         self._specs = {row.digest: msgspec.json.decode(row.spec, type=Spec) for row in rows}
         self._used: dict[str, int] = {}
-        """When each Spec was last needed since this start, on our own clock."""
+        """When each Spec was last needed, in monotonic time."""
         self._looked_boot_us = 0
 
     def __contains__(self, digest: str) -> bool:
@@ -110,8 +110,10 @@ class Specs:
         turn.write(SpecRow(digest, msgspec.json.encode(spec).decode()))
 
     def woke(self, needed: Iterable[str], turn: Turn) -> None:
-        """Once a minute, drop the Specs that no order has named for long. They hold commands and environments of jobs
-        long gone. `needed`: the digests of orders that are not over."""
+        """Evict the Specs that have not been needed for SPEC_KEPT_US. The check runs once a minute.
+
+        They may hold the commands and environments of deleted jobs. `needed` yields the digests of unfinished orders.
+        """
         now_us = turn.now.boot_us
         if now_us < self._looked_boot_us + SPEC_LOOK_US:
             return
