@@ -1,7 +1,7 @@
-"""Keeps the tags and facts of the members on the disk of each agent that holds the log.
+"""Stores the tags and host attributes of the members on the disk of each replica.
 
-Heartbeats carry them, too, and are always newer. The copy on the disk is for a leader that was restarted after a member
-had died: it knows what that member should run, and records its ticks as `skipped: agent down`.
+Heartbeats carry newer values. The stored copy serves a leader that restarted after a member went offline: the leader
+still knows which jobs that member should run, and records their ticks as `skipped: agent down`.
 """
 
 from __future__ import annotations
@@ -16,13 +16,13 @@ from meshcron.formats.messages import Profile
 from meshcron.formats.rows import Drop, MetaRow
 
 KEY = "heard "
-"""The rows of `meta` that hold a description begin with this; the node id of the member follows."""
+"""The key prefix of the `meta` rows that hold a description. The member's node id follows."""
 
 _encoder = msgspec.json.Encoder()
 
 
 class Description(Struct, frozen=True, array_like=True):
-    """The tags and facts by which a member can be selected."""
+    """The tags and host attributes by which jobs select a member."""
 
     tags: dict[str, str]
     facts: dict[str, str]
@@ -32,18 +32,18 @@ _decoder: msgspec.json.Decoder[Description] = msgspec.json.Decoder(Description)
 
 
 class Descriptions:
-    """How each member last described itself. Every agent has a copy of its own; nothing in the log depends on it."""
+    """A local cache of the tags and host attributes that each member last reported. The log does not depend on it."""
 
     def __init__(self, meta: Mapping[str, str]) -> None:
         self._known: dict[str, Description] = {}
         self.load(meta)
 
     def load(self, meta: Mapping[str, str]) -> None:
-        """Go on from rows that were read, or that a snapshot brought."""
+        """Load the cache from the `meta` rows of the database or of a snapshot."""
         self._known = {key[len(KEY) :]: _decoder.decode(text) for key, text in meta.items() if key.startswith(KEY)}
 
     def of(self, node_id: str) -> Description | None:
-        """How a member last described itself; None = this agent never heard it."""
+        """Return the tags and host attributes that a member last reported, or None if it never has."""
         return self._known.get(node_id)
 
     def heard(self, profile: Profile, turn: Turn) -> None:
@@ -53,7 +53,7 @@ class Descriptions:
             turn.write(MetaRow(KEY + profile.node_id, _encoder.encode(said).decode()))
 
     def keep_only(self, node_ids: Collection[str], turn: Turn) -> None:
-        """Forget all but these members."""
+        """Delete the descriptions of all members except those in `node_ids`."""
         gone = tuple(sorted(self._known.keys() - set(node_ids)))
         for node_id in gone:
             del self._known[node_id]

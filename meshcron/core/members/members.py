@@ -1,4 +1,4 @@
-"""Knows the members: from this agent's own log, or from agents that hold the log."""
+"""Tracks the cluster's members, from this agent's own log or from member lists sent by replicas."""
 
 from __future__ import annotations
 
@@ -17,12 +17,11 @@ from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterNews
 
 OUTLIVED_ROSTER = 1
-"""A roster index for what an earlier generation said of the members. It is older than anything that the higher one
-says."""
+"""The index given to a member list from an earlier generation, so that any list of the new generation replaces it."""
 
 
 class KnownMembers:
-    """The members of the cluster, where they are reached, and which of them hold the log."""
+    """This agent's view of the cluster: the members, their addresses, and which of them are replicas."""
 
     def __init__(self, settings: Settings, state: State, ledger: Voting, ring: Ring) -> None:
         self._settings = settings
@@ -30,44 +29,46 @@ class KnownMembers:
         self._ledger = ledger
         self._ring = ring
         self.endpoint = settings.endpoint
-        """Where other agents reach this one at present."""
+        """The host and ports at which other agents currently reach this agent."""
         self.addresses: tuple[str, ...] = ()
-        """Every host at which they may reach it, the best first."""
+        """All hosts at which other agents may reach this agent, best first."""
         self.tags = settings.tags
         """The tags in this agent's configuration."""
         self.news: RosterNews | None = None
-        """The members as other agents know them, where this agent holds no log or lags behind."""
+        """The member list received from a replica. It is used if this agent has no log or its log is behind."""
         self.places = Places()
-        """Where the others are."""
+        """The addresses of the other agents."""
         self._moves = 0
-        """How often this agent's own addresses changed."""
+        """The number of times that this agent's own addresses have changed."""
         self._roster_cache: tuple[object, tuple[MemberInfo, ...]] = (None, ())
         self._infos: dict[str, MemberInfo] = {}
-        """The members by node id, as they are looked up for every message."""
+        """The members by node id. Cached, because every message needs a lookup."""
         self._holders: tuple[object, frozenset[str]] = (None, frozenset())
         self._connected: Connect | None = None
         self._connect_basis: object = None
 
-    # who
+    # Membership
 
     @property
     def cluster(self) -> str:
-        """The cluster's id, "" before this agent is in one."""
+        """The cluster id; "" until this agent has joined or formed a cluster."""
         return self._state.cluster or (self.news.cluster if self.news and not self.is_forming() else "")
 
     def is_forming(self) -> bool:
-        """Whether this agent forms a cluster, and the first entry is on its way to the disk. Then it is too late to
-        join another cluster, and a leader of one must not pass for the leader of the other. They meet once both are
-        there."""
+        """Whether this agent is forming a cluster whose first entry is not durable yet.
+
+        It is then too late to join another cluster, whose leader must not be mistaken for this cluster's. The two
+        clusters merge once both exist.
+        """
         return self._ledger.leads and not self._state.cluster
 
     @property
     def roster_index(self) -> int:
-        """The last change of the members that this agent knows of."""
+        """The log index of the last membership change known to this agent."""
         return max(self._state.roster_index, self.news.roster_index if self.news else 0)
 
     def roster(self) -> tuple[MemberInfo, ...]:
-        """Every member, as far as this agent knows."""
+        """Return all cluster members known to this agent."""
         news = self.news and self._newer_news()
         key = self._state.roster_index, self.places.changes, self._moves, news
         if self._roster_cache[0] != key:
@@ -77,7 +78,7 @@ class KnownMembers:
         return self._roster_cache[1]
 
     def _newer_news(self) -> RosterNews | None:
-        """What other agents know of the members, where that is more than our own log tells."""
+        """Return the member list received from a replica if it is newer than this agent's own log; otherwise None."""
         return self.news if self.news and self.news.roster_index > self._state.roster_index else None
 
     def _state_infos(self) -> list[MemberInfo]:
@@ -102,26 +103,28 @@ class KnownMembers:
         return replace(info, endpoint=self.endpoint, addresses=self.addresses, incarnation=self._settings.incarnation)
 
     def member(self, node_id: str) -> MemberInfo | None:
-        """A member by its node id; None = removed, or never a member."""
+        """Return the member with this node id, or None if it was removed or never joined."""
         self.roster()
         return self._infos.get(node_id)
 
     @property
     def effective_tags(self) -> dict[str, str]:
-        """This agent's tags, with those that admins have assigned to it."""
+        """This agent's configured tags, merged with the tags that admins have assigned to it."""
         ours = self.member(self._settings.node_id)
         return effective_tags(self.tags, ours.assigned_tags if ours else ())
 
-    # whose word counts
+    # Roles
 
     def can_vote(self, node_id: str) -> bool:
-        """Whether a member may vote and hold the log. Only then its orders count: a worker's key commands nobody."""
+        """Whether a member is eligible to vote and replicate the log. Orders are accepted only from such members."""
         member = self.member(node_id)
         return member is not None and member.can_vote
 
     def log_holders(self) -> frozenset[str]:
-        """The node ids of the members that hold the log. What others tell of the voters takes none of them from a
-        leader: only its own log says whose copies count."""
+        """Return the node ids of the replicas.
+
+        On the leader, a member list from another agent never removes a voter: only the leader's log defines the quorum.
+        """
         news = self.news and self._newer_news()
         leads = news is not None and self._ledger.leads
         key = self._state.roster_index, self._ledger.voters, leads, news, self._ring.failed
@@ -134,24 +137,27 @@ class KnownMembers:
 
     @property
     def holds_log(self) -> bool:
-        """Whether this agent holds the log."""
+        """Whether this agent is a replica of the log."""
         return self._settings.node_id in self.log_holders()
 
     def may_hold_log(self) -> bool:
-        """Whether this agent takes part in the log: it may vote, or its vote counts until the cluster has heard that it
-        no longer wants to."""
+        """Whether this agent takes part in Raft: it is configured to vote, or the cluster still records it as
+        eligible."""
         ours = self.member(self._settings.node_id)
         return self._settings.can_vote or (ours is not None and ours.can_vote)
 
-    # who is heard
+    # Liveness
 
     def is_heard(self, node_id: str, now: Instant) -> bool:
-        """Whether a member was heard within the last heartbeats. This agent itself always counts as heard."""
+        """Whether a member's heartbeats are arriving on time. Always true for this agent itself."""
         return node_id == self._settings.node_id or self._ring.is_heard(node_id, now.boot_us)
 
     def is_in_touch(self, node_id: str, now: Instant) -> bool:
-        """Whether a knock at a member would tell us nothing: it is heard. In a large cluster it is enough that others
-        listen to it, and that we hear any of those we listen to."""
+        """Whether a member is considered reachable, so that no join request to it is needed.
+
+        In a large cluster this is also true for a member that others monitor, as long as any member that this agent
+        monitors is reachable.
+        """
         if not self._is_lost(node_id, now):
             return True
         if self._connected is None or node_id in self._connected.dial or self.member(node_id) is None:
@@ -159,8 +165,8 @@ class KnownMembers:
         return any(not self._is_lost(one, now) for one in self._connected.dial)
 
     def may_have_moved(self, node_id: str, named_boot_us: int, now: Instant) -> bool:
-        """Whether a member is silent since a new address of it was named (at `named_boot_us`). Its machine may have
-        that address instead of the one where we are connected."""
+        """Whether a member went silent before a new address was announced for it at `named_boot_us`. It may have moved
+        there."""
         if self.is_heard(node_id, now) or self._ring.beat_of(node_id) is None:
             return False
         return now.boot_us - self._ring.silent_us(node_id, now.boot_us) <= named_boot_us
@@ -170,24 +176,29 @@ class KnownMembers:
         return tuple(sorted(one for one in dial if not self.is_heard(one, now)))
 
     def missing(self, now: Instant) -> frozenset[str]:
-        """The members that are gone, as far as this agent can tell by itself: it listens to them and has not heard them
-        for some ten seconds. Where nobody leads, there is nothing else to go by."""
+        """Return the members monitored by this agent that have been silent for about ten seconds.
+
+        This local view is the only failure information while there is no leader.
+        """
         own, members = self._settings.node_id, self.roster()
         everyone = frozenset(one.node_id for one in members) - {own}
         listens = everyone if self.holds_log else to_hear(own, members, "")
         return frozenset(one for one in listens if self._ring.is_missing(one, now.boot_us))
 
     def _is_lost(self, node_id: str, now: Instant) -> bool:
-        """Whether a member may be somewhere else: it was never heard, its process is gone, or it is silent for long. On
-        a busy machine many are silent for a second or two, and to look for them would make it busier."""
+        """Whether to search for a member's address: it never sent a heartbeat, its process exited, or it is long
+        silent.
+
+        On a busy machine, members are often silent for a second or two, and searching for them would add load.
+        """
         if self.is_heard(node_id, now):
             return False
         return self._ring.beat_of(node_id) is None or self._ring.is_missing(node_id, now.boot_us)
 
-    # what this agent says of itself
+    # This agent's profile
 
     def profile(self) -> Profile:
-        """How this agent describes itself to others."""
+        """Build the description of this agent that is sent in heartbeats and join requests."""
         settings = self._settings
         return Profile(
             node_id=settings.node_id,
@@ -207,21 +218,21 @@ class KnownMembers:
             page=settings.page,
         )
 
-    # what others say of them
+    # Member lists exchanged with other agents
 
     def our_news(self, fence: Fence) -> RosterNews:
-        """The members, as this agent tells them to one that knows less."""
+        """Build the message that sends this agent's member list to an agent that is out of date."""
         return RosterNews(fence=fence, cluster=self.cluster, roster_index=self.roster_index, members=self.roster())
 
     def take_news(self, news: RosterNews) -> None:
-        """Take in the members, as an agent tells them that may vote."""
+        """Adopt a member list from an agent that is eligible to vote, unless the current list is newer."""
         if self.cluster not in ("", news.cluster) or self.is_forming():
             return
         old = self.news
         if old is None or news.roster_index > old.roster_index:
             self.news = news
         elif news.roster_index == old.roster_index and news.members != old.members:
-            self.news = news  # the same again is no news: `roster` looks for it at each message
+            self.news = news  # only if it differs: `roster` compares this object on every message
         for member in news.members:
             if member.node_id != self._settings.node_id:
                 self.places.take(member)
@@ -229,18 +240,18 @@ class KnownMembers:
             self._ledger.stand_back(frozenset(one.node_id for one in news.members if one.voter))
 
     def forget_news(self) -> None:
-        """Forget what was said of the members of another cluster: this agent forms its own."""
+        """Discard the member list received from another cluster, because this agent is forming its own."""
         self.news = None
 
     def outlive_news(self) -> None:
-        """A higher generation has begun. Whatever it says of the members is newer."""
+        """Mark the received member list as outdated, because a recovery has started a new generation."""
         if self.news is not None:
             self.news = replace(self.news, roster_index=OUTLIVED_ROSTER)
 
-    # where they are
+    # Addresses
 
     def learn(self, profile: Profile, at: str = "") -> None:
-        """Learn from another agent where it is reached. `at`: a host at which it answered."""
+        """Record the addresses in another agent's profile. `at` is a host at which that agent responded."""
         if profile.node_id != self._settings.node_id:
             self.places.learn(profile, at)
 
@@ -250,8 +261,10 @@ class KnownMembers:
         self._moves += 1
 
     def connect(self, generation: int, leader: str, turn: Turn) -> None:
-        """Tell the shell which agents to let in and to dial, whenever that changes. An agent that holds the log is
-        asked who the members are and how they do. So it hears everyone, as a voter does."""
+        """Tell the runtime which agents to accept and to connect to, whenever that changes.
+
+        A replica serves the status of all members, so it connects to every member, as a voter does.
+        """
         cluster = self.cluster
         if not cluster or (not self._settings.public_key and len(self.roster()) < 2):
             return

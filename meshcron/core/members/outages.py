@@ -1,7 +1,7 @@
 """Remembers that `no_quorum` was sent, while there is no leader to record it in the log.
 
-Each replica keeps the report on its own disk and repeats it in its heartbeats, until the log says that the outage has
-ended. So neither a restart nor another sender repeats the alert.
+Each replica stores the report on its own disk and repeats it in its heartbeats, until the log records the end of the
+outage. So neither a restart nor another replica repeats the notification.
 """
 
 from __future__ import annotations
@@ -17,11 +17,11 @@ from meshcron.domain.notices import Outage
 from meshcron.formats.rows import MetaRow
 
 KEY = "reported outage"
-"""The row of `meta` with this agent's copy. Nothing in the log depends on it."""
+"""The key of the `meta` row with this agent's local copy. The log does not depend on it."""
 
 
 class Outages:
-    """The last outage that this agent has reported, or heard of from another replica."""
+    """Stores the last outage that this agent or another replica has reported."""
 
     def __init__(self, state: State, meta: Mapping[str, str]) -> None:
         self._state = state
@@ -29,11 +29,11 @@ class Outages:
 
     @property
     def open(self) -> Outage | None:
-        """The reported outage whose end is not in the log yet."""
+        """The reported outage whose end is not recorded in the log yet; None if there is none."""
         return self._last if self._last is not None and self._last.number > self._state.outage_closed else None
 
     def add(self, outage: Outage, turn: Turn) -> None:
-        """Merge a report. Replicas that could not hear each other may each have sent one."""
+        """Merge a reported outage into the stored one. Partitioned replicas may each have reported the same outage."""
         if outage.number <= self._state.outage_closed:
             return
         if (known := self.open) is not None:

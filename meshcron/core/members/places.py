@@ -1,7 +1,7 @@
-"""Knows where the members are reached: from themselves, and from what other members tell.
+"""The address book of the members, built from their own profiles and from the member lists of other agents.
 
-A machine may have several addresses, and each reaches only some of the others. So every address is kept that anybody
-has told. Where the agent connects shows which of them works (net/sockets/dial.py).
+A machine may have several addresses, each reachable from only some of the other machines. So every reported address is
+kept, and the connection attempts find one that works (net/sockets/dial.py).
 """
 
 from __future__ import annotations
@@ -15,21 +15,21 @@ from msgspec.structs import replace
 from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, Heartbeat, Hello, MemberInfo, Profile
 
 HOST_CHARS_MAX = 255
-"""The longest host that is accepted: no DNS name is longer. The hosts of all members go into one message, so a longer
-one would keep that message from everybody."""
+"""The maximum length of a host, which is that of a DNS name. The hosts of all members share one message, so an
+oversized host could make that message undeliverable."""
 
 PLACES_MAX = 1000
-"""The most agents whose places are remembered, newcomers that only knocked included."""
+"""The maximum number of agents in the address book, including those that have only sent a join request."""
 
 
 class Place(Struct, frozen=True):
-    """Where one agent listens."""
+    """The ports and host addresses of one agent."""
 
     incarnation: int
-    """The incarnation of the agent that listened there; 0 = not told, by an agent of the first release."""
+    """The incarnation of the agent that reported the addresses; 0 = not sent, as in the first release."""
     endpoint: Endpoint
     hosts: tuple[str, ...]
-    """Every host at which it may be reached, the best first."""
+    """All hosts at which the agent may be reached, best first."""
 
 
 class Contact(Struct, frozen=True):
@@ -41,21 +41,21 @@ class Contact(Struct, frozen=True):
 
 
 class Places:
-    """The place of every agent. The newest start of an agent comes first, and what else is told is added.
+    """The known addresses of every agent. Those of the newest incarnation come first, followed by others reported.
 
-    An earlier start counts, too: the newest one may be that of a copied data directory, which was refused, while the
-    agent itself lives on.
+    Addresses of earlier incarnations are kept too: the newest may belong to a rejected copy of the data directory,
+    while the original agent is still running.
     """
 
     def __init__(self) -> None:
         self.changes = 0
-        """A number that rises with each change."""
+        """A counter that increases with each change."""
         self._places: dict[str, Place] = {}
         self._learned: dict[str, tuple[Profile, str]] = {}
-        """What `learn` last took from each agent: every heartbeat says the same again."""
+        """The last arguments of `learn` for each agent, to skip the identical profile in every heartbeat."""
 
     def learn(self, profile: Profile, at: str = "") -> None:
-        """Learn from an agent itself where it is. `at`: a host at which it answered."""
+        """Record the addresses that an agent reports for itself. `at` is a host at which the agent responded."""
         if self._learned.get(profile.node_id) == (profile, at):
             return
         hosts = _with(hosts_of(profile), at)
@@ -71,7 +71,7 @@ class Places:
         self._learned[profile.node_id] = profile, at
 
     def take(self, info: MemberInfo) -> None:
-        """Learn from another member where an agent is. Its word counts where it says something new."""
+        """Record the addresses that another member reports for an agent, if they add new information."""
         if info.endpoint is None:
             return
         place = _checked(Place(info.incarnation, info.endpoint, hosts_of(info)))
@@ -105,25 +105,27 @@ class Places:
 
 
 def hosts_of(one: Profile | MemberInfo) -> tuple[str, ...]:
-    """Every host at which an agent may be reached, the best first."""
+    """Return all hosts at which an agent may be reached, best first."""
     return _merged(one.addresses, [one.endpoint.host] if one.endpoint is not None else [])
 
 
 def seen_at(hello: Hello, host: str) -> Hello:
-    """A Hello with the address that it came from among the sender's own. An agent may not know the address that others
-    see, and one of the first release names a single one."""
+    """Return the join request with its source address added to the sender's addresses.
+
+    An agent may not know the address that others see, and the first release advertises only one address.
+    """
     addresses = _with(hosts_of(hello.profile), host)
     return replace(hello, profile=replace(hello.profile, addresses=addresses))
 
 
 def in_present_words(beat: Heartbeat) -> Heartbeat:
-    """A heartbeat in the words of this release. One of the first release does not name the members that its sender does
-    not hear; those that it suspects are some of them."""
+    """Convert a heartbeat of the first release to the current format: it lacks `unheard`, so `suspects` is used
+    instead."""
     return replace(beat, unheard=beat.suspects) if beat.suspects and not beat.unheard else beat
 
 
 def is_loopback(host: str) -> bool:
-    """Whether a host means the machine that dials it."""
+    """Whether a host is `localhost` or a loopback address."""
     try:
         return ip_address(host).is_loopback
     except ValueError:
@@ -131,8 +133,7 @@ def is_loopback(host: str) -> bool:
 
 
 def _with(hosts: tuple[str, ...], seen: str) -> tuple[str, ...]:
-    """An agent's hosts and one at which it was seen. An address of loopback says nothing to other machines: it counts
-    only for an agent that has no other."""
+    """Add the observed address `seen` to an agent's hosts. Loopback is added only if the agent has no other address."""
     return hosts if is_loopback(seen) and not all(map(is_loopback, hosts)) else _merged(hosts, [seen])
 
 
@@ -141,15 +142,17 @@ def _merged(first: Iterable[str], then: Iterable[str]) -> tuple[str, ...]:
 
 
 def _added(newest: Place, earlier: Place) -> Place:
-    """The place of the newest start, with the hosts of an earlier one behind its own. The ports have to be the same."""
+    """Append the hosts of an earlier incarnation to those of the newest one, provided that the ports are the same."""
     if replace(earlier.endpoint, host=newest.endpoint.host) != newest.endpoint:
         return newest
     return replace(newest, hosts=_merged(newest.hosts, earlier.hosts))
 
 
 def _checked(place: Place) -> Place | None:
-    """A place without impossible hosts; None where no host is left. Loopback comes last: a machine that had no address
-    when its agent started names loopback, and others see it at another address."""
+    """Drop invalid hosts and sort loopback last. Returns None if no usable address remains.
+
+    An agent that started before its machine had an address advertises loopback, while others see it at another address.
+    """
     hosts = tuple(sorted((host for host in place.hosts if len(host) <= HOST_CHARS_MAX), key=is_loopback))
     if not place.endpoint.mesh_port or not hosts:
         return None

@@ -1,7 +1,7 @@
-"""The ring: which member watches which, who was heard, who is suspected, and who counts as failed.
+"""The failure detector: tracks heartbeats, suspects silent members, and lets the leader declare them failed.
 
-This is only advice: for choosing targets, for the page, for asking whether to stand for leader. It never makes a
-leader, frees a lock or runs anything again.
+In a large cluster the members form a ring, and each monitors only a few others. The result is advisory: it is used to
+select machines, to show status and to time elections. It never elects a leader, releases a lock or reruns a job.
 """
 
 from __future__ import annotations
@@ -16,47 +16,48 @@ from meshcron.core.timing import Timing
 from meshcron.formats.messages import Heartbeat, MemberInfo
 
 SUSPECT_BEATS = 4
-"""How many missed heartbeats make a member suspect. One that sends few may be late by as much as the others."""
+"""A member is suspected after this many heartbeat intervals of silence, plus any extra interval that it has
+announced."""
 
 PAUSE_BEATS = 4
-"""In a large cluster, the leader sends this many heartbeats while any other member sends one."""
+"""In a large cluster, the heartbeat interval of other members is this multiple of the leader's."""
 
 REFUTE_BEATS = 2
-"""How long a suspicion must be shared by others before it becomes the verdict (500 ms)."""
+"""How many heartbeat intervals a confirmed suspicion must last before the member is declared failed (500 ms)."""
 
 SMALL = 8
-"""Up to this many members, everyone hears everyone."""
+"""In a cluster of up to this many members, every member monitors every other member."""
 
 PREDECESSORS = 3
-"""In a larger cluster each member hears this many before it in the ring, and all voters. Voters hear everyone."""
+"""In a larger cluster, each member monitors this many predecessors in the ring, and all voters. Voters monitor
+everyone."""
 
 ALONE_BEATS = 40
-"""How long a member is silent before a single agent takes it for gone, without the word of others: 10 s in a LAN. Where
-a fifth of all packets is lost, six heartbeats in a row are missed now and then (tests/netns)."""
+"""How many heartbeat intervals of silence make an agent consider a member missing without confirmation: 10 s in a LAN.
+With 20 % packet loss, six consecutive heartbeats are occasionally lost (tests/netns)."""
 
 UNHEARD_US = 10_000_000
-"""How long after our start a member counts as alive that was never heard: it may be starting, too. After that, agents
-that listened in vain suspect it as well. Otherwise nobody would ever agree where all others were restarted since it
-died."""
+"""The grace period for a member that has sent no heartbeat since this agent started: it may be starting too. After that
+it is suspected. Otherwise a failure could never be confirmed if all other members had restarted since."""
 
 CUT_OFF_BEATS = 20
-"""How long a connection must be missing before an agent reports it (5 s). A busy machine is silent for a second or two,
-and a lost connection is dialled again within a second."""
+"""How many heartbeat intervals a connection must be down before the agent reports it (5 s). A busy machine can be
+silent for a second or two, and a lost connection is retried within a second."""
 
 
 class Heard(Struct):
-    """What one member last said, and when."""
+    """The last heartbeat of one member, and when it arrived."""
 
     beat: Heartbeat
     last_boot_us: int
     since_boot_us: int
-    """Since when the member was heard without a gap."""
+    """Since when the member has been continuously online."""
     misses_us_boot_us: int | None = None
-    """Since when each of its heartbeats says that it cannot connect to this agent."""
+    """Since when the member's heartbeats have reported that it cannot connect to this agent."""
 
 
 class Ring:
-    """What this agent has heard of the other members."""
+    """The failure detector of one agent: records the heartbeats of other members, and finds the silent ones."""
 
     def __init__(self, node_id: str, timing: Timing) -> None:
         self._node_id = node_id
@@ -64,22 +65,22 @@ class Ring:
         self._heard: dict[str, Heard] = {}
         self._suspected_boot_us: dict[str, int] = {}
         self._awaited_boot_us: dict[str, int] = {}
-        """Since when this agent waits for members that it should hear and never heard."""
+        """Since when this agent has been waiting for the first heartbeat of each monitored member."""
         self._gone: set[str] = set()
         self._failed: frozenset[str] = frozenset()
         self.cut_off_us = CUT_OFF_BEATS * timing.beat_us
         self.was_reached = False
-        """Whether, since our start, this agent has led, or a leader has confirmed that it is connected to it."""
+        """Whether, since it started, this agent has been the leader or a leader has confirmed a connection to it."""
         self.started_boot_us = 0
         self._woke_boot_us = 0
 
     def start(self, now_boot_us: int) -> None:
         self.started_boot_us = self._woke_boot_us = now_boot_us
 
-    # hearing
+    # Inputs
 
     def heartbeat(self, beat: Heartbeat, now_boot_us: int) -> bool:
-        """Take in a heartbeat. Returns False where it is of an earlier start and says nothing."""
+        """Record a heartbeat. Returns False if it is from an earlier incarnation of the sender and was ignored."""
         node_id = beat.profile.node_id
         known = self._heard.get(node_id)
         if known is not None and beat.profile.incarnation < known.beat.profile.incarnation:
@@ -105,11 +106,12 @@ class Ring:
             heard.misses_us_boot_us = now_boot_us
 
     def gone(self, node_id: str) -> None:
-        """The process of a member is gone. Do not wait for missed heartbeats."""
+        """Mark a member as down immediately, because its process is known to have exited."""
         self._gone.add(node_id)
 
     def forgive_own_pause(self, now_boot_us: int) -> None:
-        """An agent whose own loop stood still accuses nobody of it (Lifeguard). Once a turn, before anything else."""
+        """Extend the members' deadlines if this agent itself was stalled, as in Lifeguard. Call this first in every
+        turn."""
         pause_us = now_boot_us - self._woke_boot_us - 2 * self._timing.beat_us
         self._woke_boot_us = now_boot_us
         if pause_us > 0:
@@ -118,40 +120,41 @@ class Ring:
             for waiting in (self._suspected_boot_us, self._awaited_boot_us):
                 waiting.update(dict.fromkeys(waiting, now_boot_us))
 
-    # asking
+    # Queries
 
     def beat_of(self, node_id: str) -> Heartbeat | None:
-        """The last heartbeat of a member since our start."""
+        """Return a member's last heartbeat, or None if none has arrived since this agent started."""
         found = self._heard.get(node_id)
         return found.beat if found else None
 
     def cannot_reach_us(self, node_id: str) -> bool:
-        """Whether a member's last heartbeats have said for `cut_off_us` that it cannot connect to this agent."""
+        """Whether a member's heartbeats have reported for `cut_off_us` that it cannot connect to this agent."""
         found = self._heard.get(node_id)
         if found is None or found.misses_us_boot_us is None:
             return False
         return found.last_boot_us - found.misses_us_boot_us >= self.cut_off_us
 
     def silent_us(self, node_id: str, now_boot_us: int) -> int:
-        """For how long a member has been silent. One that was never heard counts from our start."""
+        """Return the time since a member's last heartbeat, or since this agent started if none has arrived."""
         found = self._heard.get(node_id)
         return now_boot_us - (found.last_boot_us if found else self.started_boot_us)
 
     def late_us(self, node_id: str, now_boot_us: int) -> int:
-        """As `silent_us`, but a pause that the member announced counts no more than the time between two heartbeats."""
+        """Return the time since a member's last heartbeat, minus the extra heartbeat interval that the member
+        announced."""
         found = self._heard.get(node_id)
         allowed_us = self._pause_us(found.beat) - self._timing.beat_us if found else 0
         return max(0, self.silent_us(node_id, now_boot_us) - allowed_us)
 
     def stable_us(self, node_id: str, now_boot_us: int) -> int:
-        """For how long a member has been heard without a gap; 0 = it is silent."""
+        """Return how long a member has been continuously online; 0 if it is offline."""
         found = self._heard.get(node_id)
         if found is None or node_id in self._gone or self._is_silent(found, now_boot_us):
             return 0
         return now_boot_us - found.since_boot_us
 
     def is_heard(self, node_id: str, now_boot_us: int) -> bool:
-        """Whether a member was heard within the last heartbeats."""
+        """Whether a member's heartbeats are arriving on time."""
         found = self._heard.get(node_id)
         return found is not None and node_id not in self._gone and not self._is_silent(found, now_boot_us)
 
@@ -160,12 +163,12 @@ class Ring:
         return now_boot_us - one.last_boot_us > patience_us
 
     def _pause_us(self, beat: Heartbeat) -> int:
-        """The longest time until the next heartbeat of a member, as it announced, within reason."""
+        """Return the heartbeat interval that a member announced, clamped to the allowed range."""
         beat_us = self._timing.beat_us
         return min(max(beat.pause_us, beat_us), PAUSE_BEATS * beat_us)
 
     def suspects(self, node_ids: Iterable[str], now_boot_us: int) -> tuple[str, ...]:
-        """The members among these that we should hear and do not."""
+        """Return the members among `node_ids` whose heartbeats are overdue."""
         return tuple(sorted(one for one in node_ids if self._is_suspect(one, now_boot_us)))
 
     def _is_suspect(self, node_id: str, now_boot_us: int) -> bool:
@@ -174,7 +177,7 @@ class Ring:
         return now_boot_us - self._awaited_boot_us.setdefault(node_id, now_boot_us) > UNHEARD_US
 
     def is_missing(self, node_id: str, now_boot_us: int) -> bool:
-        """Whether a member that this agent should hear is gone, as far as it can tell alone."""
+        """Whether a monitored member is down, judged only by this agent's own observations."""
         if node_id in self._gone:
             return True
         patience_us = ALONE_BEATS * self._timing.beat_us if node_id in self._heard else UNHEARD_US
@@ -182,7 +185,7 @@ class Ring:
 
     @property
     def failed(self) -> frozenset[str]:
-        """The leader's verdict, as last decided here or heard from it."""
+        """The node ids of the members that the leader has declared failed."""
         return self._failed
 
     def take_verdict(self, failed: Iterable[str]) -> None:
@@ -196,10 +199,10 @@ class Ring:
         self._gone &= node_ids
         self._failed &= node_ids
 
-    # the leader's verdict
+    # Failure decisions of the leader
 
     def judge(self, node_ids: frozenset[str], led_boot_us: int, now_boot_us: int) -> bool:
-        """Decide who has failed; True when that changed."""
+        """Recompute the set of failed members, on the leader. Returns True if the set changed."""
         before = self._failed
         self._failed = frozenset(one for one in node_ids if self._has_failed(one, node_ids, led_boot_us, now_boot_us))
         return before != self._failed
@@ -225,18 +228,19 @@ class Ring:
 
 
 def misses_heartbeats(beat: Heartbeat, node_id: str) -> bool:
-    """Whether the sender of a heartbeat does not get what a member publishes. The first release says only `failed`."""
+    """Whether a heartbeat reports that its sender receives no broadcasts from `node_id`. The first release sets only
+    `failed`."""
     return node_id in beat.unsubscribed or node_id in beat.unheard or node_id in beat.failed
 
 
 @cache
 def ring_place(node_id: str) -> str:
-    """The place of a member in the ring: by a hash, so that neighbours are strangers."""
+    """Return a member's sort key in the ring. A hash is used, so that neighbours are unrelated."""
     return sha256(node_id.encode()).hexdigest()
 
 
 def to_hear(node_id: str, members: Iterable[MemberInfo], leader: str) -> frozenset[str]:
-    """The members that an agent listens to, and dials."""
+    """Return the members that the agent `node_id` connects to and monitors."""
     everyone = sorted((one.node_id for one in members), key=ring_place)
     voters = {one.node_id for one in members if one.voter}
     if len(everyone) <= SMALL or node_id in voters or node_id not in everyone:
