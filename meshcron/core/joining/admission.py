@@ -1,6 +1,6 @@
-"""How agents with one key find each other: they look around, then join a cluster or form one.
+"""Peer discovery and bootstrap: agents with the same key probe known addresses, then join a cluster or form one.
 
-Addresses are only hints. Who belongs to the cluster is a committed entry; a gate only tells where to ask.
+Addresses are only hints about where to send join requests. Membership is defined by committed log entries.
 """
 
 from __future__ import annotations
@@ -17,96 +17,97 @@ from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, Wait
 
 LOOK_AROUND_US = 2 * SECOND_US
-"""How long a newcomer with a key looks for others before it forms a cluster."""
+"""How long a new agent with a key searches for other agents before it forms a cluster."""
 
 MISS_US = 600 * SECOND_US
-"""How long an agent without a log looks for its former cluster before it forms a new one. After a power cut it may be
-the first that is back. If it formed a cluster, it would lose its node id, and with it its runs, once the others are
-back. Ours is longer than machines and switches take to start."""
+"""How long an agent without a log searches for its former cluster before it forms a new one. After a power cut it may
+be the first machine back. If it formed a cluster, it would lose its node id and its runs when the others return. The
+value is longer than machines and switches take to boot."""
 
 KNOCK_MIN_US = SECOND_US // 4
 LOOK_US = SECOND_US
-"""How often this agent checks that it hears the agents at known addresses."""
+"""The interval at which this agent checks that the agents at known addresses are reachable."""
 
 KNOCK_BACK_US = SECOND_US // 50
-"""How soon a newcomer knocks at the gate of a member that has knocked at its own, unless it did so within
-KNOCK_MIN_US."""
+"""How soon a new agent sends a join request back to a member that contacted it, at most once per KNOCK_MIN_US."""
 
 KNOCK_MAX_US = 15 * SECOND_US
-"""The longest time between two knocks at a gate that does not lead anywhere: mDNS announces the dead for 75 minutes. At
-an address that anybody may have invented, the time becomes an eighth of the gate's silence."""
+"""The maximum backoff between join requests to an unresponsive address. mDNS announces dead agents for 75 minutes, so
+for an unconfirmed address the backoff grows further, to an eighth of the time since it was last announced."""
 
 FORMING_US = 3 * SECOND_US // 2
-"""How long after its last knock a newcomer counts as looking for a cluster."""
+"""How long after its last join request a new agent counts as still searching for a cluster."""
 
 WAIT_US = 3 * SECOND_US
-"""How long a newcomer that has heard of a cluster forms none of its own."""
+"""How long a new agent refrains from forming a cluster after it learns of an existing one."""
 
 NEWCOMERS_KNOCKS_MAX = 8
-"""How many gates a newcomer knocks at in one second. A handshake costs both ends milliseconds, and thirty newcomers on
-one machine would do nothing else. Any gate of a cluster lets a newcomer in or names a gate that does."""
+"""The maximum number of join requests that a new agent sends per second. A handshake costs both ends milliseconds, so
+thirty new agents on one machine could do nothing else. Any member either admits the agent or names a member that
+can."""
 
 JOINING_KNOCKS_MAX = 2
-"""How many once a cluster has answered, where more than NEWCOMERS_KNOCKS_MAX wait for a knock: one at a member, which
-tells when this agent is one too, and one at whoever was not tried for longest."""
+"""The lower limit that applies once a cluster has responded and more than NEWCOMERS_KNOCKS_MAX addresses are due: one
+request to a member, to learn when this agent is admitted, and one to the least recently tried address."""
 
 ADDRESSES_MAX = 1000
-"""How many addresses are remembered. A new address takes the place of a stranger's: nobody needs more on mDNS."""
+"""The maximum number of stored peer addresses. A new address evicts an unconfirmed one. No mDNS network needs more."""
 
 ADDRESSES_OF_ONE_MAX = 8
-"""How many addresses of one agent are remembered: as many as one announcement may name. Older ones are of earlier
-starts, on other ports."""
+"""The maximum number of stored addresses per agent, which is as many as one announcement can hold. Older addresses
+belong to earlier incarnations, on other ports."""
 
 STRANGER_FORGOTTEN_US = 75 * 60 * SECOND_US
-"""How long after its last announcement an address is forgotten that nobody has vouched for: mDNS announces the dead for
-so long."""
+"""How long to keep an unconfirmed address after its last mDNS announcement. mDNS announces dead agents for this
+long."""
 
 FORGOTTEN_US = 24 * 3600 * SECOND_US
-"""How long an address is remembered at which an agent with the key was: a network that was cut for a night heals by
-itself."""
+"""How long to keep a confirmed address, so that an overnight network partition heals automatically."""
 
 STRANGERS_AT_ONCE = 6
-"""How many addresses that anybody may have invented a member knocks at together. The other knocks that may be under way
-at once (runtime/peers/mesh.py, KNOCKS_MAX) are left for known agents."""
+"""The maximum number of concurrent join requests from a member to unconfirmed addresses. The rest of the runtime's
+limit on concurrent join requests (runtime/peers/mesh.py) is reserved for known agents."""
 
 GATES_MAX = 16
-"""How many addresses of gates a newcomer is told: three for each of five voters. An agent of the first release reads
+"""The maximum number of join addresses sent to a new agent: three for each of five voters. The first release reads only
 the first five."""
 
 KNOCK_TAKES_US = 2 * SECOND_US
-"""How long a knock waits for its answer (net/sockets/curve.py, handshake_ms)."""
+"""The timeout of a join request (net/sockets/curve.py, handshake_ms)."""
 
 
 class GateAddress(Struct):
-    """An address where a gate may be."""
+    """The probing state of one address at which another agent may accept join requests."""
 
     node_id: str = ""
     next_boot_us: int = 0
     heard_boot_us: int = 0
-    """When another agent last named this address, or its own agent was last heard."""
+    """When this address was last announced or reported, or its agent was last known to be online."""
     delay_us: int = KNOCK_MIN_US
     knocked_boot_us: int = -KNOCK_TAKES_US
     named_boot_us: int = 0
-    """When this address was first named."""
+    """When this address was first discovered."""
     vouched: bool = False
-    """An agent that has the key has answered at this address, or has named it."""
+    """True if an agent with the cluster key has responded at this address or reported it."""
     joined: bool = False
-    """The operator named this address. It is never forgotten."""
+    """True if the operator configured this address with --join. It never expires."""
     has_cluster: bool = False
-    """The last answer came from a member of a cluster."""
+    """True if the last response came from a member of a cluster."""
 
     @property
     def untried_since_boot_us(self) -> int:
-        """Since when this address is known without a knock at it; 0 = there was a knock."""
+        """When this address was discovered, if no join request has been sent to it yet; otherwise 0."""
         return self.named_boot_us if self.knocked_boot_us < 0 else 0
 
     @property
     def is_strange(self) -> bool:
-        """Whether anybody on the network may have invented this address."""
+        """Whether the address is unconfirmed: it comes only from mDNS, where any host on the network could have forged
+        it."""
         return not self.vouched and not self.joined
 
     def pause_max_us(self, now_boot_us: int) -> int:
-        """The longest time between two knocks of a member. It grows at a stranger's address that stays silent."""
+        """Return the maximum backoff between a member's join requests. It keeps growing for an unconfirmed, silent
+        address."""
         return max(KNOCK_MAX_US, (now_boot_us - self.heard_boot_us) // 8 if self.is_strange else 0)
 
     def is_forgotten(self, now_boot_us: int) -> bool:
@@ -118,12 +119,12 @@ _Placed = tuple[tuple[str, int], GateAddress]
 
 
 class Admission:
-    """This agent's way into a cluster, and what it does at its own gate before it is in one."""
+    """Tracks peer addresses, schedules join requests, and decides when this agent forms a new cluster."""
 
     def __init__(
         self, node_id: str, *, form_at_once: bool, expect: int, can_vote: bool, remembers: Callable[[], str]
     ) -> None:
-        """`remembers`: the cluster of which this agent was a member before, without its log; "" = none."""
+        """`remembers` returns the cluster that this agent belonged to before a restart without a log; "" = none."""
         self._remembers = remembers
         self._node_id = node_id
         self._form_at_once = form_at_once
@@ -131,9 +132,10 @@ class Admission:
         self._can_vote = can_vote
         self._addresses: dict[tuple[str, int], GateAddress] = {}
         self._forming: dict[str, tuple[int, bool]] = {}
-        """Other agents that look for a cluster, by node id: when each was heard, and whether it could form one."""
+        """The other agents that are searching for a cluster, by node id: (time of last contact, whether it could form
+        one)."""
         self._join_answered = False
-        """An address that the operator named has answered; it may be this agent's own."""
+        """True once an address configured with --join has responded, even if it is this agent's own."""
         self._looking_boot_us = 0
         self._wait_until_us = 0
         self._knock_boot_us = 0
@@ -141,10 +143,10 @@ class Admission:
     def start(self, now_boot_us: int) -> None:
         self._looking_boot_us = now_boot_us
 
-    # addresses
+    # Addresses
 
     def found(self, host: str, port: int, node_id: str, now_boot_us: int, *, joined: bool = False) -> None:
-        """Discovery or the operator (`joined`) says that a gate is at this address. Try it soon."""
+        """Add an address from mDNS or from the operator (`joined`), and schedule a join request to it soon."""
         self.learn(host, port, node_id, now_boot_us, vouched=False)
         if known := self._addresses.get((host, port)):
             known.joined |= joined
@@ -153,8 +155,10 @@ class Admission:
             self._knock_boot_us = min(self._knock_boot_us, known.next_boot_us)
 
     def learn(self, host: str, port: int, node_id: str, now_boot_us: int, *, vouched: bool = True) -> None:
-        """A gate may be at this address. A new address is tried at once, a known one when its time comes. `vouched`:
-        the agent that names it has the key."""
+        """Add or refresh a peer address. A new address is tried immediately, and a known one keeps its backoff.
+
+        `vouched` is true if the address was reported by an agent that has the cluster key.
+        """
         if node_id == self._node_id or not port:
             return
         known = self._addresses.get((host, port))
@@ -168,8 +172,10 @@ class Admission:
         known.vouched |= vouched
 
     def _make_room(self, node_id: str, *, vouched: bool) -> bool:
-        """Where there are too many addresses, forget an older one of this agent, or the oldest stranger's. Returns
-        False where the new address finds no room."""
+        """Evict an address if a limit is reached: an older one of the same agent, or else the oldest unconfirmed one.
+
+        Returns False if there is no room for the new address.
+        """
         places = [place for place, one in self._addresses.items() if not one.joined]
         same = [place for place in places if node_id and self._addresses[place].node_id == node_id]
         if len(same) >= ADDRESSES_OF_ONE_MAX:
@@ -182,13 +188,13 @@ class Admission:
         return True
 
     def _worth(self, place: tuple[str, int]) -> tuple[bool, int]:
-        """The worth of an address: the least worthy is forgotten first, and of equals the one that has not answered for
-        longest."""
+        """Return the eviction key of an address. Unconfirmed addresses are evicted first, then the least recently
+        seen."""
         one = self._addresses[place]
         return one.vouched, one.heard_boot_us
 
     def next_wakeup(self, now: Instant, *, member: bool) -> int | None:
-        """The time of the next knock, or the moment to form a cluster."""
+        """Return the monotonic time of the next join request, or of the decision to form a cluster."""
         wishes = [self._knock_boot_us] if self._addresses else []
         if not member and self._can_vote:
             ready = self._ready_boot_us()
@@ -196,14 +202,16 @@ class Admission:
         return min(wishes, default=None)
 
     def knock(self, hello: Hello, is_in_touch: Callable[[str, int], bool], turn: Turn) -> None:
-        """Knock at addresses where an agent may be that we are not in touch with. `is_in_touch` gets its node id, and
-        since when the address is untried (0 = it was tried)."""
+        """Send the join requests that are due, skipping agents that are already reachable.
+
+        `is_in_touch` is called with a node id and the time since which the address is untried (0 = it was tried).
+        """
         now_us = turn.now.boot_us
         if now_us < self._knock_boot_us:
             return
         for place in [place for place, one in self._addresses.items() if one.is_forgotten(now_us)]:
             del self._addresses[place]
-        # The same moments for all who are heard, or each of them would wake this agent once a second.
+        # Align the checks of all reachable agents, or each of them would cause its own wake-up every second.
         look_boot_us = now_us + LOOK_US - (now_us - self._looking_boot_us) % LOOK_US
         due = []
         for place, one in self._addresses.items():
@@ -213,7 +221,7 @@ class Admission:
                 one.next_boot_us, one.delay_us, one.heard_boot_us = look_boot_us, KNOCK_MIN_US, now_us
             else:
                 due.append((place, one))
-        # Who was not tried yet comes before who was.
+        # Untried addresses come first.
         due.sort(key=lambda item: item[1].knocked_boot_us)
         at_once = NEWCOMERS_KNOCKS_MAX
         if len(due) > at_once and now_us < self._wait_until_us:
@@ -226,13 +234,13 @@ class Admission:
             one.knocked_boot_us = now_us
             one.next_boot_us = now_us + one.delay_us
             one.delay_us = min(one.pause_max_us(now_us) if hello.cluster else SECOND_US, one.delay_us * 2)
-        # One that is heard is looked at now and then; whoever falls silent is knocked at from then on.
+        # Reachable agents are checked periodically. One that goes silent gets join requests from then on.
         soon = now_us + LOOK_US
         coming = (one.next_boot_us for one in self._addresses.values() if one.next_boot_us > now_us)
         self._knock_boot_us = min([soon, *coming]) if len(due) < at_once or hello.cluster else soon
 
     def _some_strangers(self, due: list[_Placed], now_us: int) -> list[_Placed]:
-        """All due addresses that an agent with the key has vouched for, and a few of the others."""
+        """Filter the due addresses: keep all confirmed ones, and only a few unconfirmed ones."""
         under_way = sum(
             one.is_strange and now_us - one.knocked_boot_us < KNOCK_TAKES_US for one in self._addresses.values()
         )
@@ -240,7 +248,8 @@ class Admission:
         return [item for item in due if not item[1].is_strange] + strangers
 
     def answered(self, host: str, port: int, profile: Profile, turn: Turn, *, cluster: str) -> None:
-        """A gate has answered, and told its agent and the cluster of that agent ("" = none)."""
+        """Mark an address as confirmed after it responded to a join request. `cluster` is the responder's; "" =
+        none."""
         if one := self._addresses.pop((host, port), None):
             self._join_answered |= one.joined
             one.node_id, one.vouched, one.heard_boot_us = profile.node_id, True, turn.now.boot_us
@@ -249,24 +258,26 @@ class Admission:
                 self._addresses[host, port] = one
         self.learn(profile.endpoint.host or host, profile.endpoint.gate_port, profile.node_id, turn.now.boot_us)
 
-    # looking for a cluster
+    # Searching for a cluster
 
     def heard_newcomer(self, profile: Profile, remembers: str, now_boot_us: int) -> None:
-        """Another newcomer looks for a cluster. If it remembers a former cluster, it counts as able to form a new one
-        only where this agent remembers one, too."""
+        """Record another agent that is searching for a cluster.
+
+        If it is trying to rejoin a former cluster, it counts as able to form a new one only if this agent is too.
+        """
         if profile.node_id == self._node_id:
-            return  # an address that leads to this machine itself, as that of a container network
+            return  # the address leads back to this machine, as that of a container network can
         may_form = profile.can_vote and (not remembers or bool(self._remembers()))
         self._forming[profile.node_id] = now_boot_us, may_form
         for host in hosts_of(profile):
             self.learn(host, profile.endpoint.gate_port, profile.node_id, now_boot_us)
 
     def heard_of_cluster(self, now_boot_us: int) -> None:
-        """Another agent has told of a cluster. Form none of our own."""
+        """Postpone forming a cluster, because another agent has reported an existing one."""
         self._wait_until_us = now_boot_us + WAIT_US
 
     def called(self, profile: Profile, now_boot_us: int) -> None:
-        """A member of a cluster knocks at our gate. Form no cluster, and knock at its gate."""
+        """Handle a join request from a cluster member: postpone forming a cluster, and send a join request back."""
         self.heard_of_cluster(now_boot_us)
         for host in hosts_of(profile):
             self._call_back(host, profile, now_boot_us)
@@ -281,15 +292,16 @@ class Admission:
             self._knock_boot_us = min(self._knock_boot_us, known.next_boot_us)
 
     def formed(self, now_boot_us: int) -> None:
-        """This agent has formed a cluster. Tell those that looked around with it now, and not when they knock again."""
+        """Contact the waiting agents immediately after this agent has formed a cluster, instead of waiting for their
+        retries."""
         waiting = sorted(self._addresses.values(), key=lambda one: one.next_boot_us)[:NEWCOMERS_KNOCKS_MAX]
         for one in waiting:
             one.next_boot_us, one.delay_us = now_boot_us, KNOCK_MIN_US
         self._knock_boot_us = now_boot_us
 
     def should_form(self, now_boot_us: int) -> bool:
-        """Whether this newcomer forms a cluster now: there is none to join, and of those that look for one it has the
-        lowest id."""
+        """Whether this agent should form a cluster now: none was found, and it has the lowest node id of the agents
+        searching."""
         if not self._can_vote:
             return False
         if self._form_at_once:
@@ -304,8 +316,10 @@ class Admission:
         return all(self._node_id < other for other, able in forming.items() if able)
 
     def _waits_for_join(self) -> bool:
-        """Whether this agent waits for a cluster that the operator named: nobody has answered for it yet, and nobody
-        else looks for one. The agent was not started to form a cluster of its own."""
+        """Whether this agent must keep waiting for the cluster configured with --join, instead of forming its own.
+
+        It waits until that address responds or another searching agent appears.
+        """
         is_told = any(one.joined for one in self._addresses.values())
         return is_told and not self._join_answered and not self._forming and not self._remembers()
 
@@ -314,12 +328,15 @@ class Admission:
         return max(self._looking_boot_us + look_us, self._wait_until_us)
 
     def _others_forming(self, now_boot_us: int) -> dict[str, bool]:
-        """The node ids of other agents that look for a cluster now, and whether each could form one."""
+        """Return the other agents that are currently searching for a cluster, and whether each could form one."""
         return {one: able for one, (seen, able) in self._forming.items() if now_boot_us - seen <= FORMING_US}
 
     def answer_as_newcomer(self, profile: Profile, asker: str, now_boot_us: int) -> Wait:
-        """What this agent answers at its gate while it has no cluster. Two newcomers that know only this agent learn of
-        each other by the answer; otherwise each of them would form a cluster."""
+        """Build the response to a join request while this agent has no cluster.
+
+        The response lists other searching agents. Otherwise two agents that know only this one would each form a
+        cluster.
+        """
         others = self._others_forming(now_boot_us).keys() - {asker}
         gates = [Endpoint(*place, 0, 0) for place, one in self._addresses.items() if one.node_id in others]
         why = "looking for a cluster too"
@@ -327,13 +344,16 @@ class Admission:
 
 
 def refusal_text(message: Refused) -> str:
-    """What the operator is told when a gate has refused this agent."""
+    """Format the message for the operator when a member has rejected this agent's join request."""
     return f"a member refuses this agent: {message.why}"
 
 
 def meets(ours: str, ours_unused: bool, theirs: str, theirs_unused: bool) -> Literal["stay", "dissolve", "alarm"]:
-    """What our cluster does when it meets another one with the same key. An unused cluster dissolves into a used one.
-    Of two unused ones the one with the larger id dissolves. Two used clusters never merge by themselves."""
+    """Decide what this agent's cluster does when it discovers another cluster with the same key.
+
+    An unused cluster dissolves into a used one. Of two unused clusters, the one with the larger id dissolves. Two used
+    clusters never merge automatically.
+    """
     if not ours_unused:
         return "stay" if theirs_unused else "alarm"
     if not theirs_unused or ours > theirs:

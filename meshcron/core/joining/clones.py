@@ -1,7 +1,7 @@
-"""Finds two agents with one node id: a data directory was copied, or put back to an earlier day.
+"""Detects two agents with the same node id, which happens when a data directory is copied or rolled back.
 
-Start numbers only rise, and each belongs to one start. A message may have hung in a queue, so a lower number proves
-nothing until its sender says something new. Two starts with one number prove it at once.
+Incarnation numbers only increase, and each belongs to one start of the agent. A lower number may come from a delayed
+message, so it proves nothing until the sender responds to a challenge. Two starts with the same number prove a copy.
 """
 
 from __future__ import annotations
@@ -17,20 +17,20 @@ from meshcron.formats.messages import Profile, Refused
 
 PROOF_US = 3 * SECOND_US
 PROOF_BEATS = 2 * SUSPECT_BEATS
-"""How long an earlier start may still be heard after a later one has knocked. One that is heard for longer has not
-ended: after a restart it is silent by then (SUSPECT_BEATS)."""
+"""How long heartbeats of an earlier incarnation may still arrive after a later one has sent a join request. If they
+continue, both are running: after a real restart the earlier one is silent by then (SUSPECT_BEATS)."""
 
 ECHO_US = 10 * SECOND_US
-"""How long an answer to our nonce counts as fresh."""
+"""How long a nonce remains valid after this agent has issued it."""
 
 REMEMBERED = 100
-"""How many suspicious starts are remembered. More of them are no accident, and the oldest is forgotten."""
+"""The maximum number of suspicious incarnations tracked. More cannot be accidental, and the oldest is evicted."""
 
 Judged = Literal["", "unproven", "waits", "copy"]
 
 
 class Clones:
-    """What this agent knows of its own starts and of those of others."""
+    """Detects duplicates of this agent or of other members, by comparing incarnation numbers and start ids."""
 
     def __init__(self, node_id: str, incarnation: int, start_id: str, ring: Ring, timing: Timing) -> None:
         self._node_id = node_id
@@ -39,16 +39,20 @@ class Clones:
         self._ring = ring
         self._proof_us = max(PROOF_US, PROOF_BEATS * timing.beat_us)
         self._since: dict[str, int] = {}
-        """When each start first knocked while an earlier start of its agent was heard."""
+        """By start id: when an incarnation first sent a join request while an earlier one of the same agent was
+        online."""
         self._told: set[str] = set()
 
     def nonce(self, now_boot_us: int) -> str:
-        """A text that only an agent can repeat that hears this one now."""
+        """Return a challenge string. A peer that echoes it proves that its join request is fresh."""
         return f"{self._start_id}-{now_boot_us}"
 
     def judge(self, profile: Profile, echo: str, now_boot_us: int) -> Judged:
-        """Whether this agent may deal with a start of another one. "" = yes. `copy`: another start lives, and was there
-        first. `unproven`: this may be an old message. `waits`: the other start may have ended just now."""
+        """Check whether the sender of `profile` is a duplicate of a running agent.
+
+        Returns "" if it is not, `copy` if an older incarnation is running, `unproven` if the message may be a delayed
+        one, and `waits` if the other incarnation may have just exited.
+        """
         if not profile.start_id:
             return ""
         if profile.node_id == self._node_id:
@@ -65,14 +69,17 @@ class Clones:
         return "copy" if now_boot_us - self._since.get(profile.start_id, now_boot_us) >= self._proof_us else "waits"
 
     def _judge_own(self, profile: Profile) -> Judged:
-        """Judge another start with our own node id: of two, the one that started later ends. Where this agent is that
-        one, it learns so by its own knock."""
+        """Check another incarnation with this agent's own node id. Of the two, the one that started later must exit.
+
+        If that is this agent, it finds out from the response to its own join request.
+        """
         if profile.start_id == self._start_id:
             return ""
         return "copy" if (profile.incarnation, profile.start_id) > (self._incarnation, self._start_id) else "waits"
 
     def is_ours(self, profile: Profile) -> bool:
-        """Whether an earlier start of this very agent has answered. Then that start lives, and this one is the copy."""
+        """Whether a response came from an earlier, still running incarnation of this agent. If so, this agent is the
+        copy."""
         return profile.node_id == self._node_id and self._judge_own(profile) == "waits"
 
     def _is_fresh(self, echo: str, now_boot_us: int) -> bool:
@@ -80,7 +87,7 @@ class Clones:
         return start_id == self._start_id and at_us.isdecimal() and now_boot_us - int(at_us) <= ECHO_US
 
     def met(self, profile: Profile, echo: str, turn: Turn) -> None:
-        """A start that this agent may not deal with has knocked. Remember since when, and tell the operator once."""
+        """Record a join request from a suspected duplicate. Once it is proven to be a copy, raise one alarm."""
         if len(self._since) >= REMEMBERED:
             del self._since[next(iter(self._since))]
         self._since.setdefault(profile.start_id, turn.now.boot_us)
@@ -92,7 +99,7 @@ class Clones:
 
 
 def refusal(name: str) -> Refused:
-    """The answer to the copy that started later."""
+    """Build the rejection for an agent that was started from a copy of another agent's data directory."""
     why = (
         f"another agent runs, or ran, as {name!r} with a copy of this data directory, or this one was put back to an "
         "earlier day. `meshcron up --adopt-data-dir` goes on here under a new node id."

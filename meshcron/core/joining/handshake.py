@@ -1,7 +1,7 @@
-"""What an agent says at its gate, where it knocks, and how it takes the answers of other gates.
+"""The join protocol: responds to join requests, sends them to other agents, and handles the responses.
 
-Everybody with the key may knock. A Hello asks, and Welcome, Wait or Refused answers. Nobody believes an answer to a
-question that was not asked.
+Any agent with the cluster key may send a Hello, and gets Welcome, Wait or Refused in return. Unsolicited responses are
+never trusted.
 """
 
 from __future__ import annotations
@@ -23,22 +23,22 @@ from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import REMOVED, Endpoint, GateMessage, Hello, MemberInfo, Profile, Refused, Wait, Welcome
 
 REFUSED_EVERY_US = 600 * SECOND_US
-"""How often an operator is told that a member refuses this agent."""
+"""The minimum interval between alarms that a member has rejected this agent."""
 
 UNLED_US = 6 * SECOND_US
-"""An agent that has heard no leader for this long asks some members at their gates who the members are. It may not know
-the leader, or be no member any more. This is longer than an election takes, also with the times of `slow`."""
+"""After this long without a leader, an agent requests the member list with join requests. It may not know the new
+leader, or may have been removed. The time is longer than an election takes, even with `timing = slow`."""
 
 ASKED_AT_ONCE = 3
-"""How many agents it asks at once. Each of them knows the members, and a busy machine should not become busier."""
+"""How many members are queried at a time. Any one of them knows the member list, and more would add load."""
 
 LETTERS_MAX = 128
-"""The longest text that the entry of a member may hold. A name has 128 bytes at most, an id, a key or a hash 64. A text
-as long as a message would not fit into an entry."""
+"""The maximum length of a text field in a join request, so that the member's record fits into a log entry. A valid name
+has at most 128 bytes, and an id, key or hash at most 64."""
 
 
 class Handshake:
-    """Answers those who knock at this agent's gate, and decides where this agent knocks."""
+    """Runs the join protocol of one agent: responds to incoming join requests, and sends its own."""
 
     def __init__(self, shared: Shared, leadership: Leadership, merging: Merging) -> None:
         self._settings = settings = shared.settings
@@ -58,26 +58,28 @@ class Handshake:
         )
         self._clones = Clones(settings.node_id, settings.incarnation, settings.start_id, shared.ring, settings.timing)
         self.is_copy = False
-        """Another start of this data directory lives, and was there first. This agent ends."""
+        """True if an older agent is running with a copy of this data directory. This agent must then exit."""
         self.refused = ""
-        """Why a member refuses this agent. "" while none does, and while a leader is heard: a member that lags behind
-        refuses an agent of which it has not heard yet."""
+        """Why a member rejected this agent; "" if none did. Also "" while the leader is reachable, because a lagging
+        member rejects agents that it does not know yet."""
         self._refused_boot_us = 0
         self._led_boot_us = 0
-        """When a leader was last heard that says that it leads."""
+        """When this agent last confirmed that the leader is online and claims leadership."""
         self._echo = ""
-        """The text that a gate wants to hear again (`Wait.nonce`)."""
+        """The nonce to echo in the next join request (`Wait.nonce`)."""
 
     def remembered(self) -> str:
-        """The cluster that this agent obeyed before and now looks for, without holding its log; "" = none. A cluster
-        that it is forming does not count, though its first entry may still be on its way to the disk: other newcomers
-        wait for that one."""
+        """Return the id of the cluster that this agent is trying to rejoin after a restart without a log; otherwise "".
+
+        A cluster that this agent is forming does not count, even before its first entry is durable, because other new
+        agents wait for that cluster.
+        """
         return "" if self._known.cluster or self._known.is_forming() else self._obeyed.cluster
 
-    # each turn
+    # Work in each turn
 
     def start(self, turn: Turn) -> None:
-        """Begin, and form a cluster at once where there can be no other."""
+        """Start searching for a cluster, or form one immediately if no other cluster can exist."""
         self._admission.start(turn.now.boot_us)
         self._led_boot_us = turn.now.boot_us
         self._consider_forming(turn)
@@ -96,7 +98,7 @@ class Handshake:
         return says_so or self._leadership.ours is not None
 
     def next_wakeup(self, now: Instant) -> int | None:
-        """The time of the next knock, or the moment to form a cluster."""
+        """Return the monotonic time of the next join request, or of the decision to form a cluster."""
         return self._admission.next_wakeup(now, member=bool(self._known.cluster))
 
     def _consider_forming(self, turn: Turn) -> None:
@@ -104,10 +106,10 @@ class Handshake:
             self._ledger.form(turn)
 
     def formed(self, turn: Turn) -> None:
-        """This agent has formed a cluster. Tell the agents that look for one."""
+        """Notify the agents that are searching for a cluster that this agent has formed one."""
         self._admission.formed(turn.now.boot_us)
 
-    # knocking
+    # Sending join requests
 
     def _hello_of_ours(self) -> Hello:
         return Hello(
@@ -125,7 +127,7 @@ class Handshake:
         asked: set[str] = set()
 
         def has_told(node_id: str, untried_since_boot_us: int) -> bool:
-            """Whether there is nothing to ask at the gate of this agent."""
+            """Whether a join request to this agent is unnecessary."""
             if untried_since_boot_us and self._known.may_have_moved(node_id, untried_since_boot_us, turn.now):
                 return False
             if unled and len(asked) < ASKED_AT_ONCE:
@@ -140,18 +142,20 @@ class Handshake:
         self._knock(turn)
 
     def moved(self, turn: Turn) -> None:
-        """This agent's address has changed, and others still dial the old one. Tell those that we reach at their gates
-        at once. The others hear of it by mDNS, or when they knock at our gate."""
+        """Announce this agent's new address to all members with join requests, because they still dial the old one.
+
+        Members that are not reached learn the address through mDNS, or from their own join requests.
+        """
         hello = self._hello_of_ours()
         for one in self._known.roster():
             if one.endpoint is not None and one.node_id != self._settings.node_id:
-                for host in reversed(hosts_of(one)):  # the last knock is the first that is made (runtime/peers/mesh.py)
+                for host in reversed(hosts_of(one)):  # the runtime sends the last request first (runtime/peers/mesh.py)
                     turn.at_once(SendJoinRequest(host, one.endpoint.gate_port, hello))
 
-    # at our gate
+    # Receiving join requests
 
     def answer(self, hello: Hello, now: Instant) -> GateMessage:
-        """The answer of our gate to a Hello. `heard` then does what follows from it."""
+        """Return the response to a join request, without changing state. `heard` makes the state changes afterwards."""
         profile, ours = self._known.profile(), self._known.cluster
         if not ours:
             return self._admission.answer_as_newcomer(profile, hello.profile.node_id, now.boot_us)
@@ -182,12 +186,15 @@ class Handshake:
         return Wait(profile, ours, "it is being admitted", self._state.unused)
 
     def _claimed(self, hello: Hello) -> str:
-        """The cluster to which the sender says it belongs. After a start, an agent without a log knows only which
-        cluster it has obeyed. If that is not ours, the name says nothing: that cluster may be gone."""
+        """Return the cluster that the sender of a join request claims to belong to.
+
+        After a restart, an agent without a log only remembers its former cluster. That claim is ignored unless it names
+        this cluster, because any other cluster may no longer exist.
+        """
         return hello.remembers if hello.remembers == self._known.cluster else hello.cluster
 
     def _why_not(self, hello: Hello, member: MemberInfo | None) -> str:
-        """Why the sender cannot be a member as it is; "" = it can."""
+        """Validate a join request. Returns the reason for rejecting it, or "" if it is acceptable."""
         said = hello.profile
         texts = (said.node_id, said.name, said.public_key, hello.token.sha256 if hello.token else "")
         if max(map(len, texts)) > LETTERS_MAX:
@@ -217,7 +224,7 @@ class Handshake:
         )
 
     def _admitting_gates(self) -> tuple[Endpoint, ...]:
-        """The gates of the members that may propose a newcomer, voters first."""
+        """Return the join endpoints of the members that can admit new agents, voters first."""
         able = [one for one in self._known.roster() if one.can_vote]
         able.sort(key=lambda one: (not one.voter, one.number))
         gates = [
@@ -226,7 +233,7 @@ class Handshake:
             if one.endpoint is not None
             for at, host in enumerate(hosts_of(one))
         ]
-        gates.sort(key=lambda gate: gate[0])  # the best address of each comes before the second of any
+        gates.sort(key=lambda gate: gate[0])  # every member's best address comes before any second-best address
         return tuple(gate for _, gate in gates)[:GATES_MAX]
 
     def _no_member_any_more(self, hello: Hello) -> Refused:
@@ -237,7 +244,8 @@ class Handshake:
         return Refused(REMOVED)
 
     def heard(self, hello: Hello, turn: Turn) -> None:
-        """An agent has knocked and was answered. Do what follows from it."""
+        """Act on a join request that has been responded to: record addresses, request admission, or detect another
+        cluster."""
         profile, cluster = hello.profile, self._known.cluster
         if not cluster:
             if hello.cluster:
@@ -252,9 +260,10 @@ class Handshake:
         theirs = self._claimed(hello)
         recovered = theirs == cluster and hello.generation > self._obeyed.fence.generation
         if not recovered and self._why_not(hello, member):
-            return  # it was refused
+            return  # the request was rejected
         if recovered or (member is not None and theirs not in ("", cluster)):
-            # Only an answer to a question of ours is believed, and a gate has the cluster key: ask there.
+            # Verify the claim with a join request of our own: only responses are trusted, since a join port has the
+            # cluster key.
             for host in hosts_of(profile):
                 self.found(Found(host, profile.endpoint.gate_port, profile.node_id), turn)
         elif member is not None:
@@ -265,7 +274,7 @@ class Handshake:
             self._merging.met(theirs, turn, unused=hello.unused)
 
     def _pass_on(self, request: messages.Admit, turn: Turn) -> None:
-        """Pass a newcomer on to the leader, which admits it."""
+        """Forward an admission request to the leader, or handle it directly if this agent is the leader."""
         leader = self._leadership.leader
         if self._leadership.ours is not None:
             self._known.learn(request.profile)
@@ -273,7 +282,7 @@ class Handshake:
         elif leader and self._settings.can_vote:
             turn.at_once(Send(leader, request))
 
-    # at others' gates
+    # Handling responses
 
     def answered(self, event: JoinResponded, turn: Turn) -> None:
         message = event.message
@@ -282,7 +291,7 @@ class Handshake:
         match message:
             case Welcome() as welcome:
                 if self._clones.judge(welcome.profile, "", turn.now.boot_us):
-                    return  # where it listens is no place to dial; it hears so when it knocks
+                    return  # a suspected copy: ignore its address; it is rejected when it sends its own join request
                 self._admission.answered(event.host, event.port, welcome.profile, turn, cluster=welcome.cluster)
                 self._welcomed(welcome, event.host, turn)
             case Wait() as wait:
@@ -298,7 +307,7 @@ class Handshake:
                 return
 
     def _welcomed(self, welcome: Welcome, host: str, turn: Turn) -> None:
-        """The gate of a member, at `host`, takes this agent for a member, too."""
+        """Handle a Welcome from the member at `host`: adopt its cluster id, generation and member list."""
         cluster = self._known.cluster
         if self._known.is_forming() or (cluster and welcome.cluster != cluster):
             return

@@ -1,5 +1,4 @@
-"""Meets another cluster with the same key, or a higher generation of our own: decides who stays, who moves, and who
-begins anew."""
+"""Handles the discovery of another cluster with the same key, or of a newer generation of this agent's own cluster."""
 
 from __future__ import annotations
 
@@ -15,14 +14,14 @@ from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Wait
 
 FAREWELL_US = 3 * SECOND_US
-"""How long the leader of a dissolved cluster stays, so that the other members hear of it."""
+"""How long the leader of a dissolved cluster keeps running, so that the other members learn of the dissolution."""
 
 LEADERLESS_US = 30 * SECOND_US
-"""How long an agent of an unused cluster looks for a leader before it moves to another cluster with its key."""
+"""How long an agent of an unused cluster waits for a leader before it moves to another cluster with the same key."""
 
 
 class Merging:
-    """Decides what becomes of this agent and its cluster once there is another cluster."""
+    """Decides whether this agent stays in its cluster or rejoins as a new node, after a merge or a recovery."""
 
     def __init__(self, shared: Shared, leadership: Leadership) -> None:
         self._settings = shared.settings
@@ -35,10 +34,11 @@ class Merging:
         self._met_clusters: set[str] = set()
         self._farewell_boot_us = 0
 
-    # another cluster
+    # Another cluster with the same key
 
     def met(self, other: str, turn: Turn, *, unused: bool) -> None:
-        """This leader has met another cluster with the same key."""
+        """On the leader, handle the discovery of another cluster with the same key: dissolve this one, warn, or do
+        nothing."""
         if not self._leadership.leading or self._state.dissolved:
             return
         what = meets(self._known.cluster, self._state.unused, other, unused)
@@ -51,7 +51,7 @@ class Merging:
             )
 
     def told_to_wait(self, wait: Wait, turn: Turn) -> None:
-        """A gate did not welcome this agent. It may belong to another cluster."""
+        """Handle a Wait response to this member's join request, which may reveal another cluster with the same key."""
         if self._is_left_behind(wait, turn.now):
             self._start_over("its cluster was dissolved while this agent did not hear of it", turn)
         elif self._known.cluster and wait.cluster not in ("", self._known.cluster):
@@ -60,8 +60,10 @@ class Merging:
                 self._go_over(wait, turn)
 
     def _go_over(self, wait: Wait, turn: Turn) -> None:
-        """Move to the other cluster where ours may have dissolved while this agent was cut off: nobody is left to say
-        so."""
+        """Move to the other cluster if this agent's unused cluster has long had no leader.
+
+        The cluster may have dissolved while this agent was partitioned, leaving no member to report that.
+        """
         leader = self._leadership.leader
         if not self._state.cluster or (leader and self._known.is_heard(leader, turn.now)):
             return
@@ -76,9 +78,11 @@ class Merging:
         return self._state.unused and not jobs and not tokens
 
     def _is_left_behind(self, wait: Wait, now: Instant) -> bool:
-        """Whether our cluster was dissolved without this agent, which holds no log and is told by nobody. Then the
-        cluster never gave it an order, no holder of its log is heard, and the machine of one of them belongs to another
-        cluster."""
+        """Whether this agent, which has no log, missed the dissolution of its cluster.
+
+        That is assumed if it never received an order, no replica is online, and a replica's machine is now in another
+        cluster.
+        """
         news = self._known.news
         if (
             self._state.cluster
@@ -91,10 +95,10 @@ class Merging:
         moved = any(one.name == wait.profile.name and one.node_id != wait.profile.node_id for one in able)
         return moved and not any(self._known.is_heard(one.node_id, now) for one in able)
 
-    # our own, dissolved
+    # Dissolution of this cluster
 
     def applied(self, turn: Turn) -> None:
-        """An entry was applied. After the entry that dissolves our cluster this agent leaves, the leader last."""
+        """After each applied entry, schedule this agent's exit if the cluster is dissolved. The leader leaves last."""
         if self._state.dissolved and not self._farewell_boot_us:
             self._farewell_boot_us = turn.now.boot_us + (FAREWELL_US if self._leadership.ours is not None else 1)
 
@@ -102,12 +106,15 @@ class Merging:
         if self._farewell_boot_us and turn.now.boot_us >= self._farewell_boot_us:
             self._start_over(f"its cluster was dissolved into {self._state.dissolved}", turn)
 
-    # our own, recovered
+    # Recovery of this cluster
 
     def outlived(self, generation: int, turn: Turn, *, expelled: bool = False) -> bool:
-        """The cluster was recovered without this agent. An agent that may hold the log holds an old one, and begins
-        anew under another node id; then this returns True. The others follow the new generation. `expelled`: the
-        recovered cluster does not know this agent any more."""
+        """Handle a recovery of the cluster that happened without this agent. Returns True if it must rejoin as a new
+        node.
+
+        That applies to an agent that may be a replica, since its log is obsolete, and to one that the recovered cluster
+        no longer knows (`expelled`). Other agents simply follow the new generation.
+        """
         if generation <= self._obeyed.fence.generation:
             return False
         number = ledger_messages.generation_number(generation)
