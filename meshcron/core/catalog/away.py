@@ -1,7 +1,7 @@
-"""Keeps the runs of machines that are down, until each machine is back or `start_deadline` has passed.
+"""Keeps runs pending for offline machines, until the machine is back or the job's `start_deadline` has passed.
 
-Such a run waits as an PendingRow of its own, and people see it as an armed execution that says why it waits. It is not
-among the open executions, so no other machine, no child job and no later tick waits for it. Since protocol 3.
+Such a run is stored as a PendingRow, and users see it as an armed execution with a reason. It does not count as an open
+execution, so it blocks no other machine, child job or later tick. Since protocol 3.
 """
 
 from __future__ import annotations
@@ -19,17 +19,19 @@ from meshcron.formats.rows import ExecutionRow, PendingRow
 from meshcron.text.durations import spaced
 
 SINCE = 3
-"""The protocol that brought this. Before it, each run of a machine that is down is skipped at once."""
+"""The first protocol version in which runs wait for offline machines. Earlier versions skip them immediately."""
 
 WAITING_MAX = 50_000
-"""How many runs wait in all: fifty jobs on each of a thousand machines. A row takes some 500 bytes of memory."""
+"""The maximum number of waiting runs in the cluster: fifty jobs on each of a thousand machines. A row takes about 500
+bytes."""
 
 TICKS_MAX = 100
-"""How many ticks of one job wait for one machine with `catch_up: all`."""
+"""The maximum number of ticks of one job that wait for one machine, with `catch_up: all`."""
 
 MADE_UP: frozenset[Trigger] = frozenset({"schedule", "catch_up", "parent"})
-"""What a machine makes up for. A person who runs a job by hand sees that the machine is down, and a run hours later
-would surprise them. A retry belongs to a run that has failed already."""
+"""The triggers whose runs are caught up when a machine returns. Manual runs are excluded: the user sees that the
+machine is offline, and would not expect a run hours later. Retries are excluded because their run has already
+failed."""
 
 REPLACED = "agent down: a later run makes up for it"
 TOO_MANY = f"agent down, and {WAITING_MAX:,} runs wait for machines already"
@@ -37,29 +39,32 @@ TOO_MANY_TICKS = f"agent down, and {TICKS_MAX} later runs wait for it"
 
 
 def may_move(state: JobState, row: PendingRow) -> bool:
-    """Whether any machine that matches may take a run: its job wants one machine only. If the job was edited since, it
-    may have wanted more, and another machine may have run it already."""
+    """Whether a waiting run may move to any matching machine, because its job runs on only one machine.
+
+    This is false if the job was edited since: it may have targeted more machines, and one of them may have run it
+    already.
+    """
     return lowest_count(state.job.tags) == 1 and json.loads(row.env)[3] == state.revision
 
 
 def too_late(job: Job) -> str:
-    """The reason of a run whose machine was away for too long."""
+    """Return the skip reason for a run whose machine was offline for longer than the job's `start_deadline`."""
     return f"agent down for longer than start_deadline ({spaced(job.start_deadline_us)})"
 
 
 class Away:
-    """Runs that wait for their machine."""
+    """Creates and resolves the pending runs that wait for an offline machine."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
         self._state = fold.state
 
     def waits(self, state: JobState, trigger: Trigger) -> bool:
-        """Whether a run that a machine cannot start waits for it."""
+        """Whether a run of this job and trigger waits for an offline machine, instead of being skipped."""
         return self._state.protocol >= SINCE and trigger in MADE_UP and state.job.catch_up != "skip"
 
     def wait(self, state: JobState, item: Intent, run_id: str, number: int) -> None:
-        """Have a run wait for a member that is down."""
+        """Create a pending run for the offline member with this member number."""
         member = self._state.members[number]
         trigger: Trigger = "catch_up" if item.trigger == "schedule" else item.trigger
         execution = Execution(
@@ -80,11 +85,13 @@ class Away:
         self._owe(state, execution)
 
     def _counts_from(self, trigger: Trigger, scheduled_wall_us: int, due_cluster_us: int) -> int:
-        """From when the start deadline counts, in cluster time: from the tick, or from when a child was due."""
+        """Return the cluster time from which `start_deadline` is measured: the tick, or the due time of a child job's
+        run."""
         return due_cluster_us if trigger == "parent" else scheduled_wall_us - self._state.clock[2]
 
     def _owe(self, state: JobState, execution: Execution) -> None:
-        """Keep a run for its machine, unless a later one waits or there are too many."""
+        """Store an execution as pending for its machine, or skip it if a later run is pending or the limit is
+        reached."""
         since_us = self.replace_older(
             state, execution.node_id, execution.scheduled_wall_us, down_until_us=execution.due_cluster_us
         )
@@ -101,7 +108,7 @@ class Away:
             json.dumps([execution.index, execution.env, since_us or execution.due_cluster_us, execution.revision]),
         )
         if state.job.catch_up == "latest" and self._waiting(state, execution.node_id):
-            self._fold.record_owed(state, row, REPLACED)  # those that are left are later
+            self._fold.record_owed(state, row, REPLACED)  # the remaining pending runs are all newer
         elif self._state.away_count >= WAITING_MAX:
             self._fold.record_owed(state, row, TOO_MANY)
         else:
@@ -109,10 +116,12 @@ class Away:
             self._fold.rows.append(ExecutionRow(waiting_execution(self._state, row)))
 
     def replace_older(self, state: JobState, node_id: str, scheduled_wall_us: int, *, down_until_us: int = 0) -> int:
-        """A machine gets another run of a job, or another one waits for it, as the machine is still down at an instant.
-        Of the runs that wait already, only as many stay as `catch_up` says. Returns since when the machine has missed
-        runs, 0 = since now. Once in each `start_deadline` a record says that this takes too long: a job that runs more
-        often than that would never tell."""
+        """Skip a job's older pending runs on a machine when a newer run arrives, keeping as many as `catch_up` allows.
+
+        `down_until_us` is set if the machine is still offline at that time. Returns since when the machine has missed
+        runs; 0 = since now. Once per `start_deadline`, a run is recorded as past its deadline. Otherwise a job that
+        runs more often than that would never trigger a notification.
+        """
         older = [row for row in self._waiting(state, node_id) if row.scheduled_wall_us < scheduled_wall_us]
         keep, reason = (TICKS_MAX - 1, TOO_MANY_TICKS) if state.job.catch_up == "all" else (0, REPLACED)
         since_us = 0
@@ -125,8 +134,10 @@ class Away:
         return since_us
 
     def _waiting(self, state: JobState, node_id: str) -> list[PendingRow]:
-        """The runs of a job that wait for a machine, oldest first. If the job wants one machine only, any other one may
-        take them, too, so all of them count."""
+        """Return a job's runs that wait for a machine, oldest first.
+
+        If the job runs on only one machine, the runs waiting for any machine are included, because they can move.
+        """
         by_node = self._state.away
         if not by_node:
             return []
@@ -135,7 +146,8 @@ class Away:
         return sorted((self._state.owed[key] for key in keys), key=lambda row: (row.scheduled_wall_us, row.key))
 
     def decided(self, state: JobState, item: Intent, row: PendingRow) -> None:
-        """The leader has decided about a run that waited: it starts on a member, or it is given up for a reason."""
+        """Apply the leader's decision about a run that waited for an offline machine: launch it, or skip it with a
+        reason."""
         member = self._state.members.get(item.targets[0]) if item.targets else None
         if member is None:
             self._fold.record_owed(state, row, item.reason)
@@ -155,9 +167,11 @@ class Away:
         self._fold.rows += self._state.locks.take(state.uid, state.job, execution.run_id)
 
     def record(self, state: JobState, final: Execution, item: ResultItem, cluster_us: int) -> Execution | None:
-        """Record an execution that is over. If it never started because its machine was away when it was due, its next
-        attempt waits for the machine, or the record says why none follows. Returns the record; None = an attempt
-        waits."""
+        """Store the record of a finished execution and return it, or return None if a catch-up attempt is now pending.
+
+        An execution that never started because its machine was offline gets another attempt, which waits for the
+        machine. If no attempt is allowed, the record says why.
+        """
         why, due_us = "", self._counts_from(final.trigger, final.scheduled_wall_us, final.due_cluster_us)
         never_started = final.status is Status.SKIPPED and item.reason in (AGENT_WAS_AWAY, ORDER_TOO_LATE)
         waits = never_started and not final.stop and not state.job.disabled and self.waits(state, final.trigger)

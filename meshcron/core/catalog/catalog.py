@@ -1,7 +1,7 @@
-"""Applies each committed entry to the state of the cluster, and gives the rows that mirror it on disk.
+"""The replicated state machine: applies each committed entry to the cluster state, and returns the rows to persist.
 
-This asks no clock, no dice and no schedule: the entry says everything. What the entry assumed is checked again. Where
-it no longer holds, nothing changes and the leader decides again.
+It uses no clock, random numbers or schedules: the entry contains every input. The entry's preconditions are checked
+again. If they no longer hold, nothing changes and the leader decides again.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ from meshcron.formats.rows import MetaRow, Row
 
 
 class Catalog:
-    """The only writer of `State`. It hands each entry to the part that knows it."""
+    """Applies committed log entries to `State`, by dispatching each to its handler. Nothing else modifies `State`."""
 
     def __init__(self, state: State) -> None:
         fold = Fold(state)
@@ -47,7 +47,7 @@ class Catalog:
         self.run_counts: dict[int, RunCounts] = {}
 
     def apply(self, committed: Committed) -> tuple[Applied, list[Row]]:
-        """Fold one committed entry into the state. Returns what changed and the rows to write."""
+        """Apply one committed entry to the state. Returns a summary of the changes and the rows to write."""
         fold = self._fold
         fold.begin(committed.index)
         last_execution = fold.state.last_execution
@@ -65,7 +65,8 @@ class Catalog:
         return fold.applied, fold.rows
 
     def _answered(self, entry: entries.Entry) -> object:
-        """Apply an entry and return the answer to its call. A repeated call changes nothing."""
+        """Apply an entry and return the response for the client. A repeated idempotency key returns the cached
+        response."""
         once = entry.once if isinstance(entry, entries.Repeatable) else None
         if once is None:
             return self._route(entry)
@@ -151,7 +152,7 @@ class Catalog:
                 assert_never(entry)
 
     def check(self) -> None:
-        """Check what must hold after every entry. Raises AssertionError with what does not."""
+        """Assert the invariants that must hold after every entry."""
         state = self._fold.state
         held: defaultdict[int, set[str]] = defaultdict(set)
         for id_, execution in state.open.items():
@@ -168,6 +169,6 @@ class Catalog:
             if len(job.open_ids) < 2 or job.job.concurrency != "forbid":
                 continue
             open_ = [state.open[id_] for id_ in job.open_ids]
-            if all(execution.revision == job.revision for execution in open_):  # else it was edited meanwhile
+            if all(execution.revision == job.revision for execution in open_):  # otherwise the job was edited meanwhile
                 runs = {execution.run_id for execution in open_}
                 assert len(runs) == 1, f"runs of job {uid} overlap under forbid: {runs}"

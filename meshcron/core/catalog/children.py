@@ -1,4 +1,4 @@
-"""Starts jobs after other jobs: children, and jobs with several parents."""
+"""Job dependencies: triggers child jobs when the runs of their parent jobs finish."""
 
 from __future__ import annotations
 
@@ -13,18 +13,19 @@ from meshcron.domain.model import Execution, Job, Status
 from meshcron.formats.rows import ExecutionRow, PendingRow
 
 CHILDREN_ARE_TOLD = 3
-"""The first protocol in which a child learns of its parent."""
+"""The first protocol version that passes the MESHCRON_PARENT* variables to child jobs."""
 
 
 class Children:
-    """Owes runs to the children of runs that are over."""
+    """Creates pending runs for child jobs when a run of their parent finishes."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
         self._state = fold.state
 
     def run_ended(self, state: JobState, final: Execution, cluster_us: int) -> None:
-        """A run has an ended execution. Its children start once no execution of it is open or owed."""
+        """Handle a finished execution. If its run has no other open execution or pending retry, trigger the child
+        jobs."""
         failed = final.run_failed or final.status is not Status.SUCCESS
         if self._state.run_open.get(final.run_id):
             if failed:
@@ -38,7 +39,10 @@ class Children:
                 self._owe_child(child, state.job, final, cluster_us, failed=failed)
 
     def _tell_siblings(self, run_id: str) -> None:
-        """Tell the other open executions of a run, once an entry: an entry that ends executions opens none."""
+        """Mark the other open executions of a run with `run_failed`.
+
+        Once per entry is enough, because an entry that finishes executions never opens any.
+        """
         if run_id in self._fold.told:
             return
         self._fold.told.add(run_id)
@@ -50,7 +54,7 @@ class Children:
                 self._fold.rows.append(ExecutionRow(told))
 
     def _owe_child(self, child: JobState, parent: Job, final: Execution, cluster_us: int, *, failed: bool) -> None:
-        """Owe a run to a child. One with several parents waits until each of them has ended a run since it last
+        """Create a pending run of a child job. With several parents, each must have finished since the child last
         started."""
         join_key = f"join|{child.uid}"
         done = set(json.loads(self._state.owed[join_key].env)) if join_key in self._state.owed else set()
@@ -67,8 +71,11 @@ class Children:
 
 
 def _told(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:
-    """What a child learns of the run that it follows, as variables of its environment. Where another execution of the
-    run has failed than the last one, its exit code is not known any more."""
+    """Return the environment variables that describe the parent's run to a child job.
+
+    The exit code is empty if the run failed in an execution other than the last one, because that code is no longer
+    known.
+    """
     elsewhere = failed and final.status is Status.SUCCESS
     code = "" if elsewhere or final.exit_code is None else str(final.exit_code)
     return {

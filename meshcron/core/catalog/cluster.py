@@ -1,5 +1,5 @@
-"""Applies the entries about the cluster itself: formed, recovered, dissolved; its tokens and resources, its clock
-epoch."""
+"""Applies cluster-wide entries: formation, recovery, dissolution, protocol version, tokens, resources and clock
+steps."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from meshcron.formats.messages import ResultItem
 from meshcron.formats.rows import Drop, MemberRow, MetaRow, PendingRow, TokenRow
 
 USERS_NAMED_MAX = 20
-"""How many of the jobs that use a calendar an error names."""
+"""The maximum number of jobs listed in the error about a calendar that is in use."""
 
 
 class Cluster:
-    """The part of the catalog that belongs to no job and no member."""
+    """Applies the log entries that concern the cluster as a whole, and not a specific job or member."""
 
     def __init__(self, fold: Fold, outcomes: Outcomes, pauses: Pauses) -> None:
         self._fold = fold
@@ -46,7 +46,8 @@ class Cluster:
         return None
 
     def dissolve(self, entry: entries.Dissolve) -> object:
-        """Dissolve the cluster: its members join another one. Raises DecideAgain once somebody uses it."""
+        """Mark the cluster as dissolved, so that its members join another one. Raises DecideAgain if it is already in
+        use."""
         if not self._state.unused:
             raise DecideAgain("the cluster is in use")
         self._state.dissolved = entry.into
@@ -54,7 +55,7 @@ class Cluster:
         return None
 
     def protocol_version(self, entry: entries.ProtocolVersion) -> object:
-        """Set the protocol that all members speak from here on. It never falls."""
+        """Raise the cluster's protocol version. The version never decreases."""
         if entry.protocol <= self._state.protocol:
             raise DecideAgain("the cluster speaks that already")
         self._state.protocol = entry.protocol
@@ -63,11 +64,11 @@ class Cluster:
         return None
 
     def recovered(self, entry: entries.Recovered) -> object:
-        """Apply an operator's `recover`: one member is left to vote, and what was open is lost."""
+        """Apply a manual recovery: make one member the only voter, and record all unfinished executions as lost."""
         for row in [row for _, row in sorted(self._state.owed.items()) if row.kind not in ("join", "late")]:
-            self._lose_owed(row)  # while those that go are members: its record names them
+            self._lose_owed(row)  # before members are removed, so that the records have their names
         self._alone(entry.member)
-        self._drop_invitations()  # a use or a revocation may be among the lost entries
+        self._drop_invitations()  # the lost entries may include a use or a revocation
         self._state.recovered, self._state.generation = (entry.until_wall_us, self._fold.index), entry.generation
         self._fold.rows.append(MetaRow("recovered", f"{entry.until_wall_us} {self._fold.index}"))
         self._fold.rows.append(MetaRow("generation", str(entry.generation)))
@@ -75,7 +76,8 @@ class Cluster:
         return self._outcomes.results(entries.Results(self._state.clock[0], items))
 
     def _alone(self, member: Member) -> None:
-        """Leave one voter. Of the others, those without a log stay: they have nothing that could differ."""
+        """Make `member` the only voter, and remove the other possible replicas. Workers stay: they have no log to
+        diverge."""
         old = self._state.member_of(member.node_id)
         number, started = (old.number, old.started) if old else (self._state.last_number + 1, 0)
         member = replace(member, number=number, started=started)
@@ -91,8 +93,8 @@ class Cluster:
         self._fold.roster_changed()
 
     def _lose_owed(self, row: PendingRow) -> None:
-        """Record an owed run as lost. It may have been decided in the part of the log that is gone, so nobody knows
-        whether it ran."""
+        """Record a pending run as lost. It may have been launched in the lost part of the log, so its result is
+        unknown."""
         self._fold.drop_owed(row.key)
         state = self._state.jobs.get(row.uid)
         if state is None:
@@ -103,18 +105,18 @@ class Cluster:
         self._fold.rows.append(state.state_row())
 
     def token_put(self, entry: entries.TokenPut) -> object:
-        """Add a token. Raises Conflict where its name is in use."""
+        """Add an API token. Raises Conflict if its name is taken."""
         clash = next((old for old in self._state.token_map.values() if old.name == entry.token.name), None)
         if clash is not None and clash.id != entry.token.id:
             raise Conflict("name", f"a token named {entry.token.name!r} exists", "choose another name or revoke it")
         self._state.token_map[entry.token.id] = entry.token
         self._fold.rows.append(TokenRow(entry.token))
         if not entry.token.node_id:
-            self._fold.use()  # a person's token; an agent's own local one says nothing
+            self._fold.use()  # only a user's token marks the cluster as used, not an agent's local token
         return entry.token
 
     def token_revoke(self, entry: entries.TokenRevoke) -> object:
-        """Remove a token. Raises NotFound."""
+        """Remove an API token. Raises NotFound."""
         token = self._state.token_map.pop(entry.id, None)
         if token is None:
             raise NotFound("token", entry.id)
@@ -122,7 +124,7 @@ class Cluster:
         return token
 
     def resource_put(self, entry: entries.ResourcePut) -> Resource:
-        """Store a resource."""
+        """Create or replace a resource. Storing an invitation also removes the expired invitations."""
         resource = entry.resource
         if resource.kind == "invitation":
             self._drop_invitations(expired_by_wall_us=invitation_of(resource).created_wall_us)
@@ -136,7 +138,7 @@ class Cluster:
         return resource
 
     def invitation_use(self, entry: entries.InvitationUse) -> Resource:
-        """Count one use of an invitation. Raises NotFound, Conflict."""
+        """Record one use of an invitation. Raises NotFound or Conflict."""
         resource = self._state.resources.get(("invitation", entry.id))
         if resource is None:
             raise NotFound("invitation", entry.id)
@@ -157,7 +159,7 @@ class Cluster:
                 self._fold.rows.append(Drop("meta", (resource_key(kind, name),)))
 
     def resource_delete(self, entry: entries.ResourceDelete) -> Resource:
-        """Remove a resource. Raises NotFound, and Conflict where jobs use a secret or a calendar."""
+        """Remove a resource. Raises NotFound, or Conflict if it is a secret or a calendar that jobs use."""
         if entry.kind == "secret":
             check_unused(entry.name, (state.job for state in self._state.jobs.values()))
         using = [job.job.name for job in self._state.jobs.values() if entry.name in job.job.skip]
@@ -171,7 +173,7 @@ class Cluster:
         return resource
 
     def clock_step(self, entry: entries.ClockStep) -> object:
-        """Step the wall time. A step backward opens a clock epoch."""
+        """Apply a jump of the wall clock. A backward jump starts a new clock epoch."""
         backward = entry.to_offset_us < entry.from_offset_us
         self._state.clock = entry.cluster_us, entry.wall_us, entry.to_offset_us, self._state.epoch + backward
         self._fold.write_clock()

@@ -1,5 +1,5 @@
-"""Holds what all parts of the catalog share while they apply one entry: the state, the rows to write, and what has
-changed."""
+"""The context shared by the catalog's handlers while they apply one entry: the state, the rows to write, and the
+changes."""
 
 from __future__ import annotations
 
@@ -16,40 +16,42 @@ from meshcron.formats.entries import Described
 from meshcron.formats.rows import Drop, ExecutionRow, MetaRow, PendingRow, Row
 
 OWN_NUMBERS = 4
-"""From this protocol on, the executions of one entry have different numbers, and so different public ids."""
+"""The first protocol version in which the executions of one entry get distinct numbers, and so distinct public ids."""
 
 
 class DecideAgain(MeshcronError):
-    """The entry assumed something that no longer holds. Nothing was stored, and the leader decides the call again."""
+    """A precondition of the entry no longer holds. The entry had no effect, and the leader processes the request
+    again."""
 
 
 class Applied(Struct):
-    """What one entry changed, for the machines that act on it. (msgspec gives each its own empty list and set.)"""
+    """The changes made by one log entry, for the leader to act on. (msgspec copies the mutable defaults per
+    instance.)"""
 
     outcome: object = None
-    """The answer to the call that proposed it; an error where it applied as nothing."""
+    """The response to the request that proposed the entry; an error if the entry had no effect."""
     opened: list[Execution] = []
     stopping: list[Execution] = []
     closed: list[Execution] = []
     touched: set[int] = set()
-    """Jobs whose next tick, open runs or owed runs may have changed."""
+    """The uids of the jobs whose next tick, open runs or pending runs may have changed."""
     notified: bool = False
-    """The notices that wait for receivers have changed."""
+    """True if the notification queues have changed."""
 
 
 class Ended(Struct, frozen=True):
-    """An execution that has ended for good: no other attempt follows. Or one that never started."""
+    """An execution that has finished or was skipped, and will not be retried."""
 
     job: JobState
     final: Execution
     last_success_wall_us: int
-    """The last success of the job before."""
+    """The time of the job's last success before this execution."""
     is_late: bool = False
-    """The execution was recorded as lost, and this is its true outcome."""
+    """True if the execution was recorded as lost, and this is its real result arriving late."""
 
 
 def waiting_execution(state: State, row: PendingRow) -> Execution:
-    """The record of a run that waits for its machine (away.py)."""
+    """Build the Execution record that represents a run waiting for an offline machine (away.py)."""
     job, member = state.job_state(row.uid), state.member_of(row.node_id)
     index, env, *_ = json.loads(row.env)
     return Execution(
@@ -71,7 +73,7 @@ def waiting_execution(state: State, row: PendingRow) -> Execution:
 
 
 class Fold:
-    """Applies one entry at a time: after `begin`, the parts add to `rows` and `applied`."""
+    """The context for applying one log entry. After `begin`, the handlers add to `rows` and `applied`."""
 
     def __init__(self, state: State) -> None:
         self.state = state
@@ -79,20 +81,21 @@ class Fold:
         self.applied = Applied()
         self.index = 0
         self.told: set[str] = set()
-        """The runs whose open executions this entry has told that one of them has failed."""
+        """The ids of the runs whose open executions this entry has already marked with `run_failed`."""
         self.given_up: set[str] = set()
-        """The runs of the owed rows that this entry has dropped."""
+        """The ids of the runs whose pending rows this entry has deleted."""
         self.ended: list[Ended] = []
-        """What has ended for good by this entry, in order."""
+        """The executions that this entry has finished without a retry, in order."""
         self.stored = 0
-        """How many notices this entry has stored."""
+        """The number of notices that this entry has queued."""
 
     def begin(self, index: int) -> None:
         self.rows, self.applied, self.index, self.told, self.given_up = [], Applied(), index, set(), set()
         self.ended, self.stored = [], 0
 
     def execution_number(self) -> int:
-        """The `index` of a new execution. It is never below the index of the entry, so it follows all earlier ones."""
+        """Allocate the `index` of a new execution. It is at least the entry's log index, so it sorts after all earlier
+        ones."""
         if self.state.protocol < OWN_NUMBERS:
             return self.index
         self.state.last_execution = max(self.state.last_execution + 1, self.index)
@@ -112,7 +115,7 @@ class Fold:
         self.rows.append(MetaRow(description_key(one.number), json_text(one)))
 
     def drop_descriptions(self) -> None:
-        """Forget the tags and facts of agents that are no members any more."""
+        """Delete the stored tags and host attributes of agents that are no longer members."""
         for number in sorted(self.state.described.keys() - self.state.members.keys()):
             del self.state.described[number]
             self.rows.append(Drop("meta", (description_key(number),)))
@@ -142,9 +145,11 @@ class Fold:
         owed_key: str = "",
         index: int = 0,
     ) -> None:
-        """A final record of ticks that ran nowhere (or not on that agent). `owed_key`: of the owed run that it ends; of
-        those of one run several may end in one entry, retries that have moved even on one agent. `index`: of the
-        record that these ticks are added to."""
+        """Store a final record for a range of ticks that did not run, at all or on the agent `node_id`.
+
+        `owed_key` identifies the pending run that the record resolves. It keeps ids unique when one entry resolves
+        several retries of a run on the same agent. `index` identifies an existing record to extend.
+        """
         state.recorded += not index
         index = index or self.execution_number()
         member = self.state.member_of(node_id)
@@ -172,13 +177,13 @@ class Fold:
         self.ends(state, record)
 
     def ends(self, state: JobState, final: Execution, *, is_late: bool = False) -> None:
-        """An execution ends for good. To be called before its job counts it."""
+        """Note that an execution has finished without a retry. Call this before the job's counters are updated."""
         self.ended.append(Ended(state, final, state.last_success_wall_us, is_late))
 
     def record_owed(self, state: JobState, row: PendingRow, reason: str, status: Status = Status.SKIPPED) -> None:
-        """The final record of an owed run that nobody will run, where it would have run."""
+        """Store the final record of a pending run that will never start, on the machine where it would have run."""
         at = row.scheduled_wall_us
-        if row.kind == "away":  # it has its record, which says that it waits
+        if row.kind == "away":  # a record already exists, which shows the run as waiting
             final = replace(waiting_execution(self.state, row), status=status, reason=reason, until_wall_us=at)
             state.recorded += 1
             self.rows += [ExecutionRow(final), state.state_row()]
@@ -190,23 +195,25 @@ class Fold:
         )
 
     def release_locks(self) -> None:
-        """Free the locks of the runs that this entry has ended."""
+        """Release the locks held by the runs that this entry has finished."""
         if self.state.locks.runs:
             ended = self.given_up | {execution.run_id for execution in self.applied.closed}
             running, retrying = self.state.run_open, self.state.retrying_runs
             self.rows += self.state.locks.release(ended, lambda run_id: running.get(run_id) or retrying.get(run_id))
 
     def next_id(self, run_id: str, node_id: str, attempt: int, before: str) -> str:
-        """The id of an attempt that follows another one, `before`. Attempts of two agents may meet on a third agent, or
-        on one of the two. So once an attempt has moved to another agent, its id, and those of later attempts, name the
-        attempt that it repeats. Otherwise two attempts on one agent could share an id."""
+        """Return the execution id of the attempt that follows the execution `before`.
+
+        Retries from two agents can end up on the same agent. So once an attempt has moved to another agent, its id and
+        all later ids also hash the previous id. Otherwise two attempts on one agent could share an id.
+        """
         cluster = self.state.cluster
         if before == execution_id(cluster, run_id, node_id, attempt - 1):
             return execution_id(cluster, run_id, node_id, attempt)
         return execution_id(cluster, f"{run_id}|retry|{before}", node_id, attempt)
 
     def ask_stop(self, execution: Execution, *, kill: bool, reason: str = "") -> None:
-        """`reason`: why it is skipped, if it has not started."""
+        """Mark an open execution as to be cancelled or killed. `reason` is its skip reason if it has not started."""
         wanted = "kill" if kill or execution.stop == "kill" else "leave"
         asked = replace(execution, stop=wanted, reason=reason or execution.reason)
         self.state.add_open(asked)
@@ -214,7 +221,7 @@ class Fold:
         self.applied.stopping.append(asked)
 
     def clock(self, cluster_us: int, wall_us: int, offset_us: int) -> object:
-        """Take over the clocks that an entry carries. Cluster time never falls."""
+        """Store the clock readings that an entry carries, and expire cached responses. Cluster time never decreases."""
         self.state.clock = max(cluster_us, self.state.clock[0]), wall_us, offset_us, self.state.epoch
         self.write_clock()
         self.rows += forget_answers(self.state, self.state.clock[0])
@@ -224,13 +231,14 @@ class Fold:
         self.rows.append(MetaRow("clock", " ".join(map(str, self.state.clock))))
 
     def use(self) -> None:
-        """Note that somebody uses this cluster."""
+        """Mark the cluster as in use, so that it is never dissolved into another cluster."""
         if self.state.unused:
             self.state.unused = False
             self.rows.append(MetaRow("lived_in", "1"))
 
     def count(self, state: JobState, final: Execution) -> None:
-        """Count a run by its last attempt: a failure and then a success make a success."""
+        """Update a job's counters with the last attempt of a run. A failure followed by a successful retry counts as a
+        success."""
         if final.status is Status.SUCCESS:
             state.success_count += 1
             state.last_success_wall_us = final.finished_wall_us
@@ -240,7 +248,8 @@ class Fold:
         state.last_status = final.status.value
 
     def count_failed(self, state: JobState, retry: PendingRow) -> None:
-        """A run whose next attempt does not come stays failed; if it was lost, its result may still take that back."""
+        """Count a run as failed because its retry will not happen. A late result of a lost attempt may still undo
+        this."""
         state.error_count += 1
         state.last_status = Status.FAILED.value
         late = self.state.owed.get(f"late|{retry.key.removeprefix('retry|')}")

@@ -1,4 +1,4 @@
-"""Applies the entries that store, delete and forget jobs, and that prune their history."""
+"""Applies the entries that create, replace and delete jobs, and that prune their history."""
 
 from __future__ import annotations
 
@@ -14,12 +14,12 @@ from meshcron.formats import entries
 from meshcron.formats.rows import Drop, DropHistory
 
 OPEN_NAMED_MAX = 1000
-"""How many open executions an answer names, of 150 bytes each at most. The answer is kept for repeated calls, as a row
-that has to fit into a message."""
+"""The maximum number of open executions listed in a response, at up to 150 bytes each. The response is cached for
+idempotent retries, in a row that must fit into a message."""
 
 
 class Jobs:
-    """Creates, replaces and deletes."""
+    """Applies the log entries that create, replace, delete and prune jobs."""
 
     def __init__(self, fold: Fold, stops: Stops) -> None:
         self._fold = fold
@@ -27,7 +27,7 @@ class Jobs:
         self._state = fold.state
 
     def put(self, entry: entries.JobPut) -> JobResponse:
-        """Create or replace a job. Raises DecideAgain."""
+        """Create or replace a job. Raises DecideAgain if the job changed after the entry was proposed."""
         old = self._state.named(entry.job.name)
         if (old.revision if old else 0) != entry.seen_revision:
             raise DecideAgain("the job changed meanwhile")
@@ -80,8 +80,8 @@ class Jobs:
         )
 
     def delete(self, entry: entries.JobDelete) -> JobResponse:
-        """Delete a job: hide it at once, and forget it with its last open execution. Raises Conflict where the job has
-        children."""
+        """Delete a job: hide it immediately, and remove it when its last execution ends. Raises Conflict if it has
+        child jobs."""
         state = self._state.jobs.get(entry.uid)
         if state is None or state.revision != entry.seen_revision:
             raise DecideAgain("the job changed meanwhile")
@@ -114,7 +114,7 @@ class Jobs:
         self._fold.rows += [Drop("jobs", keys), Drop("job_states", (state.uid,))]
 
     def prune(self, entry: entries.Prune) -> object:
-        """Remove the old records of a job. Raises UnknownJob."""
+        """Delete the old execution records of a job. Raises UnknownJob."""
         state = self._state.jobs.get(entry.uid)
         if state is None:
             raise UnknownJob(str(entry.uid))

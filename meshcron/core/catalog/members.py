@@ -34,12 +34,13 @@ STANDING_CHANGES: dict[tuple[Standing | None, Standing | None], str] = {
     ("leaving", "voter"): "Recovered by it",
     ("leaving voter", "voter"): "Recovered by it",
 }
-"""Every change of a member's standing, by the entry that makes it; None = no member. core/members/DESIGN.md draws it. A
-MemberPut that asks for another one applies as nothing: nobody who was asked to go is called back by an older word."""
+"""The allowed transitions of a member's status, with the entries that cause them; None = not a member.
+core/members/DESIGN.md has the diagram. A MemberPut with any other transition has no effect, so a stale entry cannot
+cancel a removal."""
 
 
 def standing(member: Member | None) -> Standing | None:
-    """The standing of a member; None = no member."""
+    """Return a member's status: member, voter, leaving or leaving voter. Returns None for a non-member."""
     if member is None:
         return None
     if member.leaving:
@@ -48,16 +49,16 @@ def standing(member: Member | None) -> Standing | None:
 
 
 NAME_TAKEN = "~"
-"""Part of the name of a member that has lost its own, and of no other name (values.agent_name)."""
+"""Marks the name of a member whose original name was taken by a new agent. Valid names cannot contain it."""
 
 HOLD_DOWN_US = 300 * SECOND_US
-"""How long after a hand-over there is no other one. On a relapse the time doubles."""
+"""The minimum time between two leadership transfers. It doubles if transfers follow each other closely."""
 
 HOLD_DOWN_MAX_US = 3600 * SECOND_US
 
 
 class Members:
-    """The roster."""
+    """Applies the log entries that add, update and remove members and change the voters."""
 
     def __init__(self, fold: Fold, outcomes: Outcomes) -> None:
         self._fold = fold
@@ -65,7 +66,7 @@ class Members:
         self._state = fold.state
 
     def put(self, entry: entries.MemberPut) -> Member:
-        """Add or change a member. Raises Conflict, DecideAgain."""
+        """Add or update a member. Raises Conflict or DecideAgain."""
         member = entry.member
         old = self._state.members.get(member.number)
         by_node = next((one for one in self._state.members.values() if one.node_id == member.node_id), None)
@@ -78,7 +79,7 @@ class Members:
             raise Conflict("public_key", "another member has this key", "start with an empty data directory")
         member = replace(member, voter=old.voter if old else False, started=old.started if old else 0)
         was, becomes = standing(old), standing(member)
-        called_back = old is not None and old.leaving and not member.leaving  # a voter that goes: by Recovered alone
+        called_back = old is not None and old.leaving and not member.leaving  # only Recovered can cancel a removal
         if called_back or (was != becomes and (was, becomes) not in STANDING_CHANGES):
             raise DecideAgain("it is on its way out")
         if old and old.voter and old.can_vote and not member.can_vote:
@@ -100,8 +101,10 @@ class Members:
         return self._state.members[member.number]
 
     def _replace_silent(self, old: Member, entry: entries.MemberPut) -> None:
-        """Take the name of a silent member for a newcomer, and remove the member. One that votes stays until a learner
-        takes its vote (`roster`)."""
+        """Free the name of an offline member for a new agent, by removing the member.
+
+        A voter is only renamed for now. It is removed after a learner has replaced it as a voter (`roster`).
+        """
         if entry.replaces != old.number:
             raise Conflict("name", f"a member named {old.name!r} is there", "choose another name with --name")
         if old.leaving:
@@ -114,23 +117,23 @@ class Members:
         self._fold.rows.append(MemberRow(renamed))
 
     def describe(self, entry: entries.MemberTags) -> object:
-        """Keep the tags and facts of members. Those of agents that are no members any more are passed over."""
+        """Store the reported tags and host attributes of members. Agents that are no longer members are ignored."""
         for one in entry.items:
             if one.number in self._state.members:
                 self._fold.describe(one)
         return None
 
     def assign_tags(self, entry: entries.TagsAssigned) -> Member:
-        """Change the tags that admins have assigned to a member. Raises NotFound, InvalidRequest."""
+        """Change the tags that admins have assigned to a member. Raises NotFound or InvalidRequest."""
         member = self._state.member_of(entry.node_id)
         if member is None:
             raise NotFound("member", entry.node_id)
         self._fold.rows += assigned_tags.assign(self._state, member.name, entry.changes)
-        self._fold.roster_changed()  # the list of members takes the tags to agents without the log
+        self._fold.roster_changed()  # the member list carries the tags to agents without the log
         return member
 
     def started(self, entry: entries.MemberStarted) -> object:
-        """Record a start of a member, and the runs that it owes to `@reboot` jobs. Raises DecideAgain."""
+        """Record that a member has booted, and create pending runs of its `@reboot` jobs. Raises DecideAgain."""
         member = self._state.members.get(entry.number)
         if member is None or entry.start <= member.started:
             raise DecideAgain("that start is known")
@@ -154,7 +157,7 @@ class Members:
         )
 
     def remove(self, entry: entries.MemberRemove) -> Member:
-        """Remove a member and its tokens. What was open on it is lost."""
+        """Remove a member and its tokens, and record its unfinished executions as lost."""
         member = self._state.members.get(entry.number)
         if member is None:
             raise NotFound("member", str(entry.number))
@@ -179,7 +182,7 @@ class Members:
         self._outcomes.results(entries.Results(cluster_us, items))
 
     def roster(self, entry: entries.Roster) -> object:
-        """Set the voters. A member that has lost its name, and now its vote, leaves."""
+        """Set the voters. A member whose name was taken by a new agent is marked as leaving once it loses its vote."""
         for number, member in self._state.members.items():
             votes = member.node_id in entry.voters
             if votes != member.voter:
@@ -190,7 +193,7 @@ class Members:
         return None
 
     def hand_over(self, entry: entries.HandOver) -> object:
-        """Record that the leader makes way for another one. Raises DecideAgain within the hold-down."""
+        """Record a leadership transfer. Raises DecideAgain if the previous transfer is too recent."""
         last_us, hold_us = self._state.hand_over
         if entry.cluster_us < last_us + hold_us:
             raise DecideAgain("the last hand-over was too short ago")

@@ -1,6 +1,6 @@
-"""Decides who is told of what: the entry that ends a run also stores the notices about it.
+"""Decides which receivers are notified of which events. The entry that finishes a run also queues its notices.
 
-Nothing is stored below protocol 3, and nothing while there is no receiver.
+Nothing is queued before protocol 3, or while there are no receivers.
 """
 
 from __future__ import annotations
@@ -24,33 +24,35 @@ from meshcron.formats import entries
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 SINCE = 3
-"""The protocol since which there are notifications."""
+"""The first protocol version with notifications."""
 
 WHOLE_RUNS = 4
-"""The first protocol in which pings, successes, recoveries and summaries follow the result of the whole run."""
+"""The first protocol version in which pings, successes, recoveries and summaries use the result of the whole run."""
 
 REMINDERS = 4
-"""The first protocol in which a missed tick is not reported before it is due, and NO_MACHINE only once a day."""
+"""The first protocol version that reports a missed tick only once it is due, and NO_MACHINE reasons only once a day."""
 
 NO_MACHINE = frozenset({Reason.NO_MATCHING_AGENT, Reason.NOT_A_MEMBER})
-"""Skip reasons that last until somebody changes the job or the cluster."""
+"""The skip reasons that persist until the job or the cluster is changed."""
 
 NUMBERS = 1 << 20
-"""More than the notices that one entry stores."""
+"""An upper bound on the notices per entry, used to derive unique notice numbers from log indexes."""
 
 
 def _failures_needed(job: Job) -> int:
-    """How many runs must fail in a row before a failure is reported."""
+    """Return how many consecutive runs of a job must fail before a failure is reported."""
     return job.notify.after if job.notify else 1
 
 
 def _succeeded(track: Track, occasions: list[EventType], now_us: int) -> tuple[Track, list[EventType]]:
-    """A run has succeeded. Returns the job's new track, and the events with a recovery if there is one."""
+    """Update a job's notification state after a successful run, and add `recovery` to the events if a failure was
+    reported."""
     return track.ended_well(now_us), ["recovery", *occasions] if track.is_told else occasions
 
 
 def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
-    """What a ping reports about a run. None = nothing: the run was killed, or has not failed often enough."""
+    """Return the event that a ping receiver gets for a run; None if the run was killed or has not failed often
+    enough."""
     if decisive.status is Status.SUCCESS:
         return "success"
     if trouble_of(decisive, WHOLE_RUNS) == "missed":
@@ -59,7 +61,7 @@ def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
 
 
 class Notifications:
-    """Looks at each applied entry, and stores the notices that follow from it."""
+    """Inspects each applied log entry, and queues the notifications that result from it."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
@@ -68,7 +70,7 @@ class Notifications:
         self._machines = MachineReports(fold)
 
     def applied(self, entry: entries.Entry) -> None:
-        """An entry was applied: store what is to be told of it."""
+        """Queue the notifications that result from an entry that was just applied."""
         if isinstance(entry, entries.ResourcePut | entries.ResourceDelete):
             self._receiver_changed(entry)
         if self._state.protocol < SINCE:
@@ -78,7 +80,7 @@ class Notifications:
         if self._state.receivers or self._state.run_results.runs:
             now_us = self._now_us(entry)
             results = self._runs.results() if self._state.protocol >= WHOLE_RUNS else {}
-            # Failures first: a run on several agents has not gone well if it has failed on one of them.
+            # Failures first: a run on several machines has not succeeded if it failed on any of them.
             for one in sorted(self._fold.ended, key=lambda one: one.final.status is Status.SUCCESS):
                 self._ended(one, results.get(one.final.run_id), now_us)
             for result in results.values():
@@ -89,7 +91,7 @@ class Notifications:
             self._keep(Track(uid=uid))
 
     def _now_us(self, entry: entries.Entry) -> int:
-        """Cluster time, as well as the entry tells it."""
+        """Return the best estimate of the current cluster time that can be derived from an entry."""
         last_us, _, offset_us, _ = self._state.clock
         if isinstance(entry, entries.Skip):
             return max(last_us, entry.to_wall_us - offset_us)
@@ -113,10 +115,10 @@ class Notifications:
             if name not in self._state.receivers or not self._state.receivers[name].digest:
                 self._store(self._state.summaries.forget(name))
 
-    # the results of runs
+    # Results of whole runs
 
     def _run_ended(self, result: Result, now_us: int) -> None:
-        """Report the result of a run to pings, and count it for summaries."""
+        """Report the result of a run to ping receivers, and count it for daily summaries."""
         job, final = result.about.job, result.about.final
         told, outcome = list(who_is_told(self._state.receivers, job.job)), outcome_of(final)
         if outcome is Status.SUCCESS and not result.has_just_ended:
@@ -133,15 +135,16 @@ class Notifications:
                 self._add(one, self._notice(result.about, occasion, track, now_us), now_us)
 
     def _by_execution(self, told: list[Subscription]) -> list[Subscription]:
-        """The receivers that are notified of single executions."""
+        """Filter the subscriptions down to those that are notified of individual executions."""
         return [one for one in told if self._state.protocol < WHOLE_RUNS or not is_alone(one.receiver)]
 
-    # single executions
+    # Individual executions
 
     def _ended(self, ended: Ended, result: Result | None, now_us: int) -> None:
-        """`result`: of the execution's run, if this entry has decided it."""
+        """Queue the notifications for one finished execution. `result` is the run's result, if this entry determined
+        it."""
         told = list(who_is_told(self._state.receivers, ended.job.job))
-        if not told or (ended.is_late and ended.final.status is Status.SKIPPED):  # which was told as lost
+        if not told or (ended.is_late and ended.final.status is Status.SKIPPED):  # already reported as lost
             return
         final, track = ended.final, self._track(ended.job)
         is_counted = self._state.protocol < WHOLE_RUNS or final.status is Status.SKIPPED
@@ -160,7 +163,8 @@ class Notifications:
         self._tell(ended, occasions, track, self._by_execution(told), now_us)
 
     def _after_trouble(self, ended: Ended, track: Track, told: list[Subscription]) -> tuple[Track, list[EventType]]:
-        """An execution has not succeeded. Returns the job's new track, and the events to report."""
+        """Handle an execution that did not succeed. Returns the job's new notification state and the events to
+        report."""
         final, job = ended.final, ended.job
         occasions: list[EventType] = []
         trouble = trouble_of(final, self._state.protocol)
@@ -173,7 +177,7 @@ class Notifications:
             ):
                 occasions.append("missed")
                 track = replace(track, unmatched=(job.revision, final.scheduled_wall_us))
-            if final.status is Status.LOST:  # perhaps it has run, and its agent says so later
+            if final.status is Status.LOST:  # it may have run, and its agent may report that later
                 track = replace(track, is_told=True)
         elif trouble == "failure":
             failures = track.failures + (final.run_id != track.failed_run)
@@ -188,7 +192,7 @@ class Notifications:
     def _after_success(
         self, ended: Ended, result: Result | None, track: Track, now_us: int
     ) -> tuple[Track, list[EventType]]:
-        """An execution has succeeded. Returns the job's new track, and the events to report."""
+        """Handle a successful execution. Returns the job's new notification state and the events to report."""
         final = ended.final
         output: list[EventType] = ["output"] if final.output_bytes else []
         if self._state.protocol >= WHOLE_RUNS:
@@ -204,7 +208,7 @@ class Notifications:
     def _tell(
         self, ended: Ended, occasions: list[EventType], track: Track, told: Iterable[Subscription], now_us: int
     ) -> None:
-        """Store a notice for each receiver: about the first of the occasions that it wants to be told of."""
+        """Queue one notice for each receiver, for the first of the event types that the receiver subscribes to."""
         due_us = dict.fromkeys(occasions, now_us)
         for trouble in TROUBLE.intersection(occasions):
             due_us[trouble], track = track.tell(trouble, now_us)
@@ -238,10 +242,10 @@ class Notifications:
             not_before_us=tick_us if tick_us > now_us else 0,
         )
 
-    # open runs
+    # Unfinished runs
 
     def overdue(self, entry: entries.Overdue) -> object:
-        """Tell of runs that start late or take long, once for each run."""
+        """Queue notifications about runs that are late to start or running unusually long, once per run."""
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
             job = self._state.jobs.get(execution.uid) if execution else None
@@ -259,7 +263,7 @@ class Notifications:
         return None
 
     def summary_due(self, entry: entries.SummaryDue) -> object:
-        """Store the daily summary of a receiver, and begin to count anew."""
+        """Queue the daily summary of a receiver, and reset its counters."""
         receiver = self._state.receivers.get(entry.receiver)
         if receiver is not None:
             notices, rows = self._state.summaries.close(entry.receiver, entry.wall_us)
@@ -270,15 +274,15 @@ class Notifications:
         return None
 
     def machine_states(self, entry: entries.MachineStates) -> object:
-        """Store the notices about machines that are down or back."""
+        """Queue the notifications about machines that went offline or came back."""
         for subscription, notice in self._machines.apply(entry):
             self._add(subscription, notice, entry.cluster_us)
         return None
 
-    # sending
+    # Delivery
 
     def begin_tries(self, entry: entries.NoticeTry) -> object:
-        """The leader is about to send to these addresses."""
+        """Record that the leader is starting a delivery attempt to each address in the entry."""
         for name, to in entry.items:
             if receiver := self._state.receivers.get(name):
                 cluster, alone = self._state.cluster, is_alone(receiver)
@@ -286,12 +290,12 @@ class Notifications:
         return None
 
     def end_tries(self, entry: entries.NoticeOutcome) -> object:
-        """What became of these tries."""
+        """Record the results of delivery attempts."""
         for message, name, to, said in entry.items:
             self._store(self._state.notices.end_try(message, (name, to), entry.cluster_us, said))
         return None
 
-    # storing
+    # Storage
 
     def _add(self, told: Subscription, notice: Notice, due_us: int, rest: tuple[Notice, ...] = ()) -> None:
         self._fold.stored += 1
@@ -307,7 +311,7 @@ class Notifications:
         return self._state.tracks.get(job.uid) or Track(uid=job.uid)
 
     def _keep(self, track: Track) -> None:
-        """Store what is known of a job; nothing if there is nothing to know, or no job."""
+        """Store a job's notification state, or delete the row if the state is empty or the job no longer exists."""
         uid, tracks = track.uid, self._state.tracks
         if track == tracks.get(uid, Track(uid=uid)) and uid in self._state.jobs:
             return

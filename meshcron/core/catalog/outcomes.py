@@ -1,4 +1,4 @@
-"""Applies the outcomes of executions: their records, the counters of their jobs, and the runs that follow."""
+"""Applies the results of executions: updates their records and their jobs' counters, and triggers follow-up runs."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from meshcron.formats.rows import Drop, ExecutionRow, PendingRow
 
 
 class Outcomes:
-    """Applies starts, ends and losses of executions."""
+    """Applies the log entries that report started, finished and lost executions."""
 
     def __init__(self, fold: Fold, jobs: Jobs, late: Late, children: Children, away: Away) -> None:
         self._fold = fold
@@ -40,7 +40,7 @@ class Outcomes:
         return None
 
     def results(self, entry: entries.Results) -> object:
-        """Record outcomes, of open executions or of lost ones. Unknown ones change nothing."""
+        """Record the results of open executions, and late results of lost ones. Unknown executions are ignored."""
         states: dict[int, JobState] = {}
         for item in entry.items:
             execution = self._state.open.get(item.execution_id)
@@ -75,7 +75,7 @@ class Outcomes:
         return None
 
     def _end_ephemeral(self, state: JobState) -> None:
-        """Remove a job that was made for one success, once nothing of it is open and no other job follows it."""
+        """Delete an ephemeral job after it has succeeded, provided that it has no unfinished run and no child jobs."""
         job = state.job
         done = job.ephemeral and state.last_status == Status.SUCCESS.value and not self._state.is_busy(state)
         if done and not self._state.children.get(job.name):
@@ -90,17 +90,17 @@ class Outcomes:
 
 
 LATE_MAX = 1000
-"""How many lost executions may still get their true outcome. The records of older ones stay as they are."""
+"""The maximum number of lost executions that can still receive a late result. Older ones stay `lost`."""
 
 RESTART_EXPLAINS = 4
-"""The first protocol in which a late report of a restart changes the reason of a lost execution."""
+"""The first protocol version in which a late report of a machine restart updates the reason of a lost execution."""
 
 _execution_encoder = msgspec.json.Encoder()
 _execution_decoder = msgspec.json.Decoder(Execution)
 
 
 class Late:
-    """Remembers lost executions, up to LATE_MAX."""
+    """Tracks up to LATE_MAX lost executions, and corrects their records if their real results arrive later."""
 
     def __init__(self, fold: Fold, children: Children, away: Away) -> None:
         self._fold = fold
@@ -109,8 +109,10 @@ class Late:
         self._state = fold.state
 
     def expect(self, lost: Execution, *, counted: bool) -> None:
-        """Remember a lost execution. `lost` means unknown: if its agent comes back with an outcome, that is the truth.
-        `counted`: the loss stands among the job's errors (kept as the row's attempt)."""
+        """Track a lost execution, so that its record can be corrected if its agent returns with the result.
+
+        `counted` says whether the loss was added to the job's error count. It is stored in the row's `attempt`.
+        """
         if len(self._state.late) >= LATE_MAX:
             self._fold.drop_owed(self._state.late[0][1])
         text = _execution_encoder.encode(lost).decode()
@@ -120,8 +122,10 @@ class Late:
         )
 
     def came(self, item: ResultItem, states: dict[int, JobState], cluster_us: int) -> None:
-        """Correct the record of a lost execution by its outcome. No run follows from it, as that was decided when the
-        execution was lost. But a rerun that still waits is not needed after a success."""
+        """Correct the record of a lost execution with its late result.
+
+        No retry follows, because that was decided when the execution was lost. A late success cancels a pending rerun.
+        """
         row = self._state.owed.get(f"late|{item.execution_id}")
         lost = _execution_decoder.decode(row.env) if row is not None else None
         told = finished(lost, item) if lost is not None else None
@@ -136,7 +140,7 @@ class Late:
         final = replace(told, reason="; ".join(part for part in (told.reason, WAS_LOST + lost.reason) if part))
         if row.attempt:
             self._away.record(state, final, item, cluster_us)
-        else:  # another attempt has followed already
+        else:  # another attempt has already followed
             self._fold.rows.append(ExecutionRow(final))
         rerun = self._state.owed.get(f"retry|{lost.id}")
         if rerun is not None and final.status is Status.SUCCESS:
@@ -152,7 +156,8 @@ class Late:
         states[state.uid] = state
 
     def _explain(self, row: PendingRow, lost: Execution, item: ResultItem) -> None:
-        """The machine is back, and reports that a restart ended the execution. It stays lost, with that reason."""
+        """Update the reason of a lost execution if its machine reports that a restart ended it. The status stays
+        `lost`."""
         if self._state.protocol < RESTART_EXPLAINS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:
             return
         self._fold.drop_owed(row.key)
@@ -161,7 +166,8 @@ class Late:
             self._fold.applied.touched.add(state.uid)
 
     def _count_late(self, state: JobState, final: Execution) -> None:
-        """What ended last is shown as the last, not what was heard of last."""
+        """Count a late result, without letting it override the status and timestamps of a run that finished more
+        recently."""
         shown, success_us, error_us = state.last_status, state.last_success_wall_us, state.last_error_wall_us
         self._fold.count(state, final)
         if max(success_us, error_us) > (final.finished_wall_us or final.scheduled_wall_us):
@@ -171,7 +177,7 @@ class Late:
 
 
 def finished(execution: Execution, item: ResultItem) -> Execution | None:
-    """An execution as its agent's final word makes it; None where that may not follow (STATUS_CHANGES)."""
+    """Return the execution updated with its final result, or None if STATUS_CHANGES forbids the transition."""
     status = {
         "ended": Status.SUCCESS if item.success else Status.FAILED,
         "timeout": Status.TIMEOUT,

@@ -1,4 +1,4 @@
-"""Applies the pauses of the schedules, on the whole cluster and on machines with a tag."""
+"""Applies the entries that pause and resume scheduling, on the whole cluster or on the machines with a tag."""
 
 from __future__ import annotations
 
@@ -14,31 +14,35 @@ from meshcron.formats import entries
 from meshcron.formats.rows import Drop, MetaRow
 
 PAUSES_MAX = 100
-"""How many pauses may follow each other before the ticks of the first are decided, which takes a second or two."""
+"""The maximum number of past pauses kept until the leader has processed their ticks, which takes a second or two."""
 
 TAGS_MAX = 1000
-"""Tags whose machines are paused at one time."""
+"""The maximum number of tags that can be paused at the same time."""
 
 REMEMBERED_US = HOUR_US
-"""How long the pause of a tag is remembered after its end."""
+"""How long the pause of a tag is kept after it has ended."""
 
 FAR_WALL_US = 1 << 62
-"""An instant later than any tick."""
+"""A time later than any tick."""
 
 PROTOCOL = 3
-"""From this protocol on the log says who paused and until when. Before, rows are those of older agents."""
+"""The first protocol version that records the user and the expiry of a pause. Before it, the rows match older
+agents'."""
 
 
 class Pauses:
-    """The cluster is paused by a flag, which one entry sets and another one takes away. The pause of a tag is only a
-    time, which is compared when a tick is decided."""
+    """Applies Pause entries.
+
+    A cluster pause is a flag that one entry sets and another clears. A tag pause is a time range, which is checked when
+    a tick is scheduled.
+    """
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
         self._state = fold.state
 
     def pause(self, entry: entries.Pause) -> bool:
-        """Pause the schedules, or let them go on. Answers whether the whole cluster is paused."""
+        """Pause or resume scheduling. Returns whether the whole cluster is paused afterwards."""
         if entry.tag:
             self._pause_tag(entry)
         elif entry.paused:
@@ -49,7 +53,8 @@ class Pauses:
         return self._state.paused
 
     def _pause_all(self, entry: entries.Pause) -> None:
-        """Stop armed executions, and leave running ones alone. A second pause keeps the start of the first."""
+        """Pause the cluster and cancel scheduled executions that have not started. A repeated pause keeps its start
+        time."""
         begins = not self._state.paused
         if begins:
             self._state.paused = True
@@ -80,7 +85,7 @@ class Pauses:
         self._write_pauses()
 
     def _pause_tag(self, entry: entries.Pause) -> None:
-        """Raises Conflict where too many tags are paused."""
+        """Pause or resume the machines with a tag. Raises Conflict if too many tags are paused."""
         known = self._state.paused_parts
         for tag, part in list(known.items()):
             if tag and 0 < part.until_wall_us < entry.wall_us - REMEMBERED_US:
@@ -97,7 +102,8 @@ class Pauses:
             self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by))
 
     def clock_stepped(self, now_wall_us: int) -> None:
-        """The clocks went back. Pauses that have ended must not hold a second time."""
+        """Adjust the pauses after the clock stepped back, so that a pause that has ended does not apply a second
+        time."""
         for part in list(self._state.paused_parts.values()):
             if part.since_wall_us > now_wall_us:
                 self._write_part(replace(part, since_wall_us=now_wall_us))
@@ -107,7 +113,7 @@ class Pauses:
             self._write_pauses()
 
     def _undecided_pauses(self) -> tuple[tuple[int, int], ...]:
-        """The pauses that have swallowed ticks which nobody has decided yet."""
+        """Return the past pauses that still cover ticks which the leader has not processed."""
         if not self._state.pauses:
             return ()
         first = min((job.next_wall_us for job in self._state.jobs.values() if job.next_wall_us), default=FAR_WALL_US)

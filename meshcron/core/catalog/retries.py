@@ -1,4 +1,4 @@
-"""Decides whether another attempt follows an execution, and when. leader/scheduling/owed_runs.py starts it."""
+"""Decides whether and when a finished execution is retried. leader/scheduling/owed_runs.py launches the retry."""
 
 from __future__ import annotations
 
@@ -10,20 +10,21 @@ from meshcron.domain.model import SECOND_US, Execution, Job, Status
 from meshcron.formats.rows import PendingRow
 
 RERUNS_MAX = 10
-"""How often `on_lost: rerun` may run one tick again. A job that kills its agent must not do so for ever."""
+"""The maximum number of reruns of one tick with `on_lost: rerun`, so that a job that kills its agent does not loop."""
 
 RETRY_DELAY_MAX_US = 30 * 86_400 * SECOND_US
-"""The longest time that a retry waits: nobody waits for more than a month."""
+"""The maximum delay before a retry: 30 days."""
 
 
 class Retries:
-    """Stores each further attempt as an owed run."""
+    """Creates a pending run for each retry of an execution."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
 
     def decide(self, state: JobState, final: Execution, cluster_us: int) -> bool:
-        """Whether another attempt follows: after a failure within `retries`, after a loss with `on_lost: rerun`."""
+        """Schedule a retry if one is due, and return whether it is: after a failure within `retries`, or with `on_lost:
+        rerun`."""
         job = state.job
         failed = final.status in {Status.FAILED, Status.TIMEOUT} and final.attempt <= job.retries
         rerun = final.status is Status.LOST and job.on_lost == "rerun" and final.attempt <= RERUNS_MAX
@@ -49,7 +50,7 @@ class Retries:
 
 
 def _retry_delay_us(job: Job, attempt: int) -> int:
-    """How long the next attempt waits, never longer than RETRY_DELAY_MAX_US, whatever the backoff comes to."""
+    """Return the backoff delay before the attempt after `attempt`, capped at RETRY_DELAY_MAX_US."""
     try:
         return int(min(RETRY_DELAY_MAX_US, job.retry_delay_us * job.retry_backoff ** (attempt - 1)))
     except OverflowError:

@@ -1,6 +1,6 @@
-"""Counts how the runs of each job ended, for `/metrics`.
+"""Counts the results of each job's runs, for `/metrics`.
 
-The numbers are in memory only. They begin with each start of the agent, as Prometheus expects of counters.
+The counters are in memory only. They restart from zero with the agent, as Prometheus expects.
 """
 
 from __future__ import annotations
@@ -25,15 +25,15 @@ LABELS = {
 
 
 def reason_label(reason: str) -> str:
-    """The reason of a skipped tick in one word."""
+    """Return the metric label for the reason of a skipped tick."""
     code = reason_of(reason)
     return LABELS.get(code, code.name.lower())
 
 
 def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -> None:
-    """Add what an entry has ended for good to the counts of each job, by uid."""
+    """Add the executions that an entry has finished to `counts`, which is keyed by job uid."""
     for ended in fold.ended:
-        if ended.is_late:  # it was counted as lost, and a counter never falls
+        if ended.is_late:  # already counted as lost, and a counter never decreases
             continue
         final = ended.final
         own = counts.get(final.uid) or counts.setdefault(final.uid, RunCounts())

@@ -1,4 +1,4 @@
-"""Which jobs use which secrets, and what of a secret goes to the agents that run them. Nothing is opened here."""
+"""Looks up the encrypted secrets of jobs, and validates references to secrets. Nothing is decrypted here."""
 
 from __future__ import annotations
 
@@ -12,13 +12,14 @@ from meshcron.errors import Conflict, InvalidRequest
 Resources = Mapping[tuple[ResourceKind, str], Resource]
 
 NAMES_MAX = 20
-"""How many jobs an error names."""
+"""The maximum number of jobs listed in an error message."""
 
 _stored = msgspec.json.Decoder(StoredSecret)
 
 
 def sealed_for(job: Job, resources: Resources) -> tuple[SealedSecret, ...]:
-    """The secrets of a job as its agents get them. One that was deleted meanwhile is empty, and the run fails."""
+    """Return a job's encrypted secrets, to be sent to its agents. A deleted secret is empty, which makes the run
+    fail."""
     found = []
     for name, form in sorted((job.secrets or {}).items()):
         resource = resources.get(("secret", name))
@@ -29,14 +30,14 @@ def sealed_for(job: Job, resources: Resources) -> tuple[SealedSecret, ...]:
 
 
 def check_stored(job: Job, resources: Resources) -> None:
-    """Raises InvalidRequest where a job names a secret that does not exist."""
+    """Raise InvalidRequest if a job refers to a secret that does not exist."""
     for name in job.secrets or {}:
         if ("secret", name) not in resources:
             raise InvalidRequest(f"secrets.{name}", "there is no such secret", f"meshcron secret set {name}")
 
 
 def check_unused(name: str, jobs: Iterable[Job]) -> None:
-    """Raises Conflict where jobs use a secret. Commands that somebody ran by hand do not count."""
+    """Raise Conflict if a job uses the secret `name`. Ad hoc commands (`meshcron exec`) do not count."""
     users = sorted(job.name for job in jobs if name in (job.secrets or {}) and job.listed)
     if users:
         more = f" and {len(users) - NAMES_MAX} more" if len(users) > NAMES_MAX else ""

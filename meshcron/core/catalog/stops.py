@@ -1,4 +1,4 @@
-"""Stops armed and running executions, and gives up owed runs."""
+"""Stops armed and running executions, and cancels pending runs."""
 
 from __future__ import annotations
 
@@ -11,27 +11,28 @@ from meshcron.formats import entries
 from meshcron.formats.rows import Drop, PendingRow
 
 STOPPED = "stopped"
-"""The stored reason of what a user stopped. On an open execution it distinguishes a user's kill from a replacement."""
+"""The stored reason of a run stopped by a user. On an open execution it distinguishes a manual kill from a
+replacement."""
 
 MARKS_KILLS = 4
-"""The first protocol in which an open execution gets that reason."""
+"""The first protocol version in which an open execution gets the reason STOPPED."""
 
 
 class Stops:
-    """Ends what a stop, a disabled or a deleted job ends."""
+    """Cancels executions and pending runs when a run is stopped, or a job is disabled or deleted."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
         self._state = fold.state
 
     def drop_owed_of(self, state: JobState, *, quietly: bool = False) -> None:
-        """Give up the owed runs of a job that is stopped, disabled or deleted. They become `skipped`; those of a
-        deleted job leave no records."""
+        """Cancel all pending runs of a job. They are recorded as `skipped`, except with `quietly` (for a deleted
+        job)."""
         for row in self._state.owed_to(state.uid):
             self.skip_owed(state, row, quietly=quietly)
 
     def skip_owed(self, state: JobState, row: PendingRow, *, quietly: bool = False) -> None:
-        """Give up one owed run, with a record; `quietly` without."""
+        """Cancel one pending run. It is recorded as `skipped`, except with `quietly`."""
         self._fold.drop_owed(row.key)
         self._fold.applied.touched.add(row.uid)
         if row.kind == "away" and quietly:
@@ -43,15 +44,15 @@ class Stops:
             self._fold.rows.append(state.state_row())
 
     def stop_armed(self, state: JobState) -> None:
-        """Stop the executions of a job that have not started."""
+        """Cancel the executions of a job that have not started yet."""
         for id_ in sorted(state.open_ids):
             execution = self._state.open[id_]
             if execution.status is Status.ARMED:
                 self._fold.ask_stop(execution, kill=False)
 
     def stop(self, entry: entries.StopEntry) -> StopResponse:
-        """Stop executions and their retries, and give up the owed runs. Raises UnknownExecution for a call without
-        any."""
+        """Stop executions, and cancel their retries and pending runs. Raises UnknownExecution if a request matches
+        none."""
         found = [self._state.open[id_] for id_ in entry.execution_ids if id_ in self._state.open]
         run_ids = frozenset(entry.run_ids)
         alone = {f"{kind}|{id_}" for kind in ("retry", "away") for id_ in entry.execution_ids}

@@ -1,4 +1,4 @@
-"""Applies the decisions about ticks and owed runs: launched, skipped, queued, or with a new cursor."""
+"""Applies the leader's scheduling decisions: launch, skip or queue a run, or reset a job's schedule cursor."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from meshcron.formats.rows import ExecutionRow, PendingRow
 
 
 class Ticks:
-    """Checks again what the leader assumed, then opens executions."""
+    """Applies scheduling entries: rechecks their preconditions, then creates executions or skip records."""
 
     def __init__(self, fold: Fold, away: Away) -> None:
         self._fold = fold
@@ -26,7 +26,7 @@ class Ticks:
         self._state = fold.state
 
     def intents(self, entry: entries.Intents) -> object:
-        """Launch runs, each only if what the leader assumed still holds."""
+        """Create the executions of each intent whose preconditions still hold."""
         self._fold.clock(entry.cluster_us, entry.wall_us, entry.wall_offset_us)
         outcome: object = DecideAgain("the job changed meanwhile")
         for item in entry.items:
@@ -47,7 +47,7 @@ class Ticks:
         return outcome
 
     def _holds(self, state: JobState, item: Intent) -> bool:
-        """Whether what the leader assumed of this intent is still so."""
+        """Whether the preconditions under which the leader created this intent still hold."""
         if item.owed_key and item.owed_key not in self._state.owed:
             return False
         if item.next_wall_us != UNCHANGED and not self._tick_holds(state, item.revision, item.epoch, item.tick_wall_us):
@@ -80,7 +80,7 @@ class Ticks:
         for number in item.targets:
             member = self._state.members.get(number)
             if member is None:
-                continue  # it left meanwhile; _holds has seen that somebody is left
+                continue  # the member has left; the precondition check found that another target remains
             execution = Execution(
                 id=self._id(item, run_id, member.node_id, owed),
                 uid=item.uid,
@@ -118,8 +118,7 @@ class Ticks:
             self._fold.count_failed(state, owed)
 
     def _record_down(self, state: JobState, item: Intent, run_id: str, owed: PendingRow | None) -> None:
-        """Record where a run does not happen: one record for each failed or paused member, or a single one where no
-        member matches."""
+        """Store a skip record for each offline or paused target of a run, or a single record if no member matches."""
         members = self._state.members
         named = [("agent down", number) for number in item.down] + [(item.reason, number) for number in item.held]
         down = [(reason, members[number].node_id) for reason, number in named if number in members]
@@ -132,7 +131,7 @@ class Ticks:
             )
 
     def _id(self, item: Intent, run_id: str, node_id: str, owed: PendingRow | None) -> str:
-        """The id of an execution."""
+        """Compute the execution id for one target of an intent."""
         if owed is None or owed.kind != "retry":
             return execution_id(self._state.cluster, run_id, node_id, item.attempt)
         return self._fold.next_id(run_id, node_id, item.attempt, owed.key.removeprefix("retry|"))
@@ -192,7 +191,8 @@ class Ticks:
         return JobResponse(self._state.view(state), run_id=run_id)
 
     def _wanted_since(self, entry: entries.Queued) -> int:
-        """Since when a run wants its lock, in cluster time: the first one gets it. Other queued runs need no time."""
+        """Return the cluster time since which a queued run has waited for its lock, for FIFO ordering; 0 for other
+        kinds."""
         if entry.kind != "lock":
             return 0
         if entry.owed_key:
@@ -200,7 +200,7 @@ class Ticks:
         return entry.tick_wall_us - self._state.clock[2]
 
     def reseat(self, entry: entries.Reseat) -> object:
-        """Set the cursors of jobs for a new clock epoch."""
+        """Reset the schedule cursors of jobs for a new clock epoch, after the wall clock stepped back."""
         for uid, revision, epoch, cursor_wall_us, next_wall_us in entry.items:
             state = self._state.jobs.get(uid)
             if state is None or state.revision != revision or epoch != self._state.epoch or state.epoch >= epoch:

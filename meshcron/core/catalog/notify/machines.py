@@ -1,4 +1,4 @@
-"""Records which machines were reported as down, and builds the notices about them."""
+"""Records which machines were reported as offline, and builds the notifications about them."""
 
 from __future__ import annotations
 
@@ -19,13 +19,13 @@ Addressed = tuple[Subscription, Notice]
 
 
 def active_jobs(state: State) -> list[Job]:
-    """The listed jobs that are enabled, by name."""
+    """Return the enabled jobs, sorted by name. Ad hoc commands are excluded."""
     jobs = (state.jobs[uid].job for _, uid in sorted(state.uids.items()))
     return [job for job in jobs if not job.disabled]
 
 
 def with_jobs(notice: Notice, jobs: Sequence[Job]) -> Notice:
-    """A notice that names the first of these jobs, and counts all of them."""
+    """Return a copy of the notice that lists the first NAMES_MAX of these jobs and counts all of them."""
     return replace(notice, jobs=tuple(job.name for job in jobs[:NAMES_MAX]), job_count=len(jobs))
 
 
@@ -38,7 +38,7 @@ class Impact:
         for job in active_jobs(state):
             self._by_tags[tuple((job.tags or {}).items())].append(job)
         self._machines: dict[str, tuple[dict[str, str], dict[str, str]]] = {}
-        """The tags and the built-in tags of each machine that is not leaving."""
+        """The tags and host attributes of each machine that is not leaving, by name."""
         for number, member in state.members.items():
             known = state.described.get(number) or entries.Described(number, {}, {})
             if not member.leaving:
@@ -46,7 +46,7 @@ class Impact:
                 self._machines[member.name] = effective_tags(known.tags, assigned.items()), known.facts
 
     def jobs_of(self, name: str) -> list[Job]:
-        """The jobs that select a machine, except those that enough other machines can run instead."""
+        """Return the jobs that select the machine `name`, except those that enough other machines can run instead."""
         found: list[Job] = []
         if name not in self._machines:
             return found
@@ -61,14 +61,16 @@ class Impact:
 
 
 class MachineReports:
-    """Applies `MachineStates`. A machine is known by its name, so a reinstalled machine counts as back."""
+    """Applies `MachineStates` entries. Machines are identified by name, so a reinstalled machine counts as back
+    online."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
         self._state = fold.state
 
     def apply(self, entry: entries.MachineStates) -> Iterator[Addressed]:
-        """Record the changes, and yield their notices. A change that is already recorded yields none."""
+        """Record the machines that went offline or came back, and yield the notices. Already recorded changes yield
+        none."""
         state, was_down = self._state, dict(self._state.down)
         informed = self._close_outage(entry)
         names = {member.name for member in state.members.values()}
@@ -94,7 +96,7 @@ class MachineReports:
             yield from self._addressed(notice, impact.jobs_of(name), state.receivers.keys() - informed)
 
     def _close_outage(self, entry: entries.MachineStates) -> set[str]:
-        """Record the end of an outage. Returns the receivers that got its `no_quorum`."""
+        """Record the end of an outage. Returns the receivers that got its `no_quorum` notification."""
         if entry.outage is None or entry.outage.number <= self._state.outage_closed:
             return set()
         self._state.outage_closed = entry.outage.number
@@ -102,7 +104,8 @@ class MachineReports:
         return set(entry.outage.receivers)
 
     def _addressed(self, notice: Notice, jobs: list[Job], names: Collection[str]) -> Iterator[Addressed]:
-        """A notice for each of these receivers that wants it. The owners of jobs only get their own jobs."""
+        """Yield the notice for each receiver in `names` that subscribes to it. A job's owner sees only their own
+        jobs."""
         for name, receiver in sorted(self._state.receivers.items()):
             if name not in names or notice.occasion not in receiver.on:
                 continue
@@ -117,7 +120,7 @@ class MachineReports:
                 yield Subscription(name, receiver, receiver.on, to), with_jobs(notice, theirs)
 
     def forget_removed(self) -> None:
-        """Forget the machines that are no longer members."""
+        """Remove machines that are no longer members from the list of offline machines."""
         self._forget(sorted(self._state.down.keys() - {member.name for member in self._state.members.values()}))
 
     def _forget(self, names: list[str]) -> None:

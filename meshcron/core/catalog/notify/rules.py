@@ -1,4 +1,4 @@
-"""Which receivers a job has, and which outcomes of an execution are worth a notification."""
+"""Determines the receivers of a job, and which results of an execution cause a notification."""
 
 from __future__ import annotations
 
@@ -23,14 +23,14 @@ UNINTENDED = frozenset(
         Reason.LOCK,
     }
 )
-"""Skip reasons that cause a notification. All others follow from a setting or a request."""
+"""The skip reasons that cause a notification. All other skips are the intended effect of a setting or a request."""
 
 EXACT_REASONS = 4
-"""The first protocol in which the pause of a tag is never mistaken for another reason."""
+"""The first protocol version in which the pause of a tag is never misclassified as another reason."""
 
 
 class Subscription(Struct, frozen=True):
-    """One receiver of a job, what it is told of, and at which address."""
+    """A receiver of a job's notifications, with the subscribed event types and an optional address override."""
 
     name: str
     receiver: Receiver
@@ -39,7 +39,7 @@ class Subscription(Struct, frozen=True):
 
 
 def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Subscription]:
-    """The receivers of a job. Who runs a command by hand looks at it himself."""
+    """Yield the subscriptions of a job. Ad hoc commands have none, because the user is watching the result."""
     if not job.listed:
         return
     rule = job.notify
@@ -55,17 +55,18 @@ def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Subscri
 
 
 def trouble_of(final: Execution, protocol: int) -> Literal["failure", "missed", ""]:
-    """What is wrong with an execution that has ended for good; "" = nothing, or somebody wanted it."""
+    """Classify a finished execution as `failure` or `missed`; "" if it succeeded, or was stopped or skipped on
+    purpose."""
     if final.status in {Status.FAILED, Status.TIMEOUT}:
         return "failure"
     if final.status is Status.LOST:
         return "failure" if final.started_wall_us else "missed"
     classify = reason_of if protocol >= EXACT_REASONS else prefix_reason_of
     if final.status is Status.SKIPPED and classify(final.reason) in UNINTENDED:
-        return "failure" if final.trigger == "retry" else "missed"  # a retry follows a failure
+        return "failure" if final.trigger == "retry" else "missed"  # a retry implies an earlier failure
     return ""
 
 
 def wants(state: State, job: Job, occasion: EventType) -> bool:
-    """Whether anybody is told when this happens to a job."""
+    """Whether any receiver subscribes to this event type for a job."""
     return any(occasion in told.on for told in who_is_told(state.receivers, job))

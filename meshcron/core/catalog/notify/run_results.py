@@ -1,7 +1,7 @@
-"""Finds the runs whose result an entry decides. Since protocol 4.
+"""Finds the runs whose overall result is determined by a log entry. Since protocol 4.
 
-A run has its result when nothing of it is open and no retry waits. As on the web page, it does not wait for machines
-that are offline. Their catch-up runs, and the true outcomes of lost executions, can change the result later.
+A run has a result when it has no open execution and no pending retry. As on the web page, the result does not wait for
+offline machines. Their catch-up runs, and late results of lost executions, can change it later.
 """
 
 from __future__ import annotations
@@ -20,25 +20,26 @@ from meshcron.domain.model import Execution, Status
 
 
 class Result(Struct, frozen=True):
-    """The result of a run."""
+    """The overall result of a run, as determined by the current log entry."""
 
     about: Ended
-    """The execution that decides it."""
+    """The execution that determines the result."""
     has_just_ended: bool
-    """That execution has ended in this entry."""
+    """True if that execution finished in the current entry."""
     previous: str
-    """The result that a lost execution or an offline machine has changed, as `kind_of` names it; "" = none."""
+    """The earlier result (see `kind_of`) if a lost execution or an offline machine has changed it; otherwise ""."""
 
 
 class RunTracker:
-    """Keeps the records of runs (state/notice_runs.py) up to date."""
+    """Updates the per-run records (state/notice_runs.py) as executions finish, and detects new results."""
 
     def __init__(self, fold: Fold) -> None:
         self._fold = fold
         self._state = fold.state
 
     def results(self) -> dict[str, Result]:
-        """Record what this entry has ended. Returns the new and the changed results by run id."""
+        """Record the executions that the current entry has finished. Returns the new and changed run results, by run
+        id."""
         records, fold = self._state.run_results, self._fold
         ended: defaultdict[str, list[Ended]] = defaultdict(list)
         for one in fold.ended:
@@ -56,26 +57,27 @@ class RunTracker:
         return results
 
     def _new_record(self, final: Execution, ended: Sequence[Ended]) -> RunResult | None:
-        """The record of a run, at the first end that is seen of it. None = the job has no receiver."""
+        """Create a run's record when its first finished execution is seen. Returns None if the job has no receivers."""
         job = ended[0].job if ended else self._state.jobs.get(final.uid)
         if job is None or not any(who_is_told(self._state.receivers, job.job)):
             return None
         track = self._state.tracks.get(job.uid)
-        # The run may have begun before the first receiver, or under an earlier protocol.
+        # The run may have begun before the first receiver was added, or under an earlier protocol version.
         has_failed = final.run_failed or (track is not None and track.failed_run == final.run_id)
         if ended and ended[0].is_late:
             has_failed = final.run_failed or job.last_status != Status.SUCCESS.value
         return RunResult(uid=job.uid, run_id=final.run_id, is_stale=has_failed)
 
     def _undecided(self, uid: int) -> set[str]:
-        """The runs of a job that an offline machine may still start, or that have a lost execution."""
+        """Return the ids of a job's runs whose result can still change, because of an offline machine or a lost
+        execution."""
         owed = (self._state.owed[key] for key in self._state.owed_of.get(uid, ()))
         return {row.run_id for row in owed if row.kind in ("away", "late")}
 
     def _update(self, run: RunResult, ended: Sequence[Ended], *, can_change: bool) -> Result | None:
-        """Add executions to the record of their run. Returns the run's result if it is new."""
+        """Add finished executions to their run's record. Returns the run's result if it is new or has changed."""
         state, records = self._state, self._state.run_results
-        run = records.runs.get(run.run_id, run)  # another run of this entry may have superseded it
+        run = records.runs.get(run.run_id, run)  # another run in this entry may have superseded the record
         for one in ended:
             run = run.add(one.final, is_missed=trouble_of(one.final, state.protocol) == "missed")
         job = ended[0].job if ended else state.jobs.get(run.uid)

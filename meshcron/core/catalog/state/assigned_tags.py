@@ -1,7 +1,7 @@
-"""Keeps the tags that admins assign to machines (`meshcron tag`), apart from those that the agents report.
+"""Stores the tags that admins assign to machines (`meshcron tag`), separately from those that the agents report.
 
-They are stored by the machine's name. A machine that joins again under a new node id, after a damaged database or a
-recovery, therefore keeps its tags and its jobs.
+They are keyed by machine name. A machine that rejoins under a new node id, after database corruption or a recovery,
+therefore keeps its tags and its jobs.
 """
 
 from __future__ import annotations
@@ -14,11 +14,11 @@ from meshcron.formats.rows import Drop, MetaRow, Row
 
 MACHINE_BYTES_MAX = 2 * 1024
 CLUSTER_BYTES_MAX = 200 * 1024
-"""Limits of the assigned tags as JSON. The list of members carries them all, in one message of at most 512 KiB."""
+"""Size limits of the assigned tags as JSON. The member list carries them all, in one message of at most 512 KiB."""
 
 
 def assign(state: State, name: str, changes: Mapping[str, str | None]) -> list[Row]:
-    """Set tags of a machine, and remove those whose value is None. Raises InvalidRequest."""
+    """Set tags on a machine, and remove the tags whose value is None. Raises InvalidRequest if they get too large."""
     merged = {**state.assigned.get(name, {}), **changes}
     tags = {key: value for key, value in sorted(merged.items()) if value is not None}
     if any(value is not None for value in changes.values()):
@@ -28,7 +28,7 @@ def assign(state: State, name: str, changes: Mapping[str, str | None]) -> list[R
 
 
 def rename(state: State, old: str, new: str) -> list[Row]:
-    """A member has changed its name, and takes its tags along."""
+    """Move the assigned tags of a renamed machine to its new name."""
     tags = state.assigned.get(old)
     return forget(state, old) + _store(state, new, tags) if tags and old != new else []
 

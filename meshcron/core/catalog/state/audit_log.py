@@ -1,8 +1,8 @@
-"""Keeps a record of each change that somebody asked for.
+"""The audit log: a record of each change that a user requested.
 
-The leader puts a note into the entry of the change, so a change and its note are committed together. Each agent that
-holds the log makes the record when it applies that entry. Agents of older versions ignore the note. So the records are
-no part of the rows that agents compare, and no decision depends on them.
+The leader attaches a note to the log entry of the change, so both are committed together. Each replica creates the
+record when it applies the entry. Older versions ignore the note, so the records are excluded from the state checksum,
+and no decision depends on them.
 """
 
 from __future__ import annotations
@@ -25,16 +25,16 @@ from meshcron.text.durations import spaced
 
 RECORDS_MAX = 10_000
 CHARS_MAX = 4 * 1024 * 1024
-"""How much is kept; then the oldest record goes. An agent reads all of it when it starts."""
+"""The retention limits, beyond which the oldest record is deleted. An agent reads all records when it starts."""
 
 RECORD_BYTES_MAX = 64 * 1024
-"""A larger record loses its old and new values: a row must fit into a message."""
+"""A larger record is stored without the old and new values, because a row must fit into a message."""
 
 DETAIL_CHARS_MAX = 500
 
 
 def note_of(command: commands.Command, state: State, wall_us: int, leader: str) -> Note | None:
-    """The note for the entry of a command; None where meshcron itself asks."""
+    """Build the audit note for a command. Returns None for an internal command, which has no actor."""
     if not command.actor:
         return None
     action, name, detail = _what(command, state, wall_us)
@@ -43,7 +43,7 @@ def note_of(command: commands.Command, state: State, wall_us: int, leader: str) 
 
 
 def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, str, str]:  # noqa: C901, PLR0912
-    """Action, name and detail. They hold no value of a secret, a receiver or a variable."""
+    """Return the (action, name, detail) of a command for the audit log. They contain no secrets or variable values."""
     match command:
         case commands.PutJob():
             return "job.change" if state.named(command.job.name) else "job.create", command.job.name, ""
@@ -87,8 +87,10 @@ def _what(command: commands.Command, state: State, wall_us: int) -> tuple[str, s
 
 
 def record_of(committed: Committed, state: State) -> Record | None:
-    """The record of an entry that is about to be applied. A call that is repeated has none, and neither has a job that
-    is stored as it was."""
+    """Build the audit record of an entry that is about to be applied.
+
+    Returns None for an entry without a note, for an idempotent retry, and for a job that is stored unchanged.
+    """
     entry = committed.entry
     if not isinstance(entry, entries.Noted) or entry.note is None or (entry.once and first_answer(state, entry.once)):
         return None
@@ -100,20 +102,20 @@ def record_of(committed: Committed, state: State) -> Record | None:
 
 
 def _unlike(job: Job, other: Job) -> Job:
-    """A job with only the fields in which it differs from another one."""
+    """Return a Job with only the fields of `job` that differ from `other`."""
     own = {name: value for name in job.__struct_fields__ if (value := getattr(job, name)) != getattr(other, name)}
     return replace(Job(name="", schedule=""), **own)
 
 
 class AuditLog:
-    """Knows the keys and sizes of the records. The records themselves are on the disk only."""
+    """Stores audit records and enforces their retention limits. Only keys and sizes are kept in memory."""
 
     def __init__(self, meta: Mapping[str, str]) -> None:
         self._kept = deque(sorted((key, len(text)) for key, text in meta.items() if key.startswith(KEY)))
         self._chars = sum(size for _, size in self._kept)
 
     def keep(self, record: Record) -> list[Row]:
-        """The rows that store a record, and drop the oldest ones."""
+        """Return the rows that store a record and delete the oldest records beyond the limits."""
         key, text = key_of(record.index), json_text(record)
         if len(text.encode()) > RECORD_BYTES_MAX:
             text = json_text(Record(record.index, replace(record.note, detail="the values are too large to keep")))

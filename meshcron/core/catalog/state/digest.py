@@ -1,7 +1,7 @@
-"""Finds agents whose rows differ, by a running digest of what the entries came to.
+"""Detects diverged replicas with a running checksum of the rows that each one derives from the log.
 
-Every 60 s the leader names an index, and all heartbeats tell the digest there. An agent that differs from a majority of
-the voters has computed something else, whatever the cause, and begins anew.
+Every 60 s the leader picks a log index, and all heartbeats report the checksum at that index. An agent that differs
+from a majority of the voters has diverged, whatever the cause, and rejoins as a new node.
 """
 
 from __future__ import annotations
@@ -17,43 +17,43 @@ from meshcron.formats.messages import Heartbeat
 from meshcron.formats.rows import MetaRow, Row
 
 COMPARE_US = 60 * SECOND_US
-"""How often rows are compared."""
+"""The interval between checksum comparisons."""
 
 BEGIN_EVERY = 100_000
-"""The digest begins anew with each entry whose index is a multiple of this. Another build of meshcron may write other
-rows for the same entries: a digest that two builds had a part in is void until then."""
+"""The checksum is reset at each log index that is a multiple of this. Different builds of meshcron may write different
+rows for the same entries, so after an upgrade the checksum is invalid until the next reset."""
 
 KEPT = 2048
-"""For how many of the last entries the digest is kept: a follower hears of the index when it is already past it."""
+"""The number of recent checksums kept, because a follower learns the comparison index after it has passed it."""
 
 KEY = "digest"
-"""The key of the digest in `meta`. With the catalog's rows it goes into snapshots."""
+"""The key of the checksum in the `meta` table. It is included in snapshots."""
 
 _encode = msgpack.Encoder().encode
 
 
 class Comparison(Struct, frozen=True):
-    """What a comparison shows."""
+    """The result of comparing this agent's state checksum with those of the voters."""
 
     differ: frozenset[str] = frozenset()
-    """Node ids of the voters whose digest is another one than ours."""
+    """The node ids of the voters whose checksum differs from this agent's."""
     odd: bool = False
-    """A majority of the voters agrees on another one."""
+    """True if a majority of the voters agrees on a different checksum."""
 
 
 class Digest:
-    """The digest of one holder of the log, and the index at which it is compared."""
+    """The running checksum of one replica's state, and the log index at which replicas compare it."""
 
     def __init__(self, build: str, meta: Mapping[str, str], applied_index: int) -> None:
-        """`build`: which version of meshcron computes. `meta`: as it was loaded."""
+        """`build` identifies this version of meshcron. `meta` holds the stored `meta` rows."""
         self._build = build
         self.asked_index = 0
-        """The index at which the leader wants to compare; 0 = none yet."""
+        """The log index that the leader has picked for the comparison; 0 = none yet."""
         self._asked_boot_us = 0
         self.load(meta, applied_index)
 
     def load(self, meta: Mapping[str, str], applied_index: int) -> None:
-        """Go on from rows that were read, or that a snapshot brought."""
+        """Restore the checksum from the `meta` rows of the database or of a snapshot."""
         index, crc, build = (*meta.get(KEY, "").split(" ", 2), "", "", "")[:3]
         self._index = applied_index
         self._is_valid = not applied_index or (index == str(applied_index) and build == self._build)
@@ -61,7 +61,7 @@ class Digest:
         self._kept: deque[int] = deque([self._crc if self._is_valid else 0], maxlen=KEPT)
 
     def add(self, index: int, rows: Sequence[Row]) -> None:
-        """Add the next applied entry and all its rows, in whatever order."""
+        """Update the checksum with the rows of the next applied entry. The order of the rows does not matter."""
         if index % BEGIN_EVERY == 0:
             self._crc, self._is_valid = 0, True
         some = sum([zlib.crc32(_encode(row)) for row in rows])
@@ -70,32 +70,34 @@ class Digest:
         self._kept.append(self._crc if self._is_valid else 0)
 
     def row(self) -> MetaRow:
-        """The row that stores the digest, together with the rows of the last entry."""
+        """Return the `meta` row that stores the checksum. It is written together with the rows of the last entry."""
         return MetaRow(KEY, f"{self._index} {self._crc} {self._build if self._is_valid else ''}")
 
     def at(self, index: int) -> int:
-        """The digest after an entry; 0 = not known (not yet, no more, or void)."""
+        """Return the checksum after the entry at `index`; 0 if it is not computed yet, no longer kept, or invalid."""
         back = self._index - index
         return self._kept[-1 - back] if index and 0 <= back < len(self._kept) else 0
 
-    # comparing
+    # Comparison
 
     def name_index(self, now_boot_us: int) -> None:
-        """Choose, as the leader, the index at which to compare."""
+        """On the leader, pick the current log index for the next comparison if one is due."""
         if now_boot_us - self._asked_boot_us >= COMPARE_US:
             self._asked_boot_us, self.asked_index = now_boot_us, self._index
 
     @property
     def told(self) -> int:
-        """The digest at the index where the leader compares."""
+        """This agent's checksum at the log index that the leader has picked for the comparison."""
         return self.at(self.asked_index)
 
     def differs_from(self, beat: Heartbeat) -> bool:
-        """Whether an agent's digest differs from ours. Mostly it does not, and there is nothing to judge."""
+        """Whether the checksum in a heartbeat differs from this agent's. This is a cheap check before a full
+        comparison."""
         return beat.digest not in (0, self.told) and beat.digest_index == self.asked_index and bool(self.told)
 
     def judge(self, beats: Collection[Heartbeat], voters: frozenset[str]) -> Comparison:
-        """Compare with what other voters say (`beats`: their last ones, of the same build only)."""
+        """Compare this agent's checksum with those in `beats`, the last heartbeats of the voters that run the same
+        build."""
         ours = self.told
         if not ours:
             return Comparison()

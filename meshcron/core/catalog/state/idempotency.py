@@ -1,8 +1,6 @@
-"""Keeps the first answers to calls that may be repeated. They are a part of the committed state, so they outlive a
-leader.
+"""Caches the responses to requests with an idempotency key. The cache is replicated, so it survives a leader change.
 
-Their times are those of the entries, in cluster time. So every agent with the log forgets the same answers with the
-same entry.
+Expiry uses the cluster time in log entries, so every replica evicts the same responses at the same entry.
 """
 
 from __future__ import annotations
@@ -19,13 +17,13 @@ from meshcron.formats.entries import Once
 from meshcron.formats.rows import CallRow, Drop, Row
 
 REPEAT_US = 600 * SECOND_US
-"""How long a repeated call gets the first answer (10 min)."""
+"""How long a repeated request gets the original response (10 min)."""
 
 CALLS_MAX = 4096
-"""How many answers are kept. In a storm of writes the oldest go before their time."""
+"""The maximum number of cached responses. Under heavy writes, the oldest are evicted early."""
 
 CALLS_BYTES_MAX = 8 * 1024 * 1024
-"""How many bytes of answers are kept. Most have 1-2 KB; one about a job of 64 KiB is as large as the job."""
+"""The maximum total size of cached responses. Most have 1-2 KB, but a response is as large as its job, up to 64 KiB."""
 
 _KINDS: dict[str, type] = {
     "job": JobResponse,
@@ -40,24 +38,24 @@ _encoder = msgspec.json.Encoder()
 
 
 def first_answer(state: State, once: Once) -> CallRow | None:
-    """The answer that this call got within REPEAT_US, None where it is a new one."""
+    """Return the cached response for an idempotency key, or None if the key is new or has expired."""
     row = state.calls.get(once.key)
     return None if row is None or once.cluster_us - row.cluster_us > REPEAT_US else row
 
 
 def outcome_of(row: CallRow) -> object:
-    """The answer itself, as the call got it."""
+    """Decode a cached response."""
     return msgspec.json.decode(row.answer, type=_KINDS[row.kind])
 
 
 def keep_answer(state: State, once: Once, index: int, outcome: object) -> list[Row]:
-    """Remember what the entry at `index` was answered with; errors and calls to decide again stored nothing."""
+    """Cache the response to the entry at `index`, and return the rows to write. Errors are not cached."""
     kind = next((name for name, one in _KINDS.items() if isinstance(outcome, one)), "")
     if not kind:
         return []
     rows = forget_answers(state, once.cluster_us)
     if once.key in state.calls:
-        state.remove_call(once.key)  # an old one: the new one takes its place at the end of the order
+        state.remove_call(once.key)  # an expired response: the new one goes to the end of the eviction order
     row = CallRow(once.key, index, once.cluster_us, kind, _encoder.encode(outcome).decode())
     row = _without_credentials(state, row)
     state.add_call(row)
@@ -68,7 +66,7 @@ def keep_answer(state: State, once: Once, index: int, outcome: object) -> list[R
 
 
 def mask_answers(state: State) -> list[Row]:
-    """Remove the credentials of receivers from the answers that were kept under an earlier protocol."""
+    """Redact the credentials of receivers in responses that were cached under an earlier protocol version."""
     changed = [new for old in state.calls.values() if (new := _without_credentials(state, old)) != old]
     for row in changed:
         state.call_bytes += len(row.answer) - len(state.calls[row.key].answer)
@@ -77,7 +75,8 @@ def mask_answers(state: State) -> list[Row]:
 
 
 def _without_credentials(state: State, row: CallRow) -> CallRow:
-    """A repeated call still gets the same response, because no response shows credentials."""
+    """Redact a receiver's credentials in a cached response. Clients see no difference, since responses never show
+    them."""
     if row.kind != "resource" or state.protocol < ENCRYPTED_SINCE:
         return row
     resource = msgspec.json.decode(row.answer, type=Resource)
@@ -89,7 +88,7 @@ def _without_credentials(state: State, row: CallRow) -> CallRow:
 
 
 def forget_answers(state: State, cluster_us: int) -> list[Row]:
-    """Forget the answers that nobody gets any more at this instant."""
+    """Evict the cached responses that have expired at `cluster_us`."""
     dropped: list[Row] = []
     while state.calls and cluster_us - next(iter(state.calls.values())).cluster_us > REPEAT_US:
         dropped += _drop_oldest(state)

@@ -1,7 +1,7 @@
-"""Locks: runs of jobs that name the same lock never run together.
+"""Named locks: runs of jobs with the same `lock` never overlap.
 
-A run takes the lock of its job when it is launched. It keeps that lock until nothing of the run is open and no retry is
-owed, whatever happens to its job meanwhile. A run has one lock at most, so no two runs can wait for each other.
+A run acquires its job's lock when it is launched. It holds the lock until it has no open execution and no pending
+retry, even if the job is edited or deleted. A run holds at most one lock, so there can be no deadlock.
 """
 
 from __future__ import annotations
@@ -29,48 +29,50 @@ _decoder = msgspec.json.Decoder(Holder)
 
 
 class Locks(Struct):
-    """The locks of the cluster: who holds them, and which jobs name them."""
+    """The cluster's named locks: the runs that hold them, and the jobs that use them."""
 
     holders: dict[str, Holder] = {}
-    """By the name of the lock."""
+    """The holder of each lock, by lock name."""
     runs: dict[str, str] = {}
-    """The lock that a run holds."""
+    """The name of the lock that each run holds, by run id."""
     jobs: dict[str, set[int]] = {}
-    """The uids of the jobs that name a lock."""
+    """The uids of the jobs that use each lock, by lock name."""
     waiting: dict[int, int] = {}
     """How many runs of each job wait for its lock, by uid."""
 
     def load(self, meta: dict[str, str]) -> None:
-        """Take the holders from the rows of `meta`."""
+        """Restore the lock holders from the `meta` rows."""
         for key, text in meta.items():
             if key.startswith(LOCK):
                 self._hold(_decoder.decode(text))
 
     def add_job(self, uid: int, job: Job) -> None:
-        """A job becomes visible."""
+        """Register a job as a user of its lock, if it has one."""
         if job.lock:
             self.jobs.setdefault(job.lock, set()).add(uid)
 
     def remove_job(self, uid: int, job: Job) -> None:
-        """A job is deleted, or makes room for its next definition."""
+        """Unregister a job from its lock, when the job is deleted or replaced by a new revision."""
         if job.lock:
             self.jobs[job.lock].discard(uid)
             if not self.jobs[job.lock]:
                 del self.jobs[job.lock]
 
     def count_waiting(self, row: PendingRow, change: int) -> None:
-        """A run begins (1) or ends (-1) to wait for the lock of its job."""
+        """Adjust the number of a job's runs that wait for its lock. `change` is 1 when `row` is added, and -1 when
+        removed."""
         if row.kind == "lock":
             self.waiting[row.uid] = self.waiting.get(row.uid, 0) + change
             if not self.waiting[row.uid]:
                 del self.waiting[row.uid]
 
     def lets_in(self, job: Job, intent: Intent) -> bool:
-        """Whether a run may start: its job names no lock, the lock is free, or the run holds one already."""
+        """Whether an intent may launch its run: the job has no lock, the lock is free, or the run already holds a
+        lock."""
         return not intent.targets or is_free(self, job, intent.run_id)
 
     def take(self, uid: int, job: Job, run_id: str) -> list[Row]:
-        """A run starts, and takes the lock of its job."""
+        """Acquire the job's lock for a run that is starting, and return the rows to write."""
         if not job.lock or run_id in self.runs:
             return []
         holder = Holder(job.lock, uid, run_id)
@@ -82,7 +84,8 @@ class Locks(Struct):
         self.runs[holder.run_id] = holder.lock
 
     def release(self, run_ids: Iterable[str], goes_on: Callable[[str], object]) -> list[Row]:
-        """Free the locks of those of these runs that are over."""
+        """Release the locks held by those of `run_ids` that have finished. `goes_on` says whether a run is still
+        active."""
         over = [run_id for run_id in sorted(self.runs.keys() & set(run_ids)) if not goes_on(run_id)]
         free = tuple(self.runs.pop(run_id) for run_id in over)
         for lock in free:
@@ -91,5 +94,5 @@ class Locks(Struct):
 
 
 def is_free(locks: Locks, job: Job, run_id: str = "") -> bool:
-    """Whether no other run holds the lock of a job. `run_id`: of the run that asks, "" where it is a new one."""
+    """Whether a job's lock is available to a run. `run_id` identifies that run; "" = a new run."""
     return not job.lock or job.lock not in locks.holders or run_id in locks.runs

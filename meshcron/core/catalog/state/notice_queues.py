@@ -1,7 +1,6 @@
-"""Keeps the notices that wait for each address, and the message that is being sent there.
+"""The notification queues: the notices waiting for each address, and the message currently being delivered there.
 
-Each notice is a row of `meta` of its own, and so is the head of each queue. A burst of failures writes every notice
-once.
+Each notice and each queue header is a separate `meta` row, so a burst of failures writes every notice only once.
 """
 
 from __future__ import annotations
@@ -20,81 +19,82 @@ from meshcron.domain.notices import Delivery, EventType, Message, Notice, Receiv
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 WAITING_MAX = 100
-"""How many notices wait for one address. Of older ones only the number is kept."""
+"""The maximum number of queued notices per address. Older ones are dropped and counted."""
 
 WAITING_IN_ALL_MAX = 1000
-"""How many notices wait in the whole cluster. Each has some 5 KB with its output."""
+"""The maximum number of queued notices in the cluster. Each takes about 5 KB with its output."""
 
 QUEUES_MAX = 1000
-"""How many addresses are remembered: each owner of a job may have one. Those for which something waits all stay."""
+"""The maximum number of queues kept; each job owner may have one. Only empty queues are evicted."""
 
 TOGETHER_US = MINUTE_US
-"""After a message about trouble, other trouble waits for this long, and then comes in one message."""
+"""After a message about a problem, further problems are held for this long and then sent in one message."""
 
 TROUBLE: frozenset[EventType] = frozenset({"failure", "missed", "late", "long"})
 
 RETRY_US = 10 * SECOND_US
-"""How long the second try waits. The pause doubles with each try."""
+"""The delay before the first retry of a delivery. It doubles with each attempt."""
 
 RETRY_MAX_US = 60 * MINUTE_US
 
 GIVE_UP_US = 24 * 60 * MINUTE_US
-"""How long a message is tried."""
+"""How long a message is retried before it is abandoned."""
 
 SAID_CHARS_MAX = 300
-"""How much is kept of what went wrong with a delivery."""
+"""The maximum stored length of a delivery error."""
 
 QUEUE = "notices "
-"""The rows of `meta` with the head of a queue begin with this; the receiver and the address follow."""
+"""The key prefix of the `meta` rows that hold queue headers. The receiver and the address follow."""
 
 WAITING = "notice "
-"""The rows of `meta` with a waiting notice begin with this; its number follows."""
+"""The key prefix of the `meta` rows that hold queued notices. The notice's number follows."""
 
 Address = tuple[str, str]
-"""The name of a receiver, and an address instead of the receiver's own or "" (Message)."""
+"""A delivery target: (receiver name, address that overrides the receiver's own, or "")."""
 
 
 class QueuedNotice(Struct, frozen=True, array_like=True):
-    """A notice that waits for its message. Its number rises from notice to notice, also over queues."""
+    """A notice that is waiting to be sent. `number` increases across all queues."""
 
     number: int
     receiver: str
     to: str
     due_cluster_us: int
-    """It may wait until then, so that a job that fails every minute does not send a message every minute."""
+    """The notice may be held until this time, so that a job that fails every minute does not send a message every
+    minute."""
     notice: Notice
     rest: tuple[Notice, ...] = ()
-    """What a daily summary says of each job."""
+    """For a daily summary, the notices about the individual jobs."""
 
 
 class Head(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """What is known of a queue besides its notices. Every instant is cluster time; 0 = none."""
+    """The delivery state of one notification queue. All times are cluster time; 0 = not set."""
 
     receiver: str
     to: str = ""
     message: str = ""
-    """The id of the message that is being sent; "" = none."""
+    """The id of the message currently being delivered; "" = none."""
     taken: int = 0
-    """How many notices are in that message: the oldest ones."""
+    """The number of notices in the current message, which are the oldest in the queue."""
     taken_omitted: int = 0
-    """`omitted` of that message."""
+    """The `omitted` count of the current message."""
     omitted: int = 0
-    """How many notices were dropped since that message, because too many waited."""
+    """The number of notices dropped since the current message was built, because the queue was full."""
     is_trying: bool = False
-    """A try has begun, and nobody knows yet how it went."""
+    """True while a delivery attempt is in progress."""
     tries: int = 0
     first_us: int = 0
-    """When the message was tried first."""
+    """When the first attempt for the current message began."""
     tried_us: int = 0
-    """When the last try began."""
+    """When the last attempt began."""
     next_us: int = 0
-    """Not before this is there another try."""
+    """The earliest time of the next attempt."""
     calm_us: int = 0
-    """Until then, trouble waits for other trouble (TOGETHER_US)."""
+    """Until this time, notices about problems are held for batching (TOGETHER_US)."""
     said: str = ""
-    """Why the last try failed; "" = it did not."""
+    """The error of the last attempt; "" = it succeeded."""
     given_up: int = 0
-    """How many notices were given up since the receiver last took a message."""
+    """The number of notices abandoned since the last successful delivery."""
 
     @property
     def address(self) -> Address:
@@ -102,20 +102,22 @@ class Head(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class Queue(Struct):
-    """All that waits for one address, oldest first."""
+    """The notices queued for one address, oldest first, and their delivery state."""
 
     head: Head
     waiting: dict[int, QueuedNotice] = {}
 
     def due_us(self, *, alone: bool) -> int | None:
-        """When the next message or try is due, in cluster time; None = there is nothing to send. `alone`: each notice
-        is a message of its own, and waits for no other."""
+        """Return the cluster time at which the next message or retry is due, or None if there is nothing to send.
+
+        With `alone`, each notice is sent as its own message, without batching.
+        """
         head = self.head
         if head.message:
             return 0 if head.is_trying else head.next_us
         if not self.waiting:
             return None
-        next_us = min(head.next_us, head.tried_us + RETRY_US)  # a new message does not inherit a long pause
+        next_us = min(head.next_us, head.tried_us + RETRY_US)  # a new message does not inherit a long backoff
         if alone:
             return max(next_us, next(iter(self.waiting.values())).notice.not_before_us)
         # Messages keep the order of their notices, so a tick that is not due yet also delays the notices behind it.
@@ -123,25 +125,26 @@ class Queue(Struct):
         return max(next_us, min(map(max, ticks_us, map(self._notice_due_us, self.waiting.values()))))
 
     def untaken_due_us(self) -> int | None:
-        """When the first notice behind the current message is due; None = there is none."""
+        """Return when the first notice that is not in the current message is due, or None if there is none."""
         return min(map(self._notice_due_us, self.untaken()), default=None)
 
     def _notice_due_us(self, one: QueuedNotice) -> int:
         return max(one.due_cluster_us, self.head.calm_us if one.notice.occasion in TROUBLE else 0)
 
     def untaken(self) -> Iterable[QueuedNotice]:
-        """The notices that are in no message yet, oldest first."""
+        """Return the queued notices that are not part of the current message, oldest first."""
         return list(self.waiting.values())[self.head.taken :]
 
     def message(self) -> Message:
-        """The message that is being sent."""
+        """Build the message that is currently being delivered."""
         head = self.head
         taken = list(self.waiting.values())[: head.taken]
         notices = tuple(notice for one in taken for notice in (one.notice, *one.rest))
         return Message(id=head.message, receiver=head.receiver, to=head.to, notices=notices, omitted=head.taken_omitted)
 
     def delivery(self, offset_us: int) -> Delivery | None:
-        """How the last try went; None = there was none. `offset_us`: wall time minus cluster time."""
+        """Return the status of the last delivery attempt, or None if there was none. `offset_us` is wall minus cluster
+        time."""
         head = self.head
         if not head.tried_us:
             return None
@@ -165,7 +168,7 @@ _receiver = msgspec.json.Decoder(Receiver)
 
 
 def receivers_of(resources: Iterable[Resource]) -> dict[str, Receiver]:
-    """The receivers among some resources, by name. One that this build cannot read is told nothing."""
+    """Decode the receivers among `resources`, by name. Receivers that this build cannot decode are ignored."""
     found: dict[str, Receiver] = {}
     for one in resources:
         if one.kind == "receiver":
@@ -175,16 +178,16 @@ def receivers_of(resources: Iterable[Resource]) -> dict[str, Receiver]:
 
 
 def is_alone(receiver: Receiver) -> bool:
-    """Whether each notice for a receiver is a message of its own: a ping tells of one run."""
+    """Whether a receiver gets each notice as its own message. This is true for pings, which report on a single run."""
     return receiver.kind == "ping"
 
 
 class NoticeQueues(Struct):
-    """The queues of all addresses. Every change returns the rows to write."""
+    """The notification queues of all addresses. Every method that changes them returns the rows to write."""
 
     queues: dict[Address, Queue] = {}
     count: int = 0
-    """How many notices wait in all."""
+    """The total number of queued notices."""
 
     @staticmethod
     def load(meta: Mapping[str, str]) -> NoticeQueues:
@@ -207,15 +210,15 @@ class NoticeQueues(Struct):
         return [Drop("meta", tuple(f"{WAITING}{number}" for number in numbers))] if numbers else []
 
     def deliveries(self, offset_us: int) -> list[Delivery]:
-        """How the last try went at each address, by name. `offset_us`: wall time minus cluster time."""
+        """Return the status of the last delivery attempt for each address, sorted. `offset_us` is wall minus cluster
+        time."""
         found = (queue.delivery(offset_us) for _, queue in sorted(self.queues.items()))
         return [one for one in found if one is not None]
 
-    # notices in
+    # Queueing notices
 
     def add(self, one: QueuedNotice, *, alone: bool) -> list[Row]:
-        """Let a notice wait. Trouble that goes on takes the place of its older notice, so a queue does not fill with
-        one job."""
+        """Queue a notice. A recurring problem replaces its older notice, so that one job cannot fill the queue."""
         rows: list[Row] = []
         queue = self.queues.get((one.receiver, one.to))
         if queue is None:
@@ -224,8 +227,8 @@ class NoticeQueues(Struct):
             rows += self._put(queue, queue.head)
         older = [old for old in queue.untaken() if _goes_on(old.notice, one.notice, alone=alone)]
         if tick_us := one.notice.not_before_us:
-            # A notice that must wait replaces none that can be sent before it. Otherwise frequent ticks would delay
-            # their message for ever.
+            # A deferred notice never replaces one that can be sent earlier. Otherwise frequent ticks would delay the
+            # message forever.
             older = [old for old in older if old.notice.occasion == one.notice.occasion]
             if any(max(old.due_cluster_us, old.notice.not_before_us) < tick_us for old in older):
                 return rows
@@ -238,13 +241,13 @@ class NoticeQueues(Struct):
         if len(queue.waiting) - queue.head.taken > WAITING_MAX:
             rows += self._omit_oldest(queue)
         elif self.count > WAITING_IN_ALL_MAX:
-            # By address, too: after a restart the queues are in another order.
+            # Break ties by address, because the queues are in a different order after a restart.
             fullest = max(self.queues.values(), key=lambda one: (len(one.waiting) - one.head.taken, one.head.address))
             rows += self._omit_oldest(fullest)
         return rows
 
     def _forget_idle(self) -> list[Row]:
-        """Make room for a queue: forget the one that was used longest ago and has nothing waiting."""
+        """Evict the least recently used empty queue if the number of queues has reached its limit."""
         idle = [queue for queue in self.queues.values() if not queue.waiting]
         if len(self.queues) < QUEUES_MAX or not idle:
             return []
@@ -256,15 +259,16 @@ class NoticeQueues(Struct):
         return [*dropped, Drop("meta", (f"{QUEUE}{address[0]} {address[1]}",))]
 
     def _omit_oldest(self, queue: Queue) -> list[Row]:
-        """Drop the oldest notice of a queue that is in no message yet, and count it."""
+        """Drop the oldest notice that is not part of the current message, and count it as omitted."""
         oldest = next(iter(queue.untaken()))
         head = replace(queue.head, omitted=queue.head.omitted + 1)
         return self._drop(queue, [oldest]) + self._put(queue, head)
 
-    # messages out
+    # Delivering messages
 
     def begin_try(self, address: Address, now_us: int, cluster: str, *, alone: bool) -> list[Row]:
-        """Begin to send the message of an address. If there is none, all that waits becomes one."""
+        """Record the start of a delivery attempt. If the address has no current message, build one from the due
+        notices."""
         queue = self.queues.get(address)
         if queue is None or not queue.waiting:
             return []
@@ -293,7 +297,8 @@ class NoticeQueues(Struct):
         return self._put(queue, tried)
 
     def end_try(self, message: str, address: Address, now_us: int, said: str) -> list[Row]:
-        """A try has ended. What was taken is forgotten, and so is what was tried for a day."""
+        """Record the result of a delivery attempt. The message is removed if it was delivered or has failed for a
+        day."""
         queue = self.queues.get(address)
         if queue is None or queue.head.message != message:
             return []
@@ -312,10 +317,10 @@ class NoticeQueues(Struct):
         )
         return self._drop(queue, over) + self._put(queue, head)
 
-    # receivers
+    # Changes of receivers
 
     def retry_now(self, receiver: str) -> list[Row]:
-        """A receiver was changed: what waits for it is tried at once."""
+        """Reset the retry backoff of a receiver's queues, after the receiver was changed."""
         rows: list[Row] = []
         for queue in self.queues.values():
             if queue.head.receiver == receiver and queue.head.next_us:
@@ -323,20 +328,20 @@ class NoticeQueues(Struct):
         return rows
 
     def forget(self, receiver: str) -> list[Row]:
-        """A receiver is gone, and all that waits for it."""
+        """Delete all queues of a deleted receiver."""
         theirs = [address for address in self.queues if address[0] == receiver]
         return [row for address in theirs for row in self._forget(address)]
 
 
 def _together(waiting: list[Notice], *, alone: bool) -> list[Notice]:
-    """The notices of the next message. A daily summary is a message of its own."""
+    """Select the notices for the next message. A daily summary is always sent as its own message."""
     if alone or waiting[0].occasion == "digest":
         return waiting[:1]
     return list(takewhile(lambda one: one.occasion != "digest", waiting))[:WAITING_MAX]
 
 
 def _goes_on(old: Notice, new: Notice, *, alone: bool) -> bool:
-    """Whether a new notice says all that an older one says."""
+    """Whether a new notice supersedes an older one, because it reports the same recurring event."""
     if old.job != new.job:
         return False
     if alone:

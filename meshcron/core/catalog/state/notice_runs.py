@@ -1,6 +1,6 @@
-"""Collects the outcomes of a run until its result (domain/results.py) is known. Since protocol 4.
+"""Collects the outcomes of a run's executions until the run's result (domain/results.py) is known. Since protocol 4.
 
-A run has a row only while it has ended on some machines and its result can still change.
+A run has a row only while it has finished on some machines and its result can still change.
 """
 
 from __future__ import annotations
@@ -16,25 +16,27 @@ from meshcron.domain.results import FAILURES, worst
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 RUN_RESULT = "run_result "
-"""The prefix of the rows of `meta` that hold a RunResult. The run's id follows."""
+"""The key prefix of the `meta` rows that hold a RunResult. The run's id follows."""
 
 
 class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """What is known about the result of one run."""
+    """The outcomes collected so far for one run, from which its overall result is computed."""
 
     uid: int
     run_id: str
     examples: dict[str, Execution] = {}
-    """One execution for each outcome that has occurred."""
+    """One example execution for each status that has occurred."""
     lost: tuple[str, ...] = ()
-    """The ids of the lost executions. Their true outcomes may still arrive."""
+    """The ids of the lost executions. Their real results may still arrive."""
     is_stale: bool = False
-    """A success must not be reported: the run has failed before this record began, or a later run has a result."""
+    """True if a success must not be reported: the run failed before this record existed, or a later run has a
+    result."""
     reported: str = ""
-    """The last result that was reported, as `kind_of` names it; "" = none."""
+    """The last result that was reported, as returned by `kind_of`; "" = none."""
 
     def add(self, final: Execution, *, is_missed: bool) -> RunResult:
-        """Add an execution that no other attempt follows. Of the skipped ones, only unintended ones are kept."""
+        """Return a copy that includes a finished execution that will not be retried. A skipped one counts only if
+        `is_missed`."""
         examples, lost = dict(self.examples), tuple(one for one in self.lost if one != final.id)
         status = outcome_of(final)
         if status is Status.LOST:
@@ -46,7 +48,8 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
         return replace(self, examples=examples, lost=lost)
 
     def decisive(self, just_ended: Iterable[Execution]) -> Execution | None:
-        """An execution with the run's result, preferably one that just ended. None = it was skipped on purpose."""
+        """Return an execution that has the run's result, preferably from `just_ended`; None if the run was skipped on
+        purpose."""
         if not self.examples:
             return None
         result = worst(self.examples)
@@ -55,12 +58,13 @@ class RunResult(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 def outcome_of(final: Execution) -> Status:
-    """What an execution contributes to its run. A retry that did not start leaves the run failed."""
+    """Return the status that an execution contributes to its run. A skipped retry counts as a failure."""
     return Status.FAILED if final.status is Status.SKIPPED and final.trigger == "retry" else final.status
 
 
 def kind_of(decisive: Execution) -> str:
-    """`failed` for all kinds of failure, or else the outcome. A run is reported again only if this changes."""
+    """Return an execution's status, with all kinds of failure mapped to `failed`. A run is reported again if this
+    changes."""
     outcome = outcome_of(decisive)
     return Status.FAILED.value if outcome in FAILURES else outcome.value
 
@@ -70,7 +74,7 @@ _encode = msgspec.json.Encoder().encode
 
 
 class RunResults(Struct):
-    """The records of all runs. Every change returns the rows to write."""
+    """The RunResult records of all undecided runs. Every method that changes them returns the rows to write."""
 
     runs: dict[str, RunResult] = {}
     jobs: dict[int, set[str]] = {}
@@ -105,7 +109,7 @@ class RunResults(Struct):
         return [row for run_id in sorted(self.jobs.get(uid, ())) for row in self.drop(run_id)]
 
     def supersede(self, uid: int) -> list[Row]:
-        """Another run of a job has a result, so a late success of a reported run is no longer news."""
+        """Mark a job's reported runs as stale when another run has a result, so that a late success is not reported."""
         runs = [self.runs[run_id] for run_id in sorted(self.jobs.get(uid, ()))]
         return [
             row for run in runs if run.reported and not run.is_stale for row in self.put(replace(run, is_stale=True))

@@ -1,4 +1,4 @@
-"""Remembers what was told of each job: its failures in a row, and when trouble that goes on is told again."""
+"""The notification state of each job: its consecutive failures, and the backoff for reporting a recurring problem."""
 
 from __future__ import annotations
 
@@ -12,71 +12,71 @@ from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US
 from meshcron.domain.notices import EventType
 
 AGAIN_US = MINUTE_US
-"""Trouble that goes on is told again after this time at the earliest, then after four times as long, and so on."""
+"""The minimum delay before a recurring problem is reported again. The delay quadruples with each report."""
 
 AGAIN_MAX_US = 12 * 60 * MINUTE_US
-"""The longest such time. A job that fails every day is told every day."""
+"""The maximum delay between reports of a recurring problem, so a job that fails every day is reported every day."""
 
 WELL_US = 15 * MINUTE_US
-"""Trouble is told at once again when the job has gone well for this long."""
+"""After a job has been healthy for this long, its next problem is reported immediately."""
 
 DURATIONS_MAX = 10
-"""How many of its last good runs tell how long a job usually takes."""
+"""The number of recent successful runs from which a job's usual duration is computed."""
 
 TRACK = "track "
-"""The rows of `meta` about what was told of a job begin with this; its uid follows."""
+"""The key prefix of the `meta` rows that hold a job's notification state. The job's uid follows."""
 
 
 class Repeats(Struct, frozen=True, array_like=True):
-    """When one kind of trouble of one job is told again, in cluster time."""
+    """The backoff state for repeated notifications about one event type of one job, in cluster time."""
 
     next_us: int
     pause_us: int
     is_held: bool = False
-    """A notice waits for `next_us`."""
+    """True if a notice is being held until `next_us`."""
 
     def tell(self, now_us: int) -> tuple[int, Repeats]:
-        """When trouble of now is told, and what holds from then on."""
+        """Return when to report a problem that occurred at `now_us`, and the updated backoff state."""
         longer_us = min(AGAIN_MAX_US, 4 * self.pause_us)
         if now_us >= self.next_us + AGAIN_MAX_US:
             return now_us, first_told(now_us)
         known = self
-        if self.is_held and now_us >= self.next_us:  # the notice that was held is on its way
+        if self.is_held and now_us >= self.next_us:  # the held notice is now being sent
             known = Repeats(self.next_us + longer_us, longer_us)
         if now_us < known.next_us:
             return known.next_us, replace(known, is_held=True)
         return now_us, Repeats(now_us + longer_us, longer_us)
 
     def ended_well(self, now_us: int) -> Repeats:
-        """The job has gone well."""
+        """Return the backoff state after a successful run, which caps the remaining delay at WELL_US."""
         return replace(self, next_us=min(self.next_us, now_us + WELL_US), pause_us=min(self.pause_us, WELL_US))
 
 
 def first_told(now_us: int) -> Repeats:
-    """Trouble is told for the first time, or for the first time in a long while."""
+    """Return the initial backoff state, for a problem that is reported for the first time or after a long gap."""
     return Repeats(now_us + AGAIN_US, AGAIN_US)
 
 
 class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """What was told of one job."""
+    """The notification state of one job: failure counts, backoff timers and recent run durations."""
 
     uid: int
     failures: int = 0
-    """How many runs have failed in a row."""
+    """The number of consecutive failed runs."""
     missed: int = 0
-    """How many ticks in a row did not start."""
+    """The number of consecutive missed ticks."""
     failed_run: str = ""
-    """The last run that has failed, on whatever agent."""
+    """The id of the last run that failed on any machine."""
     is_told: bool = False
-    """Somebody was told that the job fails, so its next success is a recovery."""
+    """True if a failure was reported, so the next success is reported as a recovery."""
     repeats: dict[str, Repeats] = {}
-    """By kind of trouble."""
+    """The backoff state by event type."""
     durations_us: tuple[int, ...] = ()
-    """How long its last good runs took, the newest last. Only kept if somebody wants to be told of long runs."""
+    """The durations of the last successful runs, newest last. Kept only if a receiver subscribes to `long` events."""
     watched: tuple[tuple[str, str], ...] = ()
-    """(kind, run) of open runs that were told to be late or long."""
+    """The (event type, run id) of the unfinished runs that were already reported as late or long."""
     unmatched: tuple[int, int] | None = None
-    """The job's revision and the tick of the last notification that no machine can run it. Since protocol 4."""
+    """The job's revision and the tick of the last notification that no machine can run the job. Since protocol 4."""
 
     def is_reminder_due(self, revision: int, tick_wall_us: int, next_wall_us: int) -> bool:
         """Whether to report a tick that no machine can run: the first one of a revision, and then one each day."""
@@ -87,19 +87,19 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         return abs(tick_wall_us - self.unmatched[1]) >= DAY_US - slack_us
 
     def tell(self, trouble: EventType, now_us: int) -> tuple[int, Track]:
-        """When trouble of now is told, and what is known of the job from then on."""
+        """Return when to report a problem that occurred at `now_us`, and the job's updated notification state."""
         before = self.repeats.get(trouble)
         due_us, then = before.tell(now_us) if before else (now_us, first_told(now_us))
         return due_us, replace(self, repeats={**self.repeats, trouble: then})
 
     def ended_well(self, now_us: int) -> Track:
-        """What is known of the job once a run has gone well everywhere."""
+        """Return the job's notification state after a run has succeeded on all its machines."""
         recent = {kind: one for kind, one in self.repeats.items() if now_us < one.next_us + AGAIN_MAX_US}
         repeats = {kind: one.ended_well(now_us) for kind, one in recent.items()}
         return replace(self, failures=0, missed=0, failed_run="", is_told=False, repeats=repeats)
 
     def held_us(self) -> int:
-        """Until when a notice about a failure is held; 0 = none is. Its recovery is told together with it."""
+        """Return until when a failure notice is held, or 0 if none is. A recovery notice is sent together with it."""
         failure = self.repeats.get("failure")
         return failure.next_us if failure and failure.is_held else 0
 
@@ -108,6 +108,6 @@ _decoder = msgspec.json.Decoder(Track)
 
 
 def load_tracks(meta: Mapping[str, str]) -> dict[int, Track]:
-    """What is known of each job, by its uid."""
+    """Load the notification state of each job from the `meta` rows, by job uid."""
     tracks = [_decoder.decode(text) for key, text in meta.items() if key.startswith(TRACK)]
     return {track.uid: track for track in tracks}

@@ -1,6 +1,6 @@
-"""The committed state of the cluster in memory: jobs, open executions, owed runs, members, tokens, clock, pause.
+"""The replicated cluster state in memory: jobs, open executions, pending runs, members, tokens, clock and pauses.
 
-It only holds and finds. Only `catalog.py` changes it, entry by entry.
+This module only stores and looks up data. Only the catalog changes the state, one log entry at a time.
 """
 
 from __future__ import annotations
@@ -31,10 +31,10 @@ _job_decoder = msgspec.json.Decoder(Job)
 _description: msgspec.json.Decoder[Described] = msgspec.json.Decoder(Described)
 
 DESCRIPTION = "tags "
-"""The rows of `meta` that hold the tags and facts of a member begin with this; its roster number follows."""
+"""The key prefix of the `meta` rows that hold a member's tags and host attributes. The member number follows."""
 
 ASSIGNED = "assigned "
-"""The rows of `meta` that hold the tags which admins assigned to a machine begin with this; its name follows."""
+"""The key prefix of the `meta` rows that hold a machine's admin-assigned tags. The machine's name follows."""
 
 _tags: msgspec.json.Decoder[dict[str, str]] = msgspec.json.Decoder(dict[str, str])
 
@@ -43,16 +43,16 @@ _resource: msgspec.json.Decoder[Resource] = msgspec.json.Decoder(Resource)
 _paused: msgspec.json.Decoder[Paused] = msgspec.json.Decoder(Paused)
 
 PAUSED = "paused "
-"""The rows of `meta` that tell more of a pause begin with this; the tag of its machines follows."""
+"""The key prefix of the `meta` rows that hold the details of a pause. The paused tag follows."""
 
 DRILL = "drill"
-"""This row of `meta` exists from `restore --as-new-cluster` until the cluster is resumed."""
+"""The key of the `meta` row that exists from `restore --as-new-cluster` until the cluster is resumed."""
 
 RESOURCE = "resource "
-"""The rows of `meta` that hold a resource begin with this; its kind and its name follow."""
+"""The key prefix of the `meta` rows that hold a resource. Its kind and name follow."""
 
 DOWN = "down "
-"""The rows of `meta` for the machines that were reported as down begin with this; the name follows."""
+"""The key prefix of the `meta` rows for machines that were reported as offline. The machine's name follows."""
 
 OUTAGE_CLOSED = "outage_closed"
 
@@ -60,7 +60,8 @@ Key = TypeVar("Key")
 
 
 class JobState(msgspec.Struct):
-    """A job and what the cluster knows of it. `next_wall_us` 0 = never."""
+    """A job's definition with its schedule position, counters and open executions. `next_wall_us` is 0 without a next
+    tick."""
 
     job: Job
     uid: int
@@ -78,7 +79,7 @@ class JobState(msgspec.Struct):
     open_ids: set[str] = set()
 
     def state_row(self) -> JobStateRow:
-        """The row of everything but the definition."""
+        """Return the database row with the job's schedule position and counters."""
         return JobStateRow(
             self.uid,
             self.epoch,
@@ -94,28 +95,28 @@ class JobState(msgspec.Struct):
 
 
 def job_row(state: JobState, *, current: bool = True, hidden: bool = False) -> JobRow:
-    """The row of a definition at its present revision."""
+    """Return the database row with a job's definition at its current revision."""
     definition = json_text(state.job)
     return JobRow(state.uid, state.revision, state.job.name, definition, current, hidden, state.created_wall_us)
 
 
 def description_key(number: int) -> str:
-    """The key in `meta` of the tags and facts of a member."""
+    """Return the `meta` key for the tags and host attributes of the member with this number."""
     return f"{DESCRIPTION}{number}"
 
 
 def resource_key(kind: ResourceKind, name: str) -> str:
-    """The key in `meta` of a resource."""
+    """Return the `meta` key of a resource."""
     return f"{RESOURCE}{kind} {name}"
 
 
 def json_text(value: object) -> str:
-    """A value as it stands in a column."""
+    """Encode a value as JSON text for a database column."""
     return _encoder.encode(value).decode()
 
 
 def _runs_at_starts(job: Job) -> bool:
-    """Whether its schedule is `@reboot`; nothing else has the word in it (schedule.py)."""
+    """Whether a job's schedule is `@reboot`. No other valid schedule contains that word (schedule.py)."""
     return "@reboot" in job.schedule.lower()
 
 
@@ -126,33 +127,34 @@ def _one_less(counts: Counter[Key], key: Key) -> None:
 
 
 class State:
-    """The whole committed state, and the ways to find something in it."""
+    """The complete replicated state of the cluster, with indexes for lookups."""
 
     def __init__(self) -> None:  # noqa: PLR0915 - one statement a thing that is held, and one for what it is
         self.cluster = ""
         self.applied: tuple[int, int, int] = (0, 0, 0)
-        """Index, term and chain CRC of the last applied entry."""
+        """The index, term and chained CRC of the last applied entry."""
         self.clock: tuple[int, int, int, int] = (0, 0, 0, 0)
-        """Cluster time, wall clock and wall offset as last committed, and the clock epoch."""
+        """The last committed (cluster time, wall clock, wall time offset, clock epoch)."""
         self.stepped_us = 0
-        """How far the clocks went back when the present epoch began."""
+        """How far the wall clock stepped back when the current clock epoch began."""
         self.paused = False
         self.pauses: tuple[tuple[int, int], ...] = ()
-        """(from, until) of the last pause, and of earlier ones whose ticks are not all decided, oldest first, by the
-        wall clock. until = 0 while the pause lasts."""
+        """The (from, until) wall times of the last cluster pause, and of earlier ones with unprocessed ticks, oldest
+        first. `until` is 0 while the pause lasts."""
         self.paused_parts: dict[str, Paused] = {}
-        """What is known of the present pause of the whole cluster, under "", and the pauses of machines by their tag.
-        These stay for a while after their end: ticks of that time may still have to be decided."""
+        """The details of the current cluster pause (key "") and of tag pauses (by tag). Tag pauses are kept for a while
+        after they end, because ticks within them may still have to be processed."""
         self.recovered: tuple[int, int] = (0, 0)
-        """Before an operator's `recover`, ticks up to this wall instant may have run, of jobs older than this index."""
+        """(wall time, log index) of the last recovery. For jobs older than the index, ticks up to that time may have
+        run."""
         self.generation = 0
-        """The generation that the last `recover` opened."""
+        """The cluster generation created by the last recovery."""
         self.jobs: dict[int, JobState] = {}
         self.hidden: dict[int, JobState] = {}
         self.uids: dict[str, int] = {}
-        """The uids of the jobs that lists show, by name."""
+        """The uids of the regular jobs, by name."""
         self.unlisted: dict[str, int] = {}
-        """The uids of the commands that somebody ran by hand, by the names of their jobs, oldest first."""
+        """The uids of the hidden jobs of ad hoc commands (`meshcron exec`), by name, oldest first."""
         self.revisions: dict[tuple[int, int], Job] = {}
         """The older revisions of jobs that open executions still need, by uid and revision."""
         self.children: dict[str, set[int]] = defaultdict(set)
@@ -161,71 +163,72 @@ class State:
         self.locks = Locks()
         self.open: dict[str, Execution] = {}
         self.run_open: dict[str, set[str]] = defaultdict(set)
-        """The ids of a run's open executions."""
+        """The ids of each run's open executions, by run id."""
         self.open_on: Counter[str] = Counter()
-        """How many executions are open on each agent, by node id."""
+        """The number of open executions on each agent, by node id."""
         self.open_of: Counter[tuple[int, int]] = Counter()
-        """How many executions are open of each revision of a job, by uid and revision."""
+        """The number of open executions of each job revision, by uid and revision."""
         self.owed: dict[str, PendingRow] = {}
         self.owed_of: dict[int, set[str]] = defaultdict(set)
-        """The keys of the owed runs of each job."""
+        """The keys of each job's pending runs, by uid."""
         self.late: list[tuple[int, str]] = []
-        """When the lost executions were due, and the keys of their rows, oldest first (outcomes.py)."""
+        """The (scheduled time, row key) of the lost executions that may still get a result, oldest first
+        (outcomes.py)."""
         self.away: dict[str, dict[int, set[str]]] = {}
-        """The keys of the runs that wait for machines which are down, by node id and job."""
+        """The keys of the runs that wait for offline machines, by node id and job uid."""
         self.away_count = 0
         self.retrying: dict[int, int] = defaultdict(int)
-        """How many retries of each job wait. Until they are decided, its run is not over."""
+        """The number of pending retries of each job. A run is not finished while it has a pending retry."""
         self.retrying_runs: dict[str, int] = defaultdict(int)
-        """How many retries of each run wait."""
+        """The number of pending retries of each run."""
         self.members: dict[int, Member] = {}
         self.described: dict[int, Described] = {}
-        """The tags and facts that members last gave themselves, by roster number."""
+        """The tags and host attributes that members last reported, by member number."""
         self.assigned: dict[str, dict[str, str]] = {}
         """The tags that admins have assigned to machines, by name."""
         self.protocol = FIRST
-        """The protocol that the cluster speaks."""
+        """The cluster's protocol version."""
         self.roster_index = 0
-        """Index of the last entry that changed who is a member or votes."""
+        """The index of the last entry that changed the members or the voters."""
         self.last_number = 0
-        """The highest roster number ever given: none is given twice."""
+        """The highest member number assigned so far. Numbers are never reused."""
         self.last_execution = 0
-        """The highest number given to an execution; 0 before protocol 4 (`Fold.execution_number`)."""
+        """The highest number assigned to an execution; 0 before protocol 4 (`Fold.execution_number`)."""
         self.hand_over: tuple[int, int] = (0, 0)
-        """Cluster time of the last hand-over, and how long there is none after it."""
+        """The cluster time of the last leadership transfer, and the minimum time until the next one."""
         self.unused = True
-        """Nobody has used this cluster yet: no job, no token beyond those of its members."""
+        """True until the first job, resource or user token is created."""
         self.dissolved = ""
-        """The cluster this one dissolved into."""
+        """The id of the cluster into which this one was dissolved; "" = not dissolved."""
         self.token_map: dict[str, Token] = {}
         self.resources: dict[tuple[ResourceKind, str], Resource] = {}
-        """The named things that jobs refer to, by kind and name."""
+        """The resources, such as calendars, secrets and receivers, by kind and name."""
         self.receivers: dict[str, Receiver] = {}
-        """Those of them that are told of jobs. Empty during a drill, so that nothing is sent or queued."""
+        """The decoded receivers, by name. Empty during a restore drill, so that nothing is sent or queued."""
         self.is_drill = False
         self.notices = NoticeQueues()
         self.summaries = Summaries()
         self.run_results = RunResults()
         self.tracks: dict[int, Track] = {}
-        """What was told of each job, by uid."""
+        """The notification state of each job, by uid."""
         self.down: dict[str, int] = {}
-        """The machines that were reported as down, by name, with the wall time when each was last heard."""
+        """The machines that were reported as offline, by name, with the wall time of their last heartbeat."""
         self.outage_closed = 0
         """The number of the last outage whose end was reported."""
         self.calls: dict[str, CallRow] = {}
-        """First answers to calls that may be repeated, in the order of their entries (idempotency.py)."""
+        """The cached responses by idempotency key, in log order (idempotency.py)."""
         self.call_bytes = 0
 
     @property
     def epoch(self) -> int:
-        """The clock epoch: rises with each agreed step of the clocks backward."""
+        """The clock epoch: a counter that increases each time the cluster's wall clock steps backward."""
         return self.clock[3]
 
-    # reading at start
+    # Loading
 
     @staticmethod
     def load(loaded: Loaded) -> State:
-        """The state as the rows on disk hold it, at their applied index."""
+        """Build the state from the database rows, as of their last applied index."""
         state = State()
         state._load_meta(loaded.meta)
         states = {row.uid: row for row in loaded.job_states}
@@ -317,10 +320,10 @@ class State:
         else:
             self.add_job(loaded)
 
-    # small changes that keep the indexes true; called by catalog.py and idempotency.py
+    # Updates that keep the indexes consistent; only the catalog calls them
 
     def add_job(self, state: JobState) -> None:
-        """A job becomes visible, or its definition changes."""
+        """Add a job, or replace it with a new revision, and update the indexes."""
         self.remove_job(state.uid)
         self.jobs[state.uid] = state
         (self.uids if state.job.listed else self.unlisted)[state.job.name] = state.uid
@@ -341,7 +344,7 @@ class State:
         self.locks.remove_job(uid, state.job)
 
     def add_open(self, execution: Execution) -> None:
-        """An execution opens, or an open one changes."""
+        """Add an open execution, or update an existing one, and update the indexes."""
         if execution.id not in self.open:
             self.run_open[execution.run_id].add(execution.id)
             self.open_on[execution.node_id] += 1
@@ -361,7 +364,7 @@ class State:
             state.open_ids.discard(execution.id)
 
     def add_owed(self, row: PendingRow) -> None:
-        """A run is owed. A row that changes keeps its job, its kind and its time."""
+        """Add or update a pending run. An update must not change the row's job, kind or time."""
         if row.key not in self.owed:
             self.owed_of[row.uid].add(row.key)
             self.locks.count_waiting(row, 1)
@@ -413,58 +416,58 @@ class State:
         self.call_bytes -= len(self.calls.pop(key).answer)
 
     def is_busy(self, state: JobState) -> bool:
-        """Whether a run of a job is not over: something is open, or a retry is owed."""
+        """Whether a job has an unfinished run: an open execution or a pending retry."""
         return bool(state.open_ids) or self.retrying.get(state.uid, 0) > 0
 
     def is_busy_beside(self, state: JobState, run_id: str) -> bool:
-        """Whether another run of a job than this one is not over."""
+        """Whether a job has an unfinished run other than `run_id`."""
         if self.retrying.get(state.uid, 0) > self.retrying_runs.get(run_id, 0):
             return True
         return any(self.open[id_].run_id != run_id for id_ in state.open_ids)
 
-    # finding
+    # Lookups
 
     def owed_to(self, uid: int) -> list[PendingRow]:
         return [self.owed[key] for key in sorted(self.owed_of.get(uid, ()))]
 
     def waits_for(self, uid: int) -> list[str]:
-        """The names of the machines that are down and for which a run of a job waits."""
+        """Return the names of the offline machines for which a run of the job is waiting."""
         if uid not in self.owed_of:
             return []
         return sorted(one.name for one in self.members.values() if uid in self.away.get(one.node_id, ()))
 
     def job_state(self, uid: int) -> JobState | None:
-        """A job by its uid, a deleted one with open executions included."""
+        """Return a job by its uid, including a deleted job that still has open executions."""
         return self.jobs.get(uid) or self.hidden.get(uid)
 
     def named(self, name: str) -> JobState | None:
-        """A visible job by its name."""
+        """Return a job by its name, or None if it does not exist or was deleted."""
         uid = self.uids.get(name) or self.unlisted.get(name)
         return None if uid is None else self.jobs[uid]
 
     def definition(self, uid: int, revision: int) -> Job | None:
-        """The definition that an execution of this revision runs."""
+        """Return the definition of a job at a given revision, or None if that revision is no longer stored."""
         state = self.job_state(uid)
         if state is not None and state.revision == revision:
             return state.job
         return self.revisions.get((uid, revision))
 
     def has_owed(self, kind: str, uid: int) -> bool:
-        """Whether a run of that kind waits for a job (`queued`, `replace`)."""
+        """Whether a job has a pending run of this kind (`queued` or `replace`)."""
         return f"{kind}|{uid}" in self.owed
 
-    # what the service reads
+    # Queries of the service layer
 
     def lock_waits(self, uid: int) -> dict[str, str]:
-        """The runs of a job that wait for its lock, first due first, and who holds it."""
+        """Map the ids of a job's runs that wait for its lock, oldest first, to a text that names the lock's holder."""
         return lock_waits(self, uid)
 
     def lock_holder(self, lock: str) -> str:
-        """The run that holds a lock, in words; "" where the lock is free."""
+        """Describe the run that holds a lock, such as `backup-db on db1`; "" if the lock is free."""
         return holder_text(self, lock)
 
     def jobs_with_lock(self, lock: str) -> Collection[int]:
-        """The uids of the jobs that name a lock."""
+        """Return the uids of the jobs that use a lock."""
         return self.locks.jobs.get(lock, ())
 
     def view(self, state: JobState) -> JobView:
@@ -498,25 +501,25 @@ class State:
         return next((token for token in self.token_map.values() if token.sha256 == sha256), None)
 
     def deliveries(self) -> list[Delivery]:
-        """How the last try to send a notification went, for each address."""
+        """Return the status of the last notification delivery attempt for each address."""
         return self.notices.deliveries(self.clock[2])
 
     def tokens(self) -> list[Token]:
-        """Every token, oldest first."""
+        """Return all API tokens, oldest first."""
         return sorted(self.token_map.values(), key=lambda token: (token.created_wall_us, token.id))
 
 
 AGENTS_NAMED_MAX = 3
-"""How many agents of a holder are named. Of more, the number is told."""
+"""The maximum number of machines listed in the description of a lock's holder. Above that, only the count is shown."""
 
 
 def holder_text(state: State, lock: str) -> str:
-    """The holder of a lock in words, `backup-db on db1`; "" where the lock is free."""
+    """Describe the run that holds a lock, such as `backup-db on db1`; "" if the lock is free."""
     holder = state.locks.holders.get(lock)
     if holder is None:
         return ""
     node_ids = {state.open[id_].node_id for id_ in state.run_open.get(holder.run_id, ())}
-    if not node_ids:  # it waits for its next attempt
+    if not node_ids:  # the run is waiting for a retry
         node_ids = {row.node_id for row in state.owed_to(holder.uid) if row.run_id == holder.run_id}
     names = sorted(member.name for member in state.members.values() if member.node_id in node_ids)
     where = ", ".join(names) if len(names) <= AGENTS_NAMED_MAX else f"{len(names)} agents"
@@ -525,7 +528,7 @@ def holder_text(state: State, lock: str) -> str:
 
 
 def lock_waits(state: State, uid: int) -> dict[str, str]:
-    """The runs of a job that wait for its lock, first due first, and who holds it."""
+    """Map the ids of a job's runs that wait for its lock, oldest first, to a text that names the lock's holder."""
     job = state.jobs.get(uid)
     if job is None or job.job.lock not in state.locks.holders:
         return {}

@@ -1,4 +1,4 @@
-"""Counts what a daily summary tells: for each receiver that gets one, the runs since the last summary."""
+"""The counters for daily summaries: for each subscribed receiver, the runs since its last summary."""
 
 from __future__ import annotations
 
@@ -13,17 +13,17 @@ from meshcron.domain.notices import Notice
 from meshcron.formats.rows import Drop, MetaRow, Row
 
 JOBS_MAX = 500
-"""How many jobs a summary names, each by some 200 bytes."""
+"""The maximum number of jobs listed in a summary, at about 200 bytes each."""
 
 SUMMARY = "summary "
-"""The rows of `meta` with a Summary begin with this; the name of the receiver follows."""
+"""The key prefix of the `meta` rows that hold a Summary. The receiver's name follows."""
 
 JOB_COUNT = "summary_job "
-"""The rows of `meta` with a JobCount begin with this; the receiver and the uid follow."""
+"""The key prefix of the `meta` rows that hold a JobCount. The receiver's name and the job's uid follow."""
 
 
 class JobCount(Struct, frozen=True, array_like=True):
-    """What a summary says of one job that did not always go well."""
+    """The failed and skipped runs of one job, counted for one receiver's daily summary."""
 
     receiver: str
     uid: int
@@ -35,12 +35,12 @@ class JobCount(Struct, frozen=True, array_like=True):
 
 
 class Summary(Struct, frozen=True, array_like=True):
-    """What a summary says of all jobs."""
+    """The start time and the total run count of one receiver's daily summary."""
 
     receiver: str
     since_wall_us: int
     runs: int = 0
-    """How many runs have ended. Before protocol 4, each machine counts."""
+    """The number of finished runs. Before protocol 4, each machine's execution counts separately."""
 
 
 _encode = msgspec.json.Encoder().encode
@@ -49,11 +49,11 @@ _job_count = msgspec.json.Decoder(JobCount)
 
 
 class Summaries(Struct):
-    """The summaries of all receivers. Every change returns the rows to write."""
+    """The daily summary counters of all receivers. Every method that changes them returns the rows to write."""
 
     heads: dict[str, Summary] = {}
     jobs: dict[tuple[str, int], JobCount] = {}
-    """By receiver and uid."""
+    """The per-job counters, by receiver name and job uid."""
 
     @staticmethod
     def load(meta: Mapping[str, str]) -> Summaries:
@@ -62,7 +62,7 @@ class Summaries(Struct):
         return Summaries({one.receiver: one for one in heads}, {(one.receiver, one.uid): one for one in jobs})
 
     def count(self, receiver: str, uid: int, job: str, final: Execution, *, is_new: bool = True) -> list[Row]:
-        """A run has ended, or ticks were skipped. Without `is_new`, the run was already counted as a success."""
+        """Count a finished run or skipped ticks. `is_new` is false if the run was already counted as a success."""
         head = self.heads.get(receiver)
         if head is None:
             return []
@@ -80,7 +80,8 @@ class Summaries(Struct):
         return rows
 
     def close(self, receiver: str, wall_us: int) -> tuple[list[Notice], list[Row]]:
-        """Begin to count anew. Returns the notices of the summary that ends, none where there was none."""
+        """Finish a receiver's summary period and start a new one. Returns the summary's notices, if any, and the rows
+        to write."""
         head = self.heads.get(receiver)
         theirs = [one for (name, _), one in self.jobs.items() if name == receiver]
         rows = self.forget(receiver)
@@ -89,7 +90,7 @@ class Summaries(Struct):
         return (_notices(head, theirs, wall_us) if head else []), rows
 
     def forget(self, receiver: str) -> list[Row]:
-        """Drop what was counted for a receiver."""
+        """Delete the summary counters of a receiver."""
         uids = sorted(uid for name, uid in self.jobs if name == receiver)
         for uid in uids:
             del self.jobs[receiver, uid]
@@ -100,7 +101,7 @@ class Summaries(Struct):
 
 
 def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:
-    """A summary: first all runs, then the jobs that failed, then those that were skipped, the worst ones first."""
+    """Build the notices of a daily summary: the total, then failed jobs, then skipped jobs, highest counts first."""
 
     def of(job: str, status: str, count: int, reason: str) -> Notice:
         return Notice(
