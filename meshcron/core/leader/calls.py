@@ -1,4 +1,5 @@
-"""Takes each call that asks for a change through the log, once, and answers it."""
+"""Handles write requests on the leader: proposes each as log entries exactly once, and responds when they are
+applied."""
 
 from __future__ import annotations
 
@@ -20,12 +21,11 @@ from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown, Preconditio
 from meshcron.formats import entries
 
 PATIENCE_US = 4 * SECOND_US
-"""How long a call waits for the ticks that come before it, or is decided anew because the state has changed
-meanwhile."""
+"""How long a request may be deferred or retried, while earlier ticks are processed or the state keeps changing."""
 
 
 class Asked(Struct):
-    """A command that somebody waits for."""
+    """A client's write request that is waiting for a response. `key` is its idempotency key."""
 
     call_id: str
     command: commands.Command
@@ -34,7 +34,7 @@ class Asked(Struct):
 
 
 class Calls:
-    """The calls of one term."""
+    """Tracks the write requests of one leader term, from proposal to response."""
 
     def __init__(self, shared: Shared, proposals: Proposals, upgrades: Upgrades) -> None:
         self._name = shared.settings.name
@@ -44,21 +44,22 @@ class Calls:
         self._proposals = proposals
         self._upgrades = upgrades
         self._in_log: dict[int, Asked] = {}
-        """The calls in the log, by the index of the entry that answers each."""
+        """The proposed requests, by the index of the entry whose result is the response."""
         self._again: list[Asked] = []
         self.stepping = False
-        """A step of the clocks is on its way through the log. The cursor of a job that is stored now would be of the
-        old time."""
+        """True while a ClockStep entry is uncommitted. A job stored meanwhile would get a cursor based on the old
+        time."""
 
     def end(self, turn: Turn) -> None:
-        """The term is over. Calls that stand in the log may take effect or not."""
+        """Fail all outstanding requests when the term ends. Those already in the log may or may not take effect."""
         for call in self._in_log.values():
             turn.at_once(Respond(call.call_id, OutcomeUnknown("the leader changed; the write may still take effect")))
         for call in self._again:
             turn.at_once(Respond(call.call_id, NoLeader("this agent does not lead any more")))
 
     def propose(self, call: Asked, turn: Turn) -> None:
-        """Put a command into the log, or refuse it. Only once the term's first entry is applied."""
+        """Propose a request's command as log entries, or respond with an error. Call only after the term's first entry
+        is applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
             turn.at_once(Respond(call.call_id, NoLeader("the leader is only beginning; try again")))
             return
@@ -97,7 +98,7 @@ class Calls:
             raise PreconditionFailed(f"the {old.kind} {old.name!r} may have changed")
 
     def _take_up_again(self, call: Asked, turn: Turn) -> None:
-        """Decide a call again after the next applied entry, within PATIENCE_US."""
+        """Queue a request to be retried after the next applied entry, or fail it if PATIENCE_US has passed."""
         if turn.now.boot_us - call.asked_boot_us > PATIENCE_US:
             turn.after_writes(Respond(call.call_id, NoLeader("the job's ticks are being decided; try again")))
         else:
@@ -109,7 +110,7 @@ class Calls:
             self.propose(call, turn)
 
     def applied(self, index: int, outcome: object, turn: Turn) -> None:
-        """The entry at this index is applied. Answer the call that waits for it."""
+        """Respond to the request that waits for the entry at `index`, or retry it if the entry had no effect."""
         call = self._in_log.pop(index, None)
         if call is None:
             return
@@ -119,8 +120,10 @@ class Calls:
         self._say(call, outcome, turn)
 
     def _say(self, call: Asked, outcome: object, turn: Turn) -> None:
-        """Answer a call, and start the run that a stored job may have asked for. A repeated call does so, too: the
-        leader may have died in between."""
+        """Send the response to a request, and start the job's first run if the request has `run_on_create`.
+
+        An idempotent retry starts the run too, because the leader may have failed between the two steps.
+        """
         turn.after_writes(Respond(call.call_id, outcome))
         put = call.command
         if isinstance(put, commands.PutJob) and put.run_on_create and isinstance(outcome, commands.JobResponse):

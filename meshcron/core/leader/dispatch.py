@@ -1,6 +1,6 @@
-"""Sends the orders of open executions, and the stops, and repeats each until it is acknowledged.
+"""Sends run orders and stop requests to the agents, and retransmits each until it is acknowledged.
 
-`lost` gives up the executions of an agent that stays silent. `kill_lost` delivers their kills if it returns.
+`lost` gives up on the executions of an unreachable agent. `kill_lost` delivers their kills if the agent returns.
 """
 
 from __future__ import annotations
@@ -43,61 +43,64 @@ from meshcron.formats.messages import (
 )
 
 RESEND_MIN_US = 50_000
-"""How long an order waits before it is repeated for the first time, and the least between two repetitions."""
+"""The minimum delay before an order is retransmitted, and between retransmissions."""
 
 RESEND_MAX_US = 5_000_000
 
 ORDERS_PER_MESSAGE = 200
-"""How many orders go into one Run, and how many stops, of 100 bytes each, into one Stop. Orders with Specs or
-parameters are fewer. The answers are no longer than what they answer."""
+"""The maximum number of orders in one Run message, and of stops (100 bytes each) in one Stop message. Fewer orders fit
+if they carry Specs or parameters. Responses are never larger than their requests."""
 
 ORDER_BYTES_MAX = 700
-"""The size of an order as JSON, with the longest ids and numbers, without the texts that users write."""
+"""The maximum size of an order as JSON, with the longest ids and numbers, excluding user-supplied text."""
 
 ESCAPE_BYTES = 6
-"""The most bytes that JSON makes of one character."""
+"""The maximum number of bytes that one character takes in JSON."""
 
 SLICE = 200
-"""How many orders and stops one turn sends at most, where everything open may have to be sent: 1 to 2 ms of its 20
-(measured with 10,000 open executions and 50 agents in a slice)."""
+"""The maximum number of orders and stops sent in one turn, when all open executions may have to be sent. That takes 1
+to 2 ms of the turn's 20 ms (measured with 10,000 open executions and 50 agents)."""
 
 PUBLISH_MIN = 2
-"""From this many agents on, the orders of one run are published, and not sent to each agent."""
+"""The orders of a run with at least this many agents are broadcast instead of being sent to each agent."""
 
 LAST_US = 1 << 62
-"""Added to an instant in microseconds, it makes one that is later than any other."""
+"""An offset that makes a timestamp sort after all real timestamps."""
 
 ALL = "all"
-"""The topic that every agent listens to."""
+"""The topic to which every agent subscribes."""
 
 AGENT_SILENT = "its agent is gone"
-"""The stored reason of an execution that was given up because its agent stayed silent."""
+"""The stored reason of an execution that was recorded as lost because its agent stayed unreachable."""
 
 
 _lost_execution = msgspec.json.Decoder(Execution)
-"""Reads the row of a lost execution."""
+"""Decodes the Execution stored in the pending row of a lost execution."""
 
 
 class Pending(Struct):
-    """An order or a stop that nobody has answered yet."""
+    """A run order or stop request that has not been acknowledged yet."""
 
     execution_id: str
     node_id: str
     delay_us: int
     stop: bool
     due_boot_us: int
-    """When it is repeated. Other times for it in the heap are void."""
+    """The time of the next retransmission. Heap items with another time are stale."""
 
 
 def order_bytes(order: Order) -> int:
-    """The most bytes that an order takes in a message. Ten thousand orders are due in one second, so most cost an
-    addition. `start_id` is as long as its agent says."""
+    """Return an upper bound of an order's size in a message.
+
+    Ten thousand orders can be due in one second, so the common case avoids encoding. `start_id` comes from the agent
+    and may have any length.
+    """
     env_bytes = json_bytes(order.env) if order.env else 0
     return ORDER_BYTES_MAX + env_bytes + ESCAPE_BYTES * len(order.start_id)
 
 
 def topic_of(job: Job) -> str:
-    """The topic on which a job's orders are published: its first tag in sorted order, else `all`."""
+    """Return the topic on which a job's orders are broadcast: its first tag in sorted order, or else `all`."""
     for key, value in sorted((job.tags or {}).items()):
         if not key.startswith(FACT_PREFIX):
             return tag_topic(key, tag_value(value))
@@ -105,22 +108,24 @@ def topic_of(job: Job) -> str:
 
 
 def tag_topic(key: str, value: str) -> str:
-    """The topic of the agents that have a tag."""
+    """Return the broadcast topic for the agents that have a tag."""
     return f"{key}={value}"
 
 
 def _urgency(execution: Execution) -> int:
-    """The order of urgency: first what is armed or to be stopped, by its due time, then what runs."""
+    """Return the sort key for sending orders: armed and stopping executions first, by due time, then running ones."""
     runs = execution.status is Status.RUNNING and not execution.stop
     return execution.due_cluster_us + (LAST_US if runs else 0)
 
 
 class Dispatch:
-    """The orders and stops that wait for an answer. They end with the term, and the next leader sends all of them
-    again."""
+    """Sends run orders and stop requests, and retransmits them until they are acknowledged.
+
+    The state lasts for one term. The next leader sends everything again.
+    """
 
     def __init__(self, shared: Shared, start_of: Callable[[str], str]) -> None:
-        """`start_of`: gives the newest start of an agent that was heard, by its node id; "" = none."""
+        """`start_of` returns the id of an agent's latest known incarnation, given its node id; "" = unknown."""
         self._start_of = start_of
         self._node_id = shared.settings.node_id
         self._lost_us = shared.settings.timing.lost_us
@@ -130,15 +135,20 @@ class Dispatch:
         self._pending: dict[tuple[str, bool], Pending] = {}
         self._resend: list[tuple[int, str, bool]] = []
         self._unsent: deque[str] = deque()
-        """The ids of executions to order or stop in the next turns, the most urgent first."""
+        """The ids of the executions whose orders or stops are to be sent in the next turns, most urgent first."""
         self._specs: dict[tuple[int, int], tuple[str, Spec]] = {}
         """The Specs of the open executions with their digests, by uid and revision."""
         self._lost_kills: dict[str, Execution] = {}
-        """Lost executions whose agent has not confirmed their kill, by id. Their processes may still run."""
+        """The lost executions whose kill is not confirmed by their agent, by id. Their processes may still be
+        running."""
 
     def lead(self, fence: Fence, turn: Turn) -> None:
-        """Begin a term: order every open execution again. At most one process starts for its id. This takes a slice a
-        turn: first what is armed, by its due time, then what runs, of which agents only say that they know it."""
+        """Resend the orders of all open executions at the start of a term. This is safe because agents deduplicate by
+        id.
+
+        The orders go out in batches, one per turn: armed executions first, by due time, then running ones, which agents
+        merely confirm.
+        """
         self._fence = fence
         self._pending.clear()
         self._resend.clear()
@@ -147,11 +157,14 @@ class Dispatch:
             self._keep_kill(_lost_execution.decode(self._state.owed[key].env))
         self.woke(turn)
 
-    # what was committed
+    # Committed changes
 
     def opened(self, executions: list[Execution], turn: Turn) -> None:
-        """Order new executions at once, as their intent is committed. Orders for several agents are published by the
-        tag that they select, and repeated to each agent that does not acknowledge them."""
+        """Send the orders of executions whose intent was just committed.
+
+        Orders for several agents are broadcast on the topic of the job's tag, and retransmitted directly to each agent
+        that does not acknowledge them.
+        """
         wanted = [execution for execution in executions if not execution.stop]
         for execution in wanted:
             self._expect(execution, stop=False, turn=turn)
@@ -161,7 +174,7 @@ class Dispatch:
         published: dict[str, list[Execution]] = defaultdict(list)
         direct: list[Execution] = []
         for theirs in by_run.values():
-            if len(theirs) < PUBLISH_MIN or theirs[0].env:  # a person's parameters may be secret: not on PUB
+            if len(theirs) < PUBLISH_MIN or theirs[0].env:  # run parameters may be secret, so they are never broadcast
                 direct += theirs
             else:
                 published[topic_of(self._job(theirs[0]))] += theirs
@@ -170,7 +183,7 @@ class Dispatch:
             self._publish_orders(topic, some, turn)
 
     def stopping(self, executions: list[Execution], turn: Turn) -> None:
-        """Ask the agents to stop or kill executions, a slice at once. Their orders are not repeated any more."""
+        """Ask the agents to cancel or kill executions, one batch per turn, and stop retransmitting their run orders."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
         at_once = executions[:SLICE]
@@ -180,7 +193,7 @@ class Dispatch:
         self._unsent.extend(execution.id for execution in executions[SLICE:])
 
     def closed(self, executions: list[Execution]) -> None:
-        """These executions are over. Wait for nothing more."""
+        """Stop tracking the orders and stop requests of executions that have finished."""
         for execution in executions:
             self._pending.pop((execution.id, False), None)
             self._pending.pop((execution.id, True), None)
@@ -203,7 +216,7 @@ class Dispatch:
         self._pending[pending.execution_id, pending.stop] = pending
         heapq.heappush(self._resend, (pending.due_boot_us, pending.execution_id, pending.stop))
 
-    # messages out
+    # Outgoing messages
 
     def _publish_orders(self, topic: str, executions: list[Execution], turn: Turn) -> None:
         cluster_us = self._clock.cluster_us(turn.now)
@@ -230,8 +243,11 @@ class Dispatch:
         return Run(self._fence, cluster_us, orders, specs, tuple(retired))
 
     def _bytes_with_spec(self, order: Order) -> int:
-        """The most bytes that an order takes together with its Spec. Orders of one job share the Spec, so counting it
-        each time may make a message too many, and never one too large."""
+        """Return an upper bound of the size of an order with its Spec.
+
+        Orders of one job share the Spec, so counting it each time may cause an extra message, but never an oversized
+        one.
+        """
         return order_bytes(order) + json_bytes(self._specs[order.uid, order.revision][1])
 
     def _order(self, execution: Execution) -> Order:
@@ -254,8 +270,10 @@ class Dispatch:
         )
 
     def _counts_from(self, execution: Execution) -> int:
-        """From when the start deadline of an execution counts, in cluster time. A run that makes up for a missed tick
-        may be due later than its tick, and gets no more time for that."""
+        """Return the cluster time from which an execution's `start_deadline` is measured.
+
+        For a catch-up run this is the missed tick, even if the run is due later.
+        """
         if execution.trigger == "catch_up" and execution.attempt == 1:
             return min(execution.due_cluster_us, execution.scheduled_wall_us - self._clock.offset_us)
         return execution.due_cluster_us
@@ -288,10 +306,11 @@ class Dispatch:
                 some = tuple(items[at : at + ORDERS_PER_MESSAGE])
                 turn.at_once(Send(node_id, Stop(self._fence, self._clock.cluster_us(turn.now), some)))
 
-    # answers
+    # Responses
 
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> list[ResultItem]:
-        """An agent's answers about its own executions. Returns the outcomes that they decide."""
+        """Handle an agent's acknowledgements of run orders. Returns a `skipped` result for each order that will not
+        start."""
         decided: list[ResultItem] = []
         need_spec: list[Execution] = []
         for ack in message.acks:
@@ -310,14 +329,18 @@ class Dispatch:
         return decided
 
     def stop_ack(self, sender: str, message: StopAck) -> list[ResultItem]:
-        """Take in an agent's answers to stops of its own executions. What had not started is `skipped: stopped`; the
-        agent reports the rest by its outbox."""
+        """Handle an agent's acknowledgements of stop requests. Returns a `skipped` result for each execution that never
+        started.
+
+        The agent reports the other results through its outbox.
+        """
         decided: list[ResultItem] = []
         for item in message.items:
             execution = self._state.open.get(item.execution_id)
             if execution is not None and execution.node_id != sender:
                 continue
-            # A kill is repeated until its agent says that it has ended: it may have restarted since it took it.
+            # A kill is repeated until the agent confirms that the process has ended, because the agent may have
+            # restarted.
             if not (execution and execution.stop == "kill" and item.state == "running"):
                 self._pending.pop((item.execution_id, True), None)
             lost = self._lost_kills.get(item.execution_id)
@@ -330,16 +353,19 @@ class Dispatch:
         return decided
 
     def results_applied(self, entry: entries.Results, turn: Turn) -> None:
-        """These outcomes are committed. Tell the agents, so that their outboxes forget them."""
+        """Acknowledge committed results to the agent that sent them, so that it removes them from its outbox."""
         if entry.sender:
             ids = tuple(item.execution_id for item in entry.items)
             turn.after_writes(Send(entry.sender, ResultAck(ids, self._clock.cluster_us(turn.now))))
 
-    # the fate of what is open on agents that vanished
+    # Executions on unreachable agents
 
     def lost(self, silent_us: Callable[[str], int], turn: Turn) -> list[ResultItem]:
-        """The outcomes of executions whose agent has been silent for so long that nobody can say what became of
-        them. Only a manual kill ends the wait for the job's timeout: a replacement must not overlap."""
+        """Return `lost` results for the executions whose agents have been unreachable for too long.
+
+        The leader also waits for the job's timeout, except after a manual kill. A replacing run must not overlap the
+        old one.
+        """
         cluster_us = self._clock.cluster_us(turn.now)
         away = {execution.node_id for execution in self._state.open.values()}
         away = {node_id for node_id in away if silent_us(node_id) > self._lost_us}
@@ -359,14 +385,16 @@ class Dispatch:
         return found[:ORDERS_PER_MESSAGE]
 
     def kill_lost(self, is_heard: Callable[[str], bool], turn: Turn) -> None:
-        """Repeat the kills of lost executions to the agents that are heard again. A machine may only have been cut off,
-        and the lock of its run is free by now."""
+        """Resend the kills of lost executions to agents that are online again.
+
+        The machine may only have been partitioned, so the process may still be running although its lock was released.
+        """
         self._send_stops([one for one in self._lost_kills.values() if is_heard(one.node_id)], turn)
 
-    # repetition
+    # Retransmission
 
     def next_wakeup(self) -> int | None:
-        """The time of the next repetition; 0 = at once."""
+        """Return the monotonic time of the next retransmission; 0 = immediately, None = nothing is outstanding."""
         if self._unsent:
             return 0
         while self._resend and not self._is_awaited(self._resend[0]):
@@ -379,8 +407,11 @@ class Dispatch:
         return pending is not None and pending.due_boot_us == due_boot_us
 
     def heard_again(self, node_id: str, turn: Turn, *, anew: bool) -> None:
-        """An agent is back. Repeat now what it has not answered, and as often as at first. `anew`: the agent has
-        started anew, and runs what its last start accepted only when it is asked once more."""
+        """Retransmit an agent's unacknowledged messages immediately when it comes back online, and reset their backoff.
+
+        `anew` means that the agent has restarted. It then runs the orders that it accepted earlier only if they are
+        sent again.
+        """
         if anew:
             for execution in self._state.open.values():
                 armed = execution.status is Status.ARMED and not execution.stop
@@ -392,8 +423,11 @@ class Dispatch:
                 self._await(pending)
 
     def ask_about_lost(self, node_id: str, turn: Turn) -> None:
-        """An agent is back. Ask it about the executions that were taken for lost: the orders of some may never have
-        reached it. Its answer also means that it will not start them any more. What runs is left alone."""
+        """Query an agent that is back online about its lost executions, whose orders may never have arrived.
+
+        The query is a Stop without `kill`: it ensures that they will not start later, and leaves running processes
+        alone.
+        """
         if self._state.protocol < away.SINCE:
             return
         keys = [key for _, key in self._state.late if self._state.owed[key].node_id == node_id]
@@ -401,8 +435,11 @@ class Dispatch:
         self._send_stops([replace(one, stop="leave") for one in lost], turn)
 
     def _may_be_unstarted(self, node_id: str, execution_id: str) -> bool:
-        """Whether a lost execution of this agent may never have started. An agent forgets a loss that it has reported
-        itself, and then answers `not_started`, too."""
+        """Whether a lost execution on this agent may never have started.
+
+        A `not_started` response is not enough: an agent also gives it for a loss that it reported itself and has since
+        deleted.
+        """
         row = self._state.owed.get(f"late|{execution_id}")
         if row is None or row.node_id != node_id:
             return False
@@ -411,8 +448,7 @@ class Dispatch:
         return is_unreported and not lost.started_wall_us
 
     def woke(self, turn: Turn) -> None:
-        """Send what is unsent, and repeat what nobody has answered, each time after twice as long. This sends a slice
-        in all."""
+        """Send one batch of unsent orders and stops and due retransmissions, with exponential backoff."""
         some = self._first_time(turn)
         some += self._once_more(turn, SLICE - len(some))
         self._send_orders([execution for execution in some if not execution.stop], turn, with_specs=False)
@@ -444,8 +480,8 @@ class Dispatch:
         return found
 
     def check(self) -> None:
-        """Check that each order waits for an open execution, and that no open execution has succeeded. Raises
-        AssertionError."""
+        """Assert that every outstanding order belongs to an open execution, and that no open execution is marked
+        successful."""
         for execution_id, _ in self._pending:
             assert execution_id in self._state.open, f"{execution_id} is waited for and not open"
         assert all(execution.status is not Status.SUCCESS for execution in self._state.open.values())

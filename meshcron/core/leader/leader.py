@@ -1,7 +1,8 @@
-"""What an agent does while it leads: answer calls, decide ticks, give orders, gather outcomes, watch over members.
+"""The leader's duties: handling write requests, scheduling ticks, sending orders, recording results, monitoring
+members.
 
-Each term has an object of its own. What it waits for is void when the term ends, and the next leader finds all it needs
-in the log.
+Each term gets a new object. Its in-memory state is discarded when the term ends, and the next leader recovers
+everything it needs from the log.
 """
 
 from __future__ import annotations
@@ -40,17 +41,18 @@ from meshcron.formats.messages import Admit, Result, RunAck, StartedReport, Stop
 from meshcron.formats.rows import Row
 
 WATCH_US = SECOND_US
-"""How often the leader looks at the clocks, the voters and the silent agents."""
+"""The interval of the leader's periodic checks of clocks, voters and unreachable agents."""
 
 HEARING_US = 10 * SECOND_US
-"""How long after a cold start the leader waits to hear the members, before it decides ticks without them."""
+"""How long after a cold start the leader waits for the members' heartbeats before it schedules ticks without them."""
 
 HEARING_NEW_US = 3 * SECOND_US // 2
-"""How long a new leader waits for the same. What is due meanwhile was armed by the old one."""
+"""How long a newly elected leader waits for the members' heartbeats. Ticks due meanwhile were armed by the old
+leader."""
 
 
 class Leading:
-    """One term of this agent as the leader."""
+    """The state and components of this agent for one term as the leader."""
 
     def __init__(self, shared: Shared) -> None:
         self._settings = shared.settings
@@ -64,7 +66,7 @@ class Leading:
         self._intents = IntentBuilder(shared.state, shared.clock)
         self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.horizon_us)
         self._reported: list[Candidate] = []
-        """The candidates with only the tags that they report themselves."""
+        """The candidate members with only their self-reported tags, without admin-assigned ones."""
         self._member_tags = TagRecorder(shared.state, shared.ledger)
         self._reboots = Reboots(shared)
         self._dispatch = Dispatch(shared, self._start_of)
@@ -78,13 +80,13 @@ class Leading:
         self._reports = Reports(shared, self._wrong_clocks.ahead_us)
         self._member_changes = MemberChanges(shared, WATCH_US)
         self.ready = False
-        """The term's first entry is applied. The state is current, and decisions may be taken."""
+        """True once the term's first entry is applied. The state is then up to date, and decisions may be made."""
         self._led_boot_us = 0
         self._watched_boot_us = 0
         self._cold = False
-        """Some members were not heard yet, and the term is young."""
+        """True early in the term while some members' heartbeats are still awaited. No ticks are scheduled meanwhile."""
         self._about: dict[int, set[int]] = {}
-        """The jobs of each entry of ours that is on its way through the log, by its index."""
+        """The uids of the jobs affected by each proposed entry that is not applied yet, by log index."""
         self._disagree = False
 
     def _start_of(self, node_id: str) -> str:
@@ -93,10 +95,11 @@ class Leading:
         beat = self._ring.beat_of(node_id)
         return beat.profile.start_id if beat else ""
 
-    # the term's beginning and end
+    # Start and end of the term
 
     def open(self, turn: Turn, first: Iterable[Entry]) -> None:
-        """Begin the term with its first entries. They are one Persist, so none is on the disk without the others."""
+        """Propose the first entries of the term. They are written in one transaction, so they reach the disk
+        together."""
         self._led_boot_us = self._watched_boot_us = turn.now.boot_us
         self._pruning.lead(turn.now.boot_us)
         now_us = self._clock.cluster_us(turn.now)
@@ -105,7 +108,7 @@ class Leading:
             self._ledger.propose(entry, turn)
 
     def begin(self, turn: Turn) -> None:
-        """The first entry is applied. From here on, act on the state."""
+        """Start acting as the leader, once the term's first entry is applied."""
         self.ready = True
         self._name_candidates(turn)
         self._dispatch.lead(Fence(self._generation, self._ledger.term), turn)
@@ -115,10 +118,10 @@ class Leading:
     def end(self, turn: Turn) -> None:
         self._calls.end(turn)
 
-    # time
+    # Timers
 
     def next_wakeup(self, now: Instant) -> int:
-        """The time of the next thing to do, on the clock that counts suspension."""
+        """Return the monotonic time at which the leader next has work to do."""
         wishes = [self._watched_boot_us + WATCH_US]
         if not self.ready:
             return wishes[0]
@@ -154,7 +157,7 @@ class Leading:
                 self._machine_watch.watch(self._intents.candidates, turn.now.boot_us - self._led_boot_us, turn)
 
     def judge(self, turn: Turn) -> bool:
-        """Decide who has failed; True when that changed."""
+        """Recompute the set of failed members. Returns True if the set changed."""
         nodes = frozenset(member.node_id for member in self._state.members.values())
         changed = self._ring.judge(nodes, self._led_boot_us, turn.now.boot_us)
         if self.ready:
@@ -162,7 +165,7 @@ class Leading:
         return changed
 
     def _name_candidates(self, turn: Turn) -> None:
-        """Name the members that may be chosen for a run, as they last described themselves."""
+        """Rebuild the list of members that may be selected for runs, with their last reported tags."""
         heard: list[Candidate] = []
         unheard: list[Candidate] = []
         failed = self._ring.failed
@@ -189,8 +192,10 @@ class Leading:
         return replace(one, tags=effective_tags(one.tags, assigned.items())) if assigned else one
 
     def _unheard(self, member: Member) -> Candidate:
-        """A member that this agent has not heard since its start: its tags are those of the log, or of this agent's own
-        copy. Where neither has them, it matches only jobs that ask for none."""
+        """Build the candidate for a member that has sent no heartbeat since this agent started.
+
+        Its tags come from the log or from the local cache. If neither has them, it matches only jobs without tags.
+        """
         known = self._state.described.get(member.number) or self._descriptions.of(member.node_id)
         tags, facts = (known.tags, known.facts) if known else ({}, {})
         return Candidate(member.number, tags, facts, failed=True, node_id=member.node_id, is_heard=False)
@@ -199,7 +204,7 @@ class Leading:
         if self.ready:
             self._name_candidates(turn)
 
-    # watching
+    # Periodic checks
 
     def _watch_clocks(self, turn: Turn) -> None:
         if self._calls.stepping or not self._ledger.can_propose(turn.now.boot_us):
@@ -231,11 +236,12 @@ class Leading:
             turn.at_once(Alarm("clock_wrong", f"{text} the voters' median: set it, and see that NTP runs there"))
 
     def _has_news_of(self, node_id: str, now: Instant) -> bool:
-        """Whether this agent was heard since the last look. A heartbeat counts once, as it may be old."""
+        """Whether a heartbeat from an agent has arrived since the last periodic check. Each counts once, since it may
+        be stale."""
         return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < WATCH_US
 
     def _walls_us(self, node_ids: Iterable[str], now: Instant) -> dict[str, int]:
-        """What the wall clocks of these agents show now, as far as they are heard."""
+        """Estimate the current wall clock readings of those of the given agents that are online."""
         walls: dict[str, int] = {}
         for node_id in node_ids:
             if node_id == self._settings.node_id:
@@ -251,7 +257,7 @@ class Leading:
             if node_id == self._settings.node_id:
                 return 0
             since_us = self._ring.silent_us(node_id, turn.now.boot_us)
-            # A leader counts from its own beginning: before, it may have heard nothing for reasons of its own.
+            # Measure silence from the start of the term: before that, this agent itself may have been disconnected.
             return min(since_us, turn.now.boot_us - self._led_boot_us) if node_id in members else 1 << 62
 
         self._reports.lost(self._dispatch.lost(silent_us, turn))
@@ -261,13 +267,13 @@ class Leading:
         if self.ready:
             self._member_changes.admit(message, turn)
 
-    # outcomes
+    # Results
 
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> None:
         self._reports.conclude(bounded(item) for item in self._dispatch.run_ack(sender, message, turn))
 
     def heard_again(self, node_id: str, turn: Turn, *, anew: bool) -> None:
-        """A member is heard again that was silent or has started `anew`."""
+        """Resend orders to a member that is back online. `anew` means that its agent has restarted."""
         self._dispatch.heard_again(node_id, turn, anew=anew)
         self._dispatch.ask_about_lost(node_id, turn)
         if anew:
@@ -281,15 +287,16 @@ class Leading:
         self._reports.started(sender, message, turn)
 
     def result(self, sender: str, message: Result) -> None:
-        """Take in outcomes. The agent repeats them until they are acknowledged."""
+        """Queue an agent's execution results for the log. The agent retransmits them until they are acknowledged."""
         self._reports.result(sender, message)
 
     def delivered(self, message: str, result: SendResult, now: Instant) -> None:
-        """A try to send a notification has ended."""
+        """Handle the result of an attempt to send a notification."""
         self._notifier.delivered(message, result, now)
 
     def decide(self, turn: Turn) -> None:
-        """Propose whatever can be proposed now. To be called at the end of each turn."""
+        """Propose all entries that are due: deferred requests, results, notifications and ticks. Called at the end of
+        each turn."""
         if not self.ready or not self._ledger.can_propose(turn.now.boot_us):
             return
         self._calls.retry(turn)
@@ -300,7 +307,7 @@ class Leading:
                 self._propose(entry, turn, uids)
 
     def propose_call(self, call: Asked, turn: Turn) -> None:
-        """Put a command into the log, or refuse it."""
+        """Propose a client's write request, or respond with an error if this leader is not ready yet."""
         if self.ready:
             self._calls.propose(call, turn)
         else:
@@ -312,7 +319,7 @@ class Leading:
             self._about[index] = uids
             self._scheduler.proposed(uids, index)
 
-    # what an applied entry asks of the leader
+    # Reacting to applied entries
 
     def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
         entry = committed.entry
@@ -347,5 +354,5 @@ class Leading:
         self._notifier.applied(entry, turn, notified=applied.notified)
 
     def check(self) -> None:
-        """Check the invariants of the orders. Raises AssertionError with what does not hold."""
+        """Assert the invariants of the outstanding orders."""
         self._dispatch.check()

@@ -1,4 +1,4 @@
-"""Knows which agent leads, and holds this agent's own term while it leads itself."""
+"""Tracks which agent is the leader, and owns the leader state while this agent is the leader."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from meshcron.formats.rows import Row
 
 
 class Leadership:
-    """The leader of this agent's cluster."""
+    """Tracks the cluster's current leader, and starts and ends this agent's own terms as the leader."""
 
     def __init__(self, shared: Shared) -> None:
         self._shared = shared
@@ -29,25 +29,25 @@ class Leadership:
         self._obeyed = shared.runner.obeyed
         self._known = shared.known
         self.ours: Leading | None = None
-        """What this agent does while it leads; None while it does not."""
+        """The state of this agent's current term as the leader; None while it is not the leader."""
         self.led_boot_us = 0
-        """When this agent last heard a leader."""
+        """When this agent last knew of a reachable leader."""
         self._leader_hint = ""
         self._protocol_hint = FIRST
 
     def start(self, now_boot_us: int) -> None:
         self.led_boot_us = now_boot_us
 
-    # who
+    # The current leader
 
     @property
     def leading(self) -> bool:
-        """Whether this agent leads and may take writes."""
+        """Whether this agent is the leader and ready to accept writes."""
         return self.ours is not None and self.ours.ready
 
     @property
     def leader(self) -> str:
-        """Node id of the leader, as far as this agent knows; "" = it knows none."""
+        """The node id of the current leader; "" if this agent knows of none."""
         if self.ours is not None:
             return self._settings.node_id if self.ours.ready else ""
         if self._ledger.voters and self._known.holds_log:
@@ -56,30 +56,33 @@ class Leadership:
 
     @property
     def protocol(self) -> int:
-        """The protocol that the cluster speaks, as far as this agent knows."""
+        """The cluster's protocol version, as known to this agent."""
         return max(self._state.protocol, self._protocol_hint)
 
     def says_so(self, node_id: str, protocol: int) -> None:
-        """A member whose word counts says that it leads, and which protocol its cluster speaks."""
+        """Record the leader and protocol version announced in the heartbeat of a member that is eligible to lead."""
         self._leader_hint = node_id
         self._protocol_hint = max(self._protocol_hint, protocol)
 
     def tell(self, turn: Turn) -> None:
-        """Tell the runner who leads. To be called at the end of each turn."""
+        """Pass the current leader to the runner, and note whether it is reachable. Call this at the end of each
+        turn."""
         leader = self._runner.leader = self.leader
         if leader and self._known.is_heard(leader, turn.now):
             self.led_boot_us = turn.now.boot_us
 
-    # our own term
+    # This agent's own term
 
     def is_recovering(self) -> bool:
-        """Whether an operator's recovery is not recorded yet. Once it is, this agent may lead again, with others."""
+        """Whether a manual recovery still has to be recorded in the log. Afterwards the agent campaigns like any other
+        voter."""
         recorded = [self._state.generation]
         recorded += [one.generation for one in self._ledger.waiting_entries() if isinstance(one, entries.Recovered)]
         return bool(self._state.cluster) and max(recorded) < self._settings.generation
 
     def elected(self, clocks: Clocks, turn: Turn) -> None:
-        """This agent has won the election."""
+        """Start this agent's term after it has won an election: take over the cluster clock and propose the first
+        entries."""
         self._ledger.lead(turn)
         waiting = self._ledger.waiting_entries()
         reading = self._state.clock[:3]
@@ -118,14 +121,15 @@ class Leadership:
         )
 
     def end(self, turn: Turn) -> None:
-        """End this agent's term, if it has one."""
+        """End this agent's term as the leader, if it has one."""
         if self.ours is not None:
             self.ours.end(turn)
             self.ours = None
             self._clock.follow(turn.now)
 
     def propose(self, call: Asked, turn: Turn) -> None:
-        """Take a call that asks for a change, or refuse it."""
+        """Pass a client's write request to the leader state, or respond with an error if this agent is not the
+        leader."""
         if self.ours is not None:
             self.ours.propose_call(call, turn)
         elif self.leader:
@@ -134,11 +138,11 @@ class Leadership:
             turn.at_once(Respond(call.call_id, NoLeader("no leader at the moment; try again")))
 
     def judge(self, turn: Turn) -> bool:
-        """Decide, as the leader, who has failed; True when that changed."""
+        """On the leader, recompute the set of failed members. Returns True if the set changed."""
         return self.ours is not None and self.ours.judge(turn)
 
     def applied(self, committed: Committed, applied: Applied, rows: list[Row], turn: Turn) -> None:
-        """An entry was applied. Do what follows from it, or begin the term with it."""
+        """Pass an applied entry to the leader state, or make the leader ready if the entry brings it up to date."""
         if self.ours is None:
             return
         if self.ours.ready:
@@ -147,7 +151,7 @@ class Leadership:
             self.ours.begin(turn)
 
     def _is_current(self) -> bool:
-        """Whether the state names this agent as a member and knows of the recovery, if there was one. The leader does
-        nothing before."""
+        """Whether the applied state includes this agent as a member, and any recovery. The leader stays idle until
+        then."""
         ours = self._state.member_of(self._settings.node_id)
         return ours is not None and self._state.generation >= self._settings.generation

@@ -1,4 +1,4 @@
-"""Decides when a machine is reported as down or as back, and ends an outage that `no_quorum` has reported."""
+"""Decides when a machine is reported as offline or back online, and ends an outage that `no_quorum` has reported."""
 
 from __future__ import annotations
 
@@ -15,15 +15,17 @@ from meshcron.domain.notices import Outage, is_sometimes_offline
 from meshcron.formats import entries
 
 GRACE_US = 30 * SECOND_US
-"""How long a new leader reports no machine as down, unless `down_after` is shorter. It may have been cut off itself,
-and the others need time to reconnect."""
+"""How long a new leader reports no machine as offline, unless `down_after` is shorter. The leader itself may have been
+partitioned, and the other machines need time to reconnect."""
 
 MACHINES_MAX = 100
-"""How many machines one entry reports as down, and how many as back. The others follow a second later."""
+"""The maximum number of machines that one entry reports as offline, and as back online. The rest follow a second
+later."""
 
 
 class MachineWatch:
-    """One term's reports about machines. The log records each report, so the next leader does not repeat it."""
+    """Proposes the entries that report machines as offline or back online. The next leader does not repeat a logged
+    report."""
 
     def __init__(self, shared: Shared) -> None:
         self._settings = shared.settings
@@ -33,12 +35,13 @@ class MachineWatch:
         self._ring = shared.ring
         self._outages = shared.outages
         self._joined_boot_us: dict[str, int] = {}
-        """When this leader first saw each member, by node id. A newcomer has been silent only since then."""
+        """When this leader first saw each member, by node id. A new member's silence is measured from that time."""
         self._is_proposed = False
-        """An entry of ours is on its way through the log."""
+        """True while a proposed MachineStates entry is not applied yet."""
 
     def watch(self, candidates: Iterable[Candidate], led_us: int, turn: Turn) -> None:
-        """Propose what has changed. `led_us`: how long this agent has been the leader."""
+        """Propose an entry if machines went offline or came back. `led_us` is how long this agent has been the
+        leader."""
         seen, members = self._joined_boot_us, self._state.members
         first_us = turn.now.boot_us if seen else 0
         self._joined_boot_us = {one.node_id: seen.get(one.node_id, first_us) for one in members.values()}
@@ -62,7 +65,7 @@ class MachineWatch:
         self._is_proposed = False
 
     def _settled_us(self) -> int:
-        """How long a machine must be heard without a gap before it counts as back."""
+        """Return how long a machine must be continuously online before it is reported as back."""
         return min(self._settings.timing.stable_us, self._settings.down_after_us)
 
     def _is_watched(self, one: Candidate) -> bool:
@@ -92,8 +95,9 @@ class MachineWatch:
     def _end_of(
         self, outage: Outage, watched: list[Member], empty: entries.MachineStates, turn: Turn
     ) -> entries.MachineStates:
-        """The machines that `no_quorum` has named are back, or stay recorded as down until they are."""
-        if outage.sender in self._state.down:  # only the sender was cut off, and its own `machine_up` follows
+        """Build the entry that ends an outage. Each machine listed in its notification is reported as back or recorded
+        as offline."""
+        if outage.sender in self._state.down:  # only the sender was partitioned, and its own `machine_up` follows
             return replace(empty, outage=outage)
         own, now_us = self._settings.node_id, turn.now.boot_us
         named = [one for one in self._state.members.values() if one.name in outage.offline]

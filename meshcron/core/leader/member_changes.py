@@ -1,7 +1,7 @@
-"""Writes changes of members into the log: newcomers, new names, other voters, and members that leave.
+"""Proposes membership changes: admissions, renames, voter changes, removals and leadership transfers.
 
-Who should vote is chosen in core/ledger/voters.py. This file also makes way for a better leader. Of each kind one entry
-is on its way at a time. What is wished meanwhile is looked at again once that entry is applied.
+core/ledger/voters.py chooses the voters. At most one entry of each kind is in flight at a time. Changes requested
+meanwhile are reconsidered once that entry is applied.
 """
 
 from __future__ import annotations
@@ -22,30 +22,31 @@ from meshcron.formats.entries import Entry
 from meshcron.formats.messages import Admit, Profile
 
 NAME_SILENCE_US = 30 * SECOND_US
-"""How long the holder of a name must be silent before a newcomer may take the name."""
+"""How long a member must be offline before a new agent may take its name."""
 
 NAME_LETTERS_MAX = 128
-"""The gate refuses a newcomer with a longer name (core/joining/handshake.py)."""
+"""The maximum length of a member's name. Join requests with longer names are rejected (core/joining/handshake.py)."""
 
 ADMIT_US = 2 * SECOND_US
 """An admission that is not applied within this time is proposed again."""
 
 ADMITS_WAITING_MAX = 64
-"""How many newcomers are remembered while another one is being admitted. The others knock again."""
+"""The maximum number of agents queued for admission. Any others repeat their join requests."""
 
 DRAIN_US = 600 * SECOND_US
-"""How long a member that leaves may take to end its executions. An operator who takes a machine out means to wait for
-minutes, as for the vote of a dead member, and not for a command that never ends."""
+"""How long a leaving member may take to finish its executions. An operator who removes a machine expects to wait for
+minutes, as for the replacement of a dead voter, but not for a command that never ends."""
 
 HAND_OVER_STABLE_US = 30 * SECOND_US
-"""How long a voter of higher priority must have been heard before the leader makes way for it."""
+"""How long a voter of higher priority must be continuously online before leadership is transferred to it."""
 
 
 class MemberChanges:
-    """One term's changes of members and voters. Call it only once the term's first entry is applied."""
+    """Proposes changes of members and voters during one leader term. Use it only after the term's first entry is
+    applied."""
 
     def __init__(self, shared: Shared, watch_us: int) -> None:
-        """`watch_us`: how often `watch` is called."""
+        """`watch_us` is the interval at which `watch` is called."""
         self._settings = shared.settings
         self._state = shared.state
         self._clock = shared.clock
@@ -53,38 +54,40 @@ class MemberChanges:
         self._ring = shared.ring
         self._watch_us = watch_us
         self.roster_due_boot_us = 0
-        """When to look at the voters before the next look at everything; 0 = no earlier."""
+        """When to check the voter set ahead of the next periodic check; 0 = no early check."""
         self._admitting: dict[str, int] = {}
         self._to_admit: dict[str, Admit] = {}
-        """The newcomers that knocked while another one was being admitted, by node id."""
+        """The agents queued while another admission is in progress, by node id."""
         self._removed_index = shared.state.roster_index
-        """The last change of members that may have removed one."""
+        """The log index of the last membership change that may have removed a member."""
         self._newcomers: dict[str, Profile] = {}
         self._draining: dict[str, int] = {}
-        """The members that leave and have open executions, and until when the leader waits for them."""
+        """The drain deadline of each leaving member that has open executions, by node id."""
         self._reshaping = False
-        """A Roster or HandOver entry of ours is on its way."""
+        """True while a proposed Roster or HandOver entry is not applied yet."""
         self._restating = False
-        """A MemberPut of ours with what a member says of itself is on its way."""
+        """True while a proposed MemberPut with a member's changed settings is not applied yet."""
 
     def newcomer(self, node_id: str) -> Profile | None:
-        """How a newcomer that this leader admitted described itself, until it is heard as a member."""
+        """Return the profile of a newly admitted agent, for use until its first heartbeat arrives."""
         return self._newcomers.get(node_id)
 
-    # watching
+    # Periodic checks
 
     def watch(self, turn: Turn) -> None:
         self._watch_facts(turn)
         self._watch_roster(turn)
 
     def woke(self, turn: Turn) -> None:
-        """Look at the voters, where that cannot wait for the next `watch`."""
+        """Check the voter set if a check is due before the next periodic `watch`."""
         if 0 < self.roster_due_boot_us <= turn.now.boot_us:
             self._watch_roster(turn)
 
     def _says(self, member: Member) -> Member:
-        """A member with the name, the priority and the eligibility that it last gave itself; unchanged where it was not
-        heard. No worker gets a vote by its own word: that takes the cluster key, which a worker need not have."""
+        """Return a member's record updated with the name, priority and voting eligibility from its last heartbeat.
+
+        A worker cannot make itself eligible this way. That requires the cluster key, which a worker need not have.
+        """
         said: Settings | Profile = self._settings
         if member.node_id != self._settings.node_id:
             beat = self._ring.beat_of(member.node_id)
@@ -98,15 +101,19 @@ class MemberChanges:
         return replace(member, name=name, priority=said.priority, can_vote=can_vote)
 
     def _may_be_called(self, name: str, member: Member) -> bool:
-        """Whether a renamed member gets its new name. The name must be free, and as short as a newcomer's. A member
-        that has lost its name to a newcomer is on its way out, and gets none."""
+        """Whether a member may be renamed to `name`: the name must be free and not too long.
+
+        A member whose name was taken by a new agent is about to be removed, and cannot be renamed.
+        """
         taken = any(one.name == name for one in self._state.members.values())
         return 0 < len(name) <= NAME_LETTERS_MAX and NAME_TAKEN not in name + member.name and not taken
 
     def _watch_facts(self, turn: Turn) -> None:
-        """Record that a member came back with another name, priority or `voter`; one member at a time, once. A voter
-        that no longer wants to vote gives up its seat first (`_watch_roster`): until then its copies and votes
-        count."""
+        """Propose an update if a member restarted with another name, priority or `voter` setting; one member at a time.
+
+        A voter that opts out of voting is first removed from the voter set (`_watch_roster`). Until then it counts
+        toward the quorum.
+        """
         if self._restating or not self._ledger.can_propose(turn.now.boot_us):
             return
         for _, member in sorted(self._state.members.items()):
@@ -153,8 +160,11 @@ class MemberChanges:
             self._ledger.propose(entries.HandOver(better, self._clock.cluster_us(turn.now)), turn)
 
     def _let_leave(self, members: dict[int, Member], health: dict[str, VoterHealth], turn: Turn) -> bool:
-        """Let members go that were asked to. The leader hands over to a member that stays, also where it only gives up
-        its vote. A member without a vote is removed once its executions have ended."""
+        """Advance the removal of leaving members. Returns True if an action was taken.
+
+        A leader that is leaving or opts out of voting transfers leadership to a remaining member. A non-voter is
+        removed once its executions have finished.
+        """
         for number, member in sorted(members.items()):
             if member.node_id == self._settings.node_id:
                 stay = {one.node_id for one in members.values() if not one.leaving}
@@ -168,7 +178,8 @@ class MemberChanges:
         return False
 
     def _is_drained(self, member: Member, turn: Turn) -> bool:
-        """Whether a leaving member has no executions open or on their way, or the leader has waited for long enough."""
+        """Whether a leaving member has no open or proposed executions, has failed, or has reached its drain
+        deadline."""
         node_id, now_us = member.node_id, turn.now.boot_us
         if node_id in self._ring.failed or now_us >= self._draining.setdefault(node_id, now_us + DRAIN_US):
             return True
@@ -189,28 +200,28 @@ class MemberChanges:
             if member.node_id != own
         }
 
-    # admission
+    # Admission
 
     def admit(self, message: Admit, turn: Turn) -> None:
-        """Admit a newcomer that has the key, as a committed member."""
+        """Propose adding an agent that has the cluster key as a member."""
         profile = message.profile
         if profile.protocol < self._state.protocol:
-            return  # the gate that it knocked at was behind; the next one says so
+            return  # the member that forwarded the request was out of date; the next one rejects it
         if 0 <= message.roster_index < self._removed_index:
-            return  # a word that hung: it may be of somebody who was removed since. Who lives knocks again
+            return  # a delayed request, perhaps for an agent removed since; a live agent will retry
         if message.gate_key in rotation_of(self._state.resources).retired:
-            return  # the gate belongs to a member that has not received the new cluster key yet
+            return  # the forwarding member has not received the new cluster key yet
         if self._state.dissolved or not self._ledger.can_propose(turn.now.boot_us):
             return
         if any(one.public_key == profile.public_key != "" for one in self._state.members.values()):
-            return  # it is one already; under a second name it would be what it may not become
+            return  # already a member; a second identity would let it escalate its role
         since = self._admitting.get(profile.node_id)
         if self._state.member_of(profile.node_id) or (since and turn.now.boot_us - since < ADMIT_US):
             return
         if any(turn.now.boot_us - at < ADMIT_US for at in self._admitting.values()):
             if len(self._to_admit) < ADMITS_WAITING_MAX:
                 self._to_admit[profile.node_id] = message
-            return  # one at a time: each takes the next number
+            return  # one admission at a time, because each takes the next member number
         replaces = self._silent_holder(profile, turn)
         if replaces is None:
             return
@@ -232,13 +243,13 @@ class MemberChanges:
         self._ledger.propose(entries.MemberPut(member, tokens, replaces, cluster_us=cluster_us), turn)
 
     def _admit_next(self, turn: Turn) -> None:
-        """Admit the next newcomer that knocked while another one was being admitted."""
+        """Admit the next agent that was queued during another admission."""
         while self._to_admit and not self._admitting:
             self.admit(self._to_admit.pop(next(iter(self._to_admit))), turn)
 
     def _silent_holder(self, profile: Profile, turn: Turn) -> int | None:
-        """The number of the silent member whose name a newcomer takes; -1 = the name is free; None = its holder
-        lives."""
+        """Return the number of the offline member whose name a new agent takes; -1 if the name is free, None if it is
+        in use."""
         holder = next((one for one in self._state.members.values() if one.name == profile.name), None)
         if holder is None:
             return -1
@@ -246,10 +257,10 @@ class MemberChanges:
         silent_us = self._ring.silent_us(holder.node_id, turn.now.boot_us)
         return None if alive or silent_us < NAME_SILENCE_US else holder.number
 
-    # what an applied entry asks for
+    # Reacting to applied entries
 
     def applied(self, entry: Entry, applied: Applied, turn: Turn) -> None:
-        """An entry is applied. If it is ours, the next one may follow."""
+        """Continue with the next membership change after a membership entry is applied."""
         match entry:
             case entries.MemberPut() | entries.MemberRemove():
                 if isinstance(entry, entries.MemberRemove) or entry.replaces >= 0:
@@ -269,8 +280,11 @@ class MemberChanges:
 
 
 def _local_token(token: Token, profile: Profile) -> Token:
-    """A newcomer's own token, as the cluster stores it. Whatever the newcomer says, the token is valid on that agent
-    alone, and a worker's token opens only what the worker may know."""
+    """Build the stored form of a new member's local API token.
+
+    Whatever the agent requested, the token is valid only on that agent, and a worker's token gets the restricted
+    `local` role.
+    """
     short = profile.node_id[:12]
     role = _local_role(can_vote=profile.can_vote)
     return replace(token, id=f"local-{short}", name=f"local {short}", role=role, node_id=profile.node_id)

@@ -1,8 +1,8 @@
-"""Writes the tags and facts of the members into the log, once the cluster speaks protocol 2.
+"""Records the tags and host attributes of the members in the log, from protocol 2 on.
 
-Heartbeats carry them, too, and are newer. The log is for a leader that has not heard a member: it knows what that
-member should run, and records a tick for it as `skipped: agent down`. Before protocol 2 a leader has only its own copy
-(core/members/descriptions.py).
+Heartbeats carry newer values. The log serves a leader that has had no heartbeat from a member: it still knows which
+jobs the member should run, and records their ticks as `skipped: agent down`. Before protocol 2, a leader has only its
+local cache (core/members/descriptions.py).
 """
 
 from __future__ import annotations
@@ -16,23 +16,23 @@ from meshcron.formats import entries
 from meshcron.formats.entries import Described
 
 DESCRIBED_BYTES_MAX = 128 * 1024
-"""The most bytes of tags and facts of one member. An agent of ours has 64 KiB of tags at most; more is not kept."""
+"""The maximum size of one member's tags and host attributes; more is not recorded. A valid agent has at most 64 KiB."""
 
 ENTRY_BYTES_MAX = 200_000
-"""The most bytes of tags and facts in one entry. The members that do not fit into it follow in the next one."""
+"""The maximum size of the tags and host attributes in one entry. The remaining members follow in the next entry."""
 
 
 class TagRecorder:
-    """One term's entries about tags. They never raise the protocol: an older agent can still join."""
+    """Proposes MemberTags entries. They never raise the protocol version, so that older agents can still join."""
 
     def __init__(self, state: State, ledger: Log) -> None:
         self._state = state
         self._ledger = ledger
         self._is_proposed = False
-        """An entry of ours is on its way through the log."""
+        """True while a proposed MemberTags entry is not applied yet."""
 
     def watch(self, candidates: list[Candidate], turn: Turn) -> None:
-        """Propose what the members say of themselves and the log does not know yet."""
+        """Propose an entry with the reported tags and host attributes that differ from those in the log."""
         if self._is_proposed or not self._ledger.can_propose(turn.now.boot_us):
             return
         if not self._ledger.speaks(entries.MemberTags):

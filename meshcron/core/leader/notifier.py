@@ -1,7 +1,7 @@
-"""Sends the notices that wait, and finds open runs that are late or take long.
+"""Sends queued notifications, and detects unfinished runs that are late or running unusually long.
 
-Each try is committed before it begins. So if a leader dies while it sends, the next one sends the same message with the
-same id, and if it dies before, nothing is lost.
+Each delivery attempt is committed before it begins. If the leader fails while sending, the next leader sends the same
+message with the same id. If it fails earlier, nothing is lost.
 """
 
 from __future__ import annotations
@@ -24,72 +24,76 @@ from meshcron.formats import entries
 from meshcron.formats.entries import OverdueItem
 
 TRIES_MAX = 4
-"""How many messages to one receiver are under way at once. There may be one for each owner of a job."""
+"""The maximum number of concurrent deliveries to one receiver. There may be one for each job owner."""
 
 ADDRESSES_MAX = 100
-"""To how many addresses one entry begins to send, each by some 1 KB at most."""
+"""The maximum number of addresses in one NoticeTry entry, at up to about 1 KB each."""
 
 OUTCOMES_MAX = 40
-"""How many outcomes one entry tells, each by some 4 KB at most."""
+"""The maximum number of delivery results in one entry, at up to about 4 KB each."""
 
 ANSWER_US = 10 * MINUTE_US
-"""How long the outcome of a try may take. The runtime gives up long before."""
+"""How long to wait for the result of a delivery attempt. The runtime times out long before this."""
 
 LATE_US = 10 * SECOND_US
-"""How long after its due time an execution that has not started is late."""
+"""An execution is late if it has not started this long after its due time."""
 
 LONG_FACTOR = 3
 LONG_LEAST_US = MINUTE_US
-"""A run is long if it takes three times as long as usual, and a minute longer."""
+"""A run is long if it takes three times its usual duration, and at least a minute more than usual."""
 
 USUAL_LEAST = 3
-"""How many good runs tell what is usual."""
+"""The minimum number of successful runs needed to estimate a job's usual duration."""
 
 LOOKS_MAX = 500
-"""At how many open executions the leader looks in a second: some 2 ms. An entry that names all of them has 100 KB."""
+"""The number of open executions checked per second, in about 2 ms. An entry that lists all of them has 100 KB."""
 
 
 class Notifier:
-    """The messages of one term that are under way. Call it only once the term's first entry is applied."""
+    """Drives the delivery of notifications during one leader term. Use it only after the term's first entry is
+    applied."""
 
     def __init__(self, shared: Shared) -> None:
         self._state = shared.state
         self._clock = shared.clock
         self._ledger: Log = shared.ledger
         self._under_way: dict[Address, int] = {}
-        """When each try was proposed, on the clock that counts suspension. Until its outcome is applied, there is no
-        other one."""
+        """The monotonic time at which each address's attempt was proposed. No other attempt starts until its result is
+        applied."""
         self._outcomes: list[tuple[str, str, str, str]] = []
-        """As in NoticeOutcome."""
+        """The delivery results to propose, in the format of `NoticeOutcome.items`."""
         self._final: list[tuple[str, str, str, str]] = []
-        """The outcomes of messages that failed and are not retried."""
+        """The results of failed deliveries that must not be retried."""
         self._due_cluster_us: int | None = 0
-        """When the next try is due; None = nothing waits."""
+        """When the next delivery attempt is due; None = nothing is queued."""
         self._overdue: set[tuple[str, str]] = set()
-        """(kind, run) that this term has proposed to tell."""
+        """The (event type, run id) of the late or long runs that this leader has already proposed to report."""
         self._to_look_at: list[str] = []
-        """The ids of open executions that this round of looks has not come to."""
+        """The ids of the open executions that the current scan has not checked yet."""
         self._summarized: set[str] = set()
-        """The receivers whose summary is on its way through the log."""
+        """The receivers whose SummaryDue entry is proposed but not applied yet."""
         self._sent: dict[str, Address] = {}
-        """The address of each message whose outcome is not known, by its id."""
+        """The address of each message that is being sent, by message id."""
         self._not_before: dict[str, int] = {}
-        """Until when a receiver wants no request (`Retry-After`), in cluster time. A new leader does not know it."""
+        """The cluster time until which each receiver has asked for no requests (`Retry-After`). Lost on a leader
+        change."""
         self._partial: set[Address] = set()
-        """The addresses whose message has reached some of its recipients. It must not delay their next message."""
+        """The addresses whose current message reached only some recipients. Its retries must not delay the next
+        message."""
 
     def next_wakeup(self) -> int | None:
-        """When there is something to send, on the clock that counts suspension."""
+        """Return the monotonic time at which the next delivery attempt is due."""
         return None if self._due_cluster_us is None else self._clock.boot_us(self._due_cluster_us)
 
     def decide(self, turn: Turn) -> None:
-        """Propose outcomes and new tries. The ledger takes entries now."""
+        """Propose the collected delivery results and the attempts that are due. The ledger must be accepting
+        proposals."""
         now_us = self._clock.cluster_us(turn.now)
         if self._outcomes:
             some, self._outcomes = self._outcomes[:OUTCOMES_MAX], self._outcomes[OUTCOMES_MAX:]
             self._ledger.propose(entries.NoticeOutcome(now_us, tuple(some)), turn)
         if self._final:
-            # The catalog gives up a message whose outcome is dated after its expiry, in every protocol.
+            # In every protocol version, the catalog abandons a message whose result is dated after its expiry.
             some, self._final = self._final[:OUTCOMES_MAX], self._final[OUTCOMES_MAX:]
             self._ledger.propose(entries.NoticeOutcome(now_us + GIVE_UP_US, tuple(some)), turn)
         if self._due_cluster_us is None or now_us < self._due_cluster_us:
@@ -100,7 +104,7 @@ class Notifier:
             self._ledger.propose(entries.NoticeTry(now_us, tuple(due)), turn)
 
     def _look(self, now_us: int) -> list[Address]:
-        """The addresses to send to now. Also finds out when the next one is due."""
+        """Return the addresses that are due for a delivery attempt, and compute when the next one is due."""
         self._due_cluster_us = None
         tries = Counter(name for name, _ in self._under_way)
         due: list[Address] = []
@@ -112,19 +116,19 @@ class Notifier:
             if at_us is None:
                 continue
             if address in self._partial and (later_us := queue.untaken_due_us()) is not None:
-                at_us = min(at_us, later_us)  # the last try
+                at_us = min(at_us, later_us)  # the final attempt
             at_us = max(at_us, self._not_before.get(address[0], 0))
             if at_us <= now_us:
                 due.append(address)
                 tries[address[0]] += 1
                 if len(due) == ADDRESSES_MAX:
-                    return due  # the next look is due once their entry is applied
+                    return due  # the next scan follows when their entry is applied
             else:
                 self._due_cluster_us = min(at_us, self._due_cluster_us or at_us)
         return due
 
     def applied(self, entry: entries.Entry, turn: Turn, *, notified: bool) -> None:
-        """An entry was applied. A try of ours that is committed begins."""
+        """React to an applied entry. In particular, send the messages of a committed NoticeTry entry."""
         if notified:
             self._due_cluster_us = 0
         match entry:
@@ -153,7 +157,7 @@ class Notifier:
             turn.after_writes(Deliver(queue.message(), receiver))
 
     def delivered(self, message: str, result: SendResult, now: Instant) -> None:
-        """A try has ended."""
+        """Queue the result of a delivery attempt for the log."""
         address = self._sent.pop(message, None)
         if address is not None:
             if result.retry_after_us:
@@ -167,10 +171,10 @@ class Notifier:
             outcomes = self._final if is_final else self._outcomes
             outcomes.append((message, *address, result.error[:SAID_CHARS_MAX]))
 
-    # once a second
+    # Checks once a second
 
     def watch(self, turn: Turn) -> None:
-        """Look for tries without an outcome, and for runs that are late or long."""
+        """Expire delivery attempts without a result, and propose due summaries and reports of late or long runs."""
         for address, since_boot_us in list(self._under_way.items()):
             if turn.now.boot_us > since_boot_us + ANSWER_US:
                 del self._under_way[address]
@@ -189,7 +193,8 @@ class Notifier:
             self._ledger.propose(entries.Overdue(now_us, tuple(found)), turn)
 
     def _judge(self, execution: Execution, now_us: int) -> OverdueItem | None:
-        """Whether an open execution is to be told as late or long. Each run is told once."""
+        """Return a report if an open execution is late to start or running unusually long. Each run is reported
+        once."""
         if execution.stop:
             return None
         late_us = now_us - execution.due_cluster_us
@@ -230,7 +235,7 @@ class Notifier:
 
 
 def _next_summary(receiver: Receiver, after_wall_us: int) -> int:
-    """When the next summary after an instant is due; 0 = never, as its time cannot be read."""
+    """Return when a receiver's next daily summary after the given time is due; 0 if its `digest` time is invalid."""
     hour, _, minute = receiver.digest.partition(":")
     try:
         schedule = grammar.parse(f"{minute} {hour} * * *", timezone=receiver.timezone)
@@ -240,7 +245,7 @@ def _next_summary(receiver: Receiver, after_wall_us: int) -> int:
 
 
 def _words(length_us: int) -> str:
-    """A length of time for people: `95 s`, `12 min`, `3 h`."""
+    """Format a duration as `95 s`, `12 min` or `3 h`."""
     for unit_us, unit in ((HOUR_US, "h"), (MINUTE_US, "min")):
         if length_us >= 2 * unit_us:
             return f"{length_us // unit_us} {unit}"

@@ -1,6 +1,6 @@
-"""Turns a command (commands.py) into entries that carry the decision, or refuses it.
+"""Validates a write command (domain/commands.py) and translates it into log entries.
 
-Nothing changes here: the entries are checked again when they are applied.
+No state changes here. The entries' preconditions are checked again when they are applied.
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry
 
 NAMES_MAX = 50
-"""How many agents or jobs an error names."""
+"""The maximum number of machines or jobs listed in an error message."""
 
 
 class Proposals:
-    """Turns commands into entries, given the committed state."""
+    """Translates write commands into log entries, based on the committed state."""
 
     def __init__(self, state: State, clock: ClusterClock, scheduler: Scheduler, intents: IntentBuilder) -> None:
         self._state = state
@@ -39,13 +39,15 @@ class Proposals:
     def entries_for(
         self, command: commands.Command, now: Instant, call: str, once: entries.Once | None = None
     ) -> list[Entry]:
-        """The entries to append. The last one answers the call, once. Raises InvalidRequest, UnknownJob,
-        UnknownExecution, PreconditionFailed, Conflict."""
+        """Return the log entries for a command. The last one carries the idempotency key and produces the response.
+
+        Raises InvalidRequest, UnknownJob, UnknownExecution, PreconditionFailed or Conflict.
+        """
         *before, last = self._entries_for(command, now, call)
         return [*before, replace(last, once=once) if once else last]
 
     def proposed(self, entry: Entry) -> None:
-        """One of these entries stands in the log."""
+        """Count the executions of a newly proposed entry toward the load of their machines."""
         if isinstance(entry, entries.Intents):
             self._intents.decided(entry.items)
 
@@ -91,7 +93,7 @@ class Proposals:
         return state
 
     def _pause(self, command: commands.SetPaused, wall_us: int, call: str) -> entries.Pause:
-        """Raises InvalidRequest for an end that has passed."""
+        """Build the entry that pauses or resumes scheduling. Raises InvalidRequest if the end time is in the past."""
         until_us = command.until_wall_us
         if 0 < until_us <= wall_us:
             raise InvalidRequest("until", "has passed", "a time in the future")
@@ -106,21 +108,20 @@ class Proposals:
         )
 
     def _member(self, name: str) -> Member:
-        """A member by its name or node id. Raises NotFound."""
+        """Return a member by its name or node id. Raises NotFound."""
         member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)
         if member is None:
             raise NotFound("member", name)
         return member
 
     def _remove_member(self, name: str) -> entries.MemberPut:
-        """Mark a member as leaving. The leader then gives its vote to another one and removes it
-        (member_changes.py)."""
+        """Build the entry that marks a member as leaving. member_changes.py then moves its vote and removes it."""
         member = self._member(name)
         if len(self._state.members) == 1:
             raise Conflict("name", f"{member.name!r} is the last member", "end it and delete its data directory")
         return entries.MemberPut(replace(member, leaving=True))
 
-    # jobs
+    # Jobs
 
     def _put_job(self, command: commands.PutJob, now: Instant, call: str) -> list[Entry]:
         job, old, wall_us = command.job, self._state.named(command.job.name), self._clock.wall_us(now)
@@ -139,13 +140,13 @@ class Proposals:
             crontab_days=job.crontab_days,
         )
         if job.crontab_days and not grammar.crontab_days_matter(schedule):
-            job = replace(job, crontab_days=False)  # so that only schedules that need it ask for a newer protocol
+            job = replace(job, crontab_days=False)  # so that only schedules that need it require a newer protocol
         if job.weeks > 1 or job.jitter:
             schedule = job_schedule(job, old.created_wall_us if old else wall_us)
         cursor = max(wall_us, old.cursor_wall_us) if old else wall_us
         if schedule.kind == "at" and (old is None or old.job.schedule != job.schedule):
-            # Late by less than start_deadline, it runs: the instant may lie a little behind us. But
-            # not behind what is decided: a run of that instant may have been, and it would be that run once more (P1).
+            # A time in the past still runs if it is within start_deadline. But the cursor must not move back over
+            # processed ticks: a run for that time may have happened, and would be repeated.
             decided = old.cursor_wall_us if old else 0
             cursor = max(decided, wall_us - job.start_deadline_us)
             if old and schedule.next_after(decided) is None:
@@ -154,7 +155,7 @@ class Proposals:
         found: list[Entry] = []
         seen_cursor = old.cursor_wall_us if old else 0
         if old and self._intents.quiet.rests and 0 < old.next_wall_us <= wall_us:
-            # The pause has swallowed ticks of the definition that goes: they are recorded before it does.
+            # Record the old definition's ticks that fell into the pause, before the definition is replaced.
             paused = self._scheduler.skip_paused(old, wall_us)
             seen_cursor = paused.to_wall_us
             found.append(paused)
@@ -170,8 +171,8 @@ class Proposals:
         return [*found, put]
 
     def undecided_tick(self, command: commands.Command, now: Instant) -> bool:
-        """Whether an earlier tick must be decided before the job may change: the tick is due, or the job's cursor is of
-        an earlier clock epoch."""
+        """Whether a job update must wait for the scheduler: a tick is due, or the job's cursor is of an earlier clock
+        epoch."""
         if not isinstance(command, commands.PutJob):
             return False
         old = self._state.named(command.job.name)
@@ -200,14 +201,14 @@ class Proposals:
                 raise InvalidRequest("notify.to", f"no receiver is named {name!r}", "add the receiver first")
 
     def _check_unused(self, command: commands.DeleteResource) -> None:
-        """Raise Conflict for a receiver that jobs name: nobody would be told of them any more."""
+        """Raise Conflict if jobs refer to the receiver being deleted, because they would lose their notifications."""
         jobs = self._state.jobs.values() if command.kind == "receiver" else ()
         names = sorted(one.job.name for one in jobs if one.job.notify and command.name in (one.job.notify.to or ()))
         if names:
             some = ", ".join(names[:NAMES_MAX]) + (", ..." if len(names) > NAMES_MAX else "")
             raise Conflict("name", f"jobs name the receiver {command.name!r}: {some}", "change their notify first")
 
-    # runs
+    # Runs
 
     def _run_job(self, command: commands.RunJob, now: Instant, call: str) -> list[Entry]:
         state = self._job(command.name)
@@ -238,8 +239,8 @@ class Proposals:
         return list(make_way(self._state, state, queued))
 
     def _living(self, name: str) -> str:
-        """The node id of an agent that somebody chose by name. Raises InvalidRequest where there is none, and Conflict
-        where the agent is down."""
+        """Return the node id of a machine selected by name. Raises InvalidRequest if it is unknown, Conflict if it is
+        offline."""
         member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)
         if member is None:
             there = ", ".join(sorted(one.name for one in self._state.members.values())[:NAMES_MAX])
@@ -264,7 +265,8 @@ class Proposals:
         return self._intents.entry(now, [intent], call, named=bool(node_ids))
 
     def _stop_run(self, command: commands.StopRun, call: str) -> entries.StopEntry:
-        """Stop a run with one entry: at most one execution is open for each member, some 2,600 of 35 bytes."""
+        """Build the entry that stops a run. One entry is enough: it lists at most one id of 35 bytes for each of 2,600
+        members."""
         if id_ := command.execution_id:
             one = (
                 self._state.open.get(id_) or self._state.owed.get(f"retry|{id_}") or self._state.owed.get(f"away|{id_}")

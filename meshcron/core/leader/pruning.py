@@ -1,4 +1,4 @@
-"""Removes old records by entries that everybody applies alike (`history` of a job: runs, days)."""
+"""Enforces each job's history limits (`history.runs`, `history.days`) through log entries, so all replicas agree."""
 
 from __future__ import annotations
 
@@ -11,28 +11,27 @@ from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.formats import entries
 
 PRUNE_EVERY_US = 6 * 3600 * SECOND_US
-"""How often the leader looks for records that are older than the `history.days` of their job."""
+"""The interval at which the leader scans for records older than their job's `history.days`."""
 
 PRUNES_PER_LOOK = 20
 
 SPREAD_HISTORY = 10
-"""A job's history is pruned when it exceeds its limit by a tenth, and by at least this many records: pruning has its
-price, too."""
+"""A history is pruned when it exceeds its limit by a tenth and by at least this many records, to amortize the cost."""
 
 
 COMMANDS_KEPT = 500
-"""How many commands that somebody ran by hand keep their history. Each is a job that no list shows."""
+"""The number of ad hoc commands (`meshcron exec`) whose history is kept. Each is stored as a hidden job."""
 
 
 class Pruning:
-    """One term's pruning. Call it only once the term's first entry is applied."""
+    """Proposes the deletion of old execution records. Use it only after the term's first entry is applied."""
 
     def __init__(self, shared: Shared) -> None:
         self._state = shared.state
         self._clock = shared.clock
         self._ledger: Log = shared.ledger
         self._under_way: set[int] = set()
-        """The jobs for which an entry of ours is on its way through the log."""
+        """The uids of the jobs whose Prune or JobDelete entry is proposed but not applied yet."""
         self._looked_boot_us = 0
         self._to_look_at: list[int] = []
 
@@ -40,7 +39,7 @@ class Pruning:
         self._looked_boot_us = now_boot_us
 
     def watch(self, turn: Turn) -> None:
-        """Look for records that have grown old without new ones."""
+        """Periodically prune records by age, which also covers jobs that no longer run."""
         if turn.now.boot_us >= self._looked_boot_us + PRUNE_EVERY_US:
             self._looked_boot_us = turn.now.boot_us
             self._to_look_at = [uid for uid, state in self._state.jobs.items() if state.recorded]
@@ -68,7 +67,7 @@ class Pruning:
                 self._propose(state, turn)
 
     def _forget_commands(self, turn: Turn) -> None:
-        """Delete commands that somebody ran by hand, once they are old or too many. What runs stays."""
+        """Delete the oldest ad hoc commands when they expire or exceed COMMANDS_KEPT. Running commands are kept."""
         if not self._ledger.can_propose(turn.now.boot_us):
             return
         surplus = len(self._state.unlisted) - COMMANDS_KEPT

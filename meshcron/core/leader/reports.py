@@ -1,7 +1,7 @@
-"""Gathers what agents report of their executions, until it is an entry.
+"""Batches the agents' reports of started and finished executions into log entries.
 
-A worker's key lets it into the mesh, so a report is well-formed and no more: an agent speaks for its own executions
-only, and what it says must fit into an entry.
+Reports are untrusted, because any worker can send them: an agent may report only its own executions, and each report is
+truncated to fit into an entry.
 """
 
 from __future__ import annotations
@@ -20,53 +20,55 @@ from meshcron.formats import entries
 from meshcron.formats.messages import Result, ResultItem, StartedItem, StartedReport
 
 REASON_CHARS_MAX = 1000
-"""The longest reason. Ours are a sentence; one as long as a message would not fit into an entry."""
+"""The maximum length of a reported reason, so that it fits into an entry. Normal reasons are one sentence."""
 
 ID_CHARS_MAX = 64
-"""The longest id of an execution. Ours have 32."""
+"""The maximum length of a reported execution id. Valid ids have 32 characters."""
 
 STARTED_DELAY_US = 100_000
-"""How long the news of a start is held back. Most commands end before, and then their Result says it all."""
+"""How long a start report is delayed. Most commands finish sooner, and their result makes the start report
+unnecessary."""
 
 RESULTS_BYTES_MAX = 200_000
-"""The most bytes of outcomes in one entry, below its 256 KiB."""
+"""The maximum size of the results in one entry, below the entry limit of 256 KiB."""
 
 STARTED_ITEMS_MAX = 1000
-"""The most starts in one entry. Each takes 90 bytes at most, as it holds only an id and an instant."""
+"""The maximum number of start reports in one entry. Each holds an id and a time, and takes at most 90 bytes."""
 
 
 class Reports:
-    """The outcomes and starts of one term on their way into the log."""
+    """Buffers the start reports and results of executions until the leader proposes them as log entries."""
 
     def __init__(self, shared: Shared, ahead_us: Callable[[str], int]) -> None:
-        """`ahead_us`: by how much the wall clock of an agent is ahead of the cluster's time."""
+        """`ahead_us` returns how far an agent's wall clock is ahead of the cluster's, given its node id."""
         self._ahead_us = ahead_us
         self._node_id = shared.settings.node_id
         self._state = shared.state
         self._clock = shared.clock
         self._ledger: Log = shared.ledger
         self._results: dict[str, dict[str, ResultItem]] = {}
-        """The outcomes by execution, and by the agent whose outbox waits for the acknowledgement ("" = no agent's)."""
+        """The buffered results by sender, then by execution id. The sender "" is the leader, which needs no
+        acknowledgement."""
         self._started: dict[str, StartedItem] = {}
         self._started_boot_us = 0
 
     def next_wakeup(self) -> int | None:
-        """When the starts that are held back are due, on the clock that counts suspension."""
-        if self._started and not self._ledger.syncing:  # else Persisted will find them
+        """Return the monotonic time at which the delayed start reports are due."""
+        if self._started and not self._ledger.syncing:  # otherwise the Persisted event triggers the flush
             return self._started_boot_us + STARTED_DELAY_US
         return None
 
     def conclude(self, items: Iterable[ResultItem]) -> None:
-        """Take in outcomes that no outbox repeats."""
+        """Buffer results that the leader has determined itself, and that no agent retransmits."""
         self._take("", items)
 
     def _take(self, sender: str, items: Iterable[ResultItem]) -> None:
-        """Keep outcomes, once each, also where an agent repeats them before they are committed."""
+        """Buffer results, deduplicating those that an agent retransmits before they are committed."""
         if some := {item.execution_id: item for item in items}:
             self._results.setdefault(sender, {}).update(some)
 
     def lost(self, items: Iterable[ResultItem]) -> None:
-        """Take in outcomes of silent agents, except where the agent's own word waits already."""
+        """Buffer `lost` results, except for executions whose real result is already buffered."""
         waiting = {execution_id for theirs in self._results.values() for execution_id in theirs}
         self.conclude(item for item in items if item.execution_id not in waiting)
 
@@ -85,7 +87,8 @@ class Reports:
         self._take(sender, (set_back(bounded(item), ahead_us) for item in theirs))
 
     def flush(self, turn: Turn) -> None:
-        """Write what is due as entries, but not while the log is written: under load one entry carries many reports."""
+        """Propose the buffered reports that are due. Nothing is proposed during a disk write, so batches grow under
+        load."""
         if self._results and not self._ledger.syncing:
             self._flush_results(turn)
         due = turn.now.boot_us >= self._started_boot_us + STARTED_DELAY_US
@@ -96,7 +99,7 @@ class Reports:
                 del self._started[execution_id]
 
     def _flush_results(self, turn: Turn) -> None:
-        """Write one entry for each agent, until they hold as much as one entry may."""
+        """Propose one Results entry per sender, until their total size reaches RESULTS_BYTES_MAX."""
         size = 0
         while self._results and size < RESULTS_BYTES_MAX:
             sender, theirs = next(iter(self._results.items()))
@@ -111,7 +114,7 @@ class Reports:
 
 
 def owner(state: State, execution_id: str) -> str:
-    """Node id of the agent that got an execution, also of one recorded as lost; "" = not known."""
+    """Return the node id of the agent to which an open or lost execution was assigned; "" if unknown."""
     if execution := state.open.get(execution_id):
         return execution.node_id
     late = state.owed.get(f"late|{execution_id}")
@@ -119,16 +122,18 @@ def owner(state: State, execution_id: str) -> str:
 
 
 def may_report(state: State, sender: str, own: str, item: ResultItem) -> bool:
-    """Whether an agent may report this outcome: it is one of its own. The leader, `own`, may also report what an
-    earlier identity of its machine ran. Everybody may report an execution that is not known any more: that changes
-    nothing, and must be acknowledged."""
+    """Whether `sender` is allowed to report this result. An agent may report only its own executions.
+
+    The leader (`own`) may also report what an earlier node id of its machine ran. Any agent may report an unknown
+    execution: that changes nothing, but must be acknowledged.
+    """
     if len(item.execution_id) > ID_CHARS_MAX:
         return False
     return sender == own or owner(state, item.execution_id) in {"", sender}
 
 
 def set_back(item: ResultItem, ahead_us: int) -> ResultItem:
-    """An outcome of an agent whose clock is ahead, with its times as the cluster knows them."""
+    """Correct the timestamps of a result for the clock skew of its agent."""
     if not ahead_us:
         return item
     ending = item.ending
@@ -139,7 +144,7 @@ def set_back(item: ResultItem, ahead_us: int) -> ResultItem:
 
 
 def bounded(item: ResultItem) -> ResultItem:
-    """An outcome, cut to the length that an honest agent gives it."""
+    """Truncate the output and the reason of a reported result to their maximum lengths."""
     ending = item.ending
     if ending is not None and len(ending.output_tail) > OUTPUT_TAIL_BYTES:
         item = replace(item, ending=replace(ending, output_tail=ending.output_tail[-OUTPUT_TAIL_BYTES:]))

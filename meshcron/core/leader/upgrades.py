@@ -1,6 +1,7 @@
-"""Raises the protocol of the cluster: when a request needs a later one, or when all members have spoken it for a while.
+"""Raises the cluster's protocol version: when a request needs it, or when all members have supported it for a while.
 
-The second holds only for a protocol that changes what older entries come to, as no request would ever ask for it.
+The automatic upgrade applies only to versions that change the effect of existing entries, since no request would ask
+for those.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from meshcron.formats.entries import Entry
 
 
 class Upgrades:
-    """Knows which protocols the members speak."""
+    """Decides when to raise the cluster's protocol version, based on the versions that the members support."""
 
     def __init__(self, shared: Shared) -> None:
         self._settings = shared.settings
@@ -30,13 +31,15 @@ class Upgrades:
         self._ring = shared.ring
 
     def prepare(self, wanted: Sequence[Entry], now: Instant) -> list[Entry]:
-        """The wanted entries. Where they need a later protocol, the entry that raises it comes first. Raises Conflict,
-        which names the machines to upgrade."""
+        """Return the entries to propose, preceded by a ProtocolVersion entry if they need a newer protocol.
+
+        Raises Conflict, which lists the machines to upgrade, if the cluster cannot use that protocol yet.
+        """
         needed = max(self._settings.protocol_schema.needs(entry) for entry in wanted)
         if self._has_parents(wanted) and not self._too_old(CHILDREN_ARE_TOLD, now):
             needed = max(needed, CHILDREN_ARE_TOLD)
         if any(isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver" for entry in wanted):
-            needed = max(needed, self._common(now.boot_us, 0))  # notifications are more exact in later protocols
+            needed = max(needed, self._common(now.boot_us, 0))  # later protocols notify more accurately
         if needed <= self._state.protocol:
             return list(wanted)
         too_old = self._too_old(needed, now)
@@ -52,21 +55,26 @@ class Upgrades:
         return [entries.ProtocolVersion(needed), *wanted]
 
     def _hears_all(self, now: Instant) -> bool:
-        """Whether all members are online. One that is not may have an older version, which could not return."""
+        """Whether all members are online. An offline member may run an older version, and could not rejoin after an
+        upgrade."""
         others = (one.node_id for one in self._state.members.values() if one.node_id != self._settings.node_id)
         return all(self._ring.is_heard(node_id, now.boot_us) for node_id in others)
 
     def _has_parents(self, wanted: Sequence[Entry]) -> bool:
-        """Whether a job is stored that runs after another one. That works in every protocol, but only a later one tells
-        the job of its parent. So the cluster speaks that one as soon as all members can."""
+        """Whether the entries store a child job while the protocol is too old to pass it the MESHCRON_PARENT*
+        variables.
+
+        Child jobs work in every protocol, so the cluster upgrades for this only if all members support it.
+        """
         if self._settings.protocol_schema.protocol < CHILDREN_ARE_TOLD or self._state.protocol >= CHILDREN_ARE_TOLD:
             return False
         return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
 
     def watch(self, turn: Turn) -> None:
-        """Raise the cluster to the highest protocol that all members speak, once each has been heard for long enough.
+        """Raise the cluster to the highest protocol that all members support, once all have been online for long
+        enough.
 
-        An agent of an older release that joins later is refused, so the leader waits for members that are offline.
+        An older agent cannot rejoin afterwards, so the leader waits for members that are offline.
         """
         now_us, agreed_us = turn.now.boot_us, self._settings.timing.agreed_us
         if self._state.protocol >= self._settings.protocol_schema.unasked or not self._ledger.can_propose(now_us):
@@ -77,7 +85,8 @@ class Upgrades:
                 self._ledger.propose(entries.ProtocolVersion(common), turn)
 
     def _common(self, now_boot_us: int, heard_us: int) -> int:
-        """The highest protocol up to `unasked` that all members speak; 0 = one has not been heard for `heard_us`."""
+        """Return the highest automatic protocol version that all members support; 0 if one has been online less than
+        `heard_us`."""
         common = self._settings.protocol_schema.unasked
         for member in self._state.members.values():
             if member.node_id != self._settings.node_id:
@@ -89,8 +98,11 @@ class Upgrades:
         return common
 
     def _too_old(self, needed: int, now: Instant) -> dict[str, bool]:
-        """The names of the members that do not speak a protocol, or that hold the log and cannot be asked, and whether
-        each is heard."""
+        """Return the members that block an upgrade to protocol `needed`, as a mapping from name to whether it is
+        online.
+
+        These are online members with an older version, and offline replicas, whose version is unknown.
+        """
         members = sorted(self._state.members.values(), key=lambda member: member.name)
         holders = log_holders(members, self._ledger.voters, self._ring.failed)
         found: dict[str, bool] = {}
@@ -107,7 +119,8 @@ class Upgrades:
 
 
 def _older_pause(wanted: Sequence[Entry]) -> list[Entry]:
-    """A pause without its newest optional field, so that it works with older agents too. [] = no such field is left."""
+    """Return a Pause entry without its newest optional field, so that older agents accept it; [] if there is no such
+    field."""
     match wanted:
         case [entries.Pause(allow_new_jobs=True) as pause]:
             return [replace(pause, allow_new_jobs=False)]

@@ -1,7 +1,7 @@
-"""Decides the runs that wait for machines which were down: each starts when its machine is back, or is given up.
+"""Schedules the runs that wait for offline machines: each starts when its machine is back, or is skipped.
 
-The catalog keeps them (core/catalog/away.py). A machine that stays away costs nothing here but one look at the end of
-its `start_deadline`.
+The catalog stores these runs (core/catalog/away.py). A run whose machine stays offline costs only one check, when its
+`start_deadline` expires.
 """
 
 from __future__ import annotations
@@ -21,45 +21,46 @@ from meshcron.formats.entries import Intent
 from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
 
 LOOKS_PER_TURN = 100
-"""How many waiting runs one turn looks at."""
+"""The maximum number of waiting runs checked in one turn."""
 
 LOCK_LOOK_US = SECOND_US
-"""How often a run looks whether its job is paused or the lock of the job is taken, once its machine is back."""
+"""The polling interval for a run whose machine is back, but whose job is paused or whose lock is held."""
 
 STALE_MAX = 1000
-"""How many looks that are not needed any more are kept, beside as many as there are runs."""
+"""The heap is rebuilt when its stale items exceed the number of waiting runs by this many."""
 
 SWITCHED_OFF = "agent down"
-"""The reason where `catch_up` was set to `skip` meanwhile."""
+"""The skip reason of a waiting run whose job was changed to `catch_up: skip`."""
 
 Spread = Callable[[Job, int, int, Instant], int]
 
 
 class OfflineRuns:
-    """The runs of one term that wait for their machines."""
+    """Launches or skips the runs that wait for offline machines, during one leader term."""
 
     def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, spread: Spread) -> None:
-        """`spread`: when a run that makes up for a missed one starts (Scheduler.spread)."""
+        """`spread` returns the staggered start time of a catch-up run (Scheduler.spread)."""
         self._state = state
         self._clock = clock
         self._intents = intents
         self._spread = spread
         self._looks: list[tuple[int, str]] = []
-        """When to look at which run, in cluster time."""
+        """A heap of (cluster time, row key): when to check each waiting run."""
         self._next_look: dict[str, int] = {}
-        """The next look at each run. Other times for it in the heap are void."""
+        """The time of the next check of each run. Heap items with another time are stale."""
         self._machines: deque[str] = deque()
-        """The node ids of machines whose runs are to be looked at: thousands may wait, so this takes some turns."""
+        """The node ids of the machines whose runs must be checked. There may be thousands of runs, so this spans
+        several turns."""
         self._held: dict[int, set[str]] = {}
-        """The runs of each job that wait for the next entry about it."""
+        """The runs to check again when the next entry about their job is applied, by job uid."""
         self._anywhere: set[str] = set()
-        """The runs that any machine with the tags may take, as their job wants only one."""
+        """The keys of the runs that any matching machine may take, because their job runs on only one machine."""
         self._candidates: list[Candidate] = []
         self._present: dict[str, Candidate] = {}
-        """The members that can run something, by node id."""
+        """The members that are online, by node id."""
 
     def lead(self) -> None:
-        """Begin a term: look at every run anew, machine by machine."""
+        """Reset at the start of a term, and queue every waiting run for a check, machine by machine."""
         self._looks, self._next_look = [], {}
         self._held.clear()
         self._anywhere.clear()
@@ -82,7 +83,7 @@ class OfflineRuns:
             heapq.heapify(self._looks)
 
     def applied(self, rows: Iterable[Row]) -> None:
-        """Take in the rows of an applied entry: runs that wait from now on, runs that are over, and edited jobs."""
+        """Update the checks from the rows of an applied entry: new waiting runs, resolved runs, and edited jobs."""
         for row in rows:
             if isinstance(row, PendingRow) and row.key in self._state.owed and row.kind == "away":
                 self._add(row)
@@ -96,13 +97,13 @@ class OfflineRuns:
                         self._add(self._state.owed[key])
 
     def touched(self, uid: int) -> None:
-        """An entry about this job was applied. Look at its runs again."""
+        """Check a job's held runs again, after an entry about the job was applied."""
         for key in self._held.pop(uid, ()):
             if key in self._state.owed:
                 self._look_at(key, self._state.owed[key].due_cluster_us)
 
     def next_cluster_us(self) -> int | None:
-        """When the next look is due, in cluster time; 0 = at once."""
+        """Return the cluster time of the next check; 0 = immediately, None = there is none."""
         return 0 if self._machines else self._next_look_us()
 
     def _next_look_us(self) -> int | None:
@@ -112,16 +113,17 @@ class OfflineRuns:
 
     @property
     def is_idle(self) -> bool:
-        """Whether no run waits for a machine, and no look is left."""
+        """Whether no run is waiting for a machine and no check is scheduled."""
         return not (self._state.away or self._looks or self._machines)
 
     def is_due(self, cluster_us: int) -> bool:
-        """Whether a look is due."""
+        """Whether a waiting run is due for a check at `cluster_us`."""
         next_us = self.next_cluster_us()
         return next_us is not None and next_us <= cluster_us
 
     def decide(self, now: Instant, undecided: Container[int]) -> list[Intent]:
-        """The decisions that are due now. `undecided`: the jobs that an entry on its way is about."""
+        """Return the intents that launch or skip waiting runs now. `undecided` holds the jobs with an unapplied
+        entry."""
         self._greet()
         self._look_at_machines()
         found: list[Intent] = []
@@ -139,12 +141,12 @@ class OfflineRuns:
             if row.uid in undecided:
                 self._held.setdefault(row.uid, set()).add(key)
             elif intent := self._decide(state, row, now):
-                self._held.setdefault(row.uid, set()).add(key)  # where the entry applies as nothing
+                self._held.setdefault(row.uid, set()).add(key)  # check again if the entry has no effect
                 found.append(intent)
         return found
 
     def _greet(self) -> None:
-        """Look at the runs of the machines that are back."""
+        """Queue checks for the runs of the machines that have come back online."""
         if self._candidates is self._intents.candidates or not self._state.away:
             return
         self._candidates = self._intents.candidates
@@ -164,7 +166,7 @@ class OfflineRuns:
                 looks += len(keys)
 
     def _decide(self, state: JobState, row: PendingRow, now: Instant) -> Intent | None:
-        """Start a run, or give it up; None = it waits on."""
+        """Return the intent that launches or skips a waiting run, or None if it must keep waiting."""
         until_us = row.due_cluster_us + state.job.start_deadline_us
         if state.job.catch_up == "skip":
             return self._intent(state, row, now, Selected((), ()), SWITCHED_OFF)
@@ -190,7 +192,8 @@ class OfflineRuns:
         return intent
 
     def _taker(self, state: JobState, row: PendingRow) -> Candidate | None:
-        """The machine that starts a run: its own, or any other one that matches where the job wants only one."""
+        """Return an online machine for a waiting run: its own, or any matching one if the job runs on only one
+        machine."""
         if own := self._present.get(row.node_id):
             return own
         if row.key not in self._anywhere:

@@ -1,4 +1,4 @@
-"""Decides who runs an execution, from when, and until when it may start, and writes that as an entry."""
+"""Builds intents: the decisions about which machines run an execution, when it is due, and by when it must start."""
 
 from __future__ import annotations
 
@@ -16,43 +16,49 @@ from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Intent
 
 START_WINDOW_US = 120 * SECOND_US
-"""How long after its commit an intent may still be accepted (its start_by)."""
+"""How long an agent may still accept an order after it is due or decided. This determines the intent's `start_by`."""
 
 INTENTS_BYTES_MAX = 200_000
-"""The most bytes of intents in one entry, below its 256 KiB. One intent always fits: the environment that a person adds
-has 16 KiB at most, twice that as JSON, and each of some 2,600 members at most (one Welcome names all) takes 8 bytes."""
+"""The maximum size of the intents in one entry, below the entry limit of 256 KiB. One intent always fits: a user's
+extra environment has at most 16 KiB, twice that as JSON, and each member takes 8 bytes. There are at most about 2,600
+members, because one Welcome message lists them all."""
 
 NO_MATCH = "no agent matches its tags"
 NO_MEMBER = "its agent is no member any more"
 
 
 class IntentBuilder:
-    """Builds intents for the agents that are there now."""
+    """Builds intents (decisions to launch a run), selecting the target machines from the current members."""
 
     def __init__(self, state: State, clock: ClusterClock) -> None:
         self._state = state
         self._clock = clock
         self.candidates: list[Candidate] = []
-        """The members that may be chosen. The leader keeps them current."""
+        """The members that may be selected. The leader keeps the list up to date."""
         self.failed: frozenset[str] = frozenset()
-        """The node ids of the failed members, also of those that this leader has never heard."""
+        """The node ids of the failed members, including those that never sent this leader a heartbeat."""
         self.quiet = QuietTimes(state)
         self._decided: Counter[int] = Counter()
-        """How many executions each member gets, by its number, from entries that are not applied yet."""
+        """The number of executions assigned to each member by entries that are not applied yet, by member number."""
 
     def decided(self, intents: Iterable[Intent]) -> None:
-        """These intents are in the log, or will be by the end of this turn, so their targets have more to do. This
-        spreads ticks that are due together: the state knows them only once they are applied."""
+        """Count newly proposed intents toward the load of their targets.
+
+        The state includes them only once they are applied, so this is what spreads simultaneous ticks across machines.
+        """
         self._decided.update(number for intent in intents for number in intent.targets)
 
     def applied(self, intents: Iterable[Intent]) -> None:
-        """These intents are applied: from now on the state counts them."""
+        """Stop counting intents separately once they are applied, because the state now includes them."""
         self._decided.subtract(number for intent in intents for number in intent.targets)
-        self._decided = +self._decided  # no zeros: roster numbers are never given again
+        self._decided = +self._decided  # drop zero counts, since member numbers are never reused
 
     def _load(self, one: Candidate) -> int:
-        """How many executions of a member are open or decided, armed ones included. A heartbeat tells how many hold a
-        slot, but a quarter of a second late; nobody tells how many slots there are."""
+        """Return the number of a member's open and proposed executions, including armed ones.
+
+        The running count in heartbeats is not used: it is a quarter of a second old, and the number of slots is
+        unknown.
+        """
         return self._state.open_on[one.node_id] + self._decided[one.number]
 
     def entry(self, now: Instant, intents: list[Intent], call: str = "", *, named: bool = False) -> entries.Intents:
@@ -77,9 +83,12 @@ class IntentBuilder:
         selected: Selected | None = None,
         reason: str = "",
     ) -> Intent:
-        """An intent with its targets and its start_by. `node_id`: of the agent that the attempt before it ran on, or
-        whose start it is for. `named`: it runs on the agents with these node ids, whatever their tags. `selected`: who
-        runs it, where that is decided, and else the `reason` why nobody does."""
+        """Build the intent for one attempt of a run, with its target machines and its start deadline.
+
+        `node_id` is the agent of the previous attempt, or the agent that booted. With `named`, it lists the target node
+        ids, and tags are ignored. `selected` gives targets that are already chosen, and `reason` is the skip reason if
+        there are none.
+        """
         scheduled = trigger in ("schedule", "catch_up")
         paused = {} if trigger == "manual" else self._paused(tick_wall_us if scheduled else self._clock.wall_us(now))
         if selected is None:
@@ -110,31 +119,31 @@ class IntentBuilder:
         )
 
     def _paused(self, wall_us: int) -> dict[int, Quiet]:
-        """The members that run nothing on a schedule at this time, by number."""
+        """Return the members that are paused at `wall_us`, with their pauses, by member number."""
         if not self._state.paused_parts:
             return {}
         found = {one.number: self.quiet.of_machine(one, wall_us) for one in self.candidates}
         return {number: quiet for number, quiet in found.items() if quiet}
 
     def held_of(self, job: Job, wall_us: int) -> list[Quiet | None]:
-        """For each member that has the tags of a job, why it does not run the job at this time; [] = no member is
+        """Return the pause, or None, of each member that matches a job's tags. Returns [] if no member at all is
         paused."""
         paused = self._paused(wall_us)
         return [paused.get(one.number) for one in self.candidates if matches(job.tags, one)] if paused else []
 
     def held(self, node_id: str, wall_us: int) -> Quiet | None:
-        """Why this machine runs nothing on a schedule at this time; None = it does, or no machine is named."""
+        """Return the pause that applies to a machine at `wall_us`; None if there is none or `node_id` is empty."""
         found = self._alone(node_id) if node_id else []
         return self.quiet.of_machine(found[0], wall_us) if found else None
 
     def _selected(
         self, state: JobState, trigger: Trigger, attempt: int, node_id: str, paused: Mapping[int, Quiet]
     ) -> Selected:
-        """The members that run it. Paused ones count as failed, so that others are taken where there is a choice."""
+        """Select the members for a run. Paused members are treated as failed, so that others are preferred."""
         if attempt > 1:
             return self._for_retry(state, node_id)
         if trigger == "reboot":
-            # It has just started, whatever the ring says: a new leader's verdict may be older than that.
+            # The agent has just started, so ignore the failure detector, whose result may be older.
             return Selected(tuple(one.number for one in self._alone(node_id)), ())
         candidates = self.candidates
         if paused:
@@ -142,25 +151,28 @@ class IntentBuilder:
         return select(state.job.tags, candidates, self._load)
 
     def _named(self, node_ids: str) -> Selected:
-        """The agents that somebody chose by name; their node ids stand with spaces between them."""
+        """Select the members that a user chose by name. `node_ids` is a space-separated list."""
         found = [one for node_id in node_ids.split() for one in self._alone(node_id)]
         return select(None, found, self._load)
 
     def _alone(self, node_id: str) -> list[Candidate]:
-        """The candidate with this node id, or none where it is no member any more."""
+        """Return a list with the one candidate that has this node id, or an empty list if it is no longer a member."""
         found = [one for one in self.candidates if one.node_id == node_id]
         member = self._state.member_of(node_id)
         if member is not None and not found:
-            # Not heard yet is not dead, unless it has been waited for long enough.
+            # A member without a heartbeat yet counts as failed only after its grace period.
             return [Candidate(member.number, {}, {}, failed=node_id in self.failed, node_id=node_id)]
         return found
 
     def _for_retry(self, state: JobState, node_id: str) -> Selected:
-        """Where a retry runs: on the same agent, unless `retry_on` asks for another one, or the agent is no member any
-        more, or does not match any more. Then it runs on the least busy other agent that matches."""
+        """Select the machine for a retry: normally the one that ran the previous attempt.
+
+        The least busy other matching machine is used with `retry_on: other`, or if that one has left or no longer
+        matches.
+        """
         same = self._alone(node_id)
         if same and same[0].is_heard and same[0] in self.candidates and not matches(state.job.tags, same[0]):
-            same = []  # its tags or the job's were changed since
+            same = []  # the machine's or the job's tags have changed
         others = [one for one in self.candidates if one.node_id != node_id and not one.failed]
         if same and state.job.retry_on == "same":
             return select(None, same, self._load)

@@ -1,7 +1,7 @@
-"""Decides which of the owed runs that want the same lock gets it: the one that was due first.
+"""Grants a free lock to the pending run that was due first.
 
-The catalog has the last word (catalog/state/locks.py). What stands here is only for the order, and each leader finds it
-anew.
+The catalog enforces the locks (catalog/state/locks.py). This module only orders the waiting runs, and each leader
+rebuilds its state.
 """
 
 from __future__ import annotations
@@ -13,25 +13,25 @@ from meshcron.formats.rows import PendingRow
 
 
 class LockQueue:
-    """The owed runs of one term that wait for a lock."""
+    """The leader's in-memory queue of the pending runs that wait for locks."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._waiting: dict[str, set[str]] = {}
-        """The keys of the runs that wait for each lock."""
+        """The keys of the runs that wait for each lock, by lock name."""
         self._promised: dict[str, int] = {}
-        """The locks that a run will take with an entry on its way, and the job of that run."""
+        """The locks reserved for a run whose entry is not applied yet, with the uid of that run's job."""
         self._alarms: dict[str, tuple[str, int]] = {}
-        """The lock of each run that waits, and when somebody looks because it will be too late to start the run."""
+        """For each waiting run: its lock, and the time of the scheduled check for its start deadline."""
 
     def lead(self) -> None:
-        """Begin a term."""
+        """Clear the queue at the start of a term."""
         self._waiting.clear()
         self._promised.clear()
         self._alarms.clear()
 
     def freed(self, undecided: Container[int]) -> list[str]:
-        """The keys of the runs whose lock is free again. `undecided`: the jobs that an entry on its way is about."""
+        """Pop the keys of the runs whose lock has become free. `undecided` holds the jobs with an unapplied entry."""
         if not self._promised and not self._waiting:
             return []
         self._promised = {lock: uid for lock, uid in self._promised.items() if uid in undecided}
@@ -42,7 +42,7 @@ class LockQueue:
         return lock not in self._state.locks.holders and lock not in self._promised
 
     def promise(self, job: JobState, row: PendingRow) -> bool:
-        """Whether a run can start now as far as its lock is concerned. If so, the lock is promised to it."""
+        """Try to reserve the job's lock for a pending run. Returns True if the run may start, or needs no lock."""
         lock = job.job.lock
         if not lock or row.run_id in self._state.locks.runs:
             return True
@@ -52,20 +52,19 @@ class LockQueue:
         return True
 
     def wait(self, lock: str, key: str, late_us: int) -> bool:
-        """Remember a run until its lock is free. Returns whether nobody would look at the run at
-        `late_us` yet."""
+        """Queue a run for a lock. Returns True if the caller must schedule a check of its deadline at `late_us`."""
         self._waiting.setdefault(lock, set()).add(key)
         known, self._alarms[key] = self._alarms.get(key), (lock, late_us)
         return known is None or known[1] != late_us
 
     def forget(self, key: str) -> None:
-        """A run does not wait any more."""
+        """Remove a run from the queue."""
         lock, _ = self._alarms.pop(key, ("", 0))
         if lock in self._waiting:
             self._waiting[lock].discard(key)
 
     def too_late(self, job: JobState) -> str:
-        """Why a run is skipped that has waited for its lock for too long."""
+        """Return the skip reason for a run that reached its start deadline while waiting for its lock."""
         if holder := holder_text(self._state, job.job.lock):
             return f"lock {job.job.lock} was held by {holder}"
         return f"it waited for lock {job.job.lock} until it was too late to start"

@@ -1,7 +1,7 @@
-"""Decides what becomes of a run when an earlier run of the same job is not over, or another job holds its lock.
+"""Applies a job's concurrency policy and lock: decides whether a due run starts, waits or is skipped.
 
-Ticks, children, starts of an agent and requests of a person ask here. Retries (owed_runs.py) and runs for an
-absent machine (away.py) only wait.
+This covers ticks, child jobs, `@reboot` runs and manual runs. Retries (owed_runs.py) and runs for offline machines
+(away.py) simply wait.
 """
 
 from __future__ import annotations
@@ -21,29 +21,30 @@ OVERLAP_WAITING = "overlap: one run waits already"
 LOCK_WAITING = f"overlap: {WAITING_MAX} runs wait for the lock already"
 
 STOPS_MAX = 1000
-"""How many executions, and as many retries, one StopEntry ends. The id of an execution takes 35 bytes, and the run of a
-retry some 50: together 85 KB of the 256 KiB of an entry."""
+"""The maximum number of executions, and of retries, in one StopEntry. An execution id takes 35 bytes and a run id about
+50, which makes 85 KB of the 256 KiB entry limit."""
 
 
 class Verdict(Struct, frozen=True):
-    """What becomes of a run: `run` now, wait as `queued`, `replace` or `lock`, or `skip` for this reason."""
+    """The decision about a due run: `run` now, wait (`queued`, `replace` or `lock`), or `skip` with a reason."""
 
     what: Literal["run", "queued", "replace", "lock", "skip"]
     reason: str = ""
 
 
 def may_run(state: State, job: JobState) -> bool:
-    """Whether a run may start as far as other runs of its job are concerned: overlap is allowed, or nothing is open."""
+    """Whether the concurrency policy lets a new run start: the job allows overlap, or has no unfinished run."""
     return job.job.concurrency == "allow" or not state.is_busy(job)
 
 
 def may_arm(state: State, job: JobState) -> bool:
-    """Whether a run may start, or be armed ahead: also nobody holds the lock of its job, or waits for it."""
+    """Whether a new run may start or be armed in advance: the concurrency policy allows it, and the lock is
+    uncontended."""
     return may_run(state, job) and not is_wanted(state, job.job)
 
 
 def judge(state: State, job: JobState) -> Verdict:
-    """What becomes of a run that is due now."""
+    """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock."""
     if may_arm(state, job):
         return Verdict("run")
     if may_run(state, job):
@@ -57,9 +58,11 @@ def judge(state: State, job: JobState) -> Verdict:
 
 
 def make_way(state: State, job: JobState, waiting: entries.Queued) -> Iterable[Entry]:
-    """The entries of a run that waits. A run that replaces others first stops all that the job has open, and its
-    waiting retries. If the leader dies between two of these entries, the job stays busy, and the next leader stops the
-    rest."""
+    """Yield the entries that queue a run. With `replace`, they first kill the job's open executions and pending
+    retries.
+
+    If the leader fails between two of these entries, the job stays busy, and the next leader stops the rest.
+    """
     if waiting.kind == "replace":
         retries = {row.run_id for row in state.owed_to(job.uid) if row.kind == "retry"}
         ids, run_ids = tuple(sorted(job.open_ids)), tuple(sorted(retries))

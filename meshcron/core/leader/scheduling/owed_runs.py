@@ -1,6 +1,6 @@
-"""Starts the runs that no tick brings: retries, children, runs that waited for an earlier one, and those of a boot.
+"""Launches pending runs, which no tick triggers: retries, child jobs, queued runs and `@reboot` runs.
 
-The catalog keeps a row for each of them (PendingRow) until an entry has decided it.
+The catalog keeps a PendingRow for each of them until an entry launches or skips it.
 """
 
 from __future__ import annotations
@@ -22,11 +22,11 @@ from meshcron.formats.entries import UNCHANGED, Entry, Intent
 from meshcron.formats.rows import PendingRow, Row
 
 RUNS_PER_TURN = 100
-"""How many owed runs one turn starts."""
+"""The maximum number of pending runs launched in one turn."""
 
 
 class PendingRuns:
-    """The owed runs of one term, by the time when each is due."""
+    """Schedules the pending runs in the order of their due times, during one leader term."""
 
     def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder) -> None:
         self._state = state
@@ -35,14 +35,14 @@ class PendingRuns:
         self._locks = LockQueue(state)
         self._heap: list[tuple[int, str]] = []
         self._looked_us = 0
-        """When `decide` last looked, in cluster time."""
+        """The cluster time of the last call of `decide`."""
         self._held: dict[int, set[str]] = {}
-        """The runs of each job that wait for the next entry about it."""
+        """The runs to check again when the next entry about their job is applied, by job uid."""
         self._paused: dict[str, int] = {}
-        """The runs that wait for the end of a pause, each with that end."""
+        """The runs that wait for a pause to end, with the end time of that pause."""
 
     def lead(self) -> None:
-        """Begin a term: look at every owed run anew."""
+        """Rebuild the queue from all pending runs at the start of a term."""
         self._held.clear()
         self._locks.lead()
         self._paused.clear()
@@ -50,37 +50,43 @@ class PendingRuns:
         heapq.heapify(self._heap)
 
     def applied(self, rows: Iterable[Row]) -> None:
-        """Take in the owed runs among the rows of an applied entry."""
+        """Queue the pending runs found among the rows of an applied entry."""
         for row in rows:
             if isinstance(row, PendingRow) and row.kind != "away":
                 heapq.heappush(self._heap, (row.due_cluster_us, row.key))
 
     def touched(self, uid: int) -> None:
-        """An entry about this job was applied. Look at its runs again."""
+        """Check a job's held runs again, after an entry about the job was applied."""
         self._look_again(self._held.pop(uid, ()))
 
     def _look_again(self, keys: Iterable[str]) -> None:
-        """Look at these runs in the next turn, first due first."""
+        """Requeue these runs, so that the next turn checks them in the order of their due times."""
         for key in keys:
             if row := self._state.owed.get(key):
                 heapq.heappush(self._heap, (self._due_us(row), key))
 
     def _due_us(self, row: PendingRow) -> int:
-        """When a run was due, in cluster time. Of a tick that waited for an earlier run only the wall time is kept, and
-        the clocks may have stepped back since."""
+        """Return when a pending run was due, in cluster time.
+
+        A queued tick stores only its wall time, and the clock may have stepped back since, so the result is capped at
+        the present.
+        """
         return row.due_cluster_us or min(row.scheduled_wall_us - self._clock.offset_us, self._looked_us)
 
     def next_cluster_us(self) -> int | None:
-        """When the next run is due, in cluster time."""
+        """Return the cluster time at which the next pending run is due."""
         return self._heap[0][0] if self._heap else None
 
     def is_due(self, cluster_us: int) -> bool:
-        """Whether a run is due that is not decided."""
+        """Whether a pending run is due at `cluster_us`."""
         return bool(self._heap) and self._heap[0][0] <= cluster_us
 
     def decide(self, now: Instant, undecided: Container[int]) -> tuple[list[Intent], list[tuple[set[int], Entry]]]:
-        """The runs to start now, and the entries about runs that have to wait, with their jobs. `undecided`: the jobs
-        that an entry on its way is about."""
+        """Process the due pending runs. Returns the intents, and the entries (with their job uids) that queue blocked
+        runs.
+
+        `undecided` holds the jobs with an unapplied entry.
+        """
         intents: list[Intent] = []
         proposals: list[tuple[set[int], Entry]] = []
         cluster_us = self._looked_us = self._clock.cluster_us(now)
@@ -101,7 +107,7 @@ class PendingRuns:
                 continue
             alone = not state.open_ids if row.kind == "retry" else may_run(self._state, state)
             waits = not alone and state.job.concurrency != "allow"
-            # `touched` puts it back: when it may run, and where the entry applied as nothing.
+            # `touched` requeues the run when it may be unblocked, or if its entry had no effect.
             self._held.setdefault(row.uid, set()).add(key)
             comes_anew = row.kind in ("child", "reboot")
             if row.uid in undecided or (waits and not comes_anew):
@@ -121,7 +127,8 @@ class PendingRuns:
         return intents, proposals
 
     def _may_lock(self, state: JobState, row: PendingRow, now: Instant, intents: list[Intent]) -> bool:
-        """Whether a run gets the lock of its job now. If not, it waits until its `start_deadline`, and is skipped."""
+        """Try to reserve the job's lock for a run. On failure the run waits until its `start_deadline`, and is then
+        skipped."""
         late_us = self._due_us(row) + state.job.start_deadline_us
         is_late = self._clock.cluster_us(now) >= late_us
         has_waited = row.kind == "lock" and state.job.lock
@@ -136,8 +143,7 @@ class PendingRuns:
         return False
 
     def _waits_for_pause(self, state: JobState, row: PendingRow, wall_us: int) -> bool:
-        """Whether a run waits because its job is paused, or the machine that it belongs to. One that somebody asked for
-        does not."""
+        """Whether a pending run must wait because its job or its machine is paused. Manual runs ignore pauses."""
         if row.trigger == "manual":
             return False
         quiet = self._intents.quiet.of_job(state, wall_us)
@@ -166,8 +172,8 @@ class PendingRuns:
         )
 
     def _decide_waiting(self, state: JobState, row: PendingRow, now: Instant, intents: list[Intent]) -> list[Entry]:
-        """Decide a child whose parent has ended, or a run that a start triggers. If the job still runs, or its lock is
-        held, the same holds as for a tick."""
+        """Queue or skip a child or `@reboot` run whose job is busy or whose lock is held, by the same rules as a
+        tick."""
         verdict = judge(self._state, state)
         if verdict.what == "skip":
             intent = self._intent(state, row, now)

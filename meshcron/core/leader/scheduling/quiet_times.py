@@ -1,7 +1,8 @@
-"""Says whether a run may start at some time, and if not why: the one place that knows all reasons to keep still.
+"""Decides whether a pause, a blackout window or a calendar suppresses a scheduled run. All such rules are in this
+module.
 
-The scheduler asks when a tick is due, so a change holds at once. Nothing here is made up for later. A run that a person
-asks for starts at any time.
+The scheduler checks when a tick is due, so changes apply immediately. Suppressed ticks are not caught up. Manual runs
+are never suppressed.
 """
 
 from __future__ import annotations
@@ -23,42 +24,42 @@ from meshcron.domain.pauses import FOR_GOOD_US, Paused
 from meshcron.formats import entries
 
 STOPS_MAX = 1000
-"""How many executions one StopEntry ends (overlap.py)."""
+"""The maximum number of executions in one StopEntry (overlap.py)."""
 
 
 class Quiet(Struct, frozen=True):
-    """A time at which a job does not run on its schedule."""
+    """A period in which a job's scheduled runs are suppressed, and the skip reason to record."""
 
     reason: str
     until_wall_us: int
-    """The first instant at which it may run again, as far as this reason goes. FOR_GOOD_US = nobody knows."""
+    """The end of the period; FOR_GOOD_US = indefinite."""
     pause: bool = True
-    """Somebody paused it: owed runs wait for the end. False: it is a time that the job itself leaves out."""
+    """True for a pause, during which pending runs wait. False for a blackout window or a calendar day of the job."""
 
 
 class QuietTimes:
-    """The quiet times of one term."""
+    """Evaluates pauses, blackout windows and calendars for the scheduler, during one leader term."""
 
     def __init__(self, state: State) -> None:
         self._state = state
         self._changed: set[int] = set()
-        """Jobs whose quiet times may have changed since their next ticks were armed."""
+        """The jobs whose pauses, blackouts or calendars may have changed since their next ticks were armed."""
         self._records: dict[int, Execution] = {}
-        """The last record of each job, where that is of ticks that were skipped."""
+        """The last record of each job, if it is a record of skipped ticks."""
         self._ended: Paused | None = None
-        """The pause of the cluster whose end is on its way through the log."""
+        """The cluster pause whose ending entry is proposed but not applied yet."""
 
-    # the rule
+    # Rules
 
     def of_job(self, job: JobState, wall_us: int) -> Quiet | None:
-        """Why a job does not run on its schedule at this time, on any machine; None = it does."""
+        """Return the pause, blackout or calendar day that suppresses a job at `wall_us`, or None if the job may run."""
         pause = self._of_cluster(wall_us) if self._state.pauses else None
         if pause is None and job.job.paused_until:
             pause = _of_pause(pauses.of_job(job.job), wall_us)
         return pause or (self._left_out(job.job, wall_us) if job.job.blackout or job.job.skip else None)
 
     def _left_out(self, job: Job, wall_us: int) -> Quiet | None:
-        """The blackout of a job, or the day of a calendar, that an instant lies in."""
+        """Return the job's blackout window or calendar day that contains `wall_us`, or None."""
         zone = zone_of(job.schedule, job.timezone)
         if found := blackout_end(job.blackout, zone, wall_us):
             return Quiet(f"blackout {found[0]}", found[1], pause=False)
@@ -78,54 +79,59 @@ class QuietTimes:
         return None
 
     def of_machine(self, machine: Candidate, wall_us: int) -> Quiet | None:
-        """Why a machine runs nothing on a schedule at this time; None = it does."""
+        """Return the tag pause that applies to a machine at `wall_us`, or None."""
         for part in self._state.paused_parts.values():
             if part.selects(machine.tags, machine.facts) and (quiet := _of_pause(part, wall_us)):
                 return quiet
         return None
 
-    # pauses of the whole cluster
+    # Pauses of the whole cluster
 
     @property
     def rests(self) -> bool:
-        """Whether all ticks wait for the end of a pause. Agents of an older protocol cannot add ticks to a record. Each
-        tick would have a record of its own, and these would push all others out of the history."""
+        """Whether tick processing is suspended until the cluster pause ends, which is the case before protocol 3.
+
+        Older agents cannot extend a skip record. Each paused tick would get its own record, and those would displace
+        the history.
+        """
         return self._state.paused and self._state.protocol < PROTOCOL
 
     @property
     def ends_wall_us(self) -> int:
-        """When the pause of the cluster ends by itself; 0 = it does not, or that is on its way."""
+        """When the cluster pause expires; 0 if it has no expiry, or if its ending entry is already proposed."""
         part = self._state.paused_parts.get("") if self._state.paused else None
         return part.until_wall_us if part and part != self._ended else 0
 
     def end_pause(self, wall_us: int) -> entries.Pause | None:
-        """The entry that ends the pause of the cluster once its time has come. The last instant of the pause is the one
-        before its end: a tick at that time runs."""
+        """Return the entry that ends the cluster pause if it has expired. A tick exactly at the expiry time runs."""
         if not 0 < self.ends_wall_us <= wall_us:
             return None
         self._ended = self._state.paused_parts[""]
         return entries.Pause(False, self._ended.until_wall_us - 1, until_wall_us=self._ended.until_wall_us)
 
-    # records
+    # Skip records
 
     def joins(self, job: JobState, reason: str) -> entries.Joined | None:
-        """The last record of a job, if it is of the ticks right before and says the same."""
+        """Return the job's last skip record if it can be extended: it covers the preceding ticks and has the same
+        reason."""
         last = self._records.get(job.uid)
         if last is None or (last.reason, last.until_wall_us) != (reason, job.cursor_wall_us) or not last.count:
             return None
         same = last.revision == job.revision and last.run_id.startswith(f"{job.uid}-{job.epoch}-")
         return entries.Joined(last.index, last.scheduled_wall_us, last.count) if same else None
 
-    # changes
+    # Changes
 
     def lead(self) -> None:
-        """Begin a term: the last leader may have armed what is quiet by now."""
+        """Recheck all armed executions at the start of a term, since the previous leader may have armed suppressed
+        ticks."""
         self._changed = {one.uid for one in self._state.open.values() if one.status is Status.ARMED}
         self._records.clear()
         self._ended = None
 
     def applied(self, entry: entries.Entry, applied: Applied) -> None:
-        """Take in what an applied entry has changed."""
+        """Track the skip records, and the jobs whose pauses, blackouts or calendars an applied entry may have
+        changed."""
         for one in applied.closed:
             if one.status is Status.SKIPPED and one.until_wall_us:
                 self._records[one.uid] = one
@@ -145,7 +151,7 @@ class QuietTimes:
                 pass
 
     def stops(self, candidates: Iterable[Candidate], offset_us: int) -> list[entries.StopEntry]:
-        """The entries that stop what was armed before its time became quiet. `offset_us`: wall time less cluster
+        """Return the entries that cancel armed executions which are now suppressed. `offset_us` is wall minus cluster
         time."""
         if not self._changed:
             return []

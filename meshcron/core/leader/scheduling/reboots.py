@@ -1,4 +1,4 @@
-"""Starts the `@reboot` jobs after each boot of a machine: one run each, on the agent of that machine."""
+"""Triggers the `@reboot` jobs after each boot of a machine: one run of each job, on that machine."""
 
 from __future__ import annotations
 
@@ -12,15 +12,15 @@ from meshcron.domain.model import Member
 from meshcron.formats import entries
 
 JOBS_MAX = 20_000
-"""The most jobs that one start triggers. With uids of twelve digits they fill an entry (256 KiB), with those of a log
-of 100,000 entries half of it."""
+"""The maximum number of jobs that one boot triggers. That many twelve-digit uids fill an entry (256 KiB); with a log of
+100,000 entries they fill half."""
 
 
 class Reboots:
-    """Watches the boots of all members during one term.
+    """Detects the boots of all members during one leader term.
 
-    Each agent says which of its starts was the first since its machine booted. The log records that start for each
-    member. So each boot triggers the jobs once, and neither a restart of an agent nor a new leader triggers them.
+    Each agent reports its first incarnation since its machine booted, and the log records that number for each member.
+    So each boot triggers the jobs once, and neither an agent restart nor a new leader triggers them.
     """
 
     def __init__(self, shared: Shared) -> None:
@@ -30,10 +30,11 @@ class Reboots:
         self._ledger: Log = shared.ledger
         self._ring = shared.ring
         self._proposed: dict[str, int] = {}
-        """The start that an entry of this term records, by node id."""
+        """The incarnation numbers that this leader has already proposed to record, by node id."""
 
     def watch(self, candidates: Iterable[Candidate], turn: Turn) -> None:
-        """Record the boots that the log does not know yet. Call it only once the term's first entry is applied."""
+        """Propose an entry for each boot that the log does not record yet. Call only after the term's first entry is
+        applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
             return
         for one in candidates:
@@ -46,9 +47,10 @@ class Reboots:
                 self._ledger.propose(self._entry(one, start, turn), turn)
 
     def _start_of(self, member: Member) -> int:
-        """The number of a member's first start since its machine booted; 0 = the member was not heard yet.
+        """Return the number of a member's first incarnation since its machine booted; 0 if it has sent no heartbeat
+        yet.
 
-        An older agent does not tell that number. It triggers the jobs at each start.
+        An older agent does not report that number, and triggers the jobs on every start.
         """
         if member.node_id == self._settings.node_id:
             return self._settings.boot_start or self._settings.incarnation

@@ -1,7 +1,7 @@
-"""Decides which ticks are due, what becomes of late, missed and overlapping ones, and what is armed ahead.
+"""The scheduler: launches due ticks, arms upcoming ones in advance, and handles late, missed and overlapping ones.
 
-Each decision becomes an entry, and the catalog checks it again when it is applied. Until then the job is `_undecided`
-and left alone.
+Each decision becomes a log entry, whose preconditions the catalog checks again. Until the entry is applied, the job is
+in `_undecided` and is not scheduled further.
 """
 
 from __future__ import annotations
@@ -25,29 +25,27 @@ from meshcron.formats.entries import Entry, Intent
 from meshcron.text.durations import spaced
 
 RECENT_US = 10 * SECOND_US
-"""How late a tick may be decided and still runs as if it were in time. Later ones are missed, and `catch_up`
-decides."""
+"""How late a tick may be processed and still run normally. Later ticks count as missed, and `catch_up` applies."""
 
 CATCH_UP_MOST = 100
-"""The most ticks that `catch_up: all` makes up for."""
+"""The maximum number of missed ticks that `catch_up: all` runs."""
 
 SLICE = 100
-"""How many jobs one turn decides: at up to 150 us each (croniter) that is under the 20 ms of a turn. Missed ticks that
-are looked for or counted one by one count like jobs."""
+"""The maximum number of jobs scheduled in one turn. At up to 150 us each (croniter), that stays under a turn's 20 ms.
+Each missed tick that is searched for or counted individually counts as one job."""
 
 COUNT_MOST = 100
-"""Up to this many missed ticks of a range are counted one by one. More are not counted."""
+"""The maximum number of missed ticks that are counted in a range. Larger ranges are recorded without a count."""
 
 MADE_UP_GAP_US = SECOND_US // 50
-"""The time between the starts of two runs that make up for missed ticks. After a night off, thousands are due at
-once."""
+"""The interval between the starts of two catch-up runs. After an overnight outage, thousands are due at once."""
 
 RESEAT_STEP_US = 3 * 3600 * SECOND_US
-"""A fixed-time job keeps its cursor when the clock steps back by less than this."""
+"""A fixed-time job keeps its cursor, and so does not run again, if the clock steps back by less than this."""
 
 
 def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
-    """The first tick of a job after an instant, within its `starts_at` and `expires_at`; 0 = never."""
+    """Return a job's first tick after the given time, within its `starts_at` and `expires_at`; 0 if there is none."""
     if job.disabled:
         return 0
     tick = schedule.next_after(max(after_wall_us, job.starts_at_wall_us - 1))
@@ -57,7 +55,7 @@ def next_tick(schedule: Schedule, job: Job, after_wall_us: int) -> int:
 
 
 class Scheduler:
-    """Decides ticks as they fall due within the horizon, in slices."""
+    """Turns the ticks that are due within the lookahead horizon into log entries, in batches of bounded size."""
 
     def __init__(self, state: State, clock: ClusterClock, intents: IntentBuilder, horizon_us: int) -> None:
         self._state = state
@@ -65,25 +63,25 @@ class Scheduler:
         self._intents = intents
         self.owed = PendingRuns(state, clock, intents)
         self.away = OfflineRuns(state, clock, intents, self.spread)
-        # Ticks fall on whole seconds: half a second off, arming does not compete with what starts then.
+        # Ticks fall on whole seconds. Arming half a second off avoids competing with the jobs that start then.
         self._quiet = intents.quiet
         self._horizon_us = horizon_us - min(horizon_us // 6, SECOND_US // 2)
         self._schedules: dict[int, tuple[int, Schedule]] = {}
         self._heap: list[tuple[int, int]] = []
         self._heaped: dict[int, int] = {}
-        """The tick of each job in the heap. Each job stands there once."""
+        """The tick under which each job is in the heap, to avoid duplicates."""
         self._undecided: dict[int, int] = {}
         self._reseat: list[int] = []
         self._next_made_up_us = 0
-        """When the next run that makes up for a missed tick may start, in cluster time."""
+        """The earliest cluster time at which the next catch-up run may start."""
         self._spent = 0
-        """What this turn has decided, in jobs (SLICE)."""
+        """The work done in this turn, measured in jobs and limited by SLICE."""
         self.more = False
 
-    # what changed
+    # State changes
 
     def lead(self) -> None:
-        """Begin a term: look at every job anew."""
+        """Rebuild the queues from all jobs at the start of a term."""
         self._undecided.clear()
         self._quiet.lead()
         self._fill_heap()
@@ -108,7 +106,7 @@ class Scheduler:
         return tick, uid
 
     def touched(self, uids: set[int]) -> None:
-        """An entry about these jobs was applied, perhaps without any effect."""
+        """Reschedule these jobs after an entry about them was applied, whether or not it had an effect."""
         for uid in uids:
             state = self._state.jobs.get(uid)
             if state is None:
@@ -123,22 +121,23 @@ class Scheduler:
             self.away.touched(uid)
 
     def clock_stepped(self) -> None:
-        """A new clock epoch has begun. Set the cursors of all jobs anew, in slices."""
+        """Queue all jobs for a reset of their cursors, in batches, after the clock has stepped."""
         self._reseat = [uid for uid, state in self._state.jobs.items() if state.epoch != self._state.epoch]
         self._fill_heap()
 
     def schedule_of(self, state: JobState) -> Schedule:
-        """The parsed schedule of a job; its @every phase is the job's creation."""
+        """Return the parsed schedule of a job, from a cache. `@every` intervals are aligned to the job's creation
+        time."""
         known = self._schedules.get(state.uid)
         if known is None or known[0] != state.revision:
             parsed = job_schedule(state.job, state.created_wall_us)
             known = self._schedules[state.uid] = state.revision, parsed
         return known[1]
 
-    # when
+    # Timers
 
     def next_wakeup(self, now: Instant) -> int | None:
-        """When the next tick comes within the horizon or is due, on the clock that counts suspension."""
+        """Return the monotonic time at which the next tick or pending run must be processed."""
         if self._reseat or (self.more and not self._quiet.rests):
             return now.boot_us
         wishes: list[int] = []
@@ -164,10 +163,11 @@ class Scheduler:
         state = self._state.jobs.get(uid)
         return state is not None and state.next_wall_us == tick and uid not in self._undecided
 
-    # deciding
+    # Scheduling
 
     def decide(self, now: Instant) -> list[tuple[set[int], Entry]]:
-        """The entries to propose now, at most a slice. `more` says whether there is more to do at once."""
+        """Return one batch of entries to propose now, each with its job uids. Sets `more` if further work is already
+        due."""
         self.more, self._spent = False, 0
         proposals: list[tuple[set[int], Entry]] = []
         if self._reseat:
@@ -188,12 +188,12 @@ class Scheduler:
         return proposals + [({intent.uid for intent in some}, self._intents.entry(now, some)) for some in cut]
 
     def proposed(self, uids: set[int], index: int) -> None:
-        """The entry about these jobs stands in the log at `index`. Leave them alone until it is applied."""
+        """Suspend the scheduling of these jobs until their entry at log index `index` is applied."""
         for uid in uids:
             self._undecided[uid] = index
 
     def _decide_owed(self, now: Instant, proposals: list[tuple[set[int], Entry]]) -> list[Intent]:
-        """The owed runs that start now. Entries about runs that must wait are added to `proposals`."""
+        """Return the intents for the due pending runs. Entries that queue blocked runs are appended to `proposals`."""
         intents, waiting = self.owed.decide(now, self._undecided)
         proposals += waiting
         cluster_us = self._clock.cluster_us(now)
@@ -223,13 +223,13 @@ class Scheduler:
             self._push(tick, uid)
 
     def _may_arm(self, state: JobState, tick: int) -> bool:
-        """Whether a tick may be decided before it is due."""
+        """Whether a tick may be armed, that is, committed and sent to its machines before it is due."""
         if self._state.paused or not may_arm(self._state, state):
             return False
         return not self._quiet.of_job(state, tick) and not any(self._intents.held_of(state.job, tick))
 
     def _quiet_at(self, state: JobState, tick: int) -> Quiet | None:
-        """Why a tick runs nowhere, though agents have the tags of its job; None = nobody wants that."""
+        """Return the pause, blackout or calendar day that suppresses a tick on all matching machines, or None."""
         if quiet := self._quiet.of_job(state, tick):
             return quiet
         held = self._intents.held_of(state.job, tick)
@@ -238,7 +238,7 @@ class Scheduler:
         return min(filter(None, held), key=lambda quiet: quiet.until_wall_us)
 
     def _decide_tick(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
-        """Decide one tick, and the missed ones after it."""
+        """Launch, queue or skip one tick, together with any missed ticks after it."""
         wall_us = self._clock.wall_us(now)
         until_us, index = self._state.recovered
         if tick <= until_us and state.uid < index:
@@ -252,7 +252,7 @@ class Scheduler:
     def _run_or_wait(
         self, state: JobState, tick: int, now: Instant, intents: list[Intent], trigger: Trigger
     ) -> list[Entry]:
-        """Run a tick, unless the job still runs (forbid, queue, replace), or its lock is held."""
+        """Launch a tick, or queue or skip it if the job's concurrency policy or lock blocks it."""
         verdict = judge(self._state, state)
         if verdict.what == "run":
             intents.append(self._tick_intent(state, tick, now, trigger))
@@ -271,8 +271,8 @@ class Scheduler:
         return list(make_way(self._state, state, queued))
 
     def _decide_missed(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
-        """Decide ticks that nobody could run in time. The catch-up policy says which are made up for, and the rest
-        becomes one range."""
+        """Handle missed ticks. The job's `catch_up` policy selects those that still run, and the rest are skipped as
+        one range."""
         job, schedule, wall_us = state.job, self.schedule_of(state), self._clock.wall_us(now)
         last = _last_due(job, schedule, tick, wall_us)
         made_up = _made_up(job, schedule, tick, last, wall_us)
@@ -290,11 +290,12 @@ class Scheduler:
         return [self._skip(state, tick, before, "missed: a later tick makes up for it")]
 
     def skip_paused(self, state: JobState, wall_us: int) -> entries.Skip:
-        """The ticks that a pause has swallowed so far, as one entry."""
+        """Return one Skip entry for all ticks of a job that have fallen into the cluster pause so far."""
         return self._skip(state, state.next_wall_us, wall_us, "paused")
 
     def _skip_quiet(self, state: JobState, tick: int, quiet: Quiet, wall_us: int) -> entries.Skip:
-        """Ticks that fall into a quiet time and are due. They are added to the record of the ones before them."""
+        """Return the Skip entry for due ticks within a pause, blackout or calendar day. It extends the previous record
+        if it can."""
         until_us = min(wall_us, quiet.until_wall_us - 1)
         if self._state.protocol < PROTOCOL:
             return self._skip(state, tick, until_us, quiet.reason)
@@ -349,8 +350,11 @@ class Scheduler:
         )
 
     def spread(self, job: Job, tick: int, next_wall_us: int, now: Instant) -> int:
-        """When a run that makes up for a missed tick starts, in cluster time. Such runs start one after the other. Each
-        has half of the time until its deadline, and until the next tick of its job, which it must not meet."""
+        """Return the staggered start time of a catch-up run, in cluster time.
+
+        Catch-up runs start one after another. Each is delayed by at most half the time until its start deadline or its
+        job's next tick, so that it collides with neither.
+        """
         now_us, offset_us = self._clock.cluster_us(now), self._clock.offset_us
         until_us = tick + job.start_deadline_us - offset_us
         if next_wall_us:
@@ -359,11 +363,13 @@ class Scheduler:
         self._next_made_up_us = start_us + MADE_UP_GAP_US
         return max(tick - offset_us, min(start_us, now_us + max(0, until_us - now_us) // 2))
 
-    # reseating
+    # Cursor resets
 
     def _reseat_some(self, now: Instant) -> tuple[set[int], Entry]:
-        """Set the cursors of some jobs for a new clock epoch. Wildcard jobs go on from the new time; fixed-time jobs
-        keep their cursor over a step of less than 3 h."""
+        """Build the entry that resets the cursors of one batch of jobs after the clock stepped back.
+
+        Interval jobs continue from the new time. Fixed-time jobs keep their cursor if the step was less than 3 hours.
+        """
         some, self._reseat = self._reseat[:SLICE], self._reseat[SLICE:]
         wall_us = self._clock.wall_us(now)
         items: list[tuple[int, int, int, int, int]] = []
@@ -379,20 +385,20 @@ class Scheduler:
 
 
 def _recent_us(job: Job, schedule: Schedule) -> int:
-    """How late a tick of this job may be decided before it counts as missed."""
-    if schedule.kind == "at":  # late by less than start_deadline, it runs
+    """Return how late a tick of this job may be processed before it counts as missed."""
+    if schedule.kind == "at":  # a one-time job runs at any time within start_deadline
         return job.start_deadline_us
     return min(RECENT_US, job.start_deadline_us)
 
 
 def _last_due(job: Job, schedule: Schedule, tick: int, wall_us: int) -> int:
-    """The last tick up to now, from `tick` on, and within the job's `expires_at`."""
+    """Return the job's last tick from `tick` up to now, limited by its `expires_at`."""
     until_us = min(wall_us, job.expires_at_wall_us or wall_us)
     return max(tick, schedule.latest_before(until_us, tick - 1) or tick)
 
 
 def _last_missed(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> int:
-    """The last tick that is too old to run merely late."""
+    """Return the last tick that is old enough to count as missed, and not merely as late."""
     recent = min(RECENT_US, job.start_deadline_us)
     if wall_us - last > recent:
         return last
@@ -400,8 +406,10 @@ def _last_missed(job: Job, schedule: Schedule, tick: int, last: int, wall_us: in
 
 
 def _made_up(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> list[int]:
-    """The missed ticks from `tick` to `last` that run after all, oldest first; recent ones count as such for
-    `latest`."""
+    """Return the missed ticks from `tick` to `last` that the `catch_up` policy runs, oldest first.
+
+    With `latest`, none is returned if `last` is recent enough to run normally.
+    """
     oldest = wall_us - job.start_deadline_us
     recent = wall_us - last <= min(RECENT_US, job.start_deadline_us)
     if job.catch_up == "skip" or last < oldest:

@@ -11,7 +11,7 @@ from meshcron.domain.model import has_tags, tag_and_count, without_counts
 
 
 class Candidate(Struct, frozen=True):
-    """A member with what can be selected: its tags and facts, and whether it counts as failed."""
+    """A member that may be selected for a run, with its tags, its host attributes and whether it has failed."""
 
     number: int
     tags: dict[str, str]
@@ -19,15 +19,15 @@ class Candidate(Struct, frozen=True):
     failed: bool = False
     node_id: str = ""
     is_heard: bool = True
-    """False: the member was not heard, and its tags are the last ones that this agent knows."""
+    """False if no heartbeat of the member has arrived, so its tags are the last known ones."""
 
 
 class Selected(NamedTuple):
-    """The numbers of the selected members, lowest first."""
+    """The member numbers selected for a run, in ascending order."""
 
     targets: tuple[int, ...]
     down: tuple[int, ...]
-    """The members that should run it and have failed. Each gets a record of its own."""
+    """The selected members that have failed. Each gets its own record."""
 
 
 def select(
@@ -36,10 +36,12 @@ def select(
     load: Callable[[Candidate], int],
     at_most: int | None = None,
 ) -> Selected:
-    """The members whose tags match all of `tags`; without tags, every member. `"web:2"` means at most 2 of them, and so
-    does `at_most`; the lowest count of all wins. Of the living members those with the smallest `load` (executions) are
-    taken, and of equal ones those with the lowest numbers. Failed members are named only where living ones are
-    lacking."""
+    """Select the members that match all of `tags`. Without tags, every member matches.
+
+    A count, as in `"web:2"` or `at_most`, limits the number of members, and the lowest count applies. Online members
+    with the smallest `load` are preferred, then those with the lowest numbers. Failed members are selected only if
+    there are too few online ones.
+    """
     wanted = without_counts(tags)
     matching = [one for one in candidates if has_tags(wanted, one.tags, one.facts)]
     counts = [count for count in (at_most, *(tag_and_count(value)[1] for value in (tags or {}).values())) if count]
@@ -51,10 +53,10 @@ def select(
 
 
 def matches(tags: Mapping[str, str] | None, one: Candidate) -> bool:
-    """Whether a member has all of `tags`, whatever their counts."""
+    """Whether a member has all of `tags`. Counts such as `:2` are ignored."""
     return has_tags(without_counts(tags), one.tags, one.facts)
 
 
 def tag_value(text: str) -> str:
-    """What a tag of a job asks for, without its count."""
+    """Return the value of a job's tag without its count: `web:2` becomes `web`."""
     return tag_and_count(text)[0]
