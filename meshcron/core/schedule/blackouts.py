@@ -1,4 +1,4 @@
-"""Reads the windows in which a job does not run, such as `Mon-Fri 08:00-18:00`, and finds their ends. Pure."""
+"""Parses a job's blackout windows, such as `Mon-Fri 08:00-18:00`, and finds when a window ends."""
 
 from __future__ import annotations
 
@@ -24,18 +24,19 @@ _DASHES = str.maketrans("\u2013\u2014\u2212", "---")
 
 
 class BlackoutWindow(Struct, frozen=True):
-    """A window on each of its days. One that ends at an earlier time than it begins lasts into the next day."""
+    """A recurring time range in which a job does not run. If `end` is before `begin`, it extends into the next day."""
 
     weekdays: frozenset[int]
     first: int
     last: int
-    """Days since 1970-01-01, both included."""
+    """The first and last day, inclusive, as days since 1970-01-01."""
     begin: int
     end: int
-    """Seconds since midnight, by the wall clock."""
+    """The start and end time, as seconds since midnight in local time."""
 
     def end_at(self, reading: int) -> int | None:
-        """The reading at which the window around this one ends; None = this reading is in no window."""
+        """Return the local time at which the window that contains the local time `reading` ends, or None if it is
+        outside."""
         day, second = divmod(reading, DAY_S)
         if self.begin < self.end:
             return day * DAY_S + self.end if self._is_on(day) and self.begin <= second < self.end else None
@@ -48,7 +49,7 @@ class BlackoutWindow(Struct, frozen=True):
 
 
 def blackout_end(texts: tuple[str, ...], timezone: str, wall_us: int) -> tuple[str, int] | None:
-    """The window of a job that an instant lies in, and the first instant after it; None = it lies in none."""
+    """Return the blackout window that contains `wall_us` and the time at which it ends, or None if there is none."""
     instant, clock = wall_us // SECOND_US, wall_clock(timezone or "UTC")
     reading = clock.reading(instant)
     for text in texts:
@@ -60,7 +61,7 @@ def blackout_end(texts: tuple[str, ...], timezone: str, wall_us: int) -> tuple[s
 
 @lru_cache(maxsize=4096)
 def read_window(text: str) -> BlackoutWindow:
-    """Read a window: days, times, or both. Raises InvalidRequest for the field `blackout`."""
+    """Parse a blackout window: days, times, or both. Raises InvalidRequest for the field `blackout`."""
     words = _JOINTS.sub(r"\1", text.translate(_DASHES).strip())
     times = _TIMES.fullmatch(words)
     days = times[1] if times else words

@@ -1,6 +1,6 @@
-"""Reads calendars: lists of days on which jobs do not run, as people save them. Pure.
+"""Calendars: named lists of days on which jobs do not run. Parses, stores and queries them.
 
-A file is a list of dates (date_lists.py), or iCalendar, which runtime/calendars/ reads.
+An uploaded file is either a list of dates (date_lists.py) or iCalendar, which runtime/calendars/ parses.
 """
 
 from __future__ import annotations
@@ -19,24 +19,25 @@ from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidRequest
 
 NAME_CHARS_MAX = 60
-"""Characters of the name of a day that are kept."""
+"""The maximum stored length of a day's name."""
 
 ENDS_SOON = timedelta(days=30)
-"""How long before its last day a calendar is reported as running out."""
+"""How long before its last day a calendar is reported as expiring."""
 
 Days = tuple[date, date, str]
-"""The first and the last day, and their name."""
+"""A range of days: (first day, last day, name)."""
 
 
 class Calendar(Struct, frozen=True):
-    """Days, as days since 1970-01-01 with the last day of each and its name, in order."""
+    """A parsed calendar: sorted ranges of days, as parallel tuples. Days are counted from 1970-01-01."""
 
     firsts: tuple[int, ...]
     lasts: tuple[int, ...]
     names: tuple[str, ...]
 
     def find(self, day: int) -> tuple[str, int] | None:
-        """The name of a day of the calendar, and the last day of the same name; None = it is not in the calendar."""
+        """Return the name and the last day of the range that contains `day`, or None if the day is not in the
+        calendar."""
         at = bisect_right(self.firsts, day) - 1
         return (self.names[at], self.lasts[at]) if at >= 0 and day <= self.lasts[at] else None
 
@@ -47,7 +48,7 @@ def is_icalendar(text: str) -> bool:
 
 
 def calendar_body(text: str) -> str:
-    """The stored form of a list of dates. Raises InvalidRequest, which names the line."""
+    """Parse a list of dates into the stored JSON form of a calendar. Raises InvalidRequest with the line number."""
     found = read_date_list(text.removeprefix("\ufeff"))
     if not found:
         raise InvalidRequest("text", "names no day", EXAMPLES)
@@ -55,13 +56,13 @@ def calendar_body(text: str) -> str:
 
 
 def days_body(found: list[Days]) -> str:
-    """The stored form of days: JSON."""
+    """Encode ranges of days in the stored JSON form of a calendar."""
     return json.dumps([[str(first), str(last), name[:NAME_CHARS_MAX]] for first, last, name in _apart(found)])
 
 
 @lru_cache(maxsize=256)
 def read_body(body: str) -> Calendar:
-    """A stored calendar."""
+    """Decode a calendar from its stored JSON form."""
     days = [
         (
             date.fromisoformat(first).toordinal() - EPOCH_ORDINAL,
@@ -74,7 +75,7 @@ def read_body(body: str) -> Calendar:
 
 
 def holiday_end(body: str, timezone: str, wall_us: int) -> tuple[str, int] | None:
-    """The name of the day that an instant lies in, and the first instant after it; None = the day is not in it."""
+    """Return the name and the end time of the calendar entry that contains `wall_us`, or None if there is none."""
     instant, clock = wall_us // SECOND_US, wall_clock(timezone or "UTC")
     found = read_body(body).find(clock.reading(instant) // DAY_S)
     if found is None:
@@ -84,12 +85,12 @@ def holiday_end(body: str, timezone: str, wall_us: int) -> tuple[str, int] | Non
 
 
 def day_of(wall_us: int) -> date:
-    """The date of an instant in UTC."""
+    """Convert a timestamp to its date in UTC."""
     return date.fromordinal(EPOCH_ORDINAL + wall_us // SECOND_US // DAY_S)
 
 
 def running_out(name: str, body: str, wall_us: int) -> str:
-    """A warning if a calendar has reached its last day, or will soon; else ""."""
+    """Return a warning if a calendar's last day has passed or is near; otherwise ""."""
     lasts, today = read_body(body).lasts, day_of(wall_us)
     if not lasts or (last := date.fromordinal(EPOCH_ORDINAL + lasts[-1])) - today > ENDS_SOON:
         return ""
@@ -100,7 +101,7 @@ def running_out(name: str, body: str, wall_us: int) -> str:
 
 
 def _apart(days: list[Days]) -> list[Days]:
-    """Days in order, each once: of two that overlap, the later one begins after the earlier one."""
+    """Sort ranges of days and remove overlaps, by moving the start of the later range."""
     found: list[Days] = []
     for first, last, name in sorted(days):
         if not found or last > found[-1][1]:

@@ -1,7 +1,8 @@
-"""Reads the fields of a cron expression, and writes the patterns that croniter searches for (schedule.py).
+"""Parses the fields of a cron expression, and generates normalized patterns for croniter (schedule.py).
 
-croniter has readings of its own: `7-7` is every minute, `*/1` restricts a day, and `R` is random. It also differs in
-ranges that run backward, in `#` beside another day field, and in `L` beside days. The patterns hold none of these.
+croniter interprets some syntax differently: `7-7` is every minute, `*/1` restricts a day, and `R` is random. It also
+differs for reversed ranges, for `#` combined with the other day field, and for `L` combined with days. The generated
+patterns avoid all of these.
 """
 
 from __future__ import annotations
@@ -17,14 +18,17 @@ from typing import NoReturn
 
 from meshcron.errors import InvalidSchedule
 
-# The greatest length of the shorter months. A day of month above it never comes.
+# The maximum length of the months that have fewer than 31 days.
 _LONGEST_MONTH = {2: 29, 4: 30, 6: 30, 9: 30, 11: 30}
 
 
 @dataclass(frozen=True, slots=True)
 class Field:
-    """A field's name and numbers. `names[i]` stands for low + i. `top` is the highest number that may be written: 7
-    means Sunday, as 0 does. `spread_high` is the highest one that a plain `H` becomes: every month has a day 28."""
+    """The name and value range of one cron field. `names[i]` stands for the value low + i.
+
+    `top` is the highest accepted number: 7 means Sunday, like 0. `spread_high` is the highest value of a plain `H`:
+    every month has a day 28.
+    """
 
     noun: str
     low: int
@@ -56,9 +60,9 @@ FIELDS = (SECOND, MINUTE, HOUR, DAY, MONTH, WEEKDAY)
 
 @dataclass(frozen=True, slots=True)
 class CronPart:
-    """One item of a field's list. `text` is its plain spelling. Read again, it gives the same part.
+    """One comma-separated item of a cron field. `text` is its canonical form, which parses to the same item.
 
-    `ordinal`: the n of `FRI#n`, or `L` for the last such weekday of the month, or for the last day of the month.
+    `ordinal` is the n of `FRI#n`, or `L` for the last such weekday or the last day of the month.
     """
 
     text: str
@@ -79,11 +83,12 @@ class CronFields:
     month: tuple[CronPart, ...]
     weekday: tuple[CronPart, ...]
     starred: bool = field(default=False, compare=False, kw_only=True)
-    """The text of a day field begins with `*`. The plain spelling may lose that: `*/7` as day of week is `0`."""
+    """True if a day field was written with a leading `*`. The canonical form may lose that: `*/7` as day of week is
+    `0`."""
 
     @property
     def text(self) -> str:
-        """The plain spelling of all six fields, with `H` resolved. It means the same in every job on every agent."""
+        """The canonical form of all six fields, with `H` resolved. It has the same meaning for every job and agent."""
         fields = (self.second, self.minute, self.hour, self.day, self.month, self.weekday)
         return " ".join(",".join(part.text for part in field) for field in fields)
 
@@ -94,7 +99,7 @@ class CronFields:
 
     @property
     def crontab_days_differ(self) -> bool:
-        """Whether cron would run this on other days. If a day field begins with `*`, cron wants both day fields to
+        """Whether classic cron would run this on different days: if a day field begins with `*`, cron requires both to
         match."""
         return self.starred and not (self.day[0].wildcard or self.weekday[0].wildcard)
 
@@ -108,19 +113,21 @@ class CronFields:
         return any(weekday in part.values and part.ordinal in ordinals for part in self.weekday)
 
     def patterns(self) -> tuple[str, ...]:
-        """The patterns that croniter searches for, seconds last. The earliest match counts. Without any pattern, the
-        schedule never fires.
+        """Return the croniter patterns, with seconds last. The earliest match of any counts; with none the schedule
+        never fires.
 
-        There are several patterns where day of month and day of week are both restricted, as a day needs to match only
-        one of them (crontab(5)), and where `L` stands beside other days. `*`, `?` and `*/1` do not restrict a field;
+        There are several patterns if day of month and day of week are both restricted, since a day needs to match only
+        one of them (crontab(5)), and if `L` is combined with other days. `*`, `?` and `*/1` do not restrict a field;
         `*/2` and `1-31` do, as in Dkron.
         """
         by_day, by_weekday = not self.day[0].wildcard, not self.weekday[0].wildcard
         return self._patterns(by_day=by_day or not by_weekday, by_weekday=by_weekday)
 
     def wider_patterns(self) -> tuple[str, ...]:
-        """The patterns where a day must match both day fields. They search for the field that leaves fewer days, and
-        `has_day` tells which of those match the other field, too."""
+        """Return the croniter patterns for a schedule whose days must match both day fields.
+
+        The patterns cover only the more selective field. The caller filters their matches with `has_day`.
+        """
         by_weekday = any(part.ordinal for part in self.weekday)
         if not any(_may_fall_on(part, self.day) for part in self.weekday):
             return ()
@@ -134,8 +141,10 @@ class CronFields:
         return tuple(f"{clock} {day} {month} {weekday} {second}" for day, weekday in days + weekdays)
 
     def _day_patterns(self) -> list[str]:
-        """The patterns for the day of month: one for plain days, if any month has them, and one for `L`. In one
-        pattern, croniter would count `L` as one more day, and take `2-31,L` for every day."""
+        """Return the day-of-month patterns: one for numbered days, if any selected month has them, and one for `L`.
+
+        In a combined pattern croniter would count `L` as one more day, and treat `2-31,L` as every day.
+        """
         first = min(_values(self.day), default=DAY.high + 1)
         comes = any(first <= _LONGEST_MONTH.get(month, DAY.high) for month in _values(self.month))
         plain = [_values_pattern(DAY, self.day)] if comes else []
@@ -143,7 +152,8 @@ class CronFields:
 
 
 def _may_fall_on(weekday: CronPart, days: Sequence[CronPart]) -> bool:
-    """Whether this weekday can fall on one of these days: a second Friday is one of the days 8 to 14."""
+    """Whether a weekday item can fall on one of these days of the month. A second Friday, for example, is day 8 to
+    14."""
     if not weekday.ordinal:
         return True
     first = 22 if weekday.ordinal == "L" else 7 * int(weekday.ordinal) - 6
@@ -161,7 +171,7 @@ def _values_pattern(field: Field, parts: Sequence[CronPart]) -> str:
 
 
 def _weekday_pattern(parts: Sequence[CronPart]) -> str:
-    """The pattern for the day of week. croniter refuses FRI beside MON#1, so all five Fridays are listed."""
+    """Return the day-of-week pattern. croniter rejects FRI combined with MON#1, so all five Fridays are listed."""
     nth = [part.text for part in parts if part.ordinal]
     plain = _values([part for part in parts if not part.ordinal])
     if not nth:
@@ -177,14 +187,13 @@ _NEAREST_WEEKDAY = re.compile(r"[0-9]*[Ww][0-9]*|[Ll][Ww]|[Ww][Ll]")
 
 SHOWN_CHARACTERS_MAX = 40
 
-# Most schedules have the same few fields. As they are kept, a schedule is read in 15 us instead of 50. The longest take
-# 30 kB.
+# Most schedules share a few field values. Caching them cuts parsing from 50 us to 15 us. The largest take 30 kB.
 _FIELDS_KEPT_MAX = 512
 
 
 @dataclass(frozen=True, slots=True)
 class CronToken:
-    """A piece of the schedule's text, and the column where it begins, counted from 1."""
+    """A substring of a schedule and its 1-based start column, for error messages."""
 
     text: str
     column: int
@@ -206,8 +215,11 @@ class CronToken:
 
 
 def read_fields(text: str, column: int = 1, *, name: str = "") -> CronFields:
-    """Read five fields as in crontab(5), or six with seconds first. `column`: where `text` begins in the schedule.
-    `name`: the job's name, for `H`. Raises InvalidSchedule with the column of the first fault."""
+    """Parse five cron fields as in crontab(5), or six with seconds first.
+
+    `column` is where `text` begins in the schedule. `name` is the job's name, for `H`. Raises InvalidSchedule with the
+    column of the first error.
+    """
     words = [CronToken(match.group(), column + match.start()) for match in _WORD.finditer(text)]
     if not 5 <= len(words) <= 6:
         _refuse_count(words, column + len(text))
@@ -231,7 +243,7 @@ def _read_field(field: Field, word: CronToken, name: str) -> tuple[CronPart, ...
     try:
         return _read_common(field, word.text)
     except InvalidSchedule:
-        return _read_list(field, word, name)  # again: the error needs the column, and `H` the name
+        return _read_list(field, word, name)  # parse again uncached: errors need the column, and `H` needs the name
 
 
 @lru_cache(maxsize=_FIELDS_KEPT_MAX)
@@ -240,7 +252,7 @@ def _read_common(field: Field, text: str) -> tuple[CronPart, ...]:
 
 
 def _read_list(field: Field, word: CronToken, name: str) -> tuple[CronPart, ...]:
-    """The items of a field, each once. A wildcard stands alone, as the others add nothing to it."""
+    """Parse the comma-separated items of a field, without duplicates. A wildcard replaces all other items."""
     parts = tuple(dict.fromkeys(_read_part(field, item, name) for item in word.split(",")))
     return next(((part,) for part in parts if part.wildcard), parts)
 
@@ -279,7 +291,8 @@ def _read_step(field: Field, token: CronToken) -> int:
 
 
 def _stretch(field: Field, low: int, high: int, step: int, *, star: bool = False) -> CronPart:
-    """The numbers from low to high in steps. Plainly spelt, a single number stands alone, and Sunday is 0."""
+    """Build the item for the range from `low` to `high` with a step. A single value is written alone, and Sunday as
+    0."""
     if field is WEEKDAY and high > field.high and low == field.low:
         high = field.high
     numbers = range(low, high + 1, step)
@@ -297,10 +310,11 @@ def _read_range(field: Field, base: CronToken) -> tuple[int, int]:
         ends[2].refuse("a second - in one range", field.hint)
     first, last = ends
     if field is DAY and last.text in ("L", "l"):
-        return _read_value(field, first), field.high  # up to the last day of each month: later ones never come
+        # to the last day of each month: days that do not exist never match
+        return _read_value(field, first), field.high
     low, high = _read_value(field, first), _read_value(field, last)
     if field is WEEKDAY and low > 0 and last.text.upper() == "SUN":
-        high = field.top  # SAT-SUN: a week that ends with Sunday
+        high = field.top  # SAT-SUN: a range that ends on Sunday
     if low > high:
         rest = f",{field.low}-{high}" if high > field.low else f",{high}"
         base.refuse(f"the range {base.shown} runs backward", f"write {low}-{field.top}{rest}")
@@ -324,7 +338,7 @@ def _read_value(field: Field, token: CronToken) -> int:
 
 
 def _read_special(field: Field, base: CronToken) -> CronPart | None:
-    """Read `L` as a day of month, or `FRI#2`, `L5` or `5L` as a day of week; None = the item is none of these."""
+    """Parse `L` as a day of month, or `FRI#2`, `L5` or `5L` as a day of week. Returns None for any other item."""
     if field is DAY:
         if _NEAREST_WEEKDAY.fullmatch(base.text):
             base.refuse("W, the nearest weekday, is not known here", "1-31, or L for the last day of the month")
@@ -352,7 +366,8 @@ def _read_nth(base: CronToken) -> CronPart:
 
 
 def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPart:
-    """Read `H` or `H(0-29)`, with or without a step. The job's name decides the number, or where the steps begin."""
+    """Parse `H` or `H(0-29)`, with an optional step. A hash of the job's name picks the value, or the start of the
+    steps."""
     match = _SPREAD.fullmatch(base.text)
     if match is None:
         base.refuse(f"{base.shown!r} is not a valid {field.noun}", "H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H")
@@ -369,6 +384,7 @@ def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPar
 
 
 def _hash(name: str, field: Field) -> int:
-    """A number from a job's name and a field's noun. It must be the same in all versions, or jobs would move."""
+    """Hash a job's name and a field's name, for `H`. The result must be the same in all versions, or jobs would
+    move."""
     text = f"{name}\0{field.noun}".encode("utf-8", "surrogatepass")
     return int.from_bytes(blake2b(text, digest_size=8).digest(), "big")

@@ -1,4 +1,4 @@
-"""Reads a list of dates: typed by hand, or exported from a spreadsheet as CSV. Pure."""
+"""Parses a list of dates, written manually or exported from a spreadsheet as CSV."""
 
 from __future__ import annotations
 
@@ -12,10 +12,10 @@ from meshcron.errors import InvalidRequest
 EXAMPLES = "2026-12-25, or 2026-12-24..2027-01-02 for several days"
 
 PREAMBLE_LINES_MAX = 20
-"""How far down the header of a table is searched for."""
+"""The number of leading lines that are searched for the header of a table."""
 
 TRAILING_CHARS_MAX = 60
-"""How much of the end of a line is searched for a date that follows a name."""
+"""The number of trailing characters of a line that are searched for a date after a name."""
 
 _DATE = r"(\d{4}-\d\d-\d\d|\d{4}/\d\d/\d\d|\d{8}|\d\d?\.\d\d?\.\d{4})(?:[ T]00:00(?::00)?)?"
 _RANGE = rf"\"?{_DATE}\"?(?:\s*+(?:\.\.|-|\u2013|/|to|until)\s*+{_DATE})?"
@@ -40,7 +40,7 @@ class _Row(NamedTuple):
 
 
 def read_date_list(text: str) -> list[tuple[date, date, str]]:
-    """The first day, last day and name of each entry. Raises InvalidRequest, which names the line."""
+    """Parse a list of dates into (first day, last day, name) entries. Raises InvalidRequest with the line number."""
     rows = _rows(text)
     start = _first_entry(rows)
     header, rows = rows[start - 1].cells if start else [], rows[start:]
@@ -50,7 +50,7 @@ def read_date_list(text: str) -> list[tuple[date, date, str]]:
 
 
 def _rows(text: str) -> list[_Row]:
-    """The lines that are not empty, a comment or Excel's `sep=` line."""
+    """Split the text into rows, omitting empty lines, comments and Excel's `sep=` line."""
     rows: list[_Row] = []
     separators = _SEPARATORS
     for number, whole in enumerate(text.splitlines(), 1):
@@ -73,7 +73,7 @@ def _cells(line: str, separators: str) -> list[str]:
 
 
 def _first_entry(rows: list[_Row]) -> int:
-    """The index of the first row after the titles and the header."""
+    """Return the index of the first data row, after any titles and the header."""
     start = 0
     for at, row in enumerate(rows[:PREAMBLE_LINES_MAX]):
         if _DATE_FIRST.fullmatch(row.text) or any(map(_CELL.fullmatch, row.cells)):
@@ -114,7 +114,7 @@ def _entry(row: _Row, header: list[str]) -> tuple[date, date, str]:
 
 
 def _from_columns(row: _Row, dates: dict[int, re.Match[str]], header: list[str]) -> tuple[date, date]:
-    """The first and last day of a row. A second date ends a range only if the header says so."""
+    """Return the first and last day of a table row. A second date ends a range only if its column header says so."""
     (at, found), *others = dates.items()
     first, last = _day(found[1], row), _day(found[2] or found[1], row)
     for column, other in others:

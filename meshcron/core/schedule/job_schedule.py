@@ -1,4 +1,5 @@
-"""The ticks of a job: those of its schedule, only in every second week (`weeks`), or a bit later (`jitter`)."""
+"""Builds a job's effective schedule: its `schedule` text, limited to every n-th week (`weeks`) and delayed by
+`jitter`."""
 
 from __future__ import annotations
 
@@ -13,11 +14,12 @@ from meshcron.domain.model import SECOND_US, Job
 WEEK_DAYS = 7
 
 _WEEKS_MAX = 1000
-"""So many weeks that do not count are passed in one search. A schedule with fewer ticks has none."""
+"""The maximum number of inactive weeks skipped in one search. A schedule with rarer ticks is treated as having none."""
 
 
 def job_schedule(job: Job, anchor_us: int) -> Schedule:
-    """The schedule of a job that was created at `anchor_us`. Raises InvalidSchedule."""
+    """Build the schedule of a job that was created at `anchor_us`, with `weeks` and `jitter`. Raises
+    InvalidSchedule."""
     found = parse(
         job.schedule, timezone=job.timezone, name=job.name, anchor_us=anchor_us, crontab_days=job.crontab_days
     )
@@ -30,7 +32,7 @@ def job_schedule(job: Job, anchor_us: int) -> Schedule:
 
 @dataclass(frozen=True, slots=True)
 class EveryFewWeeks(Schedule):
-    """The ticks of every n-th week. `monday`: the first day of a week that counts, in days since 1970-01-01."""
+    """A schedule limited to every n-th week. `monday` is the first day of an active week, in days since 1970-01-01."""
 
     inner: Schedule
     weeks: int
@@ -56,12 +58,12 @@ class EveryFewWeeks(Schedule):
         return f"{self.inner.describe()}, every {self.weeks} weeks"
 
     def _days_since_monday(self, tick: int) -> int:
-        """How many days ago the last week that counts began."""
+        """Return the number of days from the start of the last active week to a tick."""
         day = wall_clock(self.timezone).reading(tick // SECOND_US) // DAY_S
         return (day - self.monday) % (self.weeks * WEEK_DAYS)
 
     def _midnight(self, tick: int, days: int) -> int:
-        """The instant at which the day so many days from a tick begins."""
+        """Return the time of local midnight at the start of the day that is `days` days from a tick."""
         clock = wall_clock(self.timezone)
         reading = (clock.reading(tick // SECOND_US) // DAY_S + days) * DAY_S
         return clock.near(reading).first(reading) * SECOND_US
@@ -69,7 +71,7 @@ class EveryFewWeeks(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class Later(Schedule):
-    """Ticks that come later by up to `jitter_us`, and before the next one. Every agent computes the same delay."""
+    """A schedule whose ticks are delayed by up to `jitter_us`, never past the next tick. The delay is deterministic."""
 
     inner: Schedule
     jitter_us: int

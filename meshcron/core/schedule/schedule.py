@@ -1,8 +1,7 @@
-"""A job's schedule: its text, and the ticks that follow from it. Nothing here reads a clock or draws a random number.
+"""Parses a job's schedule and computes its ticks (scheduled times). Nothing here reads a clock or uses random numbers.
 
-croniter computes the calendar. It gets what a wall clock shows as if that were UTC, where no day has a gap. What
-happens when the clocks of a zone are put forward or back is decided in wall_clock.py. The rules are in
-docs/schedules.md.
+croniter does the calendar search. It is given local time as if it were UTC, so it sees no daylight saving changes;
+wall_clock.py handles those. The rules are in docs/schedules.md.
 """
 
 from __future__ import annotations
@@ -36,37 +35,37 @@ from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidSchedule
 
 TEXT_CHARACTERS_MAX: Final = 256
-"""A longer text is refused before it is read: croniter needs 108 ms for 60 kB."""
+"""A longer schedule is rejected before it is parsed: croniter needs 108 ms for 60 kB."""
 
 DEFAULT_TIMEZONE: Final = "UTC"
-"""This is never the machine's own zone, as all agents must compute the same ticks."""
+"""The default is never the machine's own time zone, because all agents must compute the same ticks."""
 
 Kind = Literal["cron", "every", "at", "manual", "reboot"]
 
-# A fifth Monday in February is the rarest date. It comes every 28 years, and once after 40 (2072, 2112).
+# A fifth Monday in February is the rarest date. It occurs every 28 years, with one gap of 40 (2072 to 2112).
 _YEARS_BETWEEN_MATCHES_MAX: Final = 50
 
 _YEAR_S: Final = 366 * DAY_S
 _FIRST_DAY: Final = date(1970, 1, 1).toordinal()
 
 _TEXTS_MAX: Final = 4096
-"""How many texts of cron fields are remembered with what they mean. Each takes a few hundred bytes."""
+"""The size of the cache of parsed cron expressions. Each takes a few hundred bytes."""
 
-# A calendar takes about 2 kB. With more expressions than this, a search builds its calendar anew, in 0.1-0.3 ms.
+# The size of the cache of matchers, at about 2 kB each. On a cache miss, building one takes 0.1-0.3 ms.
 _CALENDARS_MAX: Final = 4096
 
 _PREFIX: Final = re.compile(r"[ \t]*(?:CRON_TZ|TZ)=([^ \t]*)[ \t]*(.*?)[ \t]*")
 _OTHER_NICKNAMES: Final = "@every 1h, @at TIME, @manually, @reboot"
 _ODD: Final = re.compile(r"[^\t\x20-\x7e]")
-_SPREADS: Final = re.compile("[Hh~]")  # THU has one, too. Without any, the job's name does not matter
+_SPREADS: Final = re.compile("[Hh~]")  # also matches THU; without a match, the job's name is irrelevant
 
 
 @dataclass(frozen=True, slots=True)
 class Schedule(ABC):
-    """A schedule that was read. Every instant is Unix time in microseconds, and every tick is a whole second.
+    """A parsed schedule. All times are Unix time in microseconds, and every tick is a whole second. Thread-safe.
 
-    `follows_wall_clock`: the job runs once for each time that the wall clock shows (a fixed-time job, and `@at`). So
-    its cursor stays where it is when the clock steps a little. Other jobs follow real time. Any thread may ask.
+    `follows_wall_clock` is true for fixed-time jobs and `@at`, which run once for each matching local time. Their
+    cursor is kept when the clock steps back a little. Other jobs follow elapsed time.
     """
 
     text: str
@@ -76,15 +75,16 @@ class Schedule(ABC):
 
     @abstractmethod
     def next_after(self, wall_us: int) -> int | None:
-        """The first tick later than this instant; None = there is none."""
+        """Return the first tick after `wall_us`, or None if there is none."""
 
     @abstractmethod
     def latest_before(self, wall_us: int, after_us: int) -> int | None:
-        """The last tick t with after_us < t <= wall_us. A long time costs no more than a short one."""
+        """Return the last tick t with after_us < t <= wall_us, or None. The cost does not depend on the length of the
+        range."""
 
     @abstractmethod
     def describe(self) -> str:
-        """The schedule in English words, without the time zone."""
+        """Describe the schedule in English, without the time zone."""
 
     @property
     def interval_us(self) -> int:
@@ -92,8 +92,10 @@ class Schedule(ABC):
         return 0
 
     def count_between(self, after_us: int, upto_us: int, most: int) -> int | None:
-        """How many ticks t have after_us < t <= upto_us. None = there are more than `most`, and they would have to be
-        counted one by one. The ticks of `@every` are always counted, by a division."""
+        """Count the ticks t with after_us < t <= upto_us. Returns None if there are more than `most`.
+
+        `@every` schedules ignore the limit, because they count by division.
+        """
         count, tick = 0, self.next_after(after_us)
         while tick is not None and tick <= upto_us:
             count += 1
@@ -105,9 +107,10 @@ class Schedule(ABC):
 
 @dataclass(frozen=True, slots=True)
 class CronSchedule(Schedule):
-    """Cron fields, or a nickname for them. `expression` is their plain spelling (CronFields.text), with `H` resolved.
+    """A schedule given as cron fields or a nickname such as `@daily`. `expression` is the canonical form, with `H`
+    resolved.
 
-    `both_days`: a day must match both day of month and day of week, by the rule of crontab(5). Otherwise one is enough.
+    With `both_days`, a day must match both day of month and day of week, as in crontab(5). Otherwise one is enough.
     """
 
     expression: str
@@ -133,7 +136,7 @@ class CronSchedule(Schedule):
 
     @property
     def interval_us(self) -> int:
-        if not self.every_hour:  # a clock change makes the distance between hours vary
+        if not self.every_hour:  # daylight saving changes make the interval between hours vary
             return 0
         seconds, minutes, _ = clock_values(read_fields(self.expression))
         offsets = [minute * 60 + second for minute in minutes for second in seconds]
@@ -153,7 +156,8 @@ class CronSchedule(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class EverySchedule(Schedule):
-    """Ticks at anchor + k * period. k may be negative: the clock may step back to before the anchor."""
+    """An `@every` schedule, with ticks at anchor + k * period. k may be negative if the clock steps back before the
+    anchor."""
 
     period_us: int
     anchor_us: int
@@ -176,13 +180,13 @@ class EverySchedule(Schedule):
         return self.period_us
 
     def _passed(self, wall_us: int) -> int:
-        """How many periods lie between the anchor and this instant; negative before the anchor."""
+        """Return the number of whole periods from the anchor to `wall_us`; negative before the anchor."""
         return (wall_us - self.anchor_us) // self.period_us
 
 
 @dataclass(frozen=True, slots=True)
 class OnceSchedule(Schedule):
-    """One tick, or none where something other than time starts the job (`@manually`, `@reboot`)."""
+    """A schedule with one tick (`@at`), or with none if the job is not triggered by time (`@manually`, `@reboot`)."""
 
     at_us: int | None
 
@@ -202,7 +206,7 @@ class OnceSchedule(Schedule):
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """A schedule, explained to people. `expression` is the plain spelling of cron fields (`H` resolved), else ""."""
+    """A schedule's description and next ticks, for display. `expression` is the canonical cron expression, or ""."""
 
     words: str
     next_us: tuple[int, ...]
@@ -213,12 +217,13 @@ class Explanation:
 
 
 def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, crontab_days: bool = False) -> Schedule:
-    """Read the schedule of the job `name`, created at `anchor_us`. `H` and `~` need the name, `@every` the instant.
+    """Parse a schedule. `H` and `~` need the job's `name`, and `@every` needs its creation time, `anchor_us`.
 
-    `crontab_days`: the two day fields follow crontab(5), where a field that begins with `*` restricts nothing.
+    With `crontab_days`, the two day fields follow crontab(5), where a field that begins with `*` is unrestricted.
+    `timezone` is a name from the tz database; "" = UTC.
 
-    `timezone`: a name of the tz database; "" = UTC. Raises InvalidSchedule for the field "schedule", with the column of
-    the fault in `text`, or for the field "timezone". `check_fires` tells whether the schedule ever fires.
+    Raises InvalidSchedule for the field "schedule", with the column of the error, or for the field "timezone". Use
+    `check_fires` to check that the schedule ever fires.
     """
     if len(text) > TEXT_CHARACTERS_MAX:
         raise InvalidSchedule(f"a schedule has at most {TEXT_CHARACTERS_MAX} characters", "", TEXT_CHARACTERS_MAX + 1)
@@ -234,18 +239,20 @@ def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, 
 
 
 def zone_of(text: str, timezone: str) -> str:
-    """The time zone of a schedule that was read before: that of its prefix, or else `timezone`."""
+    """Return the time zone of a valid schedule: that of its `TZ=` prefix, or else `timezone`."""
     match = _PREFIX.fullmatch(text)
     return match.group(1) if match else timezone or DEFAULT_TIMEZONE
 
 
 def crontab_days_matter(schedule: Schedule) -> bool:
-    """Whether a schedule that was read with `crontab_days` runs on other days without it."""
+    """Whether `crontab_days` changes the days on which a schedule runs. The schedule must have been parsed with that
+    option."""
     return isinstance(schedule, CronSchedule) and schedule.both_days
 
 
 def check_fires(schedule: Schedule, after_us: int) -> None:
-    """Raise InvalidSchedule, with column 0, if no tick comes after this instant. `@manually` and `@reboot` pass."""
+    """Raise InvalidSchedule, with column 0, if there is no tick after `after_us`. `@manually` and `@reboot` always
+    pass."""
     if schedule.kind in ("manual", "reboot") or schedule.next_after(after_us) is not None:
         return
     if not isinstance(schedule, CronSchedule):
@@ -256,7 +263,7 @@ def check_fires(schedule: Schedule, after_us: int) -> None:
 
 
 def next_n(schedule: Schedule, after_us: int, n: int) -> list[int]:
-    """The first n ticks after this instant, in order; fewer where there are no more."""
+    """Return the first `n` ticks after `after_us`, or fewer if the schedule ends."""
     ticks: list[int] = []
     while len(ticks) < n:
         tick = schedule.next_after(ticks[-1] if ticks else after_us)
@@ -267,7 +274,7 @@ def next_n(schedule: Schedule, after_us: int, n: int) -> list[int]:
 
 
 def explain(schedule: Schedule, after_us: int, count: int = 5) -> Explanation:
-    """The schedule in words and its next ticks."""
+    """Return a schedule's English description and its next `count` ticks."""
     return Explanation(
         words=schedule.describe(),
         next_us=tuple(next_n(schedule, after_us, count)),
@@ -279,10 +286,10 @@ def explain(schedule: Schedule, after_us: int, count: int = 5) -> Explanation:
 
 
 class CronMatcher:
-    """Finds the times that match an expression, on a wall clock that is never put forward or back.
+    """Finds the local times that match a cron expression, ignoring daylight saving changes.
 
-    A search changes a croniter object, and these are shared. So each search copies them, which takes 4 us. `fits` tells
-    which of the days that they find count.
+    A search mutates the shared croniter objects, so each search copies them, which takes 4 us. `fits` is an optional
+    filter for the matched days.
     """
 
     __slots__ = ("_fits", "_searches")
@@ -293,7 +300,7 @@ class CronMatcher:
 
     @property
     def matches(self) -> bool:
-        """Whether any date matches. The 30th of February, for example, never comes."""
+        """Whether any date matches the expression. February 30, for example, never does."""
         return self.next(FIRST_S) is not None
 
     def next(self, reading: int) -> int | None:
@@ -324,7 +331,7 @@ class CronMatcher:
 
 @lru_cache(maxsize=4096)
 def _next(timezone: str, expression: str, instant: int, *, fixed: bool, both_days: bool) -> int | None:
-    """A job's next tick, in Unix seconds. It is kept, as the check, the proposal and the scheduler all ask for it."""
+    """Return the next tick in Unix seconds. Cached, because validation, the proposal and the scheduler all need it."""
     search = next_slot if fixed else next_match
     return search(wall_clock(timezone), _calendar(expression, both_days), instant)
 
@@ -338,7 +345,7 @@ def _calendar(expression: str, both_days: bool) -> CronMatcher:
 
 
 def _cut_prefix(text: str, timezone: str) -> tuple[CronToken, str]:
-    """The schedule without its prefix `TZ=...` or `CRON_TZ=...`, and the zone of that prefix, or else `timezone`."""
+    """Split off a `TZ=...` or `CRON_TZ=...` prefix. Returns the rest, and the prefix's time zone or else `timezone`."""
     match = _PREFIX.fullmatch(text)
     if match is None:
         wall_clock(timezone or DEFAULT_TIMEZONE)
@@ -385,8 +392,8 @@ def _cron(text: str, zone: str, body: CronToken, name: str, *, crontab_days: boo
 
 @lru_cache(maxsize=_TEXTS_MAX)
 def _read_cron(text: str, zone: str, body: CronToken, name: str, crontab_days: bool) -> CronSchedule:
-    """Read cron fields and keep the result: each schedule is read several times, and many jobs have the same one. A
-    refusal is not kept."""
+    """Parse cron fields. Cached, because each schedule is parsed several times and many jobs share one. Errors are not
+    cached."""
     fields = read_fields(body.text, body.column, name=name)
     both_days = crontab_days and fields.crontab_days_differ
     return CronSchedule(text, zone, "cron", fields.fixed_time, expression=fields.text, both_days=both_days)

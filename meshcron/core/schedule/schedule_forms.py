@@ -1,4 +1,4 @@
-"""The forms of a schedule without cron fields: `@daily` and the like, the period of `@every`, the time of `@at`."""
+"""Parses the schedule forms without cron fields: nicknames such as `@daily`, the `@every` period and the `@at` time."""
 
 from __future__ import annotations
 
@@ -24,16 +24,16 @@ NICKNAMES: Final = {
 _DURATION_HINT: Final = "such as 90s, 5m, 1h30m or 1d"
 _SECOND_NS: Final = 1_000_000_000
 
-# A century. The sum of an instant and a period stays a possible time. robfig's own bound is 292 years.
+# The maximum period: a century, so that a time plus a period stays representable. robfig/cron allows 292 years.
 PERIOD_SECONDS_MAX: Final = 36_525 * 86_400
 
 _RFC3339_HINT: Final = "RFC 3339 with an offset, such as 2030-01-31T18:00:00Z or 2030-01-31T18:00:00+01:00"
 
 
 def read_period(token: CronToken) -> int:
-    """A Go duration (`1h30m`, `1.5h`, `90s`) in microseconds. It may have days, too (`1d`).
+    """Parse a Go duration (`1h30m`, `1.5h`, `90s`) into microseconds. Days (`1d`) are accepted too.
 
-    Raises InvalidSchedule, also for less than 1 s, more than a century, and parts of a second.
+    Raises InvalidSchedule, also for less than 1 s, more than a century, or a fraction of a second.
     """
     total_ns = 0
     for part in parts(token.text):
@@ -62,8 +62,10 @@ def _whole_period_us(token: CronToken, total_ns: int) -> int:
 
 
 def read_instant(token: CronToken) -> int:
-    """An RFC 3339 time as an instant, in microseconds. A part of a second is rounded up, so that nothing runs early.
-    Raises InvalidSchedule for anything else, also for a time without an offset and for second 60."""
+    """Parse an RFC 3339 time into Unix microseconds. Fractions of a second are rounded up, so that nothing runs early.
+
+    Raises InvalidSchedule for anything else, including a time without an offset and a leap second.
+    """
     try:
         found = times.parse(token.text, strict=True)
     except times.OutOfRange as error:
@@ -74,5 +76,5 @@ def read_instant(token: CronToken) -> int:
 
 
 def period_words(period_us: int) -> str:
-    """A period in words, such as `Every 1 hour 30 minutes`."""
+    """Describe a period in English, such as `Every 1 hour 30 minutes`."""
     return f"Every {in_words(period_us)}"

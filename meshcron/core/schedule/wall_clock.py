@@ -1,8 +1,8 @@
-"""Handles daylight saving: what the clocks of a time zone show at an instant, and when they show a given time.
+"""Converts between Unix time and local time, and handles daylight saving changes.
 
-An *instant* is a whole number of Unix seconds. A *reading* is what a wall clock shows, as the number of seconds since
-1970-01-01 00:00:00 on that clock. Readings can be compared and counted like instants. But where a zone changes its
-offset, some readings never appear (a gap, in spring), and some appear twice (an overlap, in autumn).
+An *instant* is a whole number of Unix seconds. A *reading* is a local time, as seconds since 1970-01-01 00:00:00 in
+that time zone. Readings can be compared and subtracted like instants. But when a zone changes its offset, some readings
+are skipped (a gap, in spring), and some occur twice (an overlap, in autumn).
 """
 
 from __future__ import annotations
@@ -18,8 +18,8 @@ from meshcron.errors import InvalidSchedule
 
 DAY_S = 86_400
 
-# The names of the tz database are paths of such words. Its folder holds more that is of no use to a cluster: `right/`
-# counts leap seconds, `posix/` repeats the rest, and `localtime` and `posixrules` differ from machine to machine.
+# The syntax of tz database names. The tz directory also holds entries that a cluster must not use: `right/` counts leap
+# seconds, `posix/` duplicates the rest, and `localtime` and `posixrules` differ between machines.
 _ZONE_NAME = re.compile(r"[A-Za-z][A-Za-z0-9_+-]{0,31}(?:/[A-Za-z0-9_+-]{1,31}){0,2}")
 _ZONE_REFUSED = re.compile(r"(?:right/|posix/|localtime$|posixrules$|Factory$)")
 
@@ -29,24 +29,27 @@ EPOCH_ORDINAL = date(1970, 1, 1).toordinal()
 EPOCH_WEEKDAY = 3
 """The weekday of 1970-01-01, where Monday is 0."""
 
-# The tz database has 599 names, and a cluster uses a few of them. One clock takes a few kilobytes.
+# The size of the time zone cache. The tz database has 599 names, and a cluster uses a few. Each takes a few kilobytes.
 _CLOCKS_MAX = 128
 
 
 class Surroundings(NamedTuple):
-    """The offsets of a zone a day before and a day after a reading, in seconds east of UTC. If they differ, `at` is the
-    first instant of the new offset."""
+    """A time zone's UTC offsets, in seconds, a day before and a day after some local time.
+
+    If they differ, `at` is the first Unix time with the new offset.
+    """
 
     before: int
     after: int
     at: int
 
     def repeats(self, reading: int) -> bool:
-        """Whether the clock shows this reading twice, because it is put back."""
+        """Whether the local time `reading` occurs twice, because the clocks go back."""
         return self.at + self.after <= reading < self.at + self.before
 
     def instants(self, reading: int) -> tuple[int, ...]:
-        """The instants at which the clock shows the reading, in order: one, two, or none if the clock skips it."""
+        """Return the Unix times at which the local time `reading` occurs, in order: one, two, or none if it is
+        skipped."""
         if self.before == self.after:
             return (reading - self.before,)
         early, late = reading - self.before, reading - self.after
@@ -55,14 +58,18 @@ class Surroundings(NamedTuple):
         return (late,) if late >= self.at else ()
 
     def first(self, reading: int) -> int:
-        """The first instant that shows the reading; the end of the gap if none does."""
+        """Return the first Unix time at which the local time `reading` occurs, or the end of the gap if it is
+        skipped."""
         instants = self.instants(reading)
         return instants[0] if instants else self.at
 
 
 class WallClock:
-    """The clock of one zone. It relies on this: no zone changes its offset twice within two days. In the tz database of
-    2025, the closest two changes since 1970 are 6.96 days apart (Recife, October 2000). A test checks that."""
+    """Converts between Unix time and local time in one time zone.
+
+    It assumes that no zone changes its offset twice within two days. In the tz database of 2025, the closest two
+    changes since 1970 are 6.96 days apart (Recife, October 2000). A test checks this.
+    """
 
     __slots__ = ("_zone", "name")
 
@@ -71,17 +78,19 @@ class WallClock:
         self._zone = zone
 
     def offset(self, instant: int) -> int:
-        """The offset at this instant, in seconds east of UTC. The instant lies in the years 1 to 9998."""
+        """Return the UTC offset in seconds at a Unix time, which must lie in the years 1 to 9998."""
         offset = datetime.fromtimestamp(instant, self._zone).utcoffset()
         return 0 if offset is None else offset.days * DAY_S + offset.seconds
 
     def reading(self, instant: int) -> int:
-        """What the clock shows at this instant."""
+        """Convert a Unix time to local time, as seconds since 1970-01-01 00:00:00 in this zone."""
         return instant + self.offset(instant)
 
     def near(self, reading: int) -> Surroundings:
-        """The offsets around a reading, and where they change. Every offset is less than a day. So whatever shows the
-        reading, or skips or repeats it, happens within a day of the instant that has the same number."""
+        """Return the UTC offsets a day before and after a local time, and the Unix time at which they change.
+
+        Every offset is less than a day, so any change that skips or repeats the local time lies within that range.
+        """
         old, new = reading - DAY_S, reading + DAY_S
         before, after = self.offset(old), self.offset(new)
         if before == after:
@@ -97,10 +106,10 @@ class WallClock:
 
 @lru_cache(maxsize=_CLOCKS_MAX)
 def wall_clock(name: str) -> WallClock:
-    """The clock of a zone of the tz database (`Europe/Berlin`). The machine's tz data is read once for each zone.
+    """Return the clock of a tz database zone, such as `Europe/Berlin`. The zone data is loaded once and cached.
 
-    Raises InvalidSchedule(field="timezone"), with column 0, for an unknown name, and for one that means another zone on
-    each machine.
+    Raises InvalidSchedule(field="timezone"), with column 0, for an unknown name or one whose meaning differs between
+    machines.
     """
     shown = ascii(name if len(name) <= SHOWN_CHARACTERS_MAX else name[:SHOWN_CHARACTERS_MAX] + "...")
     if _ZONE_REFUSED.match(name):
@@ -114,7 +123,8 @@ def wall_clock(name: str) -> WallClock:
 
 
 def _load(name: str) -> ZoneInfo | None:
-    """The time zone of that name. None = it is unknown (KeyError), no zone (ValueError) or a folder (OSError)."""
+    """Load a time zone. Returns None if the name is unknown (KeyError), not a zone (ValueError) or a directory
+    (OSError)."""
     if not _ZONE_NAME.fullmatch(name):
         return None
     try:
@@ -124,39 +134,44 @@ def _load(name: str) -> ZoneInfo | None:
 
 
 FIRST_S: Final = 0
-"""No tick comes before 1970."""
+"""The earliest possible tick: the start of 1970."""
 
 END_S: Final = 250_246_627_200
-"""No tick comes from the year 9900 on. Dates end with the year 9999, and a calendar may search 50 years ahead."""
+"""The limit for ticks: the start of the year 9900. Dates end with the year 9999, and a search may look 50 years
+ahead."""
 
-# A job that follows real time never fires if so many matches in a row fall into gaps. Gaps are half a year apart, so
-# any other job has a match outside them sooner.
+# An interval job is taken to never fire if this many consecutive matches fall into daylight saving gaps. Gaps are half
+# a year apart, so any other job has a match outside them sooner.
 _GAPS_IN_A_ROW_MAX: Final = 16
 
 
 class ReadingFinder(Protocol):
     def next(self, reading: int) -> int | None:
-        """The first matching reading after this one; None = nothing ever matches."""
+        """Return the first matching local time after `reading`, or None if nothing ever matches."""
 
     def previous(self, reading: int) -> int | None:
-        """The last matching reading before this one; None = nothing ever matches."""
+        """Return the last matching local time before `reading`, or None if nothing ever matches."""
 
 
 def next_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """The first tick of a fixed-time job after the instant. One search from what the clock shows is enough, as later
-    slots never come at earlier instants. When the clock shows an hour again, all slots of that hour are over."""
+    """Return the first tick of a fixed-time job after `instant`, in Unix seconds.
+
+    One search is enough, because a later local time never first occurs at an earlier instant. When an hour repeats, its
+    ticks do not fire again.
+    """
     slot = calendar.next(_shown_so_far(clock, instant))
     return None if slot is None else clock.near(slot).first(slot)
 
 
 def latest_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """The last tick of a fixed-time job at or before the instant."""
+    """Return the last tick of a fixed-time job at or before `instant`, in Unix seconds."""
     slot = calendar.previous(_shown_so_far(clock, instant) + 1)
     return None if slot is None else clock.near(slot).first(slot)
 
 
 def _shown_so_far(clock: WallClock, instant: int) -> int:
-    """The highest reading that the clock has shown up to this instant, also where it was just put back."""
+    """Return the latest local time reached up to `instant`. After the clocks go back, it is later than the current
+    one."""
     reading = clock.reading(instant)
     around = clock.near(reading)
     again = around.repeats(reading) and instant >= around.at
@@ -164,8 +179,10 @@ def _shown_so_far(clock: WallClock, instant: int) -> int:
 
 
 def next_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """The first tick after the instant, for a job that follows real time. This is the next match, unless the clock
-    skips it, or is put back before it and shows an earlier match again."""
+    """Return the first tick after `instant` for an interval job (one with a wildcard or step in its hour or minute).
+
+    This is the next match, unless the clocks skip it, or go back before it so that an earlier match occurs again.
+    """
     reading = clock.reading(instant)
     around = clock.near(reading)
     match = calendar.next(reading)
@@ -183,7 +200,7 @@ def next_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int |
 
 
 def latest_match(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
-    """The last tick at or before the instant, for a job that follows real time: the mirror image of `next_match`."""
+    """Return the last tick at or before `instant` for an interval job. This is the reverse of `next_match`."""
     reading = clock.reading(instant)
     around = clock.near(reading)
     match = calendar.previous(reading + 1)

@@ -1,4 +1,4 @@
-"""Describes a cron expression in English, by the values of its fields. So the words are true for every tick."""
+"""Describes a cron expression in English. The text is derived from the matched values, so it is true for every tick."""
 
 from __future__ import annotations
 
@@ -8,16 +8,16 @@ from itertools import pairwise, product
 from meshcron.core.schedule.cron import CronFields, CronPart, read_fields
 
 Values = Sequence[int]
-"""The numbers of one field, rising."""
+"""The matching values of one cron field, in ascending order."""
 
 TIMES_MAX = 4
-"""Up to this many times of day are listed one by one. More are described by their pattern, if they have one."""
+"""Up to this many times of day are listed individually. More are described by their pattern, if they have one."""
 
 RUN_MIN = 3
-"""From this many neighbours on, a list says "1 through 3"."""
+"""The minimum number of consecutive values that are written as a range, such as "1 through 3"."""
 
 DAYS_MAX = 8
-"""How many kinds of day are named. `1#1,1#2,...` can ask for 42, which nobody reads."""
+"""The maximum number of day patterns described. `1#1,1#2,...` can produce 42, which would be unreadable."""
 
 MONTHS = "January February March April May June July August September October November December".split()
 WEEKDAYS = "Sunday Monday Tuesday Wednesday Thursday Friday Saturday".split()
@@ -25,9 +25,9 @@ ORDINALS = {"1": "first", "2": "second", "3": "third", "4": "fourth", "5": "fift
 
 
 def cron_words(expression: str, *, both_days: bool = False) -> str:
-    """Describe six fields in their plain spelling (`CronFields.text`).
+    """Describe a canonical six-field cron expression (`CronFields.text`) in English.
 
-    `both_days`: a day must match both day of month and day of week. Otherwise one of them is enough.
+    With `both_days`, a day must match both day of month and day of week. Otherwise one of them is enough.
     """
     fields = read_fields(expression)
     return _on_days(_clock(*clock_values(fields)), fields, both_days=both_days)
@@ -39,13 +39,13 @@ def day_words(expression: str, *, both_days: bool = False) -> str:
 
 
 def time_of_day(expression: str) -> str:
-    """The time of an expression that matches one time of day, such as `03:00`; otherwise ""."""
+    """Return the time, such as `03:00`, if an expression matches exactly one time of day; otherwise ""."""
     values = clock_values(read_fields(expression))
     return _times(*values) if all(len(field) == 1 for field in values) else ""
 
 
 def clock_values(fields: CronFields) -> tuple[Values, Values, Values]:
-    """The seconds, minutes and hours that match."""
+    """Return the seconds, minutes and hours that a cron expression matches."""
     return _values(fields.second), _values(fields.minute), _values(fields.hour)
 
 
@@ -62,7 +62,8 @@ def _values(parts: Iterable[CronPart]) -> Values:
 
 
 def _clock(seconds: Values, minutes: Values, hours: Values) -> str:
-    """The times of a day: a list where they are few, else the pattern of the smallest unit, and what limits it."""
+    """Describe the times of day: as a list if they are few, otherwise as the pattern of the smallest unit and its
+    limits."""
     if len(seconds) == len(minutes) == 1:
         return _hourly(seconds[0], minutes[0], hours)
     if len(seconds) * len(minutes) * len(hours) <= TIMES_MAX:
@@ -81,7 +82,7 @@ def _clock(seconds: Values, minutes: Values, hours: Values) -> str:
 
 
 def _hourly(second: int, minute: int, hours: Values) -> str:
-    """The times of a schedule with at most one tick an hour."""
+    """Describe the times of a schedule that has at most one tick per hour."""
     if len(hours) == 24:
         if not second:
             return f"At {minute} minute{_s(minute)} past the hour" if minute else "Every hour"
@@ -107,7 +108,8 @@ def _times(seconds: Values, minutes: Values, hours: Values) -> str:
 
 
 def _past(values: Values, unit: str, whole: str) -> str:
-    """Minutes of each hour, or seconds of each minute: `every 15 minutes`, `at 0 and 45 minutes past the hour`."""
+    """Describe the minutes of each hour or the seconds of each minute: `every 15 minutes`, `at 5 minutes past the
+    hour`."""
     step = _step(values)
     if step * len(values) == 60 and not values[0]:
         return _every(step, unit)
@@ -117,7 +119,7 @@ def _past(values: Values, unit: str, whole: str) -> str:
 
 
 def _during(hours: Values) -> str:
-    """The hours that limit a pattern of minutes or seconds."""
+    """Describe the hours to which a pattern of minutes or seconds is limited."""
     runs = _runs(hours)
     if len(runs) > 2:
         return f"during the hours {_listed(hours)}"
@@ -125,14 +127,14 @@ def _during(hours: Values) -> str:
 
 
 def _days(fields: CronFields) -> list[str]:
-    """A phrase for each kind of day on which the job runs; "" = every day."""
+    """Return a phrase for each day pattern on which the job runs; "" = every day."""
     found = [] if fields.day[0].wildcard else _by_month(fields)
     found += [] if fields.weekday[0].wildcard else _by_week(fields)
     return found if found and "" not in found else [""]
 
 
 def _both_days(fields: CronFields) -> list[str]:
-    """The days in words, where a day has to match both fields."""
+    """Describe the days of a schedule whose days must match both day fields."""
     return [", ".join(filter(None, phrases)) for phrases in product(_by_month(fields), _by_week(fields))]
 
 
@@ -162,7 +164,7 @@ def _days_of_month(days: Values) -> list[str]:
 
 
 def _days_of_week(days: Values) -> list[str]:
-    """The days of the week in words. The week begins with Monday, and neighbours may go on over its end."""
+    """Describe days of the week. Lists begin with Monday, and a range may wrap around the end of the week."""
     if not days:
         return []
     if len(days) == 7:
@@ -182,20 +184,20 @@ def _month(months: Values) -> str:
 
 
 def _step(values: Values) -> int:
-    """The distance between neighbours; 0 = it varies, or there are none."""
+    """Return the constant difference between consecutive values; 0 if it varies or there are fewer than two."""
     steps = {after - before for before, after in pairwise(values)}
     return steps.pop() if len(steps) == 1 else 0
 
 
 def _runs(values: Values) -> list[tuple[int, int]]:
-    """The first and the last number of each group of neighbours."""
+    """Return the first and last number of each group of consecutive values."""
     firsts = [value for value in values if value - 1 not in values]
     lasts = [value for value in values if value + 1 not in values]
     return list(zip(firsts, lasts, strict=True))
 
 
 def _listed(values: Values) -> str:
-    """Numbers in words, such as `1 through 5, 10 and 12`."""
+    """Format numbers as a list with ranges, such as `1 through 5, 10 and 12`."""
     pieces: list[str] = []
     for first, last in _runs(values):
         if last - first + 1 >= RUN_MIN:
