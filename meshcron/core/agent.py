@@ -1,4 +1,4 @@
-"""Hands each event to the part that knows it, and says when to wake up."""
+"""The entry point of the core: routes each event to the responsible component, and schedules the next wake-up."""
 
 from __future__ import annotations
 
@@ -39,13 +39,13 @@ from meshcron.formats.protocol import protocol_of
 from meshcron.formats.rows import Loaded
 
 WAKE_MAX_US = SECOND_US
-"""The longest time between two wake-ups. A step of the clock, or a suspension, is noticed within it."""
+"""The maximum time between two wake-ups, so that a clock jump or a system suspend is noticed within it."""
 
 WATCH_US = SECOND_US // 2
-"""The shortest time between two checks for changed members and for a missing leader."""
+"""The minimum interval between checks for membership changes and for a missing leader."""
 
 APPLY_SLICE = 200
-"""How many committed entries one turn applies."""
+"""The maximum number of committed entries applied in one turn."""
 
 OF_PROCESSES = events.ProcessesChanged | events.ProcessEvent
 
@@ -56,10 +56,10 @@ FORGOTTEN = (
 
 
 class Agent:
-    """All decisions of one agent, as a deterministic machine without side effects."""
+    """The state machine of one agent. It is deterministic and has no side effects: events go in, effects come out."""
 
     def __init__(self, settings: Settings, loaded: Loaded) -> None:
-        """Raises NewerProtocol where a later version wrote what was loaded."""
+        """Raises NewerProtocol if a newer version of meshcron wrote the stored state."""
         settings.protocol_schema.refuse_newer_disk(loaded)
         self._settings = settings
         self.state = State.load(loaded)
@@ -84,7 +84,7 @@ class Agent:
         self.digest = Digest(
             f"{settings.version}/{settings.protocol_schema.protocol}", loaded.meta, self.state.applied[0]
         )
-        """The digest of the rows that the entries came to on this agent."""
+        """The running checksum of the rows that this agent has derived from the log."""
         self.known = KnownMembers(settings, self.state, self.ledger, self.ring)
         self._descriptions = Descriptions(loaded.meta)
         self.shared = Shared(
@@ -109,98 +109,103 @@ class Agent:
         self._persists = 0
         self._over = False
 
-    # what others ask
+    # Status queries
 
     @property
     def leading(self) -> bool:
-        """Whether this agent leads and may take writes."""
+        """Whether this agent is the leader and ready to accept writes."""
         return self.leadership.leading
 
     @property
     def leader(self) -> str:
-        """Node id of the leader, as far as this agent knows; "" = it knows none."""
+        """The node id of the current leader; "" if this agent knows of none."""
         return self.leadership.leader
 
     @property
     def cluster(self) -> str:
-        """The cluster's id, "" before this agent is in one."""
+        """The cluster id; "" until this agent has joined or formed a cluster."""
         return self.known.cluster
 
     @property
     def protocol(self) -> int:
-        """The protocol that the cluster speaks, as far as this agent knows."""
+        """The cluster's protocol version, as known to this agent."""
         return self.leadership.protocol
 
     @property
     def generation(self) -> int:
-        """The generation that this agent lives in. It never falls (ledger_messages.next_generation)."""
+        """The cluster generation known to this agent. Each recovery increases it, and it never decreases."""
         return self.runner.obeyed.fence.generation
 
     @property
     def holds_log(self) -> bool:
-        """Whether this agent may answer reads: it has the log, and gets what is added. A newcomer has read enough once
-        it finds itself and its token in the log."""
+        """Whether this agent is a replica that may serve reads.
+
+        A new member may serve reads once it has applied the entry that adds the member and its token.
+        """
         return self.known.holds_log and self.state.member_of(self._settings.node_id) is not None
 
     @property
     def stands_alone(self) -> bool:
-        """Whether this agent is the only voter. Then only its own disk can keep it from leading."""
+        """Whether this agent is the only voter. In that case only a disk problem can prevent it from being the
+        leader."""
         return self.ledger.voters == {self._settings.node_id}
 
     @property
     def endpoint(self) -> Endpoint:
-        """Where other agents reach this one at present."""
+        """The host and ports at which other agents currently reach this agent."""
         return self.known.endpoint
 
     @property
     def remembers(self) -> str:
-        """The former cluster that this agent looks for without holding its log; "" = any cluster, or it is in one."""
+        """The id of the cluster that this agent is trying to rejoin after a restart without a log; otherwise ""."""
         return self._handshake.remembered()
 
     @property
     def refused(self) -> str:
-        """Why a member refuses this agent, "" while none does, or while a leader is heard."""
+        """Why a member rejected this agent's join request; "" if none did, or if the leader is reachable."""
         return self._handshake.refused
 
     @property
     def is_copy(self) -> bool:
-        """Whether another start of this data directory lives and was there first. Then this agent ends."""
+        """Whether an older agent is running with a copy of this data directory. If so, this agent must exit."""
         return self._handshake.is_copy
 
     def roster(self) -> tuple[MemberInfo, ...]:
-        """Every member, as far as this agent knows."""
+        """Return all cluster members known to this agent."""
         return self.known.roster()
 
     def can_vote(self, node_id: str) -> bool:
-        """Whether an order of this member's counts: one that may hold the log. A worker's key commands nobody."""
+        """Whether a member is eligible to vote. Orders are accepted only from such members, never from workers."""
         return self.known.can_vote(node_id)
 
     def is_heard(self, node_id: str, now: Instant) -> bool:
-        """Whether a member was heard within the last heartbeats. This agent itself always counts as heard."""
+        """Whether a member's heartbeats are arriving on time. Always true for this agent itself."""
         return self.known.is_heard(node_id, now)
 
     def is_led(self, now: Instant) -> bool:
-        """Whether writes are taken, by this agent or by a leader that it knows. An agent with the log knows that it has
-        a leader. Any other agent remembers a dead leader until there is another one, so it must also hear the
-        leader."""
+        """Whether the cluster has a leader that accepts writes.
+
+        A replica detects the loss of the leader through Raft. Any other agent remembers a dead leader until a new one
+        appears, so it also checks that the leader's heartbeats arrive.
+        """
         leader = self.leader
         if self.leading or not leader or leader == self._settings.node_id:
             return self.leading
         return self.known.holds_log or self.known.is_heard(leader, now)
 
     def answer(self, hello: Hello, now: Instant) -> messages.GateMessage:
-        """The answer of our gate to a Hello. The event HelloHeard does what follows from it."""
+        """Return the response to a join request. State changes follow later, through the HelloHeard event."""
         return self._handshake.answer(hello, now)
 
     def _priority_of(self, node_id: str) -> int:
         member = self.state.member_of(node_id)
         return member.priority if member else self._settings.priority
 
-    # the one door
+    # Event handling
 
     def start(self, now: Instant) -> list[Effect]:
-        """Begin: take up what earlier starts left, and stand for leader if nobody else can. To be called before
-        everything else."""
+        """Resume the executions of earlier incarnations, and start an election if this is the only voter. Call this
+        first."""
         turn = Turn(now)
         self.leadership.start(now.boot_us)
         self.ring.start(now.boot_us)
@@ -216,7 +221,7 @@ class Agent:
         return self._close(turn)
 
     def handle(self, event: Event, now: Instant) -> list[Effect]:
-        """Take in one event. Returns what to do, in order."""
+        """Process one event, and return the effects to perform, in order."""
         turn = Turn(now)
         if self._over:
             return []
@@ -228,11 +233,12 @@ class Agent:
             self._finish(turn)
         except NewerProtocol as error:
             self._over = True
-            return [Halt(str(error))]  # and nothing of this turn: neither written nor answered
+            return [Halt(str(error))]  # discard this turn: nothing is written or sent
         return self._close(turn)
 
     def _finish(self, turn: Turn) -> None:
-        """Do what each turn ends with, whatever happened in it."""
+        """Do the work that ends every turn: update leadership, apply committed entries, replicate, and check for
+        alerts."""
         clocks = self.ledger.won()
         if clocks is not None:
             self.leadership.elected(clocks, turn)
@@ -251,10 +257,11 @@ class Agent:
             self._no_quorum.watch(turn, is_refused=bool(self.refused))
 
     def next_wakeup(self, now: Instant) -> int:
-        """When the event Woke is due at the latest, on the clock that counts suspension."""
+        """Return the monotonic time by which the runtime must deliver the next Woke event."""
         latest = now.boot_us + WAKE_MAX_US
         if self._over:
-            return latest  # nothing is done any more: what is due stays due while a slow disk writes
+            # the agent has halted; overdue timers would otherwise fire in a loop until the disk write ends
+            return latest
         wish = earliest(
             self.ledger.next_wakeup(now.boot_us),
             self.runner.next_wakeup(),
@@ -312,12 +319,12 @@ class Agent:
             case _:
                 assert_never(event)
 
-    # messages
+    # Messages
 
     def _message(self, sender: str, message: messages.Message, turn: Turn) -> None:  # noqa: C901, PLR0912 - as above
         own = sender == self._settings.node_id
         if not own and self.known.member(sender) is None:
-            return  # removed, or never a member
+            return  # the sender was removed, or was never a member
         match message:
             case _ if isinstance(message, LedgerMessage):
                 if self.can_vote(sender) and self.cluster:
@@ -347,7 +354,7 @@ class Agent:
                 if self.leadership.ours is not None:
                     self.leadership.ours.result(sender, message)
             case _:
-                return  # the shell's own (Call, Reply, chunks) or the gate's
+                return  # handled by the runtime (Call, Reply, snapshot chunks) or by the join port
 
     def _order(self, sender: str, message: messages.Run | messages.Stop | messages.ResultAck, turn: Turn) -> None:
         match message:
@@ -369,7 +376,7 @@ class Agent:
             self.clock.hear(turn.now, message.cluster_us)
             self.leadership.end(turn)
 
-    # each turn
+    # Work in each turn
 
     def _woke(self, turn: Turn) -> None:
         self.runner.woke(turn)
@@ -388,7 +395,7 @@ class Agent:
             self._heartbeats.beat(turn)
 
     def _advance(self, turn: Turn) -> None:
-        """Apply what is committed; then, as the leader, decide what is due."""
+        """Apply committed entries. On the leader, also propose the entries that are due."""
         if self.ledger.has_committed():
             self._apply_slice(turn)
         if self.leadership.ours is not None:
@@ -423,19 +430,19 @@ class Agent:
         self.leadership.applied(committed, applied, rows, turn)
 
     def _start_over(self, why: str, turn: Turn) -> None:
-        """Leave the cluster. This agent does nothing more, and its next start is that of a newcomer."""
+        """Leave the cluster and stop processing events. The agent then restarts as a new node."""
         self.leadership.end(turn)
         self._over = True
         turn.after_writes(StartOver(why))
 
     def _snapshot_arrived(self, event: events.SnapshotArrived, turn: Turn) -> None:
-        """Take over a snapshot: the log no longer had the entries that this agent lacks."""
+        """Install a snapshot from the leader, whose log no longer contains the entries that this agent needs."""
         if event.leader_term < self.ledger.term or event.index <= self.ledger.commit_index:
             return
         if not self.can_vote(event.sender):
             return
         if self.ledger.holds(event.index, event.term):
-            return  # what follows it here may be acknowledged and counted (Raft, 7: retain it)
+            return  # keep the log: later entries may already be acknowledged and counted (Raft, section 7)
         self._settings.protocol_schema.refuse_newer(protocol_of(event.catalog.meta))
         self.state.take(event.catalog)
         self.digest.load(event.catalog.meta, self.state.applied[0])
@@ -445,10 +452,10 @@ class Agent:
         self.ledger.installed(event.index, event.term, event.crc, voters)
         turn.install(event.index, event.term, event.crc)
 
-    # invariants
+    # Invariants
 
     def check(self) -> None:
-        """Check what must hold after every event. Raises AssertionError with what does not."""
+        """Assert the invariants that must hold after every event."""
         self.runner.check()
         if self.leadership.ours is not None:
             self.leadership.ours.check()

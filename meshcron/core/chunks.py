@@ -1,7 +1,7 @@
-"""Cuts what is too much for one message, or for one entry, into pieces that fit.
+"""Splits lists that are too large for one message or one log entry into chunks.
 
-The shell drops a message that is too large, and a repetition would be dropped, too. So whatever grows with what people
-write or processes print is cut here by its bytes, before it becomes a message.
+The runtime drops an oversized message, and would drop every retransmission too. So data that grows with user input or
+process output is split by size here, before it becomes a message.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from typing import TypeVar
 import msgspec
 
 MESSAGE_ITEMS_BYTES = 480 * 1024
-"""The most bytes of items in one message: under its 512 KiB, with room for the rest of it."""
+"""The maximum total size of the items in one message. It leaves room for other fields below the 512 KiB limit."""
 
 Item = TypeVar("Item")
 
@@ -21,15 +21,17 @@ _encoder = msgspec.json.Encoder()
 
 
 def json_bytes(value: object) -> int:
-    """The size of a value in an entry, and to the byte also in a message: the codec escapes the same characters."""
+    """Return the size of a value encoded as JSON. Log entries and messages use exactly the same encoding."""
     return len(_encoder.encode(value))
 
 
 def pieces(
     items: Iterable[Item], bytes_of: Callable[[Item], int], bytes_max: int, items_max: int = sys.maxsize
 ) -> Iterator[list[Item]]:
-    """The items in pieces of at most `bytes_max` bytes and `items_max` items. An item that is too large by itself is a
-    piece of its own. `bytes_of`: an upper bound of the size of an item."""
+    """Split items into chunks of at most `bytes_max` bytes and `items_max` items.
+
+    `bytes_of` returns an upper bound of an item's size. An oversized item gets a chunk of its own.
+    """
     some: list[Item] = []
     size = 0
     for item in items:

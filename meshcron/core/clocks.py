@@ -1,8 +1,9 @@
-"""Keeps cluster time and wall time on each agent.
+"""Tracks cluster time and the cluster's wall time on each agent.
 
-Cluster time is the leader's: an anchor plus the machine's clock that counts suspension. So it never falls while an
-agent leads. The other agents map its stamps to their own clock, by the fastest stamp. Wall time is cluster time plus an
-offset. The offset slowly follows the median of the voters' wall clocks, and steps only by a committed ClockStep.
+Cluster time is defined by the leader: a fixed offset plus its monotonic clock (CLOCK_BOOTTIME), so it never goes
+backward during a term. Other agents estimate it from the leader's least delayed timestamp. Wall time is cluster time
+plus an offset. The offset slews toward the median of the voters' wall clocks, and jumps only through a committed
+ClockStep entry.
 """
 
 from __future__ import annotations
@@ -12,48 +13,48 @@ from collections.abc import Collection, Mapping
 from meshcron.domain.model import SECOND_US, Instant
 
 STEP_US = 30 * SECOND_US
-"""A difference above this is committed as a step. The clock follows a smaller one slowly."""
+"""A clock difference above this is committed as a step. Smaller differences are corrected gradually."""
 
 SLEW_FAST_ABOVE_US = SECOND_US
 SLEW_SLOW_US_PER_S = 500
-"""For differences under 1 s: 0.5 ms a second."""
+"""The slew rate for differences under 1 s: 0.5 ms per second."""
 SLEW_FAST_US_PER_S = 50_000
-"""For larger differences: 50 ms a second, so that 20 s take 7 minutes."""
+"""The slew rate for larger differences: 50 ms per second, so that correcting 20 s takes 7 minutes."""
 
 AGREE_US = 2 * SECOND_US
-"""Wall clocks that are further apart than this do not agree."""
+"""Two wall clocks agree if they differ by no more than this."""
 
 WRONG_LOOKS = 3
-"""How many looks in a row must find a clock off by the same before it is called wrong. A single heartbeat may be
-minutes old."""
+"""How many consecutive checks must find the same skew before it is reported. A single heartbeat may be minutes old."""
 
 WINDOW_US = 5 * SECOND_US
-"""The fastest stamp of the last two windows counts, so that clocks of different speed do not drift apart."""
+"""The estimate uses the least delayed timestamp of the last two windows, so that clock drift does not accumulate."""
 
 BACK_US = 1000
-"""How far an agent that does not lead may set cluster time back at the end of a window. This is 200 ppm, more than any
-clock drifts."""
+"""How far a follower may move its estimate of cluster time back after each window: 200 ppm, more than any real
+drift."""
 
 
 class ClusterClock:
-    """Maps readings of this machine's clocks to cluster time and wall time."""
+    """Converts readings of this machine's clocks to cluster time and the cluster's wall time."""
 
     def __init__(self) -> None:
         self.offset_us = 0
         """Wall time minus cluster time."""
         self.running = False
-        """Whether cluster time is known here: a leader was heard, or this agent leads."""
+        """Whether cluster time is known: this agent is the leader or has received a timestamp from one."""
         self.leads = False
         self._lead_us = 0
-        """Cluster time minus our clock."""
+        """Cluster time minus the local monotonic clock."""
         self._best_us = 0
         self._window_boot_us = 0
         self._slewed_boot_us = 0
 
-    # following
+    # As a follower
 
     def hear(self, now: Instant, cluster_us: int) -> None:
-        """Take in a stamp of the leader. Delays only make it late, so the fastest stamp is the truest."""
+        """Update the estimate of cluster time from a leader's timestamp. The least delayed timestamp is the most
+        accurate."""
         if self.leads or not cluster_us:
             return
         sample_us = cluster_us - now.boot_us
@@ -67,13 +68,15 @@ class ClusterClock:
             self._lead_us = max(self._best_us, self._lead_us - BACK_US)
             self._best_us, self._window_boot_us = sample_us, now.boot_us
 
-    # leading
+    # As the leader
 
     def lead(self, now: Instant, committed: tuple[int, int, int], marks_us: Collection[int], wall_us: int) -> None:
-        """Be the cluster's clock from now on. Go on from the fastest stamp heard since the start. After a cold start,
-        go on from the last committed reading (cluster, wall, offset) plus the time that the wall clock moved forward
-        since. Never begin below what a voter has seen. A cluster without any reading starts with cluster time = wall
-        time."""
+        """Make this agent the source of cluster time, when it becomes the leader.
+
+        Time continues from the current estimate. After a cold start, it continues from the last `committed` reading
+        (cluster time, wall time, offset), plus the wall time elapsed since. It never starts below a voter's high-water
+        mark (`marks_us`). A new cluster starts with cluster time equal to wall time.
+        """
         cluster_us, committed_wall_us, offset_us = committed
         if cluster_us == 0:
             cluster_us, committed_wall_us, offset_us = wall_us, wall_us, 0
@@ -85,29 +88,32 @@ class ClusterClock:
         self.running = self.leads = True
 
     def follow(self, now: Instant) -> None:
-        """Follow another leader. What is known stays true until its stamps say better."""
+        """Stop being the source of cluster time. The current estimate is kept until the next leader's timestamps
+        correct it."""
         self.leads = False
         self._best_us, self._window_boot_us = self._lead_us, now.boot_us
 
-    # reading
+    # Conversions
 
     def cluster_us(self, now: Instant) -> int:
-        """Cluster time at a reading of this machine's clocks. Only while `running`."""
+        """Convert a local clock reading to cluster time. Valid only while `running` is true."""
         return self._lead_us + now.boot_us
 
     def wall_us(self, now: Instant) -> int:
-        """The cluster's wall time at a reading of this machine's clocks. Ticks are compared with it."""
+        """Convert a local clock reading to the cluster's wall time, which schedules are evaluated against."""
         return self.cluster_us(now) + self.offset_us
 
     def boot_us(self, cluster_us: int) -> int:
-        """When an instant of cluster time comes, on this machine's clock that counts suspension."""
+        """Convert a cluster time to this machine's monotonic clock."""
         return cluster_us - self._lead_us
 
-    # wall time, as leader
+    # Adjusting wall time on the leader
 
     def slew(self, now: Instant, wall_us: int) -> int:
-        """Follow a wall clock (`wall_us`: its reading now) by as much as the time since the last call allows. Returns
-        the difference that a ClockStep must take, 0 when slewing will do."""
+        """Move the cluster's wall time gradually toward `wall_us`, limited by the time since the last call.
+
+        Returns 0, or the full difference if it is too large to slew and needs a ClockStep entry.
+        """
         difference = wall_us - self.wall_us(now)
         if abs(difference) > STEP_US:
             return difference
@@ -118,14 +124,16 @@ class ClusterClock:
         return 0
 
     def step(self, now: Instant, offset_us: int) -> None:
-        """Take the offset of a committed ClockStep."""
+        """Apply the new wall time offset of a committed ClockStep entry."""
         self.offset_us = offset_us
         self._slewed_boot_us = now.boot_us
 
 
 def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
-    """The median of the voters' wall clocks, where a majority of them agrees within AGREE_US. Else None, and the offset
-    is kept. This is never a mean: of two clocks one may be an hour off."""
+    """Return the median of the voters' wall clocks, or None unless a majority is within AGREE_US of it.
+
+    With None the caller keeps the current offset. A mean is never used: one of two clocks may be an hour off.
+    """
     ordered = sorted(walls_us)
     if 2 * len(ordered) <= voters:
         return None
@@ -135,23 +143,24 @@ def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
 
 
 class WrongClocks:
-    """Finds clocks that stay wrong by the same amount, more than AGREE_US from the time that the voters agree on. Each
-    is named once, and again if it was right, silent, or set to another wrong time in between."""
+    """Detects members whose clocks have a steady skew of more than AGREE_US from the voters' median.
+
+    A clock is reported once. It is reported again if it was correct, unreachable, or differently skewed in between.
+    """
 
     def __init__(self) -> None:
         self._seen: dict[str, tuple[int, int]] = {}
-        """For each node id, by how much its clock was ahead when it was first seen so, and at how many looks in a
-        row."""
+        """By node id: the skew when it was first observed, and the number of consecutive checks that observed it."""
         self._wrong: dict[str, int] = {}
-        """By how much each clock is ahead that is known to be wrong."""
+        """The confirmed skew of each incorrect clock, by node id."""
 
     def ahead_us(self, node_id: str) -> int:
-        """By how much the clock of a member is ahead; 0 unless it is known to be wrong."""
+        """Return how far a member's clock is ahead, or 0 unless its skew is confirmed."""
         return self._wrong.get(node_id, 0)
 
     def look(self, ahead_us: Mapping[str, int]) -> list[str]:
-        """Returns the members whose clocks are to be named now. `ahead_us`: by how much the clock of each member is
-        ahead that was heard since the last look."""
+        """Record the skews measured since the last call (`ahead_us`, by node id), and return the members to report
+        now."""
         before, self._seen = self._seen, {}
         for node_id, ahead in ahead_us.items():
             if abs(ahead) <= AGREE_US:

@@ -1,8 +1,9 @@
-"""What the core asks of the world: imperative, frozen, small. Events (events.py) are how the world answers.
+"""Effects: the immutable instructions that the core returns to the runtime. The results come back as events
+(events.py).
 
-An effect with `after` = n leaves only when Persist number n, and all before it, are durable. An effect with `after` = 0
-may leave at once: it shows nothing that is not durable already. The driver keeps that order, and the simulator crashes
-in between.
+An effect with `after` = n is performed only when Persist number n and all earlier ones are durable. An effect with
+`after` = 0 may be performed immediately, because it reveals only durable state. The driver enforces this order, and the
+simulator injects crashes between effects.
 """
 
 from __future__ import annotations
@@ -16,17 +17,19 @@ from meshcron.formats.rows import Row
 
 
 class Persist(Struct, frozen=True):
-    """Write these rows in this order, durably, all or none. The event Persisted(n) answers. Several groups may be
-    committed together, in the order of their numbers."""
+    """Write these rows to disk atomically and in order. The runtime confirms with the event Persisted(n).
+
+    Several Persist effects may share one transaction, in the order of their numbers.
+    """
 
     n: int
     rows: tuple[Row, ...]
     applied_index: int = 0
-    """The last entry of the log that the catalog shows with these rows; 0 = none."""
+    """The index of the last log entry whose changes are included in these rows; 0 = none."""
 
 
 class Send(Struct, frozen=True):
-    """Hand a message to one agent; to the agent itself it comes back as MessageReceived."""
+    """Send a message to one agent. A message to this agent itself comes back as a MessageReceived event."""
 
     to: str
     message: Message
@@ -34,23 +37,25 @@ class Send(Struct, frozen=True):
 
 
 class Publish(Struct, frozen=True):
-    """Hand a message to every agent that listens to a topic, this one excepted. It may reach none of them."""
+    """Broadcast a message to all other agents that subscribe to a topic. Delivery is not guaranteed."""
 
     topic: str
     message: Message
 
 
 class SendSnapshot(Struct, frozen=True):
-    """Bring the catalog as it stands on our disk to an agent that lacks too much of the log. Ends with the event
-    SnapshotSent; there it arrives as SnapshotArrived."""
+    """Send a snapshot of the stored state to a follower that is too far behind to catch up from the log.
+
+    The sender then gets a SnapshotSent event, and the follower a SnapshotArrived event.
+    """
 
     to: str
     term: int
 
 
 class InstallSnapshot(Struct, frozen=True):
-    """Put the snapshot that just arrived in the place of catalog and log, all or nothing. Counts as Persist `n` and is
-    answered by Persisted(n)."""
+    """Atomically replace the stored state and log with the received snapshot. Confirmed by Persisted(n), like a
+    Persist."""
 
     n: int
     index: int
@@ -59,7 +64,7 @@ class InstallSnapshot(Struct, frozen=True):
 
 
 class SendJoinRequest(Struct, frozen=True):
-    """Say Hello at a gate. An answer comes back as JoinResponded."""
+    """Send a join request to another agent's join port. The response arrives as a JoinResponded event."""
 
     host: str
     port: int
@@ -67,7 +72,7 @@ class SendJoinRequest(Struct, frozen=True):
 
 
 class Connect(Struct, frozen=True):
-    """Let these members in from now on, and no others, and dial those that are to be heard (`dial`)."""
+    """Accept connections from exactly these members from now on, and connect to those in `dial`."""
 
     cluster: str
     generation: int
@@ -76,15 +81,17 @@ class Connect(Struct, frozen=True):
 
 
 class StartOver(Struct, frozen=True):
-    """This agent's cluster is dissolved or goes on without it, or its disk has forgotten what it promised: set its
-    database aside and begin as a newcomer."""
+    """Quarantine the database and restart as a new node.
+
+    This follows when the cluster was dissolved or recovered without this agent, or the disk lost acknowledged data.
+    """
 
     why: str
     after: int = 0
 
 
 class Respond(Struct, frozen=True):
-    """The outcome of a Proposed call: a value, or one of our errors."""
+    """Respond to the client request of a Proposed event. `outcome` is the result or a MeshcronError."""
 
     call_id: str
     outcome: object
@@ -92,42 +99,45 @@ class Respond(Struct, frozen=True):
 
 
 class StartProcess(Struct, frozen=True):
-    """Start a process, once. Ends as ProcessStarted then ProcessEnded, or as ProcessNotStarted."""
+    """Start a job's process, once. The runtime reports ProcessStarted and then ProcessEnded, or ProcessNotStarted."""
 
     launch: Launch
     after: int = 0
 
 
 class AdoptProcess(Struct, frozen=True):
-    """Find out what became of a process that an earlier start of this agent has started, or was about to start. `pid` 0
-    = that start ended before it could write the pid down: look for the process by its folder. Ends as ProcessStarted
-    (it lives) and then ProcessEnded, as ProcessEnded (its status was found), or as ProcessLost."""
+    """Reattach to a process that the agent started, or was about to start, before the agent restarted.
+
+    `pid` is 0 if the pid was never saved; the runtime then finds the process by its directory. The runtime reports
+    ProcessStarted and later ProcessEnded if the process is alive, ProcessEnded if only its exit status is found, and
+    otherwise ProcessLost.
+    """
 
     execution_id: str
     pid: int
     process_start: int
     memory_bytes: int = 0
-    """The limit on its memory; 0 = none."""
+    """The memory limit of the process; 0 = none."""
     rebooted: bool = False
-    """The machine has booted since it accepted the execution."""
+    """True if the machine has rebooted since the agent accepted the execution."""
 
 
 class SignalProcess(Struct, frozen=True):
-    """Send TERM to the whole group of a process. With `force` send KILL, also to grandchildren that left the group."""
+    """Send SIGTERM to a job's process group. With `force`, send SIGKILL, also to descendants that left the group."""
 
     execution_id: str
     force: bool
 
 
 class ForgetProcess(Struct, frozen=True):
-    """The outcome of an execution is committed: keep its output, and release all else."""
+    """Release the resources of an execution whose result is committed. Its output is kept."""
 
     execution_id: str
     after: int = 0
 
 
 class Deliver(Struct, frozen=True):
-    """Send a notification to its receiver. The event Delivered answers, also if it cannot be sent."""
+    """Send a notification to its receiver. The runtime always reports the result with a Delivered event."""
 
     message: notices.Message
     receiver: notices.Receiver
@@ -135,14 +145,15 @@ class Deliver(Struct, frozen=True):
 
 
 class Alarm(Struct, frozen=True):
-    """Tell the operator. `code` is a stable word, `text` a sentence with the remedy."""
+    """Log a warning for the operator. `code` is a stable identifier, and `text` describes the problem and the
+    remedy."""
 
     code: str
     text: str
 
 
 class LogLine(Struct, frozen=True):
-    """Log what has happened to a machine."""
+    """Log an event that concerns a machine, such as joining the cluster or going offline."""
 
     text: str
     machine: str
@@ -150,7 +161,7 @@ class LogLine(Struct, frozen=True):
 
 
 class Halt(Struct, frozen=True):
-    """The agent cannot go on and must exit with this reason."""
+    """Exit the agent because of a fatal condition. `why` is the error message."""
 
     why: str
 

@@ -1,6 +1,6 @@
-"""Removes the unencrypted credentials of receivers from this agent's log, once the state has none left.
+"""Removes the unencrypted credentials of receivers from this agent's log, once the state contains none.
 
-The log normally keeps its last 10,000 entries, which a quiet cluster takes years to write.
+The log normally keeps its last 10,000 entries, which can span years in a quiet cluster.
 """
 
 from __future__ import annotations
@@ -18,12 +18,12 @@ from meshcron.formats.rows import LogRow
 
 
 class Erasure:
-    """Tracks the last log entry with unencrypted credentials. Each agent decides for itself."""
+    """Compacts the local log up to the last entry with unencrypted credentials. Each agent does this independently."""
 
     def __init__(
         self, state: State, erase: Callable[[int, Turn], None], log: Iterable[LogRow], protocol_schema: ProtocolSchema
     ) -> None:
-        """`erase` removes the log up to an index. `log`: the entries on the disk."""
+        """`erase` compacts the log up to an index. `log` holds the entries loaded from disk."""
         self._state = state
         self._erase = erase
         candidates = (row for row in log if row.index <= state.applied[0] and b"receiver" in row.body)
@@ -33,14 +33,15 @@ class Erasure:
         self._is_pending = self._last_index > 0
 
     def applying(self, committed: Committed) -> None:
-        """Call this before an entry is applied."""
+        """Note whether an entry adds or replaces unencrypted credentials. Call this before the entry is applied."""
         if isinstance(committed.entry, entries.ResourcePut | entries.ResourceDelete):
             if _is_plain(committed.entry):
                 self._last_index = committed.index
             self._is_pending |= self._last_index == committed.index or self._state.has_plain_receivers
 
     def advance(self, turn: Turn) -> None:
-        """Cut the log if the time has come. A follower that still needs those entries gets a snapshot."""
+        """Compact the log once all receivers are encrypted. A follower that still needs those entries gets a
+        snapshot."""
         if self._is_pending and self._state.protocol >= ENCRYPTED_SINCE and not self._state.has_plain_receivers:
             self._is_pending = False
             self._erase(self._last_index, turn)

@@ -1,4 +1,4 @@
-"""The events that the core hears: past tense, frozen, small. Effects (effects.py) are what it asks in return."""
+"""Events: the immutable inputs that the runtime passes to the core. The core responds with effects (effects.py)."""
 
 from __future__ import annotations
 
@@ -12,12 +12,14 @@ from meshcron.formats.rows import Loaded
 
 
 class Woke(Struct, frozen=True):
-    """The instant named by `next_wakeup()` came, or the driver's re-check found it passed."""
+    """The timer event: the time returned by `next_wakeup()` has been reached."""
 
 
 class Proposed(Struct, frozen=True):
-    """Somebody asks for a change. The effect Answer with the same `call_id` (random, from the shell) answers it. `key`:
-    the same key within ten minutes means the same call, which gets the first answer; "" = a call of its own."""
+    """A client requested a write. The core replies with a Respond effect that has the same random `call_id`.
+
+    `key` is an optional idempotency key: a repeat within ten minutes gets the original response.
+    """
 
     call_id: str
     command: Command
@@ -25,34 +27,36 @@ class Proposed(Struct, frozen=True):
 
 
 class Persisted(Struct, frozen=True):
-    """Persist number n and all before it are durable."""
+    """The Persist effect number `n` and all earlier ones are durable on disk."""
 
     n: int
 
 
 class MessageReceived(Struct, frozen=True):
-    """A message from an agent whose identity the transport has verified."""
+    """A message arrived from an agent that the transport has authenticated."""
 
     sender: str
     message: Message
 
 
 class HigherGeneration(Struct, frozen=True):
-    """A member that lives in a higher generation than ours has sent something."""
+    """A message arrived from a member with a higher cluster generation, which means that the cluster was recovered."""
 
     sender: str
     generation: int
 
 
 class PeerGone(Struct, frozen=True):
-    """Evidence that an agent's process is gone: its host closed our connection and refuses new ones."""
+    """Another agent's process has exited: its host closed the connection and refuses new ones."""
 
     node_id: str
 
 
 class Found(Struct, frozen=True):
-    """A gate may be at this address: by mDNS, by --join, or because it was there before. Trusted for nothing else.
-    `node_id` "" = nobody said whose it is. `joined`: the operator named it."""
+    """A possible peer address was discovered through mDNS, --join or stored addresses. The address is only a hint.
+
+    `node_id` is "" if the agent at the address is unknown. `joined` is true if the operator configured the address.
+    """
 
     host: str
     port: int
@@ -61,13 +65,13 @@ class Found(Struct, frozen=True):
 
 
 class HelloHeard(Struct, frozen=True):
-    """An agent has knocked at our gate. `Agent.answer` has answered it."""
+    """A join request arrived on this agent's join port. `Agent.answer` has already produced the response."""
 
     hello: Hello
 
 
 class JoinResponded(Struct, frozen=True):
-    """A gate has answered us."""
+    """Another agent responded to this agent's join request."""
 
     host: str
     port: int
@@ -75,14 +79,14 @@ class JoinResponded(Struct, frozen=True):
 
 
 class SnapshotSent(Struct, frozen=True):
-    """An agent has taken over a snapshot of ours, or has not."""
+    """The transfer of a snapshot to a follower has ended. `arrived` says whether it succeeded."""
 
     to: str
     arrived: bool
 
 
 class SnapshotArrived(Struct, frozen=True):
-    """A whole snapshot from an agent whose identity the transport has verified: the catalog at an entry."""
+    """A complete snapshot of the state at log entry `index` arrived from an authenticated agent."""
 
     sender: str
     leader_term: int
@@ -90,11 +94,11 @@ class SnapshotArrived(Struct, frozen=True):
     term: int
     crc: int
     catalog: Loaded
-    """The catalog. Its log, ballot and runner's rows are empty."""
+    """The replicated state in the snapshot. Its log, ballot and runner rows are empty."""
 
 
 class Delivered(Struct, frozen=True):
-    """What became of one try to send a notification."""
+    """An attempt to send a notification has ended, successfully or not."""
 
     id: str
     """The id of the message."""
@@ -108,7 +112,7 @@ class TagsChanged(Struct, frozen=True):
 
 
 class EndpointChanged(Struct, frozen=True):
-    """This machine has other addresses, or they are told for the first time."""
+    """This machine's network addresses have changed, or are being reported for the first time."""
 
     endpoint: Endpoint
     addresses: tuple[str, ...] = ()
@@ -116,8 +120,11 @@ class EndpointChanged(Struct, frozen=True):
 
 
 class ProcessStarted(Struct, frozen=True):
-    """A process runs. `process_start` is the kernel's start time of it in clock ticks since boot: with the pid it
-    names the process for good."""
+    """A job's process has started.
+
+    `process_start` is the kernel's start time in clock ticks since boot. With the pid it identifies the process
+    uniquely.
+    """
 
     execution_id: str
     pid: int
@@ -126,25 +133,25 @@ class ProcessStarted(Struct, frozen=True):
 
 
 class ProcessNotStarted(Struct, frozen=True):
-    """A process could not be started. Nothing ran, for certain. `why` is for the record."""
+    """A job's process could not be started, so the command certainly did not run. `why` is stored as the reason."""
 
     execution_id: str
     why: str
 
 
 class ProcessEnded(Struct, frozen=True):
-    """A process has ended, and it is known how."""
+    """A job's process has exited, and its exit status is known."""
 
     execution_id: str
     ending: Ending
     started_wall_us: int = 0
-    """Known only for a process that was found ended after a restart; 0 otherwise."""
+    """The start time of a process that exited while the agent was down; otherwise 0."""
     why: str = ""
-    """What the record says besides the exit code, such as a limit that the process has passed."""
+    """An additional reason to store with the exit code, such as an exceeded resource limit."""
 
 
 class ProcessLost(Struct, frozen=True):
-    """Neither a process nor a status was found. What became of the execution is unknown."""
+    """Neither the process nor its exit status was found, so the result of the execution is unknown."""
 
     execution_id: str
     why: str
@@ -154,7 +161,7 @@ ProcessEvent = ProcessStarted | ProcessNotStarted | ProcessEnded | ProcessLost
 
 
 class ProcessesChanged(Struct, frozen=True):
-    """What happened to several processes, in order. In a burst of jobs one turn takes them all."""
+    """A batch of process events, in order, so that one turn can handle a burst of jobs."""
 
     changes: tuple[ProcessEvent, ...]
 

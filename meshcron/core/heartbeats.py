@@ -1,6 +1,6 @@
-"""Sends the heartbeats of this agent, and does what follows from those of others.
+"""Sends this agent's heartbeats, and processes those of the other members.
 
-A heartbeat says who leads and what the time is, who is not heard and who has failed.
+A heartbeat carries the current leader, the time, and the members that are unreachable or have failed.
 """
 
 from __future__ import annotations
@@ -16,23 +16,24 @@ from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Heartbeat
 
 BEHIND_US = SECOND_US
-"""How long an agent that gets the log may lack a change of the members before it is told of it besides. An entry is
-there within milliseconds, unless the agent does not know its sender. It is told once in this time."""
+"""How long a replica may lag behind a membership change before the member list is sent to it directly, and the interval
+between such messages. The log entry normally arrives within milliseconds, unless the replica does not know its
+sender."""
 
 GUIDE_MAX_US = 15 * SECOND_US
-"""The longest pause between two messages that tell a member where the others are which it does not hear. The first
-pause is BEHIND_US, and each doubles: a firewall may keep it from them for ever."""
+"""The maximum interval between address updates to a member that cannot reach other members. The interval starts at
+BEHIND_US and doubles, because a firewall may block the member permanently."""
 
 NEW_BEATS = 24
-"""An agent that runs for less time than this (6 s) tells nobody where it is, unless it leads. It may be a copy of a
-data directory, and would be heard in place of the original until it is refused (joining/clones.py)."""
+"""For this many heartbeats after it starts (6 s), an agent other than the leader sends no address updates. It may be
+running on a copied data directory, and would displace the original until it is rejected (joining/clones.py)."""
 
 PAUSE_PROTOCOL = 2
-"""Agents that speak this protocol read `Heartbeat.pause_us`. Older ones suspect every agent that is silent for a
-second."""
+"""The first protocol version that reads `Heartbeat.pause_us`. Older agents suspect any member after a second of
+silence."""
 
 HEARTBEATS = "heartbeat"
-"""The topic of heartbeats."""
+"""The publish/subscribe topic for heartbeats."""
 
 ODD = (
     "this agent's rows are not those of the majority of the voters: its database is set aside and it joins anew, under "
@@ -41,7 +42,7 @@ ODD = (
 
 
 class Heartbeats:
-    """The heartbeats that this agent sends and hears."""
+    """Sends and receives heartbeats, and pushes the member list to members that are out of date."""
 
     def __init__(self, shared: Shared, leadership: Leadership, digest: Digest) -> None:
         self._settings = shared.settings
@@ -58,52 +59,62 @@ class Heartbeats:
         self._outages = shared.outages
         self._start_over = shared.start_over
         self._differing: frozenset[str] = frozenset()
-        """The agents whose rows differ from ours, as an operator was last told."""
+        """The agents whose state checksum differs from this agent's, and that were already reported to the operator."""
         self._latest: Heartbeat | None = None
-        """The last heartbeat that this agent sent, and when."""
+        """The last heartbeat that this agent sent."""
         self._beat_boot_us = 0
         self._looked_boot_us = 0
-        """When this agent last looked whether the next heartbeat is due."""
+        """When this agent last checked whether a heartbeat is due."""
         self._may_pause = False
-        """Whether the leader says that all members understand rare heartbeats."""
+        """Whether the leader reports that all members support the longer heartbeat interval."""
         self._tell_boot_us: dict[str, int] = {}
-        """When to tell a member who the members are, while it knows less of them than we do."""
+        """When to send the member list to each member whose list is out of date."""
         self._guided: dict[str, tuple[int, int]] = {}
-        """Members that do not hear others whom we hear: when to tell them where those are, and the pause after that."""
+        """For each member that cannot reach others: when to send it their addresses, and the backoff after that."""
         self._told = (0, 0)
-        """What this agent has told all members as the leader: the change of the roster, and that of the members' places
-        (`Places.changes`). A newcomer's place is known before it is a member."""
+        """The last (membership index, `Places.changes`) that this agent broadcast as the leader. Both are needed,
+        because a joining agent's address is known before it is a member."""
 
     def next_wakeup(self) -> int | None:
-        """When to call `keep_time`; None where nobody would hear a heartbeat. The leader is a little faster than the
-        others, so that its heartbeat wakes them and their own timers do not."""
+        """Return when to call `keep_time`, or None if this agent is the only member.
+
+        The leader's timer is slightly shorter, so that the other agents are woken by its heartbeat and not by their own
+        timers.
+        """
         if len(self._known.roster()) <= 1:
             return None
         beat_us = self._settings.timing.beat_us
         return self._looked_boot_us + (beat_us if self._leadership.leading else beat_us + beat_us // 10)
 
     def keep_time(self, turn: Turn) -> None:
-        """Send a heartbeat if the last one is old enough. Called by the timer, and when the leader's heartbeat arrives:
-        an agent that hears many others then wakes once for all of them."""
+        """Send a heartbeat if one is due.
+
+        This is called by the timer and when the leader's heartbeat arrives. Heartbeats thus bunch together, and an
+        agent wakes once for all of them.
+        """
         self._looked_boot_us = turn.now.boot_us
         early_us = self._settings.timing.beat_us // 2
         if turn.now.boot_us - self._beat_boot_us >= self._pause_us() - early_us:
             self.beat(turn)
 
     def _pause_us(self) -> int:
-        """The time between two heartbeats of this agent. The leader keeps the short time, for the others wait for its
-        heartbeats. A small cluster has few: there all keep it."""
+        """Return this agent's heartbeat interval.
+
+        The leader always uses the short interval, because the others wait for its heartbeats. So does every member of a
+        small cluster.
+        """
         beat_us = self._settings.timing.beat_us
         rare = self._may_pause and len(self._known.roster()) > SMALL and not self._leadership.leading
         return PAUSE_BEATS * beat_us if rare else beat_us
 
     def _all_read_pauses(self) -> bool:
-        """Whether each member that this agent has heard knows that others may beat rarely."""
+        """Whether every member that has sent a heartbeat supports the longer heartbeat interval."""
         beats = (self._ring.beat_of(one.node_id) for one in self._known.roster())
         return all(beat is None or beat.profile.protocol >= PAUSE_PROTOCOL for beat in beats)
 
     def announce(self, turn: Turn) -> None:
-        """This agent has begun to lead. Agents without the log learn it now, not a heartbeat later."""
+        """Send a heartbeat immediately after becoming the leader, so that agents without the log learn of it without
+        delay."""
         if self.next_wakeup() is not None:
             self.beat(turn)
 
@@ -139,7 +150,7 @@ class Heartbeats:
             self._tell_places(turn)
 
     def _tell_places(self, turn: Turn) -> None:
-        """The leader tells all members where everybody is, whenever it has learned something of it."""
+        """On the leader, broadcast the member list whenever the membership or an address has changed."""
         known = self._known.roster_index, self._known.places.changes
         if self._told == known:
             return
@@ -183,7 +194,8 @@ class Heartbeats:
             self._tell_behind(sender, beat, turn)
 
     def _compare(self, turn: Turn) -> None:
-        """Compare our rows with those of the voters. An agent that is alone with its rows begins anew."""
+        """Compare this agent's state checksum with the voters'. If a majority agrees on another one, rejoin as a new
+        node."""
         voters, ours = self._ledger.voters, self._known.profile()
         beats = [beat for one in sorted(voters) if (beat := self._ring.beat_of(one)) is not None]
         alike = [
@@ -199,9 +211,11 @@ class Heartbeats:
         self._differing |= verdict.differ
 
     def _tell_behind(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
-        """Send the list of members to an agent whose list is old. The leader does so at once if the agent gets no log.
-        All log holders do so if the log does not reach it: it may have been cut off while the voters changed, and
-        take the new leader for a stranger."""
+        """Send the member list to an agent whose list is out of date.
+
+        The leader does so immediately if the agent is not a replica. Any replica does so if the agent stays behind: it
+        may have been partitioned while the voters changed, and would then reject the new leader as unknown.
+        """
         if beat.roster_index >= self._state.roster_index or not self._known.holds_log:
             self._tell_boot_us.pop(sender, None)
             return
@@ -215,9 +229,10 @@ class Heartbeats:
             turn.at_once(Send(sender, self._known.our_news(self._fence())))
 
     def _guide(self, sender: str, beat: Heartbeat, turn: Turn) -> bool:
-        """A member that does not hear others whom we hear, or us, may lack their addresses: tell it. The leader does so
-        at once, any other one a moment later. An agent that may not speak for others tells where it is itself. Returns
-        whether it was told."""
+        """Send addresses to a member that reports other members as unreachable. Returns whether a message was sent.
+
+        The leader sends immediately, other agents after a delay. A worker sends only its own address.
+        """
         own, now_us = self._settings.node_id, turn.now.boot_us
         commands = self._known.can_vote(own)
         lost = [one for one in beat.unheard if one == own or (commands and self._ring.is_heard(one, now_us))]

@@ -1,4 +1,4 @@
-"""What an agent is told at start and never changes while it runs."""
+"""The settings of the core, which are fixed when the agent starts."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from meshcron.formats.messages import Endpoint
 from meshcron.formats.protocol import PROTOCOL_SCHEMA, ProtocolSchema
 
 NOWHERE = Endpoint("", 0, 0, 0)
-"""An agent that listens nowhere: alone, in tests."""
+"""The endpoint of an agent that has no sockets, as in tests."""
 
 
 class Settings(Struct, frozen=True, kw_only=True):
-    """What an agent knows from its configuration, its data directory and its sockets."""
+    """The immutable settings of an agent, taken from its configuration, its data directory and its sockets."""
 
     node_id: str
     name: str
     incarnation: int
-    """The number of this start."""
+    """A counter that increases with each start of the agent."""
     start_id: str = ""
-    """The random id of this start."""
+    """A random id of this incarnation."""
     boot_start: int = 0
-    """The number of the first start since the machine booted. 0 = not known: each start counts as a boot."""
+    """The number of the first incarnation since the machine booted; 0 = unknown, so every start counts as a boot."""
     tags: dict[str, str]
     facts: dict[str, str]
     slots: int
@@ -31,25 +31,25 @@ class Settings(Struct, frozen=True, kw_only=True):
     cluster: str
     """The random id that the cluster gets if this agent forms one."""
     tokens: tuple[Token, ...]
-    """The first tokens of the cluster if this agent forms one."""
+    """The initial API tokens of the cluster if this agent forms one."""
     public_key: str = ""
     endpoint: Endpoint = NOWHERE
     local_token: Token | None = None
-    """This agent's own token, committed with its admission."""
+    """This agent's local API token, which is committed when the agent is admitted."""
     priority: int = 100
     can_vote: bool = True
-    """False: `voter = never`."""
+    """False with `voter = never`."""
     form_at_once: bool = True
-    """No key and no member to join were given: a first start forms a cluster at once."""
+    """True if neither a key nor a member to join was configured. The first start then forms a cluster immediately."""
     expect: int = 1
-    """How many agents, this one included, must be there before it forms a cluster."""
+    """The number of agents, including this one, that must be present before a cluster is formed."""
     timing: Timing = LAN
     down_after_us: int = 2 * MINUTE_US
     """How long a machine or the leader must be missing before receivers are notified."""
     generation: int = 0
-    """The generation that an operator's recovery of this directory opens: from here on this agent alone votes. 0 =
-    there was no recovery, or the log knows of it already."""
+    """The generation that a manual recovery of this data directory creates, with this agent as the only voter. 0 =
+    there was no recovery, or the log already records it."""
     version: str = ""
     page: str = ""
-    """Where others open this agent's web page (messages.Profile)."""
+    """The URL of this agent's web UI, as advertised to other agents (messages.Profile)."""
     protocol_schema: ProtocolSchema = PROTOCOL_SCHEMA

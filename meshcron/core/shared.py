@@ -1,4 +1,4 @@
-"""Holds the objects that most parts of the core work with, so that one argument hands them on."""
+"""Bundles the objects that most components of the core depend on, so that they can be passed as one argument."""
 
 from __future__ import annotations
 
@@ -19,25 +19,24 @@ from meshcron.core.turn import Turn
 
 
 class Shared(Struct, frozen=True, kw_only=True):
-    """The objects of one agent that its parts share. A part takes from them only what it needs."""
+    """The dependencies shared by the components of one agent. Each component keeps only the ones it needs."""
 
     settings: Settings
-    """What the agent was told at its start."""
     state: State
-    """What the applied entries of the log have come to."""
+    """The replicated state: the result of all applied log entries."""
     clock: ClusterClock
     """Cluster time and wall time."""
     ledger: Ledger
-    """The log, and who leads it."""
+    """The replicated log and leader election."""
     ring: Ring
-    """Who was heard, and who has failed."""
+    """The failure detector."""
     runner: Runner
-    """The executions of this agent."""
+    """Runs the executions assigned to this agent."""
     known: KnownMembers
-    """Who is a member, and where each is reached, this agent included."""
+    """The member list with addresses, including this agent."""
     descriptions: Descriptions
-    """How each member last described itself."""
+    """The tags and host attributes that each member last reported."""
     outages: Outages
     """The outage that was reported with `no_quorum`."""
     start_over: Callable[[str, Turn], None]
-    """Makes this agent begin anew, for the given reason."""
+    """Makes this agent leave the cluster and restart as a new node, for the given reason."""

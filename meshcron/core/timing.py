@@ -1,4 +1,4 @@
-"""The times of the mesh, scaled together: `lan` as they stand, `slow` for wireless and far links."""
+"""The timeouts and intervals of the cluster protocol: `lan` by default, `slow` for wireless and long-distance links."""
 
 from __future__ import annotations
 
@@ -9,34 +9,34 @@ MS = 1000
 
 
 class Timing(Struct, frozen=True):
-    """The times of the mesh, all in microseconds."""
+    """The timeouts and intervals of the cluster protocol, in microseconds."""
 
     beat_us: int = 250 * MS
-    """The time between two heartbeats."""
+    """The heartbeat interval."""
     append_us: int = 100 * MS
-    """The time between two appends of an idle leader."""
+    """The interval between the empty Append messages of an idle leader."""
     sticky_us: int = 750 * MS
-    """How long after hearing its leader a voter helps nobody to replace it. The election timer is based on it."""
+    """The base election timeout. For this long after a message from its leader, a voter rejects other candidates."""
     rank_us: int = 100 * MS
-    """How much longer a voter waits than the voter of the next higher rank."""
+    """The extra election delay for each voter of higher rank."""
     jitter_us: int = 200 * MS
     lease_us: int = 600 * MS
-    """A leader steps down when no majority has acknowledged an append sent within this time. It is shorter than
-    `sticky_us`, so the old leader stops before a new one can be elected."""
+    """The leader's lease: it steps down unless a majority has acknowledged an Append sent within this time. The lease
+    is shorter than `sticky_us`, so the old leader stops before a new one can be elected."""
     stand_us: int = 20 * MS
-    """How soon a voter of higher rank stands after it has answered. Also the step between ranks where the leader is
-    known to be gone."""
+    """How soon a higher-ranked voter starts its own election after it responds to a pre-vote. Also the delay per rank
+    when the leader's process is known to have exited."""
     vote_us: int = 250 * MS
-    """How long a voter that would vote for an asker waits for its `Vote`, before it follows the lost leader again."""
+    """How long a voter that granted a pre-vote waits for the `Vote` request, before it accepts its old leader again."""
     fsync_us: int = 1000 * MS
-    """A leader whose own disk takes longer than this steps down."""
+    """A leader steps down if a write to its own disk takes longer than this."""
     stable_us: int = 10_000 * MS
-    """How long a member must have been heard without a gap before it may vote."""
+    """How long a member must be continuously online before it may become a voter."""
     agreed_us: int = 600_000 * MS
-    """How long every member must have been heard without a gap before the leader raises the protocol by itself."""
+    """How long all members must be continuously online before the leader raises the protocol version automatically."""
     lost_us: int = 60_000 * MS
-    """How long an agent is silent before it may be gone for good. Then what is open on it is `lost`, that is:
-    unknown."""
+    """How long an agent must be unreachable before its unfinished executions are recorded as `lost` (result
+    unknown)."""
 
 
 LAN = Timing()
@@ -54,7 +54,7 @@ SLOW = Timing(
 
 
 def earliest(*times_us: int | None) -> int | None:
-    """The earliest of the times that are set. It runs after every event, and `min` of a generator is slower."""
+    """Return the earliest of the times that are not None. This runs after every event, and is faster than `min`."""
     found = None
     for time_us in times_us:
         if time_us is not None and (found is None or time_us < found):

@@ -1,7 +1,7 @@
-"""Holds what one call of `Agent.handle` wants to write, and what may leave when.
+"""Collects the writes and effects of one call of `Agent.handle`, which is called a turn.
 
-The rule of durability lives only here: an effect asked for with `after_writes` leaves only when this turn's rows, and
-all rows of earlier turns, are durable.
+This is the only place that orders effects after writes: an effect added with `after_writes` is performed only when the
+rows of this turn and of all earlier turns are durable.
 """
 
 from __future__ import annotations
@@ -49,34 +49,35 @@ Immediate = (
 
 
 class Turn:
-    """Gathers the rows and effects of one event. `close` puts them in order."""
+    """Collects the database rows and effects that result from one event. `close` returns them in order."""
 
     def __init__(self, now: Instant) -> None:
         self.now = now
         self.rows: list[Row] = []
         self.applied_index = 0
-        """The last entry of the log whose outcome is among the rows."""
+        """The index of the last log entry whose changes are included in `rows`."""
         self._effects: list[tuple[bool, Effect]] = []
         self._install: InstallSnapshot | None = None
 
     def write(self, *rows: Row) -> None:
-        """Let this turn's Persist make rows durable."""
+        """Add rows to the database transaction of this turn."""
         self.rows.extend(rows)
 
     def after_writes(self, effect: Deferrable) -> None:
-        """Let an effect leave once everything written up to the end of this turn is durable."""
+        """Add an effect that is performed once all writes up to the end of this turn are durable."""
         self._effects.append((True, effect))
 
     def at_once(self, effect: Immediate) -> None:
-        """Let an effect leave now: it shows nothing that is not durable already."""
+        """Add an effect that is performed without waiting for the disk. It must reveal only durable state."""
         self._effects.append((False, effect))
 
     def install(self, index: int, term: int, crc: int) -> None:
-        """Put the snapshot that arrived in the place of catalog and log, behind this turn's rows."""
+        """Replace the stored state and log with the received snapshot, after this turn's rows are written."""
         self._install = InstallSnapshot(0, index, term, crc)
 
     def close(self, persists: int) -> tuple[int, list[Effect]]:
-        """The number of the last Persist asked for so far (`persists` before this turn) and the effects in order."""
+        """Finish the turn. Takes the number of the last Persist so far, and returns the new number and the ordered
+        effects."""
         effects: list[Effect] = []
         if self.rows:
             persists += 1

@@ -9,7 +9,7 @@ from meshcron.core.turn import Turn
 
 
 class ClusterLog:
-    """What this agent has already logged about the cluster."""
+    """Logs elections and membership changes, and remembers which ones it has already logged."""
 
     def __init__(self, shared: Shared) -> None:
         self._node_id = shared.settings.node_id
@@ -18,13 +18,13 @@ class ClusterLog:
         self._ledger = shared.ledger
         self._elected = "", 0
         self._names: dict[str, str] = {}
-        """The members by node id. Empty until this agent is one."""
+        """The member names by node id. Empty until this agent is a member."""
         self._offline: set[str] = set()
         self._due_boot_us: dict[str, int] = {}
-        """Until when each newcomer may still be connecting."""
+        """The end of each new member's grace period for connecting."""
 
     def start(self) -> None:
-        """The members that this agent knows from its disk are no news."""
+        """Record the members loaded from disk, so that they are not logged as new."""
         self._names = self._members()
 
     def _members(self) -> dict[str, str]:
@@ -32,15 +32,15 @@ class ClusterLog:
         return names if self._node_id in names else {}
 
     def leader_is(self, leader: str, turn: Turn) -> None:
-        """Log a new leader or term. A machine that is alone holds no election."""
+        """Log an election if the leader or the term has changed. A cluster of one machine logs none."""
         if leader and (leader, self._ledger.term) != self._elected and (member := self._known.member(leader)):
-            is_known = self._elected == (leader, 0)  # a newcomer hears of the leader before it learns the term
+            is_known = self._elected == (leader, 0)  # a new member learns the leader before it learns the term
             self._elected = leader, self._ledger.term
             if len(self._known.roster()) > 1 and not is_known:
                 turn.at_once(LogLine("leader elected", member.name))
 
     def watch(self, leader: str, turn: Turn) -> None:
-        """Log the changes since the last call."""
+        """Log the machines that joined, left, went offline or came back since the last call."""
         before, names = self._names, self._members()
         self._names = names
         joined = names.keys() - before.keys() if before else names.keys() & {self._node_id}
@@ -51,7 +51,7 @@ class ClusterLog:
         self._offline &= names.keys()
         waiting = {node_id: due_us for node_id, due_us in self._due_boot_us.items() if due_us > turn.now.boot_us}
         self._due_boot_us = waiting | dict.fromkeys(joined, turn.now.boot_us + UNHEARD_US)
-        if self._known.holds_log:  # the others do not listen to every member
+        if self._known.holds_log:  # only replicas receive the heartbeats of every member
             self._watch_failures(leader, turn)
 
     def _watch_failures(self, leader: str, turn: Turn) -> None:

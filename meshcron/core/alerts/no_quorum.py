@@ -1,4 +1,7 @@
-"""Sends `no_quorum` when the cluster has had no leader for `down_after`. Nothing can be committed then."""
+"""Sends the `no_quorum` notification when the cluster has had no leader for `down_after`.
+
+Nothing can be committed without a leader, so the notification bypasses the log.
+"""
 
 from __future__ import annotations
 
@@ -18,21 +21,21 @@ from meshcron.domain.notices import NAMES_MAX, Message, Notice, Outage, SendResu
 from meshcron.formats.messages import Heartbeat
 
 PAUSE_US = 5 * SECOND_US
-"""A longer gap between two checks means that this agent was suspended. It then starts to count again."""
+"""A longer gap between two checks means that this agent was suspended. The leaderless time is then measured again."""
 
 
 class Sending(Struct):
-    """The message to one receiver."""
+    """The delivery state of the `no_quorum` message to one receiver."""
 
     message: Message
     outage: Outage
     tries: int = 0
     due_boot_us: int | None = 0
-    """When the next attempt is due; None = one is in progress, or the receiver has refused the message."""
+    """When the next attempt is due; None = an attempt is in progress, or the receiver has rejected the message."""
 
 
 class NoQuorum:
-    """This agent's part in reporting an outage."""
+    """Detects that the cluster has no leader, and sends `no_quorum` notifications directly from this agent."""
 
     def __init__(self, shared: Shared, leadership: Leadership) -> None:
         self._settings = shared.settings
@@ -45,10 +48,11 @@ class NoQuorum:
         self._since_boot_us = 0
         """When this agent last knew of a leader, or began to look for one."""
         self._sending: dict[str, Sending] = {}
-        """By receiver."""
+        """The deliveries by receiver name."""
 
     def watch(self, turn: Turn, *, is_refused: bool) -> None:
-        """Send what is due. `is_refused`: the others no longer accept this agent, so it does not speak for them."""
+        """Send the notifications that are due. Nothing is sent if the cluster has rejected this agent
+        (`is_refused`)."""
         now_us, checked_us = turn.now.boot_us, self._checked_boot_us
         self._checked_boot_us = now_us
         is_led = self._leadership.led_boot_us >= checked_us
@@ -57,7 +61,7 @@ class NoQuorum:
             self._since_boot_us = now_us
             self._sending.clear()
         elif self._may_send():
-            # A replica of lower rank steps in later, in case the others cannot reach a receiver.
+            # A replica of lower rank sends later, as a fallback in case the others cannot reach a receiver.
             own = self._settings.priority, self._settings.node_id
             senders = (beat.profile for beat in peers if not is_sometimes_offline(beat.profile.facts))
             place = sum((one.priority, one.node_id) > own for one in senders)
@@ -65,7 +69,7 @@ class NoQuorum:
                 self._send(turn)
 
     def _peers(self, now: Instant) -> list[Heartbeat]:
-        """The last heartbeats of the other replicas that this agent hears."""
+        """Return the last heartbeats of the other replicas that are online."""
         heard = (one for one in sorted(self._known.log_holders()) if self._ring.is_heard(one, now.boot_us))
         return [beat for one in heard if (beat := self._ring.beat_of(one))]
 
@@ -105,7 +109,7 @@ class NoQuorum:
         return Sending(Message(id=id_, receiver=receiver, notices=notices), replace(outage, receivers=(receiver,)))
 
     def delivered(self, message: str, result: SendResult, turn: Turn) -> None:
-        """An attempt has ended. A failed one is repeated for as long as there is no leader."""
+        """Handle the result of a delivery attempt. A failed delivery is retried for as long as there is no leader."""
         sending = next((one for one in self._sending.values() if one.message.id == message), None)
         if sending is None:
             return
