@@ -139,7 +139,8 @@ def _object_writer(field: Field) -> Writer:
         found: JsonObject = {}
         for name, attribute, convert in members if value else ():
             if (item := getattr(value, attribute)) is not None:
-                found[name] = convert(item) if convert else item
+                # A list, because PATCH merges this object with the request and validates the result as JSON.
+                found[name] = convert(item) if convert else list(item) if isinstance(item, tuple) else item
         return found
 
     return write

@@ -540,3 +540,11 @@ def test_a_date_is_midnight_in_the_time_zone_of_the_job(key: str, zone: str, ins
     expected = forms.job_form(body | {key: instant})
     assert forms.job_form(body | {key: "2031-01-31"}) == expected
     assert forms.job_patch({key: "2031-01-31"}, forms.job_form(body)) == expected
+
+
+@pytest.mark.parametrize("patch", [{"after": 3}, {"to": ["dba"]}, {"on": ["late"]}, {"after": None}])
+def test_a_patch_keeps_the_other_members_of_notify(patch: dict[str, Any]) -> None:
+    """`meshcron set JOB --notify after=3` for a job that already names receivers and events."""
+    rule = {"to": ["ops"], "on": ["failure"], "after": 2}
+    stored = forms.job_form(SEED | {"notify": rule})
+    assert forms.job_patch({"notify": patch}, stored) == forms.job_form(SEED | {"notify": rule | patch})
