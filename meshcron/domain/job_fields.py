@@ -140,7 +140,7 @@ REQUEST_FIELDS = (
         String("text"),
         Group.REQUEST,
         "Body",
-        "The request body. On the command line, a body changes the default method to POST.",
+        "The request body.",
         "--body TEXT",
     ),
     Field(
@@ -226,8 +226,8 @@ FIELDS = (
         String("timezone"),
         Group.GENERAL,
         "Time zone",
-        "The time zone of the schedule, such as Europe/Berlin. On the command line, local is the zone of the terminal.",
-        "--tz --timezone ZONE",
+        "The time zone of the schedule, such as Europe/Berlin.",
+        "--tz --timezone ZONE|local",
         unset="UTC",
     ),
     Field(
@@ -235,8 +235,7 @@ FIELDS = (
         String("text"),
         Group.COMMAND,
         "Command",
-        "The shell command or script to run. Unlike in a crontab, % has no special meaning. An http job has no "
-        "command.",
+        "The shell command or script to run. Unlike in a crontab, % has no special meaning.",
         required=True,
     ),
     Field("owner", String(), Group.METADATA, "Owner", "The person or team responsible for the job.", "--owner NAME"),
@@ -465,8 +464,8 @@ FIELDS = (
         String("text"),
         Group.ENVIRONMENT,
         "Standard input",
-        "The standard input of the command. On the command line it is read from a file, or from standard input with -.",
-        "--payload-file FILE",
+        "The standard input of the command.",
+        "--payload-file FILE|-",
     ),
     Field(
         "success_exit_codes",
@@ -585,8 +584,7 @@ FIELDS = (
         Time(),
         Group.SCHEDULING,
         "Start time",
-        "Do not run on the schedule before this date or time, such as 2030-01-31. The command line also accepts "
-        "tomorrow, or 30d from now.",
+        "Do not run on the schedule before this date or time, such as 2030-01-31.",
         "--starts-at TIME",
         unset="immediately",
         stored_as="starts_at_wall_us",

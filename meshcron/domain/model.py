@@ -407,6 +407,11 @@ FACT_PREFIX = "meshcron."
 """A tag of a job with this prefix asks for a fact of the machine (`meshcron.host`, `.os`, `.arch`)."""
 
 
+HOST_TAG = f"{FACT_PREFIX}host"
+OS_TAG = f"{FACT_PREFIX}os"
+"""The built-in tags with the name and the operating system of a machine."""
+
+
 def effective_tags(reported: Mapping[str, str], assigned: Iterable[tuple[str, str]]) -> dict[str, str]:
     """The tags by which jobs select a machine: those that admins have assigned override those that it reports."""
     return {**reported, **dict(assigned)}
@@ -443,7 +448,8 @@ def on_one_agent(tags: Mapping[str, str], systems: Iterable[str]) -> dict[str, s
     if tags:
         key = min(tags)
         return {**tags, key: f"{tag_and_count(tags[key])[0]}:1"}
-    return {f"{FACT_PREFIX}os": f"{system}:1" for system, _ in Counter(systems).most_common(1)}
+    common = Counter(systems).most_common(1)
+    return {OS_TAG: f"{common[0][0]}:1"} if common else {}
 
 
 class Condition(Struct, frozen=True, array_like=True):

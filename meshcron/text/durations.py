@@ -125,6 +125,11 @@ def go_format(length_us: int) -> str:
     return f"{minutes}m{seconds}s" if minutes else f"{seconds}s"
 
 
+def typed_format(length_us: int) -> str:
+    """Format a duration exactly, as users type it in files and forms: `2h`, `1h30m`, `1.5s`."""
+    return re.sub(r"(?<=[hm])(0m)?0s$", "", go_format(length_us))
+
+
 def compact(length_us: int) -> str:
     """Format a duration for piped output, cut to its two largest units: `350ms`, `1.5s`, `42s`, `3m 5s`, `2d 4h`."""
     if length_us < _SECOND_US:

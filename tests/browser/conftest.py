@@ -69,7 +69,7 @@ def link(folder: Path) -> str:
 def overview(chromium: Browser, agent: RealAgent, *, with_script: bool = True) -> Iterator[Page]:
     """The Overview, as `meshcron ui` opens it. Nothing may go wrong in it unseen: no error of a script, no violation of
     the policy, no request to another host, no dialog that a job's text opened."""
-    context = chromium.new_context(java_script_enabled=with_script)
+    context = chromium.new_context(java_script_enabled=with_script, timezone_id="UTC")
     opened, wrong = context.new_page(), list[str]()
     opened.set_default_timeout(WAIT_MS)
 

@@ -105,7 +105,7 @@ def test_make_a_job_and_change_it(page: Page, with_script: bool) -> None:
     page.get_by_role("link", name="New job").click()
     page.wait_for_url("**/ui/new")  # its script has run
     page.wait_for_url("**/ui/new")
-    look = page.get_by_role("button", name="What will it do?")
+    look = page.get_by_role("button", name="Preview")
     name = f"typed-{'with' if with_script else 'without'}-script"
     page.get_by_label("Name", exact=True).fill(name)
     page.get_by_role("textbox", name="Command", exact=True).fill("echo typed here")
@@ -142,7 +142,7 @@ def test_form_and_yaml_write_each_other(page: Page, with_script: bool) -> None:
     """Without JavaScript a button does it."""
     page.get_by_role("link", name="New job").click()
     page.wait_for_url("**/ui/new")
-    look, yaml = page.get_by_role("button", name="What will it do?"), page.locator("[name=yaml]")
+    look, yaml = page.get_by_role("button", name="Preview"), page.locator("[name=yaml]")
     yaml.fill("command: echo 1\nnice: 3\ntags: {meshcron.host: far}")
     if not with_script:
         look.click()

@@ -6,7 +6,6 @@ The whole set is checked before anything is stored. If one job is wrong, no job 
 from __future__ import annotations
 
 import asyncio
-import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Annotated, Any, Literal, NotRequired, TypedDict
 
@@ -23,7 +22,7 @@ from meshcron.api.schema.job_schema import JobInput
 from meshcron.api.schema.json_types import Mistake, Name, about
 from meshcron.domain.commands import JobView, PutJob
 from meshcron.domain.field_types import Duration
-from meshcron.domain.job_fields import keys_of
+from meshcron.domain.job_fields import ALL_FIELDS, keys_of
 from meshcron.domain.model import Job, ResourceKind
 from meshcron.errors import InvalidRequest, InvalidSchedule, TooLarge
 from meshcron.formats.api_constants import MANUALLY
@@ -31,6 +30,7 @@ from meshcron.pacing import batches, paced
 from meshcron.service.actions.jobs import NO_JOB, as_stored, delete_job, save_job
 from meshcron.service.job_metadata import source_of, with_source
 from meshcron.service.service import Service
+from meshcron.text.durations import typed_format
 
 SET_MAX = 200
 """The most jobs in one request. `meshcron apply` splits larger sets into several requests."""
@@ -59,7 +59,7 @@ def compact(job: Job) -> JsonObject:
     shown = views.definition(job)
     written: JsonObject = {key: value for key, value in shown.items() if key not in DERIVED and value != _DEFAULTS[key]}
     for key in DURATIONS & written.keys():
-        written[key] = re.sub(r"(?<=h)0m$", "", re.sub(r"(?<=[hm])0s$", "", str(written[key])))
+        written[key] = typed_format(getattr(job, ALL_FIELDS[key].attribute))
     if job.parent_jobs and job.schedule == MANUALLY:
         del written["schedule"]
     if job.executor_config:

@@ -20,21 +20,12 @@ from meshcron.cli.jobs.request_options import PREFIX, request_parsing
 from meshcron.domain import field_types as types
 from meshcron.domain.field_types import Field, FieldType, Group
 from meshcron.domain.job_fields import FIELDS, REQUEST_FIELDS, default_text, in_group
-from meshcron.domain.model import JOB_BYTES_MAX, on_one_agent
+from meshcron.domain.model import HOST_TAG, JOB_BYTES_MAX, OS_TAG, on_one_agent
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import MeshcronError
-
-OS_FACT = "meshcron.os"
-"""A tag that every agent has by itself. With a count it selects one agent of the cluster."""
-
-NAME_FACT = "meshcron.host"
-"""The tag with an agent's name."""
-
+from meshcron.formats.api_constants import NO_RECEIVERS
 
 ZONE_VARIABLE = "MESHCRON_JOB_TIMEZONE"
-
-NO_RECEIVER = "none"
-"""The argument of `--notify` that turns notifications off."""
 
 
 def _notify_rule(ctx: click.Context, param: click.Parameter, values: tuple[str, ...]) -> dict[str, Any]:
@@ -53,8 +44,8 @@ def _notify_rule(ctx: click.Context, param: click.Parameter, values: tuple[str, 
             rule[key] = int(content)
         else:
             rule[key] = [*rule.get(key, []), *words]
-    if NO_RECEIVER in rule.get("to", []):
-        rule["to"] = [name for name in rule["to"] if name != NO_RECEIVER]
+    if NO_RECEIVERS in rule.get("to", []):
+        rule["to"] = [name for name in rule["to"] if name != NO_RECEIVERS]
     return rule
 
 
@@ -84,7 +75,8 @@ def option(field: Field) -> Callable[..., Any]:
     name, parsing = field.key, _parsing(field.type)
     if field in REQUEST_FIELDS:
         name, parsing = PREFIX + field.name, request_parsing(field)
-    notes = [f"Default: {default}."] if (default := default_text(field)) else []
+    notes = ["Also accepts tomorrow, or 30d from now."] if isinstance(field.type, types.Time) else []
+    notes += [f"Default: {default}."] if (default := default_text(field)) else []
     notes += ["Repeatable."] if parsing.get("multiple") else []
     text = " ".join([field.description, *notes])
     return click.option(*field.flags, name, metavar=field.metavar or None, help=text, **parsing)
@@ -109,7 +101,7 @@ def given_fields(fields: Mapping[str, Any], screen: Screen) -> dict[str, Any]:
     """The fields of the options that were given, as the API takes them. Times are those of the screen's zone."""
     given = {key: value for key, value in fields.items() if value not in (None, (), {})}
     if agent := given.pop("agent", None):
-        given["tags"] = given.get("tags", {}) | {NAME_FACT: agent}
+        given["tags"] = given.get("tags", {}) | {HOST_TAG: agent}
     if "timezone" in given:
         given["timezone"] = named_zone(given["timezone"], os.environ)
     for field in FIELDS:
@@ -166,7 +158,7 @@ def _payload(file: str) -> str:
 def one_of(client: Client, tags: dict[str, str]) -> dict[str, str]:
     """The tags, narrowed to one agent."""
     members = [] if tags else client.get(url_path("members"))
-    narrowed = on_one_agent(tags, [str(each["facts"][OS_FACT]) for each in members if OS_FACT in each["facts"]])
+    narrowed = on_one_agent(tags, [str(each["facts"][OS_TAG]) for each in members if OS_TAG in each["facts"]])
     if not narrowed:
         raise Failure("no agent has reported its operating system yet; try again, or name a --tag", NO_AGENT)
     return narrowed

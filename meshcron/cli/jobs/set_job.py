@@ -14,11 +14,12 @@ from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
 from meshcron.cli.jobs.advice import say_stored, warn
-from meshcron.cli.jobs.job_options import NAME_FACT, OS_FACT, command_line, given_fields, one_of, option, settings
+from meshcron.cli.jobs.job_options import command_line, given_fields, one_of, option, settings
 from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
 from meshcron.cli.jobs.typed_schedule import day_rule, refuse_command_in, refuse_other_words, refuse_pieces
 from meshcron.domain.job_fields import ALL_FIELDS
+from meshcron.domain.model import HOST_TAG, OS_TAG
 
 EXAMPLES = """\b
 meshcron set backup --schedule '30 2 * * *'
@@ -131,7 +132,7 @@ def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterab
     if word == "header":  # `request_fields` removes headers
         return
     if word == "agent":
-        word, key = "tag", NAME_FACT
+        word, key = "tag", HOST_TAG
     params = click.get_current_context().command.params
     fields = {opt.removeprefix("--"): str(param.name) for param in params for opt in param.opts}
     fields = {opt: field for opt, field in fields.items() if field in allowed} | {"payload": "payload"}
@@ -155,4 +156,4 @@ def _placed(client: Client, tags: Job, changed: Job, *, one: bool) -> Job:
     if one:
         return changed | one_of(client, wanted)
     every: Job = {key: value.rpartition(":")[0] or value for key, value in wanted.items()}
-    return changed | every | ({OS_FACT: None} if OS_FACT in every else {})
+    return changed | every | ({OS_TAG: None} if OS_TAG in every else {})

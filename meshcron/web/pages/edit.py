@@ -12,7 +12,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.api.schema import fields, forms
-from meshcron.domain.model import Job
+from meshcron.domain.job_fields import BLANK_JOB
+from meshcron.domain.model import OS_TAG, Job
 from meshcron.errors import (
     Conflict,
     Forbidden,
@@ -22,45 +23,49 @@ from meshcron.errors import (
     Unauthenticated,
     UnknownJob,
 )
-from meshcron.service.actions.jobs import (
-    as_stored,
-    save_job,
-)
+from meshcron.service.actions.jobs import as_stored, save_job
 from meshcron.service.actions.runs import run_job
 from meshcron.service.cluster_views import ALIVE, MemberView, fitting
 from meshcron.service.job_metadata import own_metadata
 from meshcron.service.sources import Explained
 from meshcron.web.page import Page
-from meshcron.web.widgets import form_fields, job_yaml, links, where
+from meshcron.web.widgets import form_fields, job_form, job_yaml, links, where
 from meshcron.web.widgets.form_fields import FormFields
 from meshcron.web.widgets.job_fields import (
-    NAMES,
+    ALL,
+    FALSE,
+    INPUTS,
+    ON,
+    ONE,
     ONLY,
-    TIMES_OFF,
+    TRUE,
+    UNANSWERED,
     Texts,
-    body,
-    field_of,
+    checksums,
+    form_values,
+    input_of,
+    json_value,
     merged,
-    prints,
-    shown,
-    times_off,
-    typed,
+    normalized,
+    patch,
     wanted_tags,
 )
-from meshcron.web.widgets.markup import join, tag
+from meshcron.web.widgets.markup import join
 from meshcron.web.widgets.text import Times
 
-NEXT_SHOWN = 5
+NEXT_RUNS_SHOWN = 5
 
-AGENTS_SHOWN = 30
-"""The most agents that the preview lists."""
+MACHINES_SHOWN = 30
 
-OTHERWISE = (Forbidden, Unauthenticated, UnknownJob)
+NOT_FIXABLE = (Forbidden, Unauthenticated, UnknownJob)
 """Errors that the user cannot fix in the form."""
 
-NOTHING: Mapping[str, object] = MappingProxyType({})
+NO_ERRORS: Mapping[str, object] = MappingProxyType({})
 
-BOTH = "Somebody else changed this, too. The stored value is: "
+CONFLICT = "Another user changed this field too. The saved value is: "
+
+SHIFTING_KEYS = ("blackout", "skip", "weeks", "jitter")
+"""The fields that skip or delay the runs of a schedule."""
 
 
 class Stored(Struct, frozen=True):
@@ -71,29 +76,30 @@ class Stored(Struct, frozen=True):
 
 
 class Draft(Struct, frozen=True):
-    """A form as the user filled it in, with checksums of its original values."""
+    """The form as the user filled it in."""
 
     texts: Texts
     revision: str
-    """The revision of the job that the form was filled with; 0 for a new job."""
-    began_with: str
-    """The checksums (`prints`) of the original texts."""
-    keys_began_with: str
-    """The checksums of all original keys, including those that only the YAML shows."""
+    """The revision of the job when the form was opened; 0 for a new job."""
+    original_values: str
+    """The checksums of the values when the form was opened."""
+    original_keys: str
+    """The checksums of the keys of the YAML when the form was opened."""
     yaml: str
-    yaml_said: str
-    """The checksums of the field values in the YAML when it was last shown. They reveal edits to the YAML."""
+    yaml_values: str
+    """The checksums of the form values that the YAML had when it was last shown. They reveal edits to the YAML."""
 
 
-class JobPreview(Struct, frozen=True):
+class Preview(Struct, frozen=True):
     """When and where the job would run."""
 
     explained: Explained | None
     times: Times
     """In the time zone of the job."""
-    place: str
-    agents: list[tuple[MemberView, bool]]
-    """Each agent, and whether the job can run there."""
+    placement: str
+    """Empty if the tags are invalid."""
+    machines: list[tuple[MemberView, bool]]
+    """Each online machine, and whether it has the tags."""
     more: int
 
 
@@ -109,27 +115,29 @@ class JobForm(Page):
         raise NotImplementedError
 
     def get(self, *_: str) -> None:
-        """The form."""
-        draft = _draft(self.stored())
-        if not self.path_args and not draft.texts["schedule"]:
+        """Shows the form. Like `meshcron add`, a blank form asks "one or all" if there are several machines."""
+        stored = self.stored()
+        draft, is_blank = self._draft(stored), stored.job == BLANK_JOB
+        if is_blank:
             draft.texts["timezone"] = self.context.settings.job_timezone
-        self._show(draft)
+            draft.texts[ON] = UNANSWERED if len(self.context.service.members()) > 1 else ALL
+        self._show(draft, proposes_zone=is_blank)
 
     async def post(self, *_: str) -> None:
-        """Stores the job, or only says what it would do. An error comes back in the form (write_error)."""
-        form, draft = self.form(), self._sent()
+        """Saves or previews the job. `write_error` shows an error in the form."""
+        form, draft = self.form(), self._submitted()
         if form.get("do") == "check":
             self._show(draft)
             return
-        stored = self.stored()
+        stored, service = self.stored(), self.context.service
         if draft.revision != str(stored.revision):
             raise PreconditionFailed(f"the job is at revision {stored.revision}")
         draft, job = self._yaml_to_form(draft)
         name = fields.name(draft.texts["name"], "name")
-        changes = body(draft.texts, job, self._systems())
-        job = forms.job_patch(changes, replace(job, name=name))
-        service = self.context.service
-        await save_job(service, self.caller, job, stored.job, if_revision=stored.revision)
+        job = forms.job_patch(patch(draft.texts, job, self._systems()), replace(job, name=name))
+        if draft.texts[ON] == UNANSWERED:
+            raise InvalidRequest(ON, "choose whether the job runs on one machine or on all")
+        await save_job(service, self.caller, as_stored(job, service), stored.job, if_revision=stored.revision)
         self._is_saved = True
         if form.get("do") != "run":
             self.go(links.job_url(name))
@@ -145,58 +153,80 @@ class JobForm(Page):
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else None
         if isinstance(error, Unauthenticated) and self.request.method == "POST":
-            self.go(links.page_url("login", next=self.request.uri))  # edit.js brings back what was typed
+            self.go(links.page_url("login", next=self.request.uri))  # edit.js restores the input afterwards
             return
-        if isinstance(error, MeshcronError) and not isinstance(error, OTHERWISE) and self._is_unsaved_form():
-            with suppress(MeshcronError):  # the form is not ours, or its job is gone
+        if isinstance(error, MeshcronError) and not isinstance(error, NOT_FIXABLE) and self._is_unsaved_form():
+            with suppress(MeshcronError):  # the form belongs to another session, or the job was deleted
                 self.set_status(self.context.refusal(error, self.request.headers).status)
-                self._show_wrong(self._sent(), error)
+                self._show_error(self._submitted(), error)
                 return
         super().write_error(status_code, **kwargs)
 
     def _is_unsaved_form(self) -> bool:
         return self.request.method == "POST" and not self._is_saved
 
-    def _sent(self) -> Draft:
+    def _values(self, job: Job) -> Texts:
+        """The form values of a job.
+
+        `crontab_days` is stored only if it changes the schedule. Otherwise the box is checked, so that a schedule that
+        the user enters works as in cron.
+        """
+        follows_cron = job.crontab_days or not self._as_stored(replace(job, crontab_days=True)).crontab_days
+        return form_values(job) | {"crontab_days": TRUE if follows_cron else FALSE}
+
+    def _as_stored(self, job: Job) -> Job:
+        """Clears `crontab_days` if it has no effect, which includes a missing or invalid schedule."""
+        with suppress(InvalidRequest):
+            if job.schedule:
+                return as_stored(job, self.context.service)
+        return replace(job, crontab_days=False)
+
+    def _draft(self, stored: Stored) -> Draft:
+        """The form with its initial values."""
+        texts, keys = self._values(stored.job), checksums(job_yaml.by_key(stored.job))
+        return Draft(
+            texts, str(stored.revision), checksums(texts), keys, job_yaml.written(stored.job), checksums(texts)
+        )
+
+    def _submitted(self) -> Draft:
+        """The form of this request. An input that is missing, as in a form of an older version, is unchanged."""
         form = self.form()
         name = {"name": self.path_args[0]} if self.path_args else {}
         rest = {key: form.get(key, "").replace("\r\n", "\n") for key in Draft.__struct_fields__[1:]}
-        return Draft(typed(form | name), **rest)
+        return Draft(normalized(self._values(self.stored().job) | form | name), **rest)
 
     def _yaml_to_form(self, draft: Draft) -> tuple[Draft, Job]:
         """Copies edits from the YAML to the form. Returns the form and the YAML's job. Raises InvalidRequest."""
         if not draft.yaml.strip():
             return draft, self.stored().job
         job = job_yaml.read(draft.yaml, self.stored().job)
-        said = shown(job)
-        return replace(draft, texts=merged(said, draft.texts, draft.yaml_said)[0], yaml_said=prints(said)), job
+        values = self._values(job)
+        texts, _ = merged(values, draft.texts, draft.yaml_values)
+        return replace(draft, texts=texts, yaml_values=checksums(values)), job
 
-    def _in_step(self, draft: Draft, wrong: dict[str, object]) -> tuple[Draft, Job]:
-        """Syncs the form and the YAML both ways. Returns the draft and its job, and notes an error in `wrong`."""
+    def _synced(self, draft: Draft, errors: dict[str, object]) -> tuple[Draft, Job]:
+        """Syncs the form and the YAML both ways. Returns the draft and its job, and adds an error to `errors`."""
         before = self.stored().job
         try:
             draft, before = self._yaml_to_form(draft)
-            job = job_yaml.with_texts(before, draft.texts, self._systems())
+            job = self._as_stored(job_yaml.with_form_values(before, draft.texts, self._systems()))
         except InvalidRequest as error:
-            wrong.setdefault(field_of(error) if field_of(error) in NAMES else "yaml", error)
+            errors.setdefault(input_of(error) or "yaml", error)
             return draft, before
-        if job.schedule != before.schedule or not before.crontab_days:
-            with suppress(InvalidRequest):  # the preview explains a wrong schedule
-                job = as_stored(job, self.context.service)
-        if job == before and draft.yaml.strip():
-            return draft, job  # the YAML stays as somebody typed it
-        return replace(draft, yaml=job_yaml.written(job), yaml_said=prints(shown(job))), job
+        if job == self._as_stored(before) and draft.yaml.strip():
+            return draft, job  # keep the user's formatting and comments
+        return replace(draft, yaml=job_yaml.written(job), yaml_values=checksums(self._values(job))), job
 
-    def _show_wrong(self, draft: Draft, error: MeshcronError) -> None:
+    def _show_error(self, draft: Draft, error: MeshcronError) -> None:
         if isinstance(error, PreconditionFailed):
-            self._show_other(draft)
-        elif isinstance(error, InvalidRequest) and field_of(error) in (*NAMES, "yaml"):
-            self._show(draft, {field_of(error): error})
+            self._show_merged(draft)
+        elif isinstance(error, InvalidRequest) and input_of(error):
+            self._show(draft, {input_of(error): error})
         else:
-            said = str(error)
-            self._show(draft, {}, f"{said[:1].upper()}{said[1:]}. Nothing that you typed is lost.")
+            text = str(error)
+            self._show(draft, notice=f"{text[:1].upper()}{text[1:]}. Your input is still in the form.")
 
-    def _show_other(self, draft: Draft) -> None:
+    def _show_merged(self, draft: Draft) -> None:
         """Shows the form after another user saved the job first. That version stays until the form is sent again."""
         stored = self.stored()
         try:
@@ -205,90 +235,87 @@ class JobForm(Page):
             self._show(draft)
             return
         if not stored.revision:
-            taken = join("There is a job of this name already: ", links.job_link(draft.texts["name"]))
+            taken = join("A job with this name already exists: ", links.job_link(draft.texts["name"]))
             self._show(draft, {"name": taken})
             return
-        now = _draft(stored)
-        texts, both = merged(draft.texts, now.texts, draft.began_with)
-        said = "Somebody else saved this job while you wrote. That version is stored, and yours is not saved yet. "
-        said += "The form combines both versions." + (" Where they conflict, it shows your value." if both else "")
-        wrong = {name: BOTH + (now.texts[name] or "nothing") for name in both}
-        text, keys = job_yaml.together(mine, stored.job, draft.keys_began_with)
-        if others := sorted(keys - both):
-            wrong["yaml"] = BOTH + ", ".join(f"{key}: {job_yaml.by_key(stored.job)[key]}" for key in others)
-        with suppress(InvalidRequest):  # the two changes do not go together, and the form will say why
-            now = replace(now, yaml_said=prints(shown(job_yaml.read(text, stored.job))))
-        self._show(replace(now, texts=texts, yaml=text), wrong, said)
+        theirs = self._draft(stored)
+        texts, conflicts = merged(draft.texts, theirs.texts, draft.original_values)
+        notice = "Another user saved this job while you were editing it. Your changes are not saved yet. "
+        notice += "The form combines both versions." + (" In a conflict, it shows your value." if conflicts else "")
+        errors = {name: CONFLICT + (theirs.texts[name] or "the default") for name in conflicts}
+        text, keys = job_yaml.merged_yaml(mine, stored.job, draft.original_keys)
+        if others := sorted(keys - {name.partition(".")[0] for name in conflicts}):
+            errors["yaml"] = CONFLICT + ", ".join(f"{key}: {job_yaml.by_key(stored.job)[key]}" for key in others)
+        with suppress(InvalidRequest):  # the two changes are incompatible, and the form will show why
+            theirs = replace(theirs, yaml_values=checksums(self._values(job_yaml.read(text, stored.job))))
+        self._show(replace(theirs, texts=texts, yaml=text), errors, notice)
 
-    def _show(self, draft: Draft, wrong: Mapping[str, object] = NOTHING, said: str = "") -> None:
-        wrong = dict(wrong)
-        draft, job = self._in_step(draft, wrong)
-        texts = draft.texts
-        ahead = self._ahead(texts, job, wrong)
-        name = self.path_args[0] if self.path_args else ""
+    def _show(
+        self, draft: Draft, errors: Mapping[str, object] = NO_ERRORS, notice: str = "", *, proposes_zone: bool = False
+    ) -> None:
+        errors = dict(errors)
+        draft, job = self._synced(draft, errors)
+        texts, name = draft.texts, self.path_args[0] if self.path_args else ""
+        preview = self._preview(texts, job, errors)
+        form = FormFields(texts | {"yaml": draft.yaml}, errors)
         self.show_page(
             "edit.html",
             f"Edit {name}" if name else "New job",
             name=name,
             draft=draft,
-            form=FormFields(texts | {"yaml": draft.yaml}, wrong),
-            place=form_fields.place(wrong.get("schedule"), texts["schedule"]),
-            places=self._places(texts["on"]),
-            said=said,
-            ahead=ahead,
-            calendars=join("Names of ", tag("a", "calendars", href=links.page_url("calendars")), "."),
+            form=form,
+            sections=list(job_form.sections(form, texts, self._placements(texts[ON]), is_new=not name)),
+            caret=form_fields.caret(errors.get("schedule"), texts["schedule"]),
+            notice=notice,
+            preview=preview,
+            proposes_zone=proposes_zone,
         )
 
-    def _ahead(self, texts: Texts, job: Job, wrong: dict[str, object]) -> JobPreview:
-        """Builds the preview. Notes errors in the schedule or the tags in `wrong`."""
-        explained, place, members = None, "", self.context.service.members()
-        fit: list[MemberView] = []
+    def _preview(self, texts: Texts, job: Job, errors: dict[str, object]) -> Preview:
+        """Builds the preview, and adds errors in the schedule or the tags to `errors`."""
+        explained, placement, members = None, "", self.context.service.members()
+        matching: list[MemberView] = []
         try:
             explained = self._explained(texts, job)
         except InvalidRequest as error:
-            wrong.setdefault(field_of(error), error)
+            errors.setdefault(input_of(error), error)
         try:
-            tags = fields.tags(wanted_tags(texts, self._systems()), "tags")
-            fit, place = fitting(tags, members), where.found(Job(name="", schedule="", tags=tags), members)
+            tags = fields.tags(wanted_tags(texts, job, self._systems()), "tags")
+            matching, placement = fitting(tags, members), f"Runs {where.found(replace(job, tags=tags), members)}"
         except InvalidRequest as error:
-            wrong.setdefault("tags", error)
-        alive = [(one, one in fit) for one in members if one.status == ALIVE]
-        alive.sort(key=lambda pair: not pair[1])
+            errors.setdefault("tags", error)
+        if placement and matching and texts[ON] == UNANSWERED:
+            placement = "Matching machines"
+        online = [(one, one in matching) for one in members if one.status == ALIVE]
+        online.sort(key=lambda pair: not pair[1])
         zone = ZoneInfo(explained.timezone) if explained and explained.timezone else None
         times = Times(self.context.wall_clock_us(), zone)
-        return JobPreview(explained, times, place, alive[:AGENTS_SHOWN], len(alive) - AGENTS_SHOWN)
+        return Preview(explained, times, placement, online[:MACHINES_SHOWN], len(online) - MACHINES_SHOWN)
 
     def _explained(self, texts: Texts, job: Job) -> Explained | None:
-        """What the schedule means, None where there is none. Raises InvalidRequest."""
+        """The schedule in words and its next runs, or None without a schedule. Raises InvalidRequest."""
         if not texts["schedule"]:
             return None
         zone, schedule = fields.timezone(texts["timezone"], "timezone"), fields.line()(texts["schedule"], "schedule")
-        days = job.crontab_days or schedule != job.schedule  # the same rule as in job_fields.body
-        service = self.context.service
-        explained = service.explain(schedule, zone, texts["name"], NEXT_SHOWN, crontab_days=days)
-        if not any(texts[key] for key in TIMES_OFF):
+        service, days = self.context.service, texts["crontab_days"] == TRUE
+        explained = service.explain(schedule, zone, texts["name"], NEXT_RUNS_SHOWN, crontab_days=days)
+        if not any(texts[key] for key in SHIFTING_KEYS):
             return explained
-        plain = replace(job, name=texts["name"], schedule=schedule, timezone=zone, crontab_days=days)
-        made = forms.with_fields(plain, {key: value for key, value in times_off(texts).items() if value})
-        return replace(explained, next_wall_us=service.coming_of(made, NEXT_SHOWN))
+        job = replace(job, name=texts["name"], schedule=schedule, timezone=zone, crontab_days=days)
+        job = forms.with_fields(job, {key: json_value(INPUTS[key], texts[key]) for key in SHIFTING_KEYS})
+        return replace(explained, next_wall_us=service.coming_of(job, NEXT_RUNS_SHOWN))
 
-    def _places(self, chosen: str) -> dict[str, str]:
-        """The form's choices for where a job runs: value -> label."""
+    def _placements(self, chosen: str) -> dict[str, str]:
+        """The choices of where a job runs, with their labels."""
         names = {member.name for member in self.context.service.members()}
         if chosen.startswith(ONLY):
             names.add(chosen.removeprefix(ONLY))
-        return {"all": "every agent", "one": "one agent"} | {f"{ONLY}{name}": f"agent {name}" for name in sorted(names)}
+        choices = {UNANSWERED: "Select an option"} if chosen == UNANSWERED else {}
+        choices |= {ONE: "One machine", ALL: "All matching machines"}
+        return choices | {f"{ONLY}{name}": f"Only {name}" for name in sorted(names)}
 
     def _systems(self) -> list[str]:
-        members = self.context.service.members()
-        return [member.facts[where.SYSTEM] for member in members if where.SYSTEM in member.facts]
-
-
-def _draft(stored: Stored) -> Draft:
-    """The form with its initial values."""
-    texts = shown(stored.job)
-    keys = prints(job_yaml.by_key(stored.job))
-    return Draft(texts, str(stored.revision), prints(texts), keys, job_yaml.written(stored.job), prints(texts))
+        return [member.facts[OS_TAG] for member in self.context.service.members() if OS_TAG in member.facts]
 
 
 class NewJob(JobForm):
@@ -301,7 +328,7 @@ class NewJob(JobForm):
             job = self.context.service.job(copied).job
             metadata = own_metadata(job) or None  # no file made the copy, so `apply --prune` must leave it alone
             return Stored(replace(job, name="", metadata=metadata, paused_until=0, paused_by=""))
-        return Stored(Job(name="", schedule=""))
+        return Stored(BLANK_JOB)
 
 
 class EditJob(JobForm):

@@ -14,7 +14,7 @@ from meshcron.text.cron_environment import UNLIKE_CRON
 from meshcron.text.crontab import DIALECTS
 from meshcron.web.page import Form, Page
 from meshcron.web.widgets.form_fields import FormFields, message
-from meshcron.web.widgets.job_fields import Texts, prints
+from meshcron.web.widgets.job_fields import Texts, checksums
 
 NAMES = ("crontab", "agent", "user", "timezone", "cron")
 """The fields of the form: the keys of `POST /v1/import`."""
@@ -41,7 +41,7 @@ class ImportPage(Page):
         form = self.form()
         texts = {key: form.get(key, "").strip() for key in NAMES}
         texts["crontab"] = form.get("crontab", "").replace("\r\n", "\n")
-        was_shown, add = form.get("shown") == prints(texts), form.get("do") == "add"
+        was_shown, add = form.get("shown") == checksums(texts), form.get("do") == "add"
         try:
             if texts["crontab"].count("\n") > LINES_MAX:
                 raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "meshcron import crontab FILE")
@@ -90,7 +90,7 @@ class ImportPage(Page):
             agents={member.name: member.name for member in self.context.service.members()},
             dialects={name: f"{systems} ({name})" for name, systems in DIALECTS.items()},
             pasted=texts["crontab"].split("\n"),
-            shown=prints(texts),
+            shown=checksums(texts),
             lines=lines,
             shared=shared,
             unlike_cron=UNLIKE_CRON,

@@ -26,12 +26,19 @@ class FormFields:
         content = f"\n{self._texts[name]}"  # a browser drops the first line end
         return self._labelled(name, title, hint, tag("textarea", content, **given, **(self._described(name) | more)))
 
-    def choice(self, name: str, title: str, options: Mapping[str, str], hint: object = "") -> Markup:
+    def choice(self, name: str, title: str, options: Mapping[str, str], hint: object = "", **more: object) -> Markup:
         """A drop-down list. `options` maps each value to its label."""
         shown = [
-            tag("option", said, value=value, selected=value == self._texts[name]) for value, said in options.items()
+            tag("option", label, value=value, selected=value == self._texts[name]) for value, label in options.items()
         ]
-        return self._labelled(name, title, hint, tag("select", shown, name=name, **self._described(name)))
+        return self._labelled(name, title, hint, tag("select", shown, name=name, **(self._described(name) | more)))
+
+    def checkbox(self, name: str, title: str, hint: object = "") -> Markup:
+        """A checkbox that sends `true` or `false`. Browsers omit an unchecked box, so a hidden input precedes it."""
+        is_checked = self._texts[name] == "true"
+        box = tag("input", type="checkbox", name=name, value="true", checked=is_checked, **self._described(name))
+        unchecked = tag("input", type="hidden", name=name, value="false")
+        return tag("div", unchecked, tag("label", box, " ", title, class_="checkbox"), self._about(name, hint))
 
     def any_wrong(self, *names: str) -> bool:
         """Whether one of the named fields has an error. Without names, checks all fields."""
@@ -42,23 +49,26 @@ class FormFields:
         return {"aria_invalid": "true" if wrong else None, "aria_describedby": f"about-{name}", "autofocus": wrong}
 
     def _labelled(self, name: str, title: str, hint: object, control: Markup) -> Markup:
+        return tag("div", tag("label", tag("span", title), control), self._about(name, hint))
+
+    def _about(self, name: str, hint: object) -> Markup:
         wrong = self._wrong.get(name)
-        about = tag("small", message(wrong) if wrong else hint, id=f"about-{name}", class_="wrong" if wrong else None)
-        return tag("div", tag("label", tag("span", title), control), about)
+        text = message(wrong, name) if wrong else hint
+        return tag("small", text, id=f"about-{name}", class_="wrong" if wrong else None)
 
 
-def message(wrong: object) -> Markup:
-    """An error as HTML: what is wrong, and what to try."""
+def message(wrong: object, name: str = "") -> Markup:
+    """An error as HTML: what is wrong, and what to try. `name` is the input at which it is shown."""
     if not isinstance(wrong, InvalidRequest | Conflict):
         return join(wrong)
-    inner = wrong.field.removeprefix("executor_config.").partition(".")[2]  # such as the name of a variable
-    why = wrong.why if not inner or inner.isdigit() else f"{inner} {wrong.why}"
+    inner = "" if wrong.field == name else wrong.field.partition(".")[2]  # such as the name of a variable
+    why = wrong.why if not inner or inner.rpartition(".")[2].isdigit() else f"{inner} {wrong.why}"
     return join(
         f"{why[:1].upper()}{why[1:]}", "" if why.endswith("?") else ".", f" Try: {wrong.hint}" if wrong.hint else ""
     )
 
 
-def place(wrong: object, schedule: str) -> Markup:
+def caret(wrong: object, schedule: str) -> Markup:
     """A schedule with a caret under the character that is wrong."""
     if not isinstance(wrong, InvalidSchedule) or not wrong.column:
         return Markup()

@@ -1,6 +1,7 @@
-"""Converts a job to form values, and form values to a body for the API. Does no I/O.
+"""Converts a job to form values, and form values to a PATCH body, according to the table of job fields.
 
-The form shows only a part of a job. Only changed fields are written, so the rest of the job stays as it is.
+The body contains only the values that the user changed. So whatever the form cannot represent exactly, such as a
+variable with a line break, stays as it is.
 """
 
 from __future__ import annotations
@@ -9,239 +10,302 @@ import json
 import re
 import shlex
 from collections.abc import Iterable, Mapping
-from types import MappingProxyType
+from typing import Any, assert_never
 from zlib import crc32
 
-from meshcron.api.schema import http_jobs
-from meshcron.api.schema.bodies import JsonObject, printable
-from meshcron.domain.model import Job, on_one_agent, tag_and_count
+from meshcron.api.schema import fields, http_jobs
+from meshcron.api.schema.bodies import JsonObject, parse_object, printable
+from meshcron.domain import field_types as types
+from meshcron.domain.field_types import Field
+from meshcron.domain.job_fields import ALL_FIELDS, REQUEST_FIELDS, default_of
+from meshcron.domain.model import HOST_TAG, OS_TAG, Job, on_one_agent, tag_and_count
 from meshcron.errors import InvalidRequest
-from meshcron.text.durations import go_format
-from meshcron.web.widgets.where import HOST, SYSTEM
+from meshcron.formats.api_constants import NO_RECEIVERS
+from meshcron.service.job_metadata import own_metadata
+from meshcron.text.durations import typed_format
+from meshcron.text.times import instant_text
 
 Texts = dict[str, str]
-"""The values of the form, by field name."""
+"""The values of a form, by input name."""
 
-ALL, ONE, ONLY = "all", "one", "="
-"""Where a job runs: on every agent that fits, on one of them, or only on the one whose name follows."""
+INPUTS = {key: field for key, field in ALL_FIELDS.items() if not field.members and not field.read_only}
+"""The fields that have an input. Its name is the key of the field."""
 
-REQUEST = ("url", "method", "headers", "body", "expectCode", "expectBody")
-"""The fields of an http job, named like the members of `executor_config`."""
+ON = "on"
+"""The input that selects the machines. Together with the input `tags`, it represents the field `tags`."""
 
-NAMES = (
-    *("executor", *REQUEST),
-    *("name", "command", "schedule", "timezone", "on", "tags", "run_as_user", "timeout", "retries"),
-    *("retry_delay", "concurrency", "catch_up", "start_deadline", "parent_jobs", "when", "env", "cwd", "payload"),
-    *("secrets", "displayname", "owner", "runs", "days", "lock", "blackout", "skip", "weeks", "jitter", "notify"),
-    "umask",
+UNANSWERED, ALL, ONE, ONLY = "", "all", "one", "="
+"""The values of ON. ONLY is followed by the name of a machine."""
+
+NAMES = (*INPUTS, ON)
+
+TRUE, FALSE = "true", "false"
+
+_REQUEST = frozenset(field.key for field in REQUEST_FIELDS)
+_VERBATIM = frozenset(
+    {"payload", "executor_config.body"}
+    | {key for key, field in INPUTS.items() if isinstance(field.type, types.String) and field.type.format == "regex"}
 )
-"""The fields of the form."""
-
-TIMES_OFF = ("blackout", "skip", "weeks", "jitter")
-"""The fields that `times_off` reads."""
-
-PLACE = ("on", "tags")
-"""The two fields that together give the job's `tags`."""
+"""The inputs in which leading and trailing white space matters."""
 
 _LINE_END = re.compile(r"\r\n?")
-_ZERO_PARTS = re.compile(r"(?<=[hm])(0m)?0s$")
-_SAME_NAME = MappingProxyType({"parent_job": "parent_jobs"})
 
 
-def shown(job: Job) -> Texts:
-    """A job as the texts of the form."""
-    on, tags = _place(job.tags)
+def has_lines(field: Field) -> bool:
+    """Whether the input of a field has several lines. The items of other lists are separated by commas."""
+    match field.type:
+        case types.String(form):
+            return form == "text"
+        case types.List(types.String(form)):
+            return form in {"line", "text", "regex"}
+        case types.Map(of):
+            return of not in {"tags", "secrets"}
+        case _:
+            return False
+
+
+def can_be_none(field: Field) -> bool:
+    """Whether an empty list differs from the default, so that the form needs a word for it."""
+    return field.key.startswith("notify.") and isinstance(field.type, types.List)
+
+
+def normalized(form: Mapping[str, str]) -> Texts:
+    """The values of all inputs, with LF for the browser's CR LF, and without insignificant white space."""
+    texts = {name: _LINE_END.sub("\n", form[name]) for name in NAMES}
+    return {name: text if name in _VERBATIM else text.strip() for name, text in texts.items()}
+
+
+# ---- From a job to the form
+
+
+def form_values(job: Job) -> Texts:
+    """The values of the form for a job. A text input is empty if its field has the default value."""
     texts = {
-        "name": job.name,
-        "command": job.command,
-        "schedule": job.schedule,
-        "timezone": job.timezone,
-        "on": on,
-        "tags": tags,
-        "run_as_user": job.run_as_user,
-        "timeout": _duration(job.timeout_us),
-        "retries": str(job.retries),
-        "retry_delay": _duration(job.retry_delay_us),
-        "concurrency": job.concurrency,
-        "catch_up": job.catch_up,
-        "start_deadline": _duration(job.start_deadline_us),
-        "parent_jobs": ", ".join(job.parent_jobs),
-        "when": job.when,
-        "env": "\n".join(f"{key}={value}" for key, value in _on_a_line(job.env)),
-        "secrets": ", ".join(f"{key}:file" if form == "file" else key for key, form in (job.secrets or {}).items()),
-        "cwd": job.cwd,
-        "payload": job.payload,
-        "displayname": job.displayname,
-        "owner": job.owner,
-        "runs": str(job.history.runs),
-        "days": str(job.history.days),
-        "lock": job.lock,
-        "blackout": "\n".join(job.blackout),
-        "skip": ", ".join(job.skip),
-        "weeks": str(job.weeks or ""),
-        "jitter": _duration(job.jitter),
-        "notify": ", ".join((job.notify and job.notify.to) or ()),
-        "umask": job.umask,
+        key: _request_text(field, job) if key in _REQUEST else _text(field, _stored(field, job))
+        for key, field in INPUTS.items()
     }
-    return typed(texts | _shown_request(job))
+    on, tags = _placement(job.tags)
+    return normalized(texts | {ON: on, "tags": shlex.join(f"{key}={value}" for key, value in tags.items())})
 
 
-def _shown_request(job: Job) -> Texts:
-    config = (job.executor_config or {}) if job.executor == "http" else {}
-    texts = {key: config.get(key, "") for key in REQUEST}
-    return texts | {"executor": job.executor, "headers": "\n".join(json.loads(texts["headers"] or "[]"))}
+def _stored(field: Field, job: Job) -> Any:
+    parent, dot, _ = field.key.partition(".")
+    if not dot:
+        return own_metadata(job) or None if field.key == "metadata" else getattr(job, field.attribute)
+    struct = getattr(job, ALL_FIELDS[parent].attribute)
+    return getattr(struct, field.attribute) if struct else default_of(field)
 
 
-def typed(form: Mapping[str, str]) -> Texts:
-    """Normalizes the values of a form. The browser's CR LF becomes LF, and a missing field becomes ""."""
-    texts = {key: _LINE_END.sub("\n", form.get(key, "")) for key in NAMES}
-    return {key: text if key in {"payload", "body"} else text.strip() for key, text in texts.items()}
+def _text(field: Field, value: Any) -> str:
+    if value == default_of(field) and not isinstance(field.type, types.Boolean | types.Choice):
+        return ""
+    match field.type:
+        case types.Boolean():
+            return TRUE if value else FALSE
+        case types.Duration():
+            return typed_format(value)
+        case types.Time():
+            return instant_text(value)
+        case types.Size():
+            return f"{value // 2**20}MiB" if value % 2**20 == 0 else str(value)
+        case types.List():
+            text = ("\n" if has_lines(field) else ", ").join(map(str, value))
+            return text or (NO_RECEIVERS if can_be_none(field) else "")
+        case types.Map(of):
+            return _map_text(of, value)
+        case _:
+            return str(value)
 
 
-def body(texts: Texts, stored: Job, systems: Iterable[str]) -> JsonObject:
-    """The user's changes as a PATCH body. `systems`: the operating systems of the agents. Raises InvalidRequest."""
-    before = shown(stored)
-    changed = {key: text or None for key, text in texts.items() if text != before[key]}
-    converted = {"name", "runs", "days", *PLACE, *REQUEST}
-    made: JsonObject = {key: text for key, text in changed.items() if key not in converted}
-    if texts["executor"] == "http":  # the form hides the fields of the other executor, so they do not count
-        made["command"] = ""
-        if request := {key: changed[key] for key in REQUEST if key in changed}:
-            made["executor_config"] = request
-    elif stored.executor == "http":
-        made["executor_config"] = dict.fromkeys(http_jobs.KEYS)
-    if changed.keys() & set(PLACE):
-        made["tags"] = dict.fromkeys(stored.tags or ()) | wanted_tags(texts, systems)
-    if "env" in changed:
-        made["env"] = {key: None for key, _ in _on_a_line(stored.env)} | variables(texts["env"])
-    if "secrets" in changed:
-        made["secrets"] = dict.fromkeys(stored.secrets or ()) | secret_forms(texts["secrets"])
-    made |= {key: value for key, value in times_off(texts).items() if key in changed}
-    if "retries" in changed:
-        made["retries"] = _number(changed["retries"])
-    if names := changed.get("parent_jobs"):
-        made["parent_jobs"] = _names(names)
-    if "notify" in changed:
-        made["notify"] = {"to": _names(changed["notify"] or "") or None}
-    if kept := {key: _number(changed[key]) for key in ("runs", "days") if key in changed}:
-        made["history"] = kept
-    if "schedule" in changed:
-        made["crontab_days"] = True  # users expect a typed schedule to work as in cron
-    return made
+def _map_text(of: str, value: Mapping[str, Any]) -> str:
+    """A map as text. Entries that do not fit on a line are omitted: only the YAML shows them."""
+    if of == "maps":
+        return json.dumps(value, ensure_ascii=False)
+    if of == "secrets":
+        return ", ".join(f"{key}:file" if form == "file" else key for key, form in value.items())
+    return "\n".join(
+        f"{key}={item}"
+        for key, item in value.items()
+        if "=" not in key and key == key.strip() and item == item.strip() and len(item.splitlines()) < 2
+    )
 
 
-def times_off(texts: Texts) -> JsonObject:
-    """The fields that skip or shift scheduled runs, as the API takes them; None = not set."""
-    return {
-        "blackout": [line.strip() for line in texts["blackout"].splitlines() if line.strip()] or None,
-        "skip": _names(texts["skip"]) or None,
-        "weeks": _number(texts["weeks"]) or None,
-        "jitter": texts["jitter"] or None,
-    }
+def _request_text(field: Field, job: Job) -> str:
+    """A member of `executor_config` as text. It is stored as a string, whatever its type."""
+    value = (job.executor_config or {}).get(field.name, "") if job.executor == "http" else ""
+    if isinstance(field.type, types.Boolean):
+        return TRUE if fields.flag_word(value or FALSE, field.key) else FALSE
+    return "\n".join(json.loads(value or "[]")) if field.name == "headers" else value
 
 
-def _names(text: str) -> list[str]:
-    return [name for name in re.split(r"[,\s]+", text) if name]
+def _placement(tags: Mapping[str, str] | None) -> tuple[str, dict[str, str]]:
+    """Splits the tags of a job into the value of ON and the remaining tags."""
+    rest = dict(tags or {})
+    if HOST_TAG in rest:
+        return ONLY + tag_and_count(rest.pop(HOST_TAG))[0], rest
+    if not any(tag_and_count(value)[1] == 1 for value in rest.values()):
+        return ALL, rest
+    rest = {key: value.removesuffix(":1") for key, value in rest.items()}
+    return ONE, {} if rest == {OS_TAG: "linux"} else rest  # `on_one_agent` added that tag only to carry the count
 
 
-def variables(text: str) -> dict[str, str]:
-    """Variables of the environment, one on each line. Raises InvalidRequest."""
+# ---- From the form to a request
+
+
+def patch(texts: Texts, job: Job, systems: Iterable[str]) -> JsonObject:
+    """The differences between the form and a job, as a PATCH body. Raises InvalidRequest.
+
+    `systems` lists the operating systems of the machines.
+    """
+    before = form_values(job)
+    changed = {name for name in NAMES if texts[name] != before[name]}
+    is_http = texts["executor"] == "http"
+    ignored = {"tags", *(("command",) if is_http else _REQUEST)}  # the form hides the inputs of the other executor
+    body: dict[str, Any] = {}
+    for key, field in INPUTS.items():
+        if key in changed and key not in ignored:
+            parent, dot, _ = key.partition(".")
+            (body.setdefault(parent, {}) if dot else body)[field.name] = _change(field, texts[key], before[key], job)
+    body.pop("name", None)
+    if is_http:
+        body["command"] = ""
+    elif job.executor == "http":
+        body["executor_config"] = dict.fromkeys(http_jobs.KEYS)
+    if changed & {ON, "tags"}:
+        body["tags"] = _difference(job.tags or {}, wanted_tags(texts, job, systems))
+    return body
+
+
+def _change(field: Field, text: str, before: str, job: Job) -> object:
+    """The value in a PATCH body for an input that was changed."""
+    if field.key in _REQUEST:
+        return None if not text or (isinstance(field.type, types.Boolean) and text == FALSE) else text
+    if isinstance(field.type, types.Map):
+        return _difference(json_value(field, before) or {}, json_value(field, text) or {})
+    value = json_value(field, text)
+    if isinstance(value, list) and has_lines(field):  # a line that was not edited keeps its white space
+        known = {item.strip(): item for item in _stored(field, job) or ()}
+        return [known.get(line, line) for line in value]
+    return value
+
+
+def _difference(old: Mapping[str, Any], new: Mapping[str, Any]) -> JsonObject:
+    """The merge patch (RFC 7396) that turns one map into another."""
+    found: JsonObject = dict.fromkeys(key for key in old if key not in new)
+    for key, value in new.items():
+        if isinstance(value, dict) and isinstance(old.get(key), dict):
+            found[key] = _difference(old[key], value)
+        elif key not in old or value != old[key]:
+            found[key] = value
+    return found
+
+
+def json_value(field: Field, text: str) -> Any:
+    """The JSON value of an input, or None if it is empty. The API validates the value. Raises InvalidRequest."""
+    return _parsed(field.type, field, text) if text else None
+
+
+def _parsed(kind: types.FieldType, field: Field, text: str) -> object:
+    match kind:
+        case types.Boolean():
+            return {TRUE: True, FALSE: False}.get(text, text)
+        case types.Integer() | types.Size() | types.Number():
+            return _number(text)
+        case types.List(item):
+            if can_be_none(field) and text == NO_RECEIVERS:
+                return []
+            parts = map(str.strip, text.split("\n")) if has_lines(field) else _words(text)
+            return [_parsed(item, field, part) for part in parts if part] or None
+        case types.Map(of):
+            return _map(of, field.key, text)
+        case types.String() | types.Choice() | types.Duration() | types.Time() | types.Object():
+            return text
+        case _:
+            assert_never(kind)
+
+
+def _number(text: str) -> float | str:
+    """The number in a text. Any other text is returned as it is, and the API reports the error."""
+    if not re.fullmatch(r"-?[0-9]{1,18}(\.[0-9]{1,18})?", text):
+        return text
+    return float(text) if "." in text else int(text)
+
+
+def _words(text: str) -> list[str]:
+    return [word for word in re.split(r"[,\s]+", text) if word]
+
+
+def _map(of: str, key: str, text: str) -> Mapping[str, object]:
+    if of == "secrets":
+        return {name: form or "variable" for name, _, form in (word.partition(":") for word in _words(text))}
+    if of != "maps":
+        return variables(text, key)
+    try:
+        return parse_object(text.encode())
+    except InvalidRequest as error:
+        raise InvalidRequest(key, error.why, '{"log": {"forward": "true"}}') from None
+
+
+def variables(text: str, key: str = "env") -> dict[str, str]:
+    """Parses one NAME=VALUE per line. Raises InvalidRequest for the field `key`."""
     found = dict[str, str]()
     for line in filter(None, map(str.strip, text.splitlines())):
-        key, equals, value = line.partition("=")
+        name, equals, value = line.partition("=")
         if not equals:
-            raise InvalidRequest("env", f"{printable(line)!r} is not a variable", "one NAME=VALUE on each line")
-        found[key.strip()] = value
+            raise InvalidRequest(key, f"{printable(line)!r} is not NAME=VALUE", "one NAME=VALUE per line")
+        found[name.strip()] = value
     return found
 
 
-def secret_forms(text: str) -> dict[str, str]:
-    """How a job gets each secret: `DB_PASSWORD, TLS_KEY:file`."""
-    found = dict[str, str]()
-    for word in re.split(r"[,\s]+", text):
-        name, _, form = word.partition(":")
-        if word:
-            found[name] = form or "variable"
-    return found
-
-
-def wanted_tags(texts: Texts, systems: Iterable[str]) -> dict[str, str]:
-    """The tags of a job that runs where the form says. Raises InvalidRequest."""
+def wanted_tags(texts: Texts, job: Job, systems: Iterable[str]) -> dict[str, str]:
+    """The tags that select the machines chosen in the form. Raises InvalidRequest."""
     try:
-        words = [word for word in (each.rstrip(",") for each in shlex.split(texts["tags"])) if word]
+        words = shlex.split(texts["tags"])
     except ValueError:
         raise InvalidRequest("tags", "has an unclosed quotation mark", "role=db") from None
+    unedited = {f"{key}={value}": (key, "=", value) for key, value in _placement(job.tags)[1].items()}
     found = dict[str, str]()
-    for word in words:
-        key, equals, value = word.partition("=")
+    for word in filter(lambda word: word.strip(","), words):
+        key, equals, value = unedited.get(word) or word.rstrip(",").partition("=")
         if not (key and equals):
-            raise InvalidRequest("tags", f"{printable(word)!r} is not a tag", "role=db, or role=web:2 for two of them")
+            raise InvalidRequest("tags", f"{printable(word)!r} is not a tag", "role=db, or role=web:2 for two machines")
         found[key] = value
-    if texts["on"].startswith(ONLY):
-        return found | {HOST: texts["on"].removeprefix(ONLY)}
-    if texts["on"] != ONE:
+    if texts[ON].startswith(ONLY):
+        return found | {HOST_TAG: texts[ON].removeprefix(ONLY)}
+    if texts[ON] != ONE:
         return found
     narrowed = on_one_agent(found, systems)
     if not narrowed:
-        raise InvalidRequest(
-            "tags", "are needed: no agent has reported its operating system yet", "role=db, or try again"
-        )
+        why = "are needed: no machine has reported its operating system yet"
+        raise InvalidRequest("tags", why, "role=db, or try again")
     return narrowed
 
 
-def prints(texts: Texts) -> str:
-    """A short checksum of each field. `merged` uses the checksums to find the changed fields."""
-    return " ".join(f"{crc32(text.encode('utf-8', 'replace')):x}" for text in texts.values())
+def input_of(error: InvalidRequest) -> str:
+    """The input that an error belongs to: `tags` for `tags.role`. It is "" if there is none."""
+    path = "parent_jobs" if error.field == "parent_job" else error.field
+    parts = path.split(".")
+    return next((name for name in (".".join(parts[:2]), parts[0]) if name in (*NAMES, "yaml")), "")
 
 
-def merged(mine: Texts, theirs: Texts, began_with: str) -> tuple[Texts, set[str]]:
-    """Merges this user's values with those that another user stored meanwhile. A field that this user changed keeps its
-    value. Also returns the fields that conflict. `began_with`: the checksums of the original form."""
-    before = began_with.split()
-    my_prints, their_prints = prints(mine).split(), prints(theirs).split()
-    if len(before) != len(my_prints):  # another version of meshcron made the form
-        before = [""] * len(my_prints)
-    texts, both = dict(mine), set[str]()
-    for key, old, my, their in zip(mine, before, my_prints, their_prints, strict=True):
-        if my == old:
-            texts[key] = theirs[key]
-        elif their not in (old, my):
-            both.add(key)
-    return texts, both
+# ---- Concurrent edits
 
 
-def field_of(error: InvalidRequest) -> str:
-    """The field of the form that an error is about: `tags` for `tags.role`."""
-    key = error.field.removeprefix("history.").removeprefix("executor_config.").partition(".")[0]
-    return _SAME_NAME.get(key, key)
+def checksums(texts: Texts) -> str:
+    """A short checksum of each value, with which `merged` finds the values that have changed."""
+    return " ".join(f"{name}:{crc32(text.encode('utf-8', 'replace')):x}" for name, text in texts.items())
 
 
-def _place(tags: Mapping[str, str] | None) -> tuple[str, str]:
-    """Where a job runs, and its other tags."""
-    wanted = dict(tags or {})
-    on = ALL
-    if HOST in wanted:
-        on = ONLY + tag_and_count(wanted.pop(HOST))[0]
-    elif any(tag_and_count(value)[1] == 1 for value in wanted.values()):
-        on = ONE
-        wanted = {key: value.removesuffix(":1") for key, value in wanted.items()}
-        if wanted.keys() == {SYSTEM}:  # it only carries the count
-            wanted = {}
-    return on, shlex.join(f"{key}={value}" for key, value in wanted.items())
+def merged(mine: Texts, theirs: Texts, original: str) -> tuple[Texts, set[str]]:
+    """Merges two edits of the same values, whose checksums were `original`. Also returns the names that conflict.
 
-
-def _on_a_line(env: Mapping[str, str] | None) -> list[tuple[str, str]]:
-    """The variables that fit on a line each. The form neither shows nor changes the others."""
-    return [
-        (key, value) for key, value in (env or {}).items() if value == value.strip() and len(value.splitlines()) < 2
-    ]
-
-
-def _duration(us: int) -> str:
-    """`1h30m`, without the parts that are 0; "" for none."""
-    return _ZERO_PARTS.sub("", go_format(us)) if us else ""
-
-
-def _number(text: str | None) -> int | str | None:
-    """Converts a text of digits to a number. Other texts stay as they are, and the API reports the error."""
-    return int(text) if text and text.isdecimal() and text.isascii() and len(text) < 10 else text
+    In a conflict, `mine` wins.
+    """
+    unchanged = set(original.split())
+    texts, conflicts = dict(mine), set[str]()
+    for name, text in mine.items():
+        if checksums({name: text}) in unchanged:
+            texts[name] = theirs[name]
+        elif theirs[name] != text and checksums({name: theirs[name]}) not in unchanged:
+            conflicts.add(name)
+    return texts, conflicts

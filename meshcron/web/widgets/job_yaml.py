@@ -13,14 +13,14 @@ from meshcron.api.schema import forms, views
 from meshcron.api.schema.bodies import JsonObject, merge_patch
 from meshcron.domain.model import Job
 from meshcron.errors import InvalidRequest, MissingField
-from meshcron.web.widgets.job_fields import Texts, body, merged
+from meshcron.web.widgets.job_fields import Texts, merged, patch
 
 VALUES_MAX = 10_000
 """The most values in one YAML text, because the agent must parse it between two heartbeats."""
 
 URL = "executor_config.url"
 
-STAND_INS = MappingProxyType({"name": "job", "schedule": "@manually", "command": "true", URL: "http://localhost"})
+PLACEHOLDERS = MappingProxyType({"name": "job", "schedule": "@manually", "command": "true", URL: "http://localhost"})
 """Placeholders for required fields that are still empty, so that the API can check the other fields."""
 
 
@@ -59,9 +59,9 @@ def read(text: str, stored: Job) -> Job:
         raise InvalidRequest("yaml", f"line {line}: {error.field}: {error.why}", error.hint) from None
 
 
-def with_texts(job: Job, texts: Texts, systems: Sequence[str]) -> Job:
+def with_form_values(job: Job, texts: Texts, systems: Sequence[str]) -> Job:
     """Applies the form values to a job. Raises InvalidRequest."""
-    changes, named = body(texts, job, systems), replace(job, name=texts["name"] or STAND_INS["name"])
+    changes, named = patch(texts, job, systems), replace(job, name=texts["name"] or PLACEHOLDERS["name"])
     return replace(_unfinished(changes, lambda whole: forms.job_patch(whole, named)), name=texts["name"])
 
 
@@ -72,11 +72,11 @@ def _unfinished(given: JsonObject, make: Callable[[JsonObject], Job]) -> Job:
         try:
             return _without(make(given), missing)
         except MissingField as error:
-            if error.field not in STAND_INS.keys() - missing:
+            if error.field not in PLACEHOLDERS.keys() - missing:
                 raise
             missing.add(error.field)
             outer, _, inner = error.field.partition(".")
-            value = STAND_INS[error.field]
+            value = PLACEHOLDERS[error.field]
             given = given | {outer: merge_patch(given.get(outer), {inner: value}) if inner else value}
 
 
@@ -89,12 +89,12 @@ def _without(job: Job, missing: set[str]) -> Job:
 
 
 def by_key(job: Job) -> Texts:
-    """The value of each key as a text, for `prints`."""
+    """The value of each key as a text, for `checksums`."""
     shown = compact(job)
     return {key: json.dumps(shown.get(key)) for key in views.definition(job)}
 
 
-def together(mine: Job, theirs: Job, began_with: str) -> tuple[str, set[str]]:
+def merged_yaml(mine: Job, theirs: Job, original: str) -> tuple[str, set[str]]:
     """Merges this user's job with the job that another user stored. Returns the YAML and the keys that conflict."""
-    values, both = merged(by_key(mine), by_key(theirs), began_with)
-    return _write({key: json.loads(text) for key, text in values.items() if text != "null"}), both
+    values, conflicts = merged(by_key(mine), by_key(theirs), original)
+    return _write({key: json.loads(text) for key, text in values.items() if text != "null"}), conflicts

@@ -3,35 +3,58 @@
 from __future__ import annotations
 
 import re
-from html import unescape
+from html.parser import HTMLParser
 
 import pytest
 
 from meshcron.domain.commands import PutJob, RunJob
 from meshcron.domain.model import Limits
 from meshcron.errors import NoLeader
-from meshcron.web.widgets.job_fields import typed
+from meshcron.web.widgets.job_fields import normalized
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Browser, Visit
 from tests.unit.web.test_pages import EVIL, page, words
 
-FIELD = re.compile(r'<input name="(\w+)" value="([^"]*)"|<textarea name="(\w+)"[^>]*>\n([^<]*)<')
-CHOICE = re.compile(r'<select name="(\w+)".*?<option value="([^"]*)" selected', re.DOTALL)
-HIDDEN = re.compile(r'<input type="hidden" name="(\w+)" value="([^"]*)">')
+
+class _Form(HTMLParser):
+    """Collects what a browser would submit (HTML standard, "constructing the entry list")."""
+
+    def __init__(self) -> None:
+        super().__init__()
+        self.values: dict[str, str] = {}
+        self._select = self._area = ""
+
+    def handle_starttag(self, tag: str, attrs: list[tuple[str, str | None]]) -> None:
+        given = {key: value or "" for key, value in attrs}
+        if tag == "input" and (given.get("type") != "checkbox" or "checked" in given):
+            self.values[given["name"]] = re.sub("[\r\n]", "", given["value"])
+        elif tag == "select":
+            self._select = given["name"]
+        elif tag == "option" and ("selected" in given or self._select not in self.values):
+            self.values[self._select] = given["value"]
+        elif tag == "textarea":
+            self._area = given["name"]
+
+    def handle_data(self, data: str) -> None:
+        if self._area:
+            self.values[self._area], self._area = re.sub("\r\n?", "\n", data).removeprefix("\n"), ""
 
 
 def fields(html: str) -> dict[str, str]:
-    """What a browser would send of the form on a page."""
-    html = html[html.index('<form class="editor"') :]
-    found = {one[0] or one[2]: one[1] or one[3] for one in FIELD.findall(html)}
-    return {
-        key: unescape(text) for key, text in (found | dict(CHOICE.findall(html)) | dict(HIDDEN.findall(html))).items()
-    }
+    """The values of the job form on a page."""
+    form = _Form()
+    form.feed(html[html.index('<form class="editor"') :].partition("</form>")[0])
+    return form.values
+
+
+def new_form(browser: Browser) -> dict[str, str]:
+    """A blank form in which the user has chosen all machines."""
+    return fields(page(browser, "/ui/new")) | {"on": "all"}
 
 
 def test_new_job(admin: Browser, cluster: FakeCluster) -> None:
     """A name, a command and a schedule are enough."""
-    form = fields(page(admin, "/ui/new"))
+    form = new_form(admin)
     answer = admin.post("/ui/new", **form | {"name": "a", "command": "echo 1", "schedule": "@daily"})
     assert (answer.status, answer.headers["Location"]) == (303, "/ui/jobs/a")
     job = cluster.views["a"].job
@@ -40,7 +63,7 @@ def test_new_job(admin: Browser, cluster: FakeCluster) -> None:
 
 def test_save_and_run(admin: Browser, cluster: FakeCluster) -> None:
     """The second button also runs the job once, and leads to that run."""
-    form = fields(page(admin, "/ui/new")) | {"name": "a", "command": "x", "schedule": "@daily", "do": "run"}
+    form = new_form(admin) | {"name": "a", "command": "x", "schedule": "@daily", "do": "run"}
     assert admin.post("/ui/new", **form).headers["Location"].startswith("/ui/runs/run-")
     put, run = (command for command, _ in cluster.commands)
     assert isinstance(put, PutJob)
@@ -50,36 +73,36 @@ def test_save_and_run(admin: Browser, cluster: FakeCluster) -> None:
 
 def test_wrong_schedule_comes_back(admin: Browser, cluster: FakeCluster) -> None:
     """The reason stands beside the field, a caret under the letter, and nothing that was typed is lost."""
-    form = fields(page(admin, "/ui/new")) | {"name": "a", "command": EVIL, "schedule": "0 60 * * *", "env": "A=1"}
+    form = new_form(admin) | {"name": "a", "command": EVIL, "schedule": "0 60 * * *", "env": "A=1"}
     answer = admin.post("/ui/new", **form)
     html = answer.body.decode()
     assert answer.status == 400
     assert "Minute 60 is above 59. Try: 0-59" in words(html)
     assert "0 60 * * *\n  ^</pre>" in html
-    assert typed(fields(html)) == typed(form)
+    assert normalized(fields(html)) == normalized(form)
     assert not cluster.views
 
 
 def test_error_opens_the_rest_of_the_form(admin: Browser) -> None:
     """What is wrong is not hidden."""
-    form = fields(page(admin, "/ui/new")) | {"name": "a", "command": "x", "schedule": "@daily", "env": "1A=2"}
+    form = new_form(admin) | {"name": "a", "command": "x", "schedule": "@daily", "env": "1A=2"}
     html = admin.post("/ui/new", **form).body.decode()
     assert "1A is not the name of a variable. Try: letters, digits and _" in words(html)
-    assert "<details open>" in html
+    assert re.findall(r"<details[^>]* open>\s*<summary>(\w+)", html) == ["Environment"]
 
 
 def test_name_that_is_taken(admin: Browser, cluster: FakeCluster) -> None:
     """A new job overwrites none."""
     cluster.add_job("a", command="old")
-    form = fields(page(admin, "/ui/new")) | {"name": "a", "command": "new", "schedule": "@daily"}
+    form = new_form(admin) | {"name": "a", "command": "new", "schedule": "@daily"}
     answer = admin.post("/ui/new", **form)
     assert answer.status == 412
-    assert "There is a job of this name already: a" in words(answer.body.decode())
+    assert "A job with this name already exists: a" in words(answer.body.decode())
     assert cluster.views["a"].job.command == "old"
 
 
 def test_edit_and_copy(admin: Browser, cluster: FakeCluster) -> None:
-    """Both keep what the form does not show."""
+    """Both keep the fields that the user did not touch."""
     cluster.add_job("a", limits=Limits(processes=7), command="one\ntwo")
     html = page(admin, "/ui/jobs/a/edit")
     answer = admin.post("/ui/jobs/a/edit", **fields(html) | {"timeout": "10m"})
@@ -99,8 +122,8 @@ def test_two_people_edit_a_job(admin: Browser, cluster: FakeCluster) -> None:
     answer = admin.post("/ui/jobs/a/edit", **mine)
     html = answer.body.decode()
     assert answer.status == 412
-    assert "Somebody else saved this job while you wrote." in words(html)
-    assert "Somebody else changed this, too. The stored value is: @hourly" in words(html)
+    assert "Another user saved this job while you were editing it." in words(html)
+    assert "Another user changed this field too. The saved value is: @hourly" in words(html)
     assert cluster.views["a"].job.schedule == "@hourly"
     assert admin.post("/ui/jobs/a/edit", **fields(html)).status == 303
     job = cluster.views["a"].job
@@ -123,21 +146,21 @@ def test_nobody_leads(admin: Browser, cluster: FakeCluster) -> None:
     cluster.fails = NoLeader("no majority of the voters")
     answer = admin.post("/ui/jobs/a/edit", **form)
     assert answer.status == 503
-    assert "No majority of the voters. Nothing that you typed is lost." in words(answer.body.decode())
-    assert typed(fields(answer.body.decode())) == typed(form)
+    assert "No majority of the voters. Your input is still in the form." in words(answer.body.decode())
+    assert normalized(fields(answer.body.decode()) | {"name": "a"}) == normalized(form | {"name": "a"})
 
 
 def test_preview(admin: Browser, cluster: FakeCluster) -> None:
     """When it would run, and where, before it is saved."""
-    form = fields(page(admin, "/ui/new")) | {"schedule": "@daily", "tags": "role=web", "on": "one", "do": "check"}
+    form = new_form(admin) | {"schedule": "@daily", "tags": "role=web", "on": "one", "do": "check"}
     said = words(admin.post("/ui/new", **form).body.decode())
     assert "every day, as in a crontab 00:00 Tue 1 Jan" in said
-    assert "It runs on one of agent1, agent2" in said
+    assert "Runs on one of agent1, agent2" in said
     said = words(admin.post("/ui/new", **form | {"tags": "role=gpu"}).body.decode())
-    assert "It runs on no machine: none that is online has role=gpu" in said
+    assert "Runs on no machine: none that is online has role=gpu" in said
     said = words(admin.post("/ui/new", **form | {"tags": "gpu"}).body.decode())
     assert "&#x27;gpu&#x27; is not a tag." in said
-    assert "The tags have an error" in said
+    assert "Invalid tags" in said
     assert not cluster.commands
 
 
@@ -159,7 +182,7 @@ def test_unknown_job(admin: Browser, path: str) -> None:
 
 def test_signed_out_meanwhile(admin: Browser) -> None:
     """The session has ended: the login leads back to the form."""
-    form = fields(page(admin, "/ui/new"))
+    form = new_form(admin)
     admin.cookie = ""
     answer = admin.post("/ui/new", **form)
     assert (answer.status, answer.headers["Location"]) == (303, "/ui/login?next=%2Fui%2Fnew")
@@ -172,3 +195,22 @@ def test_time_zone_of_a_new_job(visit: Visit, cluster: FakeCluster) -> None:
     assert fields(page(browser, "/ui/new"))["timezone"] == "Europe/Berlin"
     for path in ("/ui/new?from=a", "/ui/jobs/a/edit"):
         assert fields(page(browser, path))["timezone"] == ""
+
+
+def test_a_new_job_needs_an_answer_to_one_or_all(admin: Browser, cluster: FakeCluster) -> None:
+    """With several machines, a job must not run on all of them by accident. A copy keeps its own answer."""
+    form = fields(page(admin, "/ui/new")) | {"name": "a", "command": "x", "schedule": "@daily"}
+    response = admin.post("/ui/new", **form)
+    assert (response.status, cluster.views) == (400, {})
+    assert 'id="about-on" class="wrong">Choose whether the job runs on one machine or on all.' in response.body.decode()
+    assert admin.post("/ui/new", **form | {"on": "one", "tags": "role=web"}).status == 303
+    assert cluster.views["a"].job.tags == {"role": "web:1"}
+    assert fields(page(admin, "/ui/new?from=a"))["on"] == "one"
+
+
+def test_only_a_blank_form_proposes_the_browsers_zone(admin: Browser, cluster: FakeCluster) -> None:
+    """An empty time zone means UTC in a stored job, and in a form that comes back with an error."""
+    cluster.add_job("a")
+    pages = [page(admin, path) for path in ("/ui/new", "/ui/new?from=a", "/ui/jobs/a/edit")]
+    pages.append(admin.post("/ui/new", **new_form(admin)).body.decode())
+    assert ["data-propose-zone" in html for html in pages] == [True, False, False, False]

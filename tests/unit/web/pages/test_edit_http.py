@@ -4,33 +4,39 @@ from __future__ import annotations
 
 import pytest
 
-from tests.unit.web.pages.test_edit import fields
+from meshcron.api.schema.http_jobs import KEYS
+from tests.unit.web.pages.test_edit import fields, new_form
 from tests.unit.web.test_pages import EVIL, page
 
 URL = "http://127.0.0.1:9/"
 NEW = {"name": "a", "schedule": "@daily", "executor": "http"}
 
 
+def inputs(**values):
+    """Form values, with the members of the request under their full keys."""
+    return {f"executor_config.{key}" if key in KEYS else key: value for key, value in values.items()}
+
+
 def edit(admin, **changes):
-    assert admin.post("/ui/jobs/a/edit", **fields(page(admin, "/ui/jobs/a/edit")) | changes).status == 303
+    assert admin.post("/ui/jobs/a/edit", **fields(page(admin, "/ui/jobs/a/edit")) | inputs(**changes)).status == 303
 
 
 @pytest.mark.parametrize("is_previewed", [False, True])
 def test_a_new_http_job(admin, cluster, is_previewed):
     """The user has typed a command before choosing the request. The preview is shown before there is a URL."""
-    form = fields(page(admin, "/ui/new")) | NEW | {"command": "curl", "method": "PUT", "headers": "A: b\r\nC: d"}
+    form = new_form(admin) | NEW | inputs(command="curl", method="PUT", headers="A: b\r\nC: d")
     if is_previewed:
         html = admin.post("/ui/new", **form, do="check").body.decode()
         assert 'aria-invalid="true"' not in html
         form = fields(html)
-    assert admin.post("/ui/new", **form | {"url": URL, "body": f" {EVIL}\r\n", "expectCode": "204"}).status == 303
+    assert admin.post("/ui/new", **form | inputs(url=URL, body=f" {EVIL}\r\n", expectCode="204")).status == 303
     job = cluster.views["a"].job
     config = {"url": URL, "method": "PUT", "headers": '["A: b", "C: d"]', "body": f" {EVIL}\n", "expectCode": "204"}
     assert (job.executor, job.command, job.executor_config) == ("http", "", config)
-    assert fields(page(admin, "/ui/jobs/a/edit"))["body"] == config["body"]
+    assert fields(page(admin, "/ui/jobs/a/edit"))["executor_config.body"] == config["body"]
 
 
-def test_an_edit_keeps_what_the_form_does_not_show(admin, cluster):
+def test_an_edit_keeps_the_untouched_members(admin, cluster):
     config = {"url": URL, "body": "a\r\nb", "headers": '["A: b"]', "tlsRootCAsFile": "/ca.pem"}
     cluster.add_job("a", command="", executor="http", executor_config=config, timeout_us=10**6)
     edit(admin, headers="", method="POST", timeout="")
@@ -58,7 +64,7 @@ def test_a_command_and_a_request_replace_each_other(admin, cluster):
     ],
 )
 def test_an_error_is_shown_at_its_field(admin, cluster, field, text, error):
-    response = admin.post("/ui/new", **fields(page(admin, "/ui/new")) | NEW | {"url": URL, field: text})
+    response = admin.post("/ui/new", **new_form(admin) | NEW | inputs(**{"url": URL, field: text}))
     html = response.body.decode()
-    assert (response.status, fields(html)[field], cluster.views) == (400, text, {})
-    assert f'id="about-{field}" class="wrong">{error}' in html
+    assert (response.status, fields(html)[f"executor_config.{field}"], cluster.views) == (400, text, {})
+    assert f'id="about-executor_config.{field}" class="wrong">{error}' in html

@@ -9,7 +9,7 @@ from meshcron.api.schema.forms import job_patch
 from meshcron.domain.model import SECOND_US, History, Job, Limits
 from meshcron.domain.notices import NotifyRule
 from meshcron.errors import InvalidRequest
-from meshcron.web.widgets.job_fields import Texts, body, merged, prints, shown, typed
+from meshcron.web.widgets.job_fields import Texts, checksums, form_values, merged, normalized, patch
 
 SYSTEMS = ["linux", "linux", "darwin"]
 FULL = Job(
@@ -31,13 +31,14 @@ FULL = Job(
     history=History(runs=7, days=9),
     shell=False,
 )
-"""A job with things that the form does not show."""
+"""A job with many fields set."""
 
 
 def edited(job: Job, **changes: str) -> Job:
     """A job after somebody changed these fields of its form in a browser."""
-    sent = {key: text.replace("\n", "\r\n") for key, text in (shown(job) | changes).items()}
-    return job_patch(body(typed(sent), job, SYSTEMS), job)
+    sent = {key: text.replace("\n", "\r\n") for key, text in (form_values(job) | changes).items()}
+    sent |= {key.replace("__", "."): text for key, text in sent.items() if "__" in key}
+    return job_patch(patch(normalized(sent), job, SYSTEMS), job)
 
 
 def test_lock_is_a_field() -> None:
@@ -46,26 +47,26 @@ def test_lock_is_a_field() -> None:
     assert edited(edited(FULL, lock="db"), lock="") == FULL
 
 
-def test_when_not_to_run_and_who_is_told() -> None:
+def test_when_not_to_run_and_who_is_notified() -> None:
     """They are named, and taken away. What else the rule for notifications says stays."""
     when = {"blackout": "Mon-Fri 08:00-18:00\n\n22:00-06:00", "skip": "holidays, fair", "weeks": "2", "jitter": "10m"}
-    job = edited(replace(FULL, notify=NotifyRule(after=3)), notify="ops, me", **when)
+    job = edited(replace(FULL, notify=NotifyRule(after=3)), notify__to="ops, me", **when)
     assert (job.blackout, job.skip) == (("Mon-Fri 08:00-18:00", "22:00-06:00"), ("holidays", "fair"))
     assert (job.weeks, job.jitter) == (2, 600 * SECOND_US)
     assert job.notify == NotifyRule(to=("ops", "me"), after=3)
-    assert edited(job, notify="", **dict.fromkeys(when, "")) == replace(FULL, notify=NotifyRule(after=3))
+    assert edited(job, notify__to="", **dict.fromkeys(when, "")) == replace(FULL, notify=NotifyRule(after=3))
 
 
 def test_unchanged_form_changes_nothing() -> None:
     """Somebody opens the form and saves it."""
     for job in (FULL, Job(name="a", schedule="@daily", command="true", tags={"meshcron.os": "linux:1"})):
-        assert body(typed(shown(job)), job, SYSTEMS) == {}
+        assert patch(normalized(form_values(job)), job, SYSTEMS) == {}
         assert edited(job) == job
 
 
 def test_only_what_was_typed_changes() -> None:
-    """What the form does not show stays as it is, also a variable of several lines."""
-    after = edited(FULL, timeout="2h", env="A=2", retries="3", runs="8", secrets="TLS, KEY:file")
+    """The other fields stay as they are, and so does a variable of several lines."""
+    after = edited(FULL, timeout="2h", env="A=2", retries="3", history__runs="8", secrets="TLS, KEY:file")
     assert (after.timeout_us, after.retries, after.history) == (7200 * SECOND_US, 3, History(runs=8, days=9))
     assert after.env == {"A": "2", "TEXT": "one\ntwo"}
     assert after.secrets == {"TLS": "variable", "KEY": "file"}
@@ -75,7 +76,7 @@ def test_only_what_was_typed_changes() -> None:
 
 def test_emptied_field_is_at_its_default() -> None:
     """Somebody clears a field."""
-    after = edited(FULL, timeout="", env="", tags="", parent_jobs="", retry_delay="", timezone="", runs="")
+    after = edited(FULL, timeout="", env="", tags="", parent_jobs="", retry_delay="", timezone="", history__runs="")
     assert (after.timeout_us, after.retry_delay_us, after.timezone) == (0, 0, "")
     assert (after.env, after.tags, after.parent_jobs) == ({"TEXT": "one\ntwo"}, None, ())
     assert after.history == History(days=9)
@@ -96,7 +97,7 @@ def test_where_it_runs(on: str, tags: str, stored: dict[str, str] | None) -> Non
     """Everywhere, on one agent, or on a named one; the form shows it again as it was typed."""
     job = edited(Job(name="a", schedule="@daily", command="true"), on=on, tags=tags)
     assert job.tags == stored
-    assert (shown(job)["on"], shown(job)["tags"]) == (on, tags)
+    assert (form_values(job)["on"], form_values(job)["tags"]) == (on, tags)
 
 
 @pytest.mark.parametrize(
@@ -111,10 +112,10 @@ def test_wrong_text_names_its_field(field: str, text: str) -> None:
 
 def test_two_people_change_a_job() -> None:
     """Each change is kept; where both changed the same field, mine stands there and the field is named."""
-    given = shown(FULL)
+    given = form_values(FULL)
     mine: Texts = given | {"timeout": "3h", "schedule": "1 1 * * *"}
     theirs: Texts = given | {"retries": "5", "schedule": "2 2 * * *"}
-    both, fields = merged(mine, theirs, prints(given))
+    both, fields = merged(mine, theirs, checksums(given))
     assert both == given | {"timeout": "3h", "retries": "5", "schedule": "1 1 * * *"}
     assert fields == {"schedule"}
     assert merged(mine, theirs, "of another version")[0] == mine

@@ -13,7 +13,7 @@ from meshcron.web.widgets import job_yaml
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.jobs.test_job_sets import EVERY_FIELD
 from tests.unit.web.conftest import Browser
-from tests.unit.web.pages.test_edit import fields
+from tests.unit.web.pages.test_edit import fields, new_form
 from tests.unit.web.test_pages import page
 
 EDIT = "/ui/jobs/a/edit"
@@ -25,7 +25,7 @@ def checked(browser: Browser, form: dict[str, str], **typed: str) -> dict[str, s
 
 def test_each_writes_the_other(admin: Browser) -> None:
     """The job is not whole yet. What somebody typed keeps its spelling."""
-    form = checked(admin, fields(page(admin, "/ui/new")), timeout="90m")
+    form = checked(admin, new_form(admin), timeout="90m")
     assert (form["timeout"], form["yaml"]) == ("90m", "timeout: 1h30m\n")
     form = checked(admin, form, yaml="timeout: 2h # long\r\nnice: 3")
     assert (form["timeout"], form["yaml"]) == ("2h", "timeout: 2h # long\nnice: 3")
@@ -35,7 +35,7 @@ def test_each_writes_the_other(admin: Browser) -> None:
 
 def test_an_export_is_pasted(admin: Browser, cluster: FakeCluster) -> None:
     text = "jobs:\n- {name: a, schedule: '@daily', command: x, shell: false}"
-    assert admin.post("/ui/new", **fields(page(admin, "/ui/new")) | {"yaml": text}).status == 303
+    assert admin.post("/ui/new", **new_form(admin) | {"yaml": text}).status == 303
     assert cluster.views["a"].job == job_form({"name": "a", "schedule": "@daily", "command": "x", "shell": False})
 
 
@@ -61,12 +61,12 @@ def test_wrong_yaml_comes_back(admin: Browser, cluster: FakeCluster, text: str, 
     assert says in unescape(answer.body.decode())
 
 
-def test_two_people_change_what_only_the_yaml_shows(admin: Browser, cluster: FakeCluster) -> None:
+def test_two_people_change_the_yaml(admin: Browser, cluster: FakeCluster) -> None:
     cluster.add_job("a")
     form = fields(page(admin, EDIT))
     cluster.add_job("a", shell=False, nice=1)
     html = admin.post(EDIT, **form | {"yaml": form["yaml"] + "nice: 5\nretries: 2"}).body.decode()
-    assert "The stored value is: nice: 1" in html
+    assert "The saved value is: 1" in html
     assert admin.post(EDIT, **fields(html)).status == 303
     job = cluster.views["a"].job
     assert (job.shell, job.nice, job.retries) == (False, 5, 2)

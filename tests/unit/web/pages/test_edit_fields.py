@@ -1,0 +1,154 @@
+"""The job form has every field, and saving it changes only the fields that the user touched."""
+
+from __future__ import annotations
+
+import random
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.api.schema.forms import job_form, job_patch
+from meshcron.domain.job_fields import ALL_FIELDS
+from meshcron.domain.model import Job
+from meshcron.web.widgets.job_fields import form_values, normalized, patch
+from tests.browser.demo import DemoCluster
+from tests.unit.api.jobs.test_job_sets import EVERY_FIELD
+from tests.unit.web.conftest import Browser
+from tests.unit.web.pages.test_edit import fields, new_form
+from tests.unit.web.test_pages import page
+
+EDIT = "/ui/jobs/a/edit"
+BASE = {"name": "a", "schedule": "0 3 * * *", "command": "true"}
+
+AWKWARD: dict[str, list[Any]] = {
+    "command": [" a\n\tb \r\n", "\n\n</textarea>&amp;", "a\u2028b", "x\ry"],
+    "displayname": [" padded ", "null"],
+    "schedule": ["0 3 */2 * 1", " @daily "],
+    "crontab_days": [False],
+    "tags": [{"meshcron.os": "darwin:1"}, {"a=b": "c,", "z": "y:1"}, {"meshcron.host": "gone:1"}, {"a": "", "b": "'"}],
+    "env": [{"A": " x ", "B": "1\n2", "C": "a,b=c", "D": ""}],
+    "metadata": [{" k=": "v", "<<": "~", "n": "1.10"}],
+    "notify": [{"to": []}, {"on": [], "after": 2}, {"to": ["ops"], "on": ["late"]}],
+    "parameters": [[], ["none"]],
+    "payload": ["\r\n", "\n", " "],
+    "limits": [{"memory": 1_000_001}, {"memory": "2GiB", "processes": 3}],
+    "processors": [{"log": {}}, {"log": {"a": "é\n"}}],
+    "blackout": [[" Mon-Fri 08:00-18:00 ", "Sat,Sun"]],
+    "success_exit_codes": [[3, 0, 0]],
+    "retry_backoff": [1.0000001],
+    "timeout": ["1us", "1h0m0.5s"],
+    "weeks": [1],
+    "shell": [False],
+    "starts_at": ["2030-01-31T10:00:00.000001+05:45"],
+    "paused_until": ["9999-12-31T23:59:59Z"],
+    "executor_config": [{"mem_limit": "50MB", "custom": " x", "url": "unused"}],
+}
+"""Valid values that a text input or YAML could distort."""
+
+
+@pytest.fixture
+def cluster() -> DemoCluster:
+    """It has the real schedule parser, which decides whether `crontab_days` matters."""
+    return DemoCluster()
+
+
+def store(cluster: DemoCluster, body: dict[str, Any]) -> Job:
+    job = job_form(BASE | body)
+    cluster.add_job("a", **{name: getattr(job, name) for name in Job.__struct_fields__[1:]})
+    return cluster.views["a"].job
+
+
+def save(browser: Browser, *edits: dict[str, str]) -> None:
+    """Opens the form, makes each edit but the last with a preview, as edit.js does, and saves."""
+    form = fields(page(browser, EDIT))
+    for edit in edits[:-1]:
+        form = fields(browser.post(EDIT, **form | edit | {"do": "check"}).body.decode())
+    sent = {name: text.replace("\n", "\r\n") for name, text in (form | edits[-1]).items()}
+    assert browser.post(EDIT, **sent).status == 303
+
+
+def test_every_field_has_an_input(admin: Browser) -> None:
+    without_input = ALL_FIELDS.keys() - new_form(admin).keys()
+    assert without_input == {"paused_by", *(key for key, field in ALL_FIELDS.items() if field.members)}
+
+
+def test_every_field_can_be_entered() -> None:
+    """The values of a full job, entered into the form of another job, give the same job."""
+    full, other = job_form(EVERY_FIELD | {"name": "a"}), job_form(BASE)
+    entered = job_patch(patch(normalized(form_values(full)), other, []), other)
+    assert form_values(entered) == form_values(full)
+    inexact = ("command", "env", "payload", "tags", "executor_config")  # white space, or entries only in the YAML
+    assert replace(entered, **{name: getattr(full, name) for name in inexact}) == full
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", range(8))
+def test_untouched_fields_do_not_change(admin: Browser, cluster: DemoCluster, seed: int) -> None:
+    chance = random.Random(seed)
+    job = store(cluster, {key: values[seed % len(values)] for key, values in AWKWARD.items() if chance.random() < 0.9})
+    save(admin, {})
+    assert cluster.views["a"].job == job
+    save(admin, {"retries": "x"}, {"retries": "3"}, {"owner": "Ann"})
+    assert cluster.views["a"].job == replace(job, retries=3, owner="Ann")
+
+
+@pytest.mark.parametrize(
+    ("key", "stored", "added", "expected"),
+    [
+        ("env", {"A": " x ", "B": "1\n2", "C": "c"}, "\nD=d", {"A": " x ", "B": "1\n2", "C": "c", "D": "d"}),
+        ("metadata", {"a=b": "c", "d": "e"}, "\nf=g", {"a=b": "c", "d": "e", "f": "g"}),
+        ("tags", {"a=b": "c,"}, " d=e", {"a=b": "c,", "d": "e"}),
+        ("tags", {"meshcron.os": "darwin:1"}, " role=db", {"meshcron.os": "darwin:1", "role": "db"}),
+        ("blackout", [" Sat,Sun "], "\nMon", [" Sat,Sun ", "Mon"]),
+    ],
+)
+def test_untouched_entries_do_not_change(key: str, stored: Any, added: str, expected: Any) -> None:
+    job = job_form(BASE | {key: stored})
+    texts = form_values(job)
+    assert job_patch(patch(texts | {key: texts[key] + added}, job, []), job) == job_form(BASE | {key: expected})
+
+
+def test_a_missing_input_is_unchanged(admin: Browser, cluster: DemoCluster) -> None:
+    """The form was opened before an upgrade added the other inputs."""
+    job = store(cluster, {"nice": 3, "disabled": True, "notify": {"after": 2}})
+    assert admin.send(EDIT, revision=str(cluster.views["a"].revision), retries="2").status == 303
+    assert cluster.views["a"].job == replace(job, retries=2)
+
+
+@pytest.mark.parametrize(
+    ("schedule", "edits", "crontab_days"),
+    [
+        ("0 3 * * *", [{"schedule": "0 4 */2 * 1"}], True),
+        ("0 3 * * *", [{"schedule": "0 4 * * *"}], False),
+        ("0 3 * * *", [{"crontab_days": "false"}, {"schedule": "0 4 */2 * 1"}, {}], False),
+        ("0 3 */2 * 1", [{"schedule": "0 4 */2 * 1"}], False),
+        ("0 3 */2 * 1", [{"schedule": "0 "}, {"schedule": "0 4 * * 1"}, {"schedule": "0 4 */2 * 1"}, {}], False),
+        ("0 3 */2 * 1", [{"crontab_days": "true"}], True),
+    ],
+)
+def test_the_day_rule(admin: Browser, cluster: DemoCluster, schedule, edits, crontab_days) -> None:
+    """A new schedule works as in cron. A job that relies on Dkron's rule keeps it when its hour is changed."""
+    store(cluster, {"schedule": schedule})
+    save(admin, *edits)
+    assert cluster.views["a"].job.crontab_days is crontab_days
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "error"),
+    [
+        ("limits.memory", "much", "&#x27;much&#x27; is not a size"),
+        ("history.runs", "-1", "Is not between 1 and 100000"),
+        ("notify.on", "failure, boom", "&#x27;boom&#x27; is not known"),
+        ("retry_backoff", "1,5", "Must be a number"),
+        ("processors", "log", "Is not JSON"),
+        ("metadata", "team", "&#x27;team&#x27; is not NAME=VALUE"),
+        ("expires_at", "soon", "Is not a time"),
+    ],
+)
+def test_an_error_is_shown_at_its_input(admin: Browser, cluster: DemoCluster, name, text, error) -> None:
+    job = store(cluster, {})
+    response = admin.post(EDIT, **fields(page(admin, EDIT)) | {name: text})
+    html = response.body.decode()
+    assert (response.status, fields(html)[name], cluster.views["a"].job) == (400, text, job)
+    assert f'id="about-{name}" class="wrong">{error}' in html
