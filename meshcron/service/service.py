@@ -106,7 +106,7 @@ class Service:
         that refuses new jobs).
         """
         if not self.allows_new_jobs() and command.job.listed and self._catalog.named(command.job.name) is None:
-            raise SchedulesPaused("the whole cluster is paused, and takes no new jobs")
+            raise SchedulesPaused("the cluster is paused and does not accept new jobs")
         self._cluster.check_job(command)
         return await self._once_stopped(await self._write(command, key, JobResponse))
 
@@ -213,7 +213,7 @@ class Service:
                 outcome = await self._propose(command, key)
         except TimeoutError:
             raise OutcomeUnknown(
-                f"not seen committed within {COMMIT_WAIT_SECONDS:g} s; it may still take effect"
+                f"the change was not confirmed within {COMMIT_WAIT_SECONDS:g} s; it may still take effect"
             ) from None
         if isinstance(outcome, Exception):
             raise outcome
@@ -435,7 +435,7 @@ class Service:
         for member in self._cluster.member_views():
             if member.leader:
                 return member
-        raise NoLeader("nobody leads at the moment")
+        raise NoLeader("the cluster has no leader at the moment")
 
     def why_not_ready(self) -> str | None:
         """None when this agent can take writes, else the reason."""

@@ -114,7 +114,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         if not bad:
             return ""
         if len(bad) > NAMED_MAX:
-            return f"on {len(bad)} agents" if good else f"on all {len(bad)} agents"
+            return f"on {len(bad)} machines" if good else f"on all {len(bad)} machines"
         return f"on {', '.join(bad)}" + (f", not on {', '.join(good)}" if 0 < len(good) <= NAMED_MAX else "")
 
     @property

@@ -70,8 +70,8 @@ class Changes:
     def add(self, client: Subscriber) -> None:
         """Adds a subscriber. Raises NoEvents if there are too many."""
         if len(self._clients) >= self.clients_max:
-            why = f"{len(self._clients)} clients follow the events of this agent already"
-            raise NoEvents(why, "ask another agent, or ask for what you need every few seconds")
+            why = f"{len(self._clients)} clients are already subscribed to the events of this agent"
+            raise NoEvents(why, "connect to another agent, or poll the API instead")
         if not self._clients:
             self._look()
             self._changed.clear()  # what changed while nobody listened

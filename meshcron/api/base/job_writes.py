@@ -23,7 +23,7 @@ from meshcron.service.service import Service
 from meshcron.text import tag_warning
 from meshcron.text.times import instant_text
 
-HINT = 'the ETag that GET answered, with its quotes: "7"'
+HINT = 'the ETag that GET returned, with its quotes: "7"'
 
 _TAG = re.compile(r'(W/)?"([\x21\x23-\x7e\x80-\xff]*)"')
 _SEPARATOR = re.compile(r"[ \t]*(?:,[ \t]*)*")
@@ -49,9 +49,7 @@ def if_revision(headers: HTTPHeaders, stored: int = NO_JOB) -> int | None:
         return NO_JOB if only_new else None
     wanted = _revisions(headers, "If-Match", weak=False)
     if only_new or not wanted:
-        raise PreconditionFailed(
-            "no revision of a job fulfils If-Match and If-None-Match; send the ETag that GET answered"
-        )
+        raise PreconditionFailed("no revision can satisfy If-Match and If-None-Match; send the ETag that GET returned")
     return stored if stored in wanted else max(wanted)
 
 
@@ -218,4 +216,4 @@ async def _replace(handler: Handler, body: JsonObject, name: str | None, stored:
             return await edit(handler, stored.job.name, lambda job: forms.job_form(body, job, name), run_on_create=run)
         except UnknownJob:
             pass
-    raise PreconditionFailed("there is no such job, and If-Match wants one; leave it out to create the job")
+    raise PreconditionFailed("the job does not exist, but If-Match requires it; omit the header to create the job")

@@ -97,7 +97,7 @@ class ImportPlan:
         if not isinstance(text, str):
             raise InvalidRequest("crontab", "is missing", "the text of the crontab")
         if text.count("\n") > LINES_MAX:
-            raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "send it in pieces")
+            raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "split the crontab")
         crontab.refuse_anacrontab(text)
         self._context = context
         self._text = text.encode(errors="replace").decode()
@@ -124,13 +124,13 @@ class ImportPlan:
         if ignored:
             of_file.append(f"does not run today, but will in meshcron: cron ignores this file, because {ignored}")
         elif "\r\n" in self._text:
-            of_file.append("cron takes a Windows line end for a part of the command; meshcron drops it")
+            of_file.append("cron treats a Windows line ending as part of the command; meshcron removes it")
         found: list[Planned] = []
         async for line in paced(lines):
             try:
                 found.append(self._line(line, of_file, misread.get(line.number)))
             except InvalidRequest as error:  # such as a job for 31 February, which cron takes and never runs
-                found.append(Planned(line.number, "error", {}, (f"meshcron does not take this job: {error}",)))
+                found.append(Planned(line.number, "error", {}, (f"meshcron cannot import this job: {error}",)))
         return found
 
     async def store(self, lines: Iterable[Planned], caller: Caller) -> list[Planned]:
@@ -155,10 +155,10 @@ class ImportPlan:
             why = "commented out: remove the # to import it" if line.kind == "off" else line.why
             return Planned(line.number, "left" if line.kind == "idle" else line.kind, {}, (why,) if why else ())
         if not origin.user and SYSTEM_SCRIPTS.search(line.command):
-            return Planned(line.number, "left", {}, ("a job of the system itself: leave it to cron",))
+            return Planned(line.number, "left", {}, ("a system maintenance job: leave it to cron",))
         body, remarks = _job(line, origin)
         if origin.user and re.match(r"(root|www-data|nobody)\s", line.command):
-            remarks.append("the command begins with a user: for a system crontab say --system, or name no user")
+            remarks.append("the command begins with a user: for a system crontab, use --system or leave the user empty")
         same = self._same(body)
         if not same and misread and (same := self._same(_job(misread, origin)[0])):
             why = f"{same.name} was imported by Debian's rules and differs from this line. Delete it and import again"
@@ -234,7 +234,7 @@ def _origin(context: Context, body: JsonObject) -> CrontabOrigin:
 def _hindrance(user: str, origin: CrontabOrigin) -> str:
     """Why meshcron cannot run a job of this user there; "" = it can."""
     if not origin.own_user:
-        return f"the cluster has no agent named {origin.agent}"
+        return f"the cluster has no machine named {origin.agent}"
     if user == origin.own_user:
         return ""
     if origin.own_user != "root":
@@ -259,11 +259,11 @@ def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
     }
     if zone := line.env.get("CRON_TZ"):
         if origin.debian:
-            remarks.append(f"Debian's cron does not obey CRON_TZ={zone}: the job keeps the time zone of the machine")
+            remarks.append(f"Debian's cron ignores CRON_TZ={zone}: the job keeps the time zone of the machine")
         else:
             body["timezone"] = zone
     if "TZ" in env:
-        remarks.append("TZ counts for the command and not for the schedule, as in cron")
+        remarks.append("TZ applies to the command and not to the schedule, as in cron")
     if "RANDOM_DELAY" in line.env and not origin.debian:
         remarks.append("the job starts without RANDOM_DELAY. Try: meshcron set NAME --jitter 10m")
     if env.get("HOME"):
@@ -278,7 +278,7 @@ def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
     if env:
         body["env"] = env
     if any("$" in value for value in env.values()):
-        remarks.append("cron does not replace $NAME in a setting, and neither does meshcron")
+        remarks.append("cron does not expand $NAME in a setting, and neither does meshcron")
     user = origin.user or line.user
     if user != (origin.own_user or "root"):
         body["run_as_user"] = user

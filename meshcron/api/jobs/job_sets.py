@@ -215,7 +215,7 @@ class JobSet:
         self._service.check_job(PutJob(job=job, from_file=True))
         self._check_resources(job)
         if view is None and not self._service.allows_new_jobs():
-            raise InvalidRequest("name", "the whole cluster is paused, and takes no new jobs", "meshcron resume")
+            raise InvalidRequest("name", "the cluster is paused and does not accept new jobs", "meshcron resume")
         if view and not view.job.crontab_days:
             job = as_stored(job, self._service)
         for parent in job.parent_jobs:
@@ -239,8 +239,8 @@ class JobSet:
         """Notes an error for each job in a dependency cycle."""
         for name, wanted in self._jobs.items():
             if name in self._ancestors(name):
-                why = "the job would run after itself, by way of others"
-                error = InvalidRequest("parent_jobs", why, "remove one link of the circle")
+                why = "the job would depend on itself through other jobs"
+                error = InvalidRequest("parent_jobs", why, "remove one dependency of the cycle")
                 self.errors.append(_wrong(wanted.at, {"name": name}, error))
 
     def _ancestors(self, name: str) -> set[str]:
@@ -295,7 +295,7 @@ def _bodies(value: object) -> list[JsonObject]:
     if not isinstance(value, list):
         raise InvalidRequest("jobs", f"must be an array, not {kind(value)}", "[{...}, ...]")
     if len(value) > SET_MAX:
-        raise TooLarge("jobs", f"holds more than {SET_MAX} jobs", f"send at most {SET_MAX} at once")
+        raise TooLarge("jobs", f"has more than {SET_MAX} jobs", f"send at most {SET_MAX} at once")
     for at, item in enumerate(value):
         if not isinstance(item, dict):
             raise InvalidRequest(f"jobs.{at}", f"must be an object, not {kind(item)}", "{...}")

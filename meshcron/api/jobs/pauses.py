@@ -105,7 +105,7 @@ def _target(body: JsonObject) -> tuple[Sequence[str], str]:
     tag = fields.line()(body.get("tag") or "", "tag")
     key, equals, value = tag.partition("=")
     if tag and not (key.strip() and equals and value.strip()):
-        raise InvalidRequest("tag", "is not a tag with its value", '"role=web"')
+        raise InvalidRequest("tag", "must have the form KEY=VALUE", '"role=web"')
     if jobs and tag:
         raise InvalidRequest("tag", "cannot be used together with jobs", "send one of the two")
     return jobs, tag

@@ -28,8 +28,8 @@ JOBS_MAX = 1000
 
 CONCURRENT_WRITES = 25
 
-HOW = "save the answer of GET /v1/jobs, and send it with curl -F file=@backup.json"
-EXPORTS = "meshcron apply takes the files of meshcron export"
+HOW = "save the response of GET /v1/jobs, and send it with curl -F file=@backup.json"
+EXPORTS = "for files from meshcron export, use meshcron apply"
 
 
 class BackupJson(TypedDict):
@@ -100,7 +100,7 @@ def _items(file: bytes) -> list[msgspec.Raw]:
     except ValueError as error:
         raise InvalidRequest("file", str(error), SAVE_AS_UTF_8) from None
     if len(items) > JOBS_MAX:
-        raise TooLarge("file", f"holds more than {JOBS_MAX} jobs", "split the file, or use meshcron apply")
+        raise TooLarge("file", f"has more than {JOBS_MAX} jobs", "split the file, or use meshcron apply")
     return items
 
 

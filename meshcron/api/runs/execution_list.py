@@ -85,7 +85,9 @@ def _sorted(read: Read, name: str, page: Paging, limit: int | None) -> Listing[E
         raise InvalidRequest("_sort", "is not a column to sort by", "one of id, " + ", ".join(COLUMNS))
     found, total = read(0, SORTED_MAX)
     if total > SORTED_MAX:
-        raise InvalidRequest("_sort", f"sorts at most {SORTED_MAX} executions, of {total}", "_sort=started_at")
+        raise InvalidRequest(
+            "_sort", f"supports at most {SORTED_MAX} executions, but there are {total}", "_sort=started_at"
+        )
     shown = [execution_json(each, name, output_limit=limit) for each in found]
     column: Callable[[ExecutionJson], Any] = itemgetter(page.sort)  # all of one type
     shown.sort(key=column, reverse=page.descending)

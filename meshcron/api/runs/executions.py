@@ -99,7 +99,7 @@ class HistoryHandler(Handler):
         service, query = self.context.service, self.query
         page = query.page(execution_list.NATURAL, descending=True)
         if not page.descending:
-            raise InvalidRequest("_order", "is DESC for a history", "narrow it with since and until")
+            raise InvalidRequest("_order", "must be DESC for the history", "narrow it with since and until")
         most = min(HISTORY_DEFAULT if page.length is None else page.length, HISTORY_MAX)
         filters = history_filters(service, query)
         if filters.get("status") is Status.ARMED:

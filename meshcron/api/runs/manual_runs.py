@@ -80,7 +80,7 @@ class ExecHandler(Handler):
     def _chosen(self, body: JsonObject) -> tuple[str, ...]:
         """The agents that the body names; none where it has tags or wants all. Raises InvalidRequest."""
         for key in body.keys() - TAKEN:
-            raise InvalidRequest(printable(key), "is not known here", f"known are {', '.join(sorted(TAKEN))}")
+            raise InvalidRequest(printable(key), "is an unknown field", f"one of {', '.join(sorted(TAKEN))}")
         if [bool(body.get(key)) for key in WHERE].count(True) != 1:
             hint = '"agents": ["web2"], "tags": {"role": "web"}, or "all": true'
             raise InvalidRequest("agents", "give exactly one of agents, tags or all", hint)
@@ -98,9 +98,9 @@ class ExecHandler(Handler):
         members = self.context.service.members()
         if not any(has_tags(wanted, each.tags, each.facts) for each in members if each.status != LEFT):
             asked = ", ".join(f"{key}={value}" for key, value in wanted.items())
-            raise InvalidRequest("tags", f"no agent has {printable(asked)}", '"meshcron members" shows their tags')
+            raise InvalidRequest("tags", f"no machine has {printable(asked)}", '"meshcron members" shows their tags')
         if agents := body.get("agents"):
-            # A later run that names no agents must not run everywhere. A tag with several names matches no agent.
+            # A later run that must name at least one machines must not run everywhere. A tag with several names matches no agent.
             job = replace(job, tags={f"{FACT_PREFIX}host": ",".join(agents_of(agents))})
         return replace(job, history=History(runs=HISTORY_RUNS_MAX))
 
@@ -116,5 +116,5 @@ def agents_of(value: object) -> tuple[str, ...]:
     """The names of agents in a body, each once. Raises InvalidRequest."""
     named = fields.items(value, "agents", fields.line()) if value is not None else ()
     if not named or "" in named:
-        raise InvalidRequest("agents", "names no agent", 'e.g. "agents": ["web2"]')
+        raise InvalidRequest("agents", "must name at least one machine", 'e.g. "agents": ["web2"]')
     return tuple(dict.fromkeys(named))

@@ -75,7 +75,7 @@ async def edit_job(
             if required is not None:
                 raise
         await asyncio.sleep(EDIT_RETRY_SECONDS)
-    raise Conflict("name", f"the job {name!r} is being changed by somebody else", "try again")
+    raise Conflict("name", f"the job {name!r} is being changed by another request", "try again")
 
 
 async def set_disabled(service: Service, caller: Caller, name: str, *, disabled: bool, key: str = "") -> JobResponse:
@@ -115,9 +115,9 @@ async def acknowledge(
         raise UnknownJob(name)
     failed = next((run for run in job_cache.runs(state, now_us) if run.status in FAILURES), None)
     if job_cache.result(state) not in FAILURES or failed is None:
-        raise Conflict("name", f"the last run of {name!r} did not fail", "nothing has to wait")
+        raise Conflict("name", f"the last run of {name!r} did not fail", "there is no failure to acknowledge")
     if run_id not in {"", failed.run_id}:
-        raise Conflict("run_id", "another run has failed since", f"look at {failed.run_id}")
+        raise Conflict("run_id", "another run has failed since", f"check the run {failed.run_id} first")
     seen = Seen(failed.run_id, caller.actor, now_us, state.last_error_wall_us, state.last_success_wall_us)
     return await edit_job(service, caller, name, lambda job: with_seen(job, seen), precondition=precondition, key=key)
 

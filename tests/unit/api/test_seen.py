@@ -48,12 +48,16 @@ def test_another_failure_came_in_between(admin: Client, cluster: FakeCluster, fa
     """Who looked at the older one hears of the newer one."""
     newer = fail(cluster)
     answer = admin("POST", "/v1/jobs/backup/seen", {"run_id": failed})
-    assert (answer.status, answer.error["field"], answer.error["hint"]) == (409, "run_id", f"look at {newer}")
+    assert (answer.status, answer.error["field"], answer.error["hint"]) == (
+        409,
+        "run_id",
+        f"check the run {newer} first",
+    )
     assert admin("POST", "/v1/jobs/backup/seen").json["seen"]["run_id"] == newer
 
 
 def test_nothing_failed(admin: Client, cluster: FakeCluster) -> None:
-    """Then nothing has to wait."""
+    """There is no failure to acknowledge."""
     cluster.note_end("backup", "success", cluster.add_execution("backup").finished_wall_us)
     assert admin("POST", "/v1/jobs/backup/seen").status == 409
     assert admin("POST", "/v1/jobs/none/seen").status == 404

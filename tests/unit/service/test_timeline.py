@@ -118,8 +118,8 @@ def test_where_it_failed() -> None:
 
     assert said("failed") == "on a0"
     assert said("failed", "success") == "on a0, not on a1"
-    assert said("failed", "failed", "lost") == "on all 3 agents"
-    assert said("failed", "failed", "lost", "success") == "on 3 agents"
+    assert said("failed", "failed", "lost") == "on all 3 machines"
+    assert said("failed", "failed", "lost", "success") == "on 3 machines"
     assert said("success") == ""
 
 

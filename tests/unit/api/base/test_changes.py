@@ -210,7 +210,7 @@ def test_many_clients_are_told_piece_by_piece() -> None:
         scene.changes.clients_max = len(more) + 1
         for one in more:
             scene.changes.add(one)
-        with pytest.raises(NoEvents, match="101 clients follow"):
+        with pytest.raises(NoEvents, match="101 clients are already subscribed"):
             scene.changes.add(Listener())
         scene.changes.written([scene.run()])
         scene.changes.turn()

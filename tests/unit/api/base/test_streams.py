@@ -32,7 +32,7 @@ def test_https_to_the_http_port(admin: Client) -> None:
     gave HTTP response to HTTPS client", curl says "wrong version number"."""
     answer = answer_of(admin.bytes(hello()))
     assert (answer.status, answer.error["code"]) == (400, "invalid_request")
-    assert "http, not https" in answer.error["message"]
+    assert "HTTP, not HTTPS" in answer.error["message"]
     with pytest.raises(ssl.SSLError, match=r"(?i)wrong.version.number"):
         http.client.HTTPSConnection("127.0.0.1", admin.port, timeout=20).request("GET", "/health")
 
@@ -66,7 +66,7 @@ def test_http_to_the_https_port(
     server = asyncio.run_coroutine_threadsafe(listen(), loop).result(20)
     try:
         answer = Client(server.port)("GET", "/health")
-        assert (answer.status, answer.error["message"]) == (400, "request: this port speaks https, not http")
+        assert (answer.status, answer.error["message"]) == (400, "request: this port serves HTTPS, not HTTP")
         trusting = ssl.create_default_context(cafile=certificate)
         connection = http.client.HTTPSConnection("localhost", server.port, timeout=20, context=trusting)
         connection.request("GET", "/health")

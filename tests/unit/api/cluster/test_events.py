@@ -83,8 +83,8 @@ def test_too_many(port: int, admin: Client, changes: Changes) -> None:
     stream = follow(port)
     answer = admin("GET", "/v1/events")
     assert (answer.status, answer.error["code"]) == (503, "no_events")
-    assert answer.error["message"] == "1 clients follow the events of this agent already"
-    assert "ask another agent" in answer.error["hint"]
+    assert answer.error["message"] == "1 clients are already subscribed to the events of this agent"
+    assert "connect to another agent" in answer.error["hint"]
     stream.close()
     deadline = time.monotonic() + 10
     while admin("HEAD", "/v1/events").status != 200 or changes.count:
