@@ -16,7 +16,7 @@ FAILED = 4
 
 
 class MemberView(Struct, frozen=True, kw_only=True):
-    """A member as the API shows it: committed facts and what this agent knows of its health."""
+    """A member as the API shows it: its committed attributes, and its health as this agent sees it."""
 
     node_id: str
     name: str
@@ -32,21 +32,21 @@ class MemberView(Struct, frozen=True, kw_only=True):
     running: int
     clock_skew_ms: int = 0
     url: str = ""
-    """The address of its API and its web page, without a slash at the end; "" = only its own machine reaches them."""
+    """The address of its API and its web page, without a slash at the end; "" = it listens only on loopback."""
     condition: Condition | None = None
-    """None if this agent never heard the member, or the member has an older version."""
+    """None if no heartbeat of the member has arrived, or the member has an older version."""
     silent_us: int | None = None
-    """How long ago this agent heard the member last. None = never since its own start."""
+    """The age of the member's last heartbeat. None = none has arrived since this agent started."""
     protocol: int = 0
-    """The highest protocol that it speaks; 0 = this agent never heard it."""
+    """The highest protocol version that it supports; 0 = unknown."""
     gates: tuple[tuple[str, int], ...] = ()
-    """The hosts and the port of its gate, the best address first."""
+    """The addresses at which it accepts join requests, the preferred one first."""
     assigned_tags: dict[str, str] = {}
     """Those of `tags` that admins have assigned."""
 
 
 def fitting(tags: Mapping[str, str] | None, members: Iterable[MemberView]) -> list[MemberView]:
-    """The members that are alive and have the tags of a job."""
+    """The online members that have the tags of a job."""
     wanted = without_counts(tags)
     return [one for one in members if one.status == ALIVE and has_tags(wanted, one.tags, one.facts)]
 
@@ -64,7 +64,7 @@ class AgentView(Struct, frozen=True, kw_only=True):
     protocol: int
     """The protocol version of the cluster (protocol.py)."""
     leader: str
-    """Name of the leader, "" when nobody leads."""
+    """Name of the leader, "" if there is none."""
     commit_index: int
     applied_index: int
     jobs: int
@@ -73,8 +73,8 @@ class AgentView(Struct, frozen=True, kw_only=True):
     encrypted: bool
     started_wall_us: int
     last_backup_wall_us: int = 0
-    """When the last complete backup was taken; 0 = never, or this agent does not hold the log."""
+    """When the last complete backup was taken; 0 = never, or this agent is not a replica."""
     warnings: tuple[str, ...] = ()
-    """What the operator should know, e.g. that the API is open."""
+    """Warnings for the operator, such as that authentication is off."""
     refused: Mapping[tuple[str, str], int] = {}
     """How many connections or messages were refused since the start: (where, why) -> count."""

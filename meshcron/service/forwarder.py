@@ -28,7 +28,7 @@ ADDRESS_HEADER = "X-Meshcron-Address"
 
 
 class ForwardedResponse(Struct, frozen=True):
-    """Another agent's answer to a forwarded request."""
+    """Another agent's response to a forwarded request."""
 
     status: int
     headers: Mapping[str, str]
@@ -39,13 +39,13 @@ class Forwarder(Protocol):
     """Forwards writes to the leader, and reads of output to the agent that ran the command."""
 
     def knows_tokens(self) -> bool:
-        """Whether this agent holds the log. Without the log it cannot check tokens or answer requests itself."""
+        """Whether this agent is a replica. Other agents cannot check tokens or serve requests themselves."""
 
     def is_own_token(self, secret: str) -> bool:
         """Whether this is the local token of this agent."""
 
     def where(self) -> str:
-        """Node id of the agent that takes writes, "" = this one. Raises NoLeader."""
+        """The node id of the agent that accepts writes, "" = this one. Raises NoLeader."""
 
     async def ask(
         self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes

@@ -26,10 +26,10 @@ RUNS_MAX = 200
 """How many executions of a job are read at once. By default a job keeps 100 runs."""
 
 JOBS_MAX = 500
-"""Jobs whose runs or ticks are remembered: about 30 kB each."""
+"""How many jobs have their runs or ticks cached: about 30 kB each."""
 
 LONG_PASTS_MAX = 60
-"""Jobs whose older runs are remembered, too: about 300 kB each, for a run each minute."""
+"""How many jobs also have their older runs cached: about 300 kB for a job that runs every minute."""
 
 SCHEDULES_MAX = 10_000
 
@@ -39,14 +39,14 @@ TICKS_MAX = 100
 spaced ticks need only the first few."""
 
 QUARTER_US = 15 * MINUTE_US
-"""Width of a bar in the line under the menu."""
+"""The interval in which executions are counted for the activity chart."""
 
 SETTLED_US = 2 * QUARTER_US
 """After this time the execution count of a quarter hour hardly changes."""
 
 
 class ComingTicks(Struct, frozen=True):
-    """A schedule in words, and its coming ticks."""
+    """A schedule in words, and its upcoming ticks."""
 
     words: str
     ticks: tuple[int, ...]
@@ -82,7 +82,7 @@ class Older(Struct, frozen=True):
 
 
 class JobCache:
-    """The jobs of one agent's cluster, as the pages and the API show them."""
+    """Cached views of the jobs, shared by the web pages and the API."""
 
     def __init__(self, service: Service, last_runs: LastRuns) -> None:
         self.service = service
@@ -98,62 +98,62 @@ class JobCache:
 
     def jobs(self) -> Sequence[JobAttributes]:
         """Every job, by name."""
-        return self._looked()[0]
+        return self._scan()[0]
 
     def needing(self) -> Sequence[JobAttributes]:
-        """Enabled jobs whose last run failed: somebody has to look at them. The latest failure first."""
-        return self._looked()[1]
+        """The jobs that need attention, the latest failure first."""
+        return self._scan()[1]
 
-    def _looked(self) -> tuple[Sequence[JobAttributes], Sequence[JobAttributes]]:
+    def _scan(self) -> tuple[Sequence[JobAttributes], Sequence[JobAttributes]]:
         """All jobs, and the jobs that need attention. Scans the jobs again only when the log index has changed."""
         index = self.service.index(), self.service.index_on_disk()
         if (known := self._jobs.get(None, index)) is None:
             found = self.service.all_job_attributes()
-            needing = [facts for facts in found if self.needs_attention(facts)]
-            known = self._jobs.put(None, index, (found, sorted(needing, key=lambda facts: -facts.last_error_wall_us)))
+            needing = [attrs for attrs in found if self.needs_attention(attrs)]
+            known = self._jobs.put(None, index, (found, sorted(needing, key=lambda attrs: -attrs.last_error_wall_us)))
         return known
 
-    def state(self, facts: JobAttributes) -> str:
+    def state(self, attrs: JobAttributes) -> str:
         """The state of a job in a word (web/widgets/states.py)."""
-        if self.service.job_status(facts) == "running":
+        if self.service.job_status(attrs) == "running":
             return "running"
-        if facts.job.disabled:
+        if attrs.job.disabled:
             return "disabled"
-        return self.result(facts) or "new"
+        return self.result(attrs) or "new"
 
-    def result(self, facts: JobAttributes) -> str:
+    def result(self, attrs: JobAttributes) -> str:
         """The result of a job's last run; "" before the first. A later skip shows unless that run failed."""
-        status = self.last_runs.of(facts).status
-        return facts.last_status if facts.last_status == "skipped" and status not in FAILURES else status
+        status = self.last_runs.of(attrs).status
+        return attrs.last_status if attrs.last_status == "skipped" and status not in FAILURES else status
 
-    def needs_attention(self, facts: JobAttributes) -> bool:
+    def needs_attention(self, attrs: JobAttributes) -> bool:
         """Whether a job is enabled, its last run failed, and nobody has acknowledged the failure."""
-        return not facts.job.disabled and self.result(facts) in FAILURES and seen_of(facts) is None
+        return not attrs.job.disabled and self.result(attrs) in FAILURES and seen_of(attrs) is None
 
     async def load_results(self) -> None:
-        """Reads the results that `needing` will ask for, so that the loop can schedule in between."""
-        async for facts in paced(
+        """Loads the results that `needing` uses, without blocking the event loop."""
+        async for attrs in paced(
             [one for one in self.service.all_job_attributes() if not self.last_runs.is_known(one)]
         ):
-            if self.service.job_attributes(facts.job.name) is not None:
-                self.last_runs.of(facts)
+            if self.service.job_attributes(attrs.job.name) is not None:
+                self.last_runs.of(attrs)
 
-    def runs(self, facts: JobAttributes, now_us: int) -> list[RunSummary]:
+    def runs(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
-        name = facts.job.name
-        made_of = (facts.uid, facts.success_count, facts.error_count, facts.last_status, facts.next_wall_us, facts.job)
-        known = None if facts.open_ids else self._runs.get(name, made_of)
+        name = attrs.job.name
+        made_of = (attrs.uid, attrs.success_count, attrs.error_count, attrs.last_status, attrs.next_wall_us, attrs.job)
+        known = None if attrs.open_ids else self._runs.get(name, made_of)
         if known is not None:
             return known
-        found = runs_of(self.executions(facts, 0), now_us)
-        return self._runs.put(name, made_of, [_as_seen(run, facts) for run in found])
+        found = runs_of(self.executions(attrs, 0), now_us)
+        return self._runs.put(name, made_of, [_as_seen(run, attrs) for run in found])
 
-    def executions(self, facts: JobAttributes, offset: int) -> list[Execution]:
+    def executions(self, attrs: JobAttributes, offset: int) -> list[Execution]:
         """RUNS_MAX executions of a job, newest first."""
-        return self.service.executions(facts.job.name, newest_first=True, offset=offset, limit=RUNS_MAX)[0]
+        return self.service.executions(attrs.job.name, newest_first=True, offset=offset, limit=RUNS_MAX)[0]
 
     def whole_run(self, some: Sequence[Execution], agent: str = "") -> Sequence[Execution]:
-        """All executions of a run of which a filter has found `some`; with `agent`, those on that machine.
+        """All executions of the run that `some` belong to; with `agent`, only those on that machine.
 
         The result of a run must not be computed from a part of it.
         """
@@ -162,14 +162,14 @@ class JobCache:
         except UnknownExecution:  # it was just pruned
             return some
 
-    def lacks_some(self, facts: JobAttributes) -> bool:
-        """Whether older executions of a job are gone from its history."""
-        _, kept = self.service.executions(facts.job.name, newest_first=True, limit=1)
-        return facts.success_count + facts.error_count > kept
+    def lacks_some(self, attrs: JobAttributes) -> bool:
+        """Whether older executions of a job have been pruned."""
+        _, kept = self.service.executions(attrs.job.name, newest_first=True, limit=1)
+        return attrs.success_count + attrs.error_count > kept
 
-    def begun(self, facts: JobAttributes, now_us: int) -> list[RunSummary]:
+    def begun(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, except those that are only armed."""
-        return [run for run in self.runs(facts, now_us) if run.has_begun]
+        return [run for run in self.runs(attrs, now_us) if run.has_begun]
 
     def ahead(self, job: Job, until_us: int) -> ComingTicks:
         """A job's schedule in words, with its ticks until `until_us`, but at most TICKS_MAX."""
@@ -180,39 +180,39 @@ class JobCache:
         return known
 
     def is_frequent(self, job: Job) -> bool:
-        """Whether a job runs every few minutes. Jobs with the same schedule share the answer."""
+        """Whether a job runs every few minutes. The result is cached by schedule."""
         schedule = (job.schedule, job.timezone)
         known = self._frequent.get(schedule)
         return self._frequent.put(schedule, None, self._explained(job, 0).is_frequent) if known is None else known
 
-    def coming(self, facts: JobAttributes, now_us: int, until_us: int) -> Sequence[int]:
+    def coming(self, attrs: JobAttributes, now_us: int, until_us: int) -> Sequence[int]:
         """The ticks of a job between `now_us` and `until_us`."""
-        next_us = facts.next_wall_us
-        if facts.job.disabled or not next_us or next_us >= until_us:
+        next_us = attrs.next_wall_us
+        if attrs.job.disabled or not next_us or next_us >= until_us:
             return []
-        if (real := self.service.coming(facts.job, TICKS_MAX)) is not None:
+        if (real := self.service.coming(attrs.job, TICKS_MAX)) is not None:
             return [tick for tick in real if now_us < tick < until_us]
-        ticks = self.ahead(facts.job, until_us).between(now_us, until_us)
-        if ticks and "@every" in facts.job.schedule:
+        ticks = self.ahead(attrs.job, until_us).between(now_us, until_us)
+        if ticks and "@every" in attrs.job.schedule:
             # `@every` counts from the creation of the job, and the schedule does not contain that time.
             step_us = ticks[1] - ticks[0] if len(ticks) > 1 else until_us
             ticks = range(next_us, until_us, step_us)
         return ticks[bisect_left(ticks, next_us) :] or [next_us]
 
-    def next_ticks(self, facts: JobAttributes, now_us: int, count: int) -> list[int]:
+    def next_ticks(self, attrs: JobAttributes, now_us: int, count: int) -> list[int]:
         """The next ticks of a job, however far away."""
-        next_us = facts.next_wall_us
-        if facts.job.disabled or not next_us:
+        next_us = attrs.next_wall_us
+        if attrs.job.disabled or not next_us:
             return []
-        if (real := self.service.coming(facts.job, count)) is not None:
+        if (real := self.service.coming(attrs.job, count)) is not None:
             return list(real)
-        ahead = self.ahead(facts.job, now_us)
+        ahead = self.ahead(attrs.job, now_us)
         step_us = ahead.step_us
         if step_us:
             return [next_us + at * step_us for at in range(count)]
         later = [tick for tick in ahead.ticks if tick > max(now_us, next_us)]
         if len(later) < count - 1 and not ahead.complete:
-            found = self._explain(facts.job, count)
+            found = self._explain(attrs.job, count)
             later = [tick for tick in found.next_wall_us if tick > next_us]
         return [next_us, *later][:count]
 
@@ -229,26 +229,26 @@ class JobCache:
                 count = min(TICKS_MAX, (until_us - ticks[0]) // step_us + TICKS_FEW)
                 ticks = self._explain(job, count).next_wall_us
             return ComingTicks(found.words, ticks)
-        except MeshcronError:  # an older agent took a schedule that this one refuses
+        except MeshcronError:  # an older agent accepted a schedule that this one rejects
             return ComingTicks(job.schedule, (), complete=True)
 
     def _explain(self, job: Job, count: int) -> Explained:
         return self.service.explain(job.schedule, job.timezone, job.name, count, crontab_days=job.crontab_days)
 
     def mended(self, run: RunSummary, name: str) -> RunSummary:
-        """Marks a failed run as mended if a later run succeeded, or if a user marked the failure as seen."""
-        facts = self.service.job_attributes(name)
-        if facts is None or run.status not in FAILURES:
+        """Marks a failed run as resolved if a later run succeeded or a user acknowledged the failure."""
+        attrs = self.service.job_attributes(name)
+        if attrs is None or run.status not in FAILURES:
             return run
-        good = self.last_runs.succeeded_us(facts) > run.finished_us > 0
-        return replace(run, mended=True) if good else _as_seen(run, facts)
+        good = self.last_runs.succeeded_us(attrs) > run.finished_us > 0
+        return replace(run, mended=True) if good else _as_seen(run, attrs)
 
     def knows_the_day(self, now_us: int) -> bool:
         """Whether most counts for `quarters` are already cached."""
         return self._quarters.get((now_us - SETTLED_US) // QUARTER_US) is not None
 
     async def count_the_day(self, now_us: int) -> None:
-        """Fills the caches for `quarters` and `needing` step by step, so that the loop can schedule in between."""
+        """Fills the caches for `quarters` and `needing` without blocking the event loop."""
         await self.load_results()
         async for quarter in paced(range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US)):
             self._count(quarter)
@@ -267,7 +267,7 @@ class JobCache:
         return self._quarters.put(quarter, None, count)
 
 
-def _as_seen(run: RunSummary, facts: JobAttributes) -> RunSummary:
-    """Marks a failed run as mended if a user marked it as seen."""
-    seen = seen_of(facts) if run.status in FAILURES else None
+def _as_seen(run: RunSummary, attrs: JobAttributes) -> RunSummary:
+    """Marks a failed run as resolved if a user acknowledged it."""
+    seen = seen_of(attrs) if run.status in FAILURES else None
     return replace(run, mended=True) if seen and seen.run_id == run.run_id else run

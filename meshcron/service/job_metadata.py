@@ -1,6 +1,6 @@
 """Reads and writes marks: meshcron's own entries in the metadata of a job.
 
-Marks are metadata because agents of every version store and pass on metadata. Answers and edit forms hide them there.
+Marks are metadata because agents of every version store and pass on metadata. Responses and forms omit them.
 """
 
 from __future__ import annotations
@@ -10,17 +10,17 @@ from msgspec.structs import replace
 from meshcron.domain.model import Job
 
 SEEN = "meshcron.seen"
-"""Who marked the last failure as seen (seen.py)."""
+"""Who acknowledged the last failure (seen.py)."""
 
 SOURCE = "meshcron.source"
-"""Which source of files made the job (job_sets.py)."""
+"""The source label of the `apply` or import that created the job."""
 
 MARKS = frozenset({SEEN, SOURCE})
 """The keys of all marks."""
 
 
 def own_metadata(job: Job) -> dict[str, str]:
-    """The metadata that people gave the job."""
+    """The metadata that users set, without the marks."""
     return {key: value for key, value in (job.metadata or {}).items() if key not in MARKS}
 
 
@@ -31,7 +31,7 @@ def keep_marks(job: Job, stored: Job | None) -> Job:
 
 
 def source_of(job: Job) -> str:
-    """The source of files that made the job, "" = none."""
+    """The source label of a job; "" = none."""
     return (job.metadata or {}).get(SOURCE, "")
 
 

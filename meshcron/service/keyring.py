@@ -48,7 +48,7 @@ class Rotator(Protocol):
 
 
 class Keyring:
-    """Encrypts and decrypts with the data keys that this agent's cluster key opens."""
+    """Encrypts and decrypts with the data keys that are protected by this agent's cluster key."""
 
     def __init__(self, service: Service, vault: Vault) -> None:
         self._service = service
@@ -68,13 +68,13 @@ class Keyring:
         return await self._service.put_resource(PutResource(Resource("secret", name, body), actor))
 
     async def prepare_rotation(self, new: Vault) -> None:
-        """Let the next cluster key open the data keys too, and seal no more values with them."""
+        """Re-encrypt the data keys for the next cluster key, and stop using them for new values."""
         for key in self._own_data_keys():
             body = self.vault.protected_for(key.name, key.body, new, close=True)
             await self._service.put_resource(PutResource(replace(key, body=body)))
 
     async def finish_rotation(self, retired: Collection[str]) -> None:
-        """Make sure that the vaults named `retired` open no data key."""
+        """Revoke the access of the `retired` cluster keys to all data keys."""
         for key in self._own_data_keys():
             if (body := self.vault.without(key.name, key.body, retired)) != key.body:
                 await self._service.put_resource(PutResource(replace(key, body=body), replaces=key))
@@ -109,7 +109,7 @@ class Keyring:
         return [(resource, receiver) for resource, receiver in found if receiver.is_plain]
 
     async def encrypt_stored(self) -> list[str]:
-        """Encrypt the receivers of earlier protocols, unless the cluster still speaks one. Returns their names.
+        """Encrypt the unencrypted receivers once the cluster's protocol allows it. Returns their names.
 
         Only the leader can do this. Raises NoLeader, OutcomeUnknown, TooLarge, and PreconditionFailed if somebody
         changes a receiver at the same time.

@@ -1,4 +1,4 @@
-"""Finds the worst outcome of a job's last finished run, and the agents that had this outcome."""
+"""Finds the worst result of a job's last finished run, and the machines that had this result."""
 
 from __future__ import annotations
 
@@ -14,18 +14,18 @@ from meshcron.errors import UnknownExecution
 from meshcron.service.service import Service
 from meshcron.service.sources import JobAttributes
 
-LOOKED_AT = 20
+PAGE_ROWS = 20
 """Executions read at once in search of the newest finished run."""
 
 PAGES_MAX = 5
 """The search stops after this many pages. An older run says little about the state of the job."""
 
 KNOWN_MAX = 100_000
-"""Answers that are kept; each takes about 300 bytes."""
+"""How many results are cached. Each takes about 300 bytes."""
 
 
 class LastRun(Struct, frozen=True):
-    """The worst outcome of a run ("" = there is none), the agents with it, and how many others ended better."""
+    """The worst result of a run ("" = no run), the machines that had it, and how many had a better result."""
 
     status: str = ""
     agents: tuple[str, ...] = ()
@@ -39,32 +39,32 @@ class LastRuns:
         self._service = service
         self._known: Cache[int, tuple[LastRun, int]] = Cache(KNOWN_MAX)
 
-    def of(self, facts: JobAttributes) -> LastRun:
+    def of(self, attrs: JobAttributes) -> LastRun:
         """The last run of a job. The result is cached until the job's counters change, as they do after every run."""
-        return self._read(facts)[0]
+        return self._read(attrs)[0]
 
-    def succeeded_us(self, facts: JobAttributes) -> int:
+    def succeeded_us(self, attrs: JobAttributes) -> int:
         """When a run of the job last succeeded; 0 = not known. A success on only some machines does not count."""
-        return self._read(facts)[1]
+        return self._read(attrs)[1]
 
-    def is_known(self, facts: JobAttributes) -> bool:
+    def is_known(self, attrs: JobAttributes) -> bool:
         """Whether the other methods need no disk access for this job."""
-        return not facts.error_count or self._known.get(facts.uid, _counters(facts)) is not None
+        return not attrs.error_count or self._known.get(attrs.uid, _counters(attrs)) is not None
 
-    def _read(self, facts: JobAttributes) -> tuple[LastRun, int]:
-        if facts.error_count and (known := self._known.get(facts.uid, _counters(facts))):
+    def _read(self, attrs: JobAttributes) -> tuple[LastRun, int]:
+        if attrs.error_count and (known := self._known.get(attrs.uid, _counters(attrs))):
             return known
-        runs = self._finished_runs(facts.uid) if facts.error_count else iter(())
+        runs = self._finished_runs(attrs.uid) if attrs.error_count else iter(())
         executions = next(runs, None)
         if not executions:
-            return LastRun(facts.last_status), facts.last_success_wall_us
-        found, succeeded_us = summary(executions), facts.last_success_wall_us
+            return LastRun(attrs.last_status), attrs.last_success_wall_us
+        found, succeeded_us = summary(executions), attrs.last_success_wall_us
         if found.status != Status.SUCCESS and succeeded_us and self._last_success_is_partial(executions):
             successes = (run for run in runs if summary(run).status == Status.SUCCESS)
             succeeded_us = max(map(_ended_us, next(successes, ())), default=0)
-        ended_us = max(facts.last_success_wall_us, facts.last_error_wall_us)
+        ended_us = max(attrs.last_success_wall_us, attrs.last_error_wall_us)
         if any(_ended_us(each) == ended_us for each in executions):  # else the disk is a write behind the counters
-            self._known.put(facts.uid, _counters(facts), (found, succeeded_us))
+            self._known.put(attrs.uid, _counters(attrs), (found, succeeded_us))
         return found, succeeded_us
 
     def _last_success_is_partial(self, last: list[Execution]) -> bool:
@@ -81,7 +81,7 @@ class LastRuns:
         """The executions of each run that has no open execution and no pending retry, newest run first."""
         seen = set[str]()
         for page in range(PAGES_MAX):
-            some = self._service.history(filters={"uid": uid}, offset=page * LOOKED_AT, limit=LOOKED_AT)
+            some = self._service.history(filters={"uid": uid}, offset=page * PAGE_ROWS, limit=PAGE_ROWS)
             for run_id in dict.fromkeys(each.run_id for each in some if _ran(each) and each.run_id not in seen):
                 seen.add(run_id)
                 if not self._service.run_goes_on(run_id):
@@ -89,7 +89,7 @@ class LastRuns:
                         yield self._service.run(run_id)
                     except UnknownExecution:  # it was just pruned
                         return
-            if len(some) < LOOKED_AT:
+            if len(some) < PAGE_ROWS:
                 return
 
 
@@ -107,13 +107,13 @@ def _ran(execution: Execution) -> bool:
     return execution.status.final and execution.status is not Status.SKIPPED
 
 
-def _counters(facts: JobAttributes) -> object:
+def _counters(attrs: JobAttributes) -> object:
     return (
-        facts.success_count,
-        facts.error_count,
-        facts.last_success_wall_us,
-        facts.last_error_wall_us,
-        facts.last_status,
+        attrs.success_count,
+        attrs.error_count,
+        attrs.last_success_wall_us,
+        attrs.last_error_wall_us,
+        attrs.last_status,
     )
 
 

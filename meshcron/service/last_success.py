@@ -14,7 +14,7 @@ from meshcron.service.sources import JobAttributes
 
 log = structlog.get_logger("meshcron")
 
-LOOKED_AT = 10
+PAGE_ROWS = 10
 """How many successes are read to find one of another run. Retries can put several of one run on a machine."""
 
 
@@ -22,7 +22,7 @@ class LastSuccess(Struct, frozen=True):
     """The last success of a job before one of its runs."""
 
     agent: str
-    """The machine that this is about; "" = any."""
+    """The machine of the success; "" = any."""
     wall_us: int = 0
     """When it ended; 0 = none was found."""
     run_id: str = ""
@@ -36,17 +36,17 @@ class LastSuccess(Struct, frozen=True):
         return no_success(is_never=self.is_never)
 
 
-def last_success(service: Service, facts: JobAttributes, agent: str, run_id: str, due_us: int) -> LastSuccess:
+def last_success(service: Service, attrs: JobAttributes, agent: str, run_id: str, due_us: int) -> LastSuccess:
     """The last success on a machine ("" = any) before the run that was due at `due_us`."""
-    successes: dict[str, object] = {"uid": facts.uid, "status": Status.SUCCESS}
+    successes: dict[str, object] = {"uid": attrs.uid, "status": Status.SUCCESS}
     earlier = successes | {"until_wall_us": due_us} | ({"agent": agent} if agent else {})
-    for one in service.history(filters=earlier, limit=LOOKED_AT):
+    for one in service.history(filters=earlier, limit=PAGE_ROWS):
         if one.run_id != run_id:
             return LastSuccess(agent, one.finished_wall_us, one.run_id)
-    if not service.has_pruned_successes(facts.uid):
+    if not service.has_pruned_successes(attrs.uid):
         return LastSuccess(agent, is_never=True)
-    if facts.last_success_wall_us < due_us and not service.history(filters=successes, limit=1):
-        return LastSuccess("", facts.last_success_wall_us)  # only the job's counters remember it
+    if attrs.last_success_wall_us < due_us and not service.history(filters=successes, limit=1):
+        return LastSuccess("", attrs.last_success_wall_us)  # only the job's counters remember it
     return LastSuccess(agent)
 
 
@@ -68,10 +68,10 @@ def _completed(service: Service, notice: Notice) -> Notice:
 
 
 def _looked_up(service: Service, notice: Notice) -> Notice:
-    execution, facts = service.execution(notice.job, notice.execution_id), service.job_attributes(notice.job)
-    if facts is None:
+    execution, attrs = service.execution(notice.job, notice.execution_id), service.job_attributes(notice.job)
+    if attrs is None:
         raise UnknownJob(notice.job)
-    found = last_success(service, facts, notice.agent, notice.run_id, execution.scheduled_wall_us)
+    found = last_success(service, attrs, notice.agent, notice.run_id, execution.scheduled_wall_us)
     return replace(
         notice, last_success_wall_us=found.wall_us, last_success_agent=found.agent, never_succeeded=found.is_never
     )

@@ -17,41 +17,41 @@ from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import OPEN, RunSummary, runs_of
 
 READ_MAX = 20_000
-"""Executions looked at for one job: a run each minute on 18 agents, for 18 hours."""
+"""The most executions read for one job: a run each minute on 18 machines, for 18 hours."""
 
 
-async def runs_since(job_cache: JobCache, facts: JobAttributes, since_us: int, now_us: int) -> list[RunSummary]:
+async def runs_since(job_cache: JobCache, attrs: JobAttributes, since_us: int, now_us: int) -> list[RunSummary]:
     """The runs of a job due since `since_us`, and maybe some earlier ones, newest first. Older runs have no `parts`."""
-    newest = job_cache.runs(facts, now_us)
+    newest = job_cache.runs(attrs, now_us)
     if sum(len(run.parts) for run in newest) < RUNS_MAX or newest[-1].due_us < since_us:
         return newest
-    known = job_cache.older.get(facts.job.name, facts.uid)
+    known = job_cache.older.get(attrs.job.name, attrs.uid)
     at = _place_of(known.runs[0], newest) if known and known.since_us <= since_us else None
     if known is None or at is None:
-        found = await _read(job_cache, facts, since_us, now_us)
+        found = await _read(job_cache, attrs, since_us, now_us)
         begin = _place_of(newest[len(newest) // 2], found)
         if begin is not None and not any(run.status in OPEN for run in found[begin:]):
-            job_cache.older.put(facts.job.name, facts.uid, Older(found[begin:], since_us))
-        return list(_mended(found))
+            job_cache.older.put(attrs.job.name, attrs.uid, Older(found[begin:], since_us))
+        return list(_with_resolved(found))
     # A run that was retried much later is in both lists.
     whole = {run.run_id for run in known.runs if run.status not in FAILURES}
-    return list(_mended([*(run for run in newest[:at] if run.run_id not in whole), *known.runs]))
+    return list(_with_resolved([*(run for run in newest[:at] if run.run_id not in whole), *known.runs]))
 
 
 def _place_of(wanted: RunSummary, runs: Iterable[RunSummary]) -> int | None:
     return next((at for at, run in enumerate(runs) if run.run_id == wanted.run_id), None)
 
 
-async def _read(job_cache: JobCache, facts: JobAttributes, since_us: int, now_us: int) -> list[RunSummary]:
+async def _read(job_cache: JobCache, attrs: JobAttributes, since_us: int, now_us: int) -> list[RunSummary]:
     """The runs of a job, without their parts."""
     found: list[RunSummary] = []
-    piece: list[Execution] = []
+    page: list[Execution] = []
     rest: list[Execution] = []
     async for offset in paced(range(0, READ_MAX, RUNS_MAX)):
-        known = {one.id for one in piece}  # new executions shift the offsets, so some are read twice
-        piece = job_cache.executions(facts, offset)
-        is_last = len(piece) < RUNS_MAX or piece[-1].scheduled_wall_us < since_us
-        whole, rest = _whole([*rest, *(one for one in piece if one.id not in known)], is_last=is_last)
+        known = {one.id for one in page}  # new executions shift the offsets, so some are read twice
+        page = job_cache.executions(attrs, offset)
+        is_last = len(page) < RUNS_MAX or page[-1].scheduled_wall_us < since_us
+        whole, rest = _whole([*rest, *(one for one in page if one.id not in known)], is_last=is_last)
         found += (replace(run, parts=()) for run in runs_of(whole, now_us))
         if is_last:
             break
@@ -66,9 +66,9 @@ def _whole(executions: list[Execution], *, is_last: bool) -> tuple[list[Executio
     return [one for one in executions if one.run_id in whole], [one for one in executions if one.run_id not in whole]
 
 
-def _mended(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
-    """Marks each failed run as mended if a later run succeeded. `runs`: newest first."""
-    good_since = False
+def _with_resolved(runs: Iterable[RunSummary]) -> Iterator[RunSummary]:
+    """Marks each failed run as resolved if a later run succeeded. `runs`: newest first."""
+    succeeded_since = False
     for run in runs:
-        yield replace(run, mended=True) if good_since and run.status in FAILURES else run
-        good_since = good_since or run.status == "success"
+        yield replace(run, mended=True) if succeeded_since and run.status in FAILURES else run
+        succeeded_since = succeeded_since or run.status == "success"

@@ -63,12 +63,12 @@ from meshcron.service.sources import (
 Outcome = TypeVar("Outcome")
 
 COMMIT_WAIT_SECONDS = 5.0
-"""A write that is not seen committed within this time gets 503 `outcome_unknown`."""
+"""A write whose commit is not confirmed within this time gets 503 `outcome_unknown`."""
 
 STOP_WAIT_SECONDS = 0.5
 """How long a delete or disable waits for the agents to report on the job's armed executions."""
 
-STOP_LOOK_SECONDS = 0.01
+STOP_POLL_SECONDS = 0.01
 """The polling interval during that wait. A report takes a few milliseconds."""
 
 
@@ -91,16 +91,16 @@ class Service:
         self._read_output = read_output
         self._names: list[str] = []
         self._names_at = (0, 0, 0)
-        """The last applied entry when the names were looked at."""
+        """The last applied entry when the names were checked."""
 
     # writes
 
     def check_job(self, command: PutJob) -> None:
-        """Refuse a schedule that is wrong or never fires, as `put_job` does. Raises InvalidSchedule."""
+        """Reject a schedule that is invalid or never fires, as `put_job` does. Raises InvalidSchedule."""
         self._cluster.check_job(command)
 
     async def put_job(self, command: PutJob, key: str = "") -> JobResponse:
-        """Create or replace a job. If the job is disabled, the answer lists the executions that still run.
+        """Create or replace a job. If the job is disabled, the result lists the executions that still run.
 
         Raises InvalidRequest, PreconditionFailed, NoLeader, OutcomeUnknown, SchedulesPaused (a new job during a pause
         that refuses new jobs).
@@ -108,12 +108,12 @@ class Service:
         if not self.allows_new_jobs() and command.job.listed and self._catalog.named(command.job.name) is None:
             raise SchedulesPaused("the cluster is paused and does not accept new jobs")
         self._cluster.check_job(command)
-        return await self._once_stopped(await self._write(command, key, JobResponse))
+        return await self._wait_for_stops(await self._write(command, key, JobResponse))
 
     async def delete_job(self, command: DeleteJob, key: str = "") -> JobResponse:
-        """Delete a job and its history; the answer names what still runs. Raises UnknownJob, Conflict (it has
+        """Delete a job and its history; the result lists open executions. Raises UnknownJob, Conflict (it has
         children), PreconditionFailed."""
-        return await self._once_stopped(await self._write(command, key, JobResponse))
+        return await self._wait_for_stops(await self._write(command, key, JobResponse))
 
     async def run_job(self, command: RunJob, key: str = "") -> JobResponse:
         """Start a run now; answers when the run is committed, not when it ends. Raises UnknownJob, Conflict."""
@@ -172,7 +172,7 @@ class Service:
         return self._catalog.deliveries()
 
     def coming(self, job: Job, count: int) -> tuple[int, ...] | None:
-        """The next ticks at which a job really runs. None = they are those of its schedule."""
+        """A job's next ticks after pauses, blackouts, calendars and jitter. None if none of these applies."""
         leaves_out = job.blackout or job.skip or job.weeks > 1 or job.jitter or job.paused_until or self._catalog.paused
         return self._cluster.coming(job.name, count) if leaves_out else None
 
@@ -194,18 +194,18 @@ class Service:
         whole = parts.get("", Paused()) if self._catalog.paused else None
         return whole, [part for tag, part in sorted(parts.items()) if tag]
 
-    async def _once_stopped(self, answer: JobResponse) -> JobResponse:
-        """Wait briefly for reports on the armed executions. The returned answer lists only those still open."""
-        named, waited = set(answer.open_executions), 0.0
+    async def _wait_for_stops(self, response: JobResponse) -> JobResponse:
+        """Wait briefly for reports on the armed executions. The result lists only those still open."""
+        named, waited = set(response.open_executions), 0.0
         while named:
-            found = [each for each in self._catalog.open.values() if each.uid == answer.view.uid]
+            found = [each for each in self._catalog.open.values() if each.uid == response.view.uid]
             named &= {each.public_id for each in found}
             armed = any(each.status is Status.ARMED and each.public_id in named for each in found)
             if not armed or waited >= STOP_WAIT_SECONDS:
                 break
-            await asyncio.sleep(STOP_LOOK_SECONDS)
-            waited += STOP_LOOK_SECONDS
-        return replace(answer, open_executions=tuple(one for one in answer.open_executions if one in named))
+            await asyncio.sleep(STOP_POLL_SECONDS)
+            waited += STOP_POLL_SECONDS
+        return replace(response, open_executions=tuple(one for one in response.open_executions if one in named))
 
     async def _write(self, command: Command, key: str, kind: type[Outcome]) -> Outcome:
         try:
@@ -218,13 +218,13 @@ class Service:
         if isinstance(outcome, Exception):
             raise outcome
         if not isinstance(outcome, kind):
-            raise TypeError(f"{type(command).__name__} was answered with {type(outcome).__name__}")
+            raise TypeError(f"{type(command).__name__} returned {type(outcome).__name__}")
         return outcome
 
     # reads
 
     def job_names(self) -> Sequence[str]:
-        """The names of all jobs, in order. They are sorted only when a job came or went."""
+        """The names of all jobs, in order. They are sorted again only after a job was added or deleted."""
         if self._names_at != self._catalog.applied:
             uids = self._catalog.uids
             if len(uids) != len(self._names) or not all(map(uids.__contains__, self._names)):
@@ -237,14 +237,14 @@ class Service:
         return self._catalog.named(name)
 
     def all_job_attributes(self) -> list[JobAttributes]:
-        """The facts of every job, by name."""
-        return [facts for facts in map(self._catalog.named, self.job_names()) if facts is not None]
+        """The attributes of every job, by name."""
+        return [attrs for attrs in map(self._catalog.named, self.job_names()) if attrs is not None]
 
-    def job_status(self, facts: JobAttributes) -> str:
+    def job_status(self, attrs: JobAttributes) -> str:
         """`running`, or how the last run of a job ended; "" before its first run."""
         known = self._catalog.open
-        runs = any(known[id_].status is Status.RUNNING for id_ in facts.open_ids)
-        return str(Status.RUNNING) if runs else facts.last_status
+        runs = any(known[id_].status is Status.RUNNING for id_ in attrs.open_ids)
+        return str(Status.RUNNING) if runs else attrs.last_status
 
     def jobs(self, names: Sequence[str]) -> list[JobView]:
         """The jobs of these names that still exist."""
@@ -290,11 +290,11 @@ class Service:
         return self._catalog.jobs_with_lock(lock)
 
     def waits_for(self, view: JobView) -> Sequence[str]:
-        """The names of the machines that are down and for which a run of a job waits."""
+        """The names of the offline machines that a run of the job is waiting for."""
         return self._catalog.waits_for(view.uid)
 
     def runnable(self) -> Callable[[Job], bool]:
-        """A test whether some agent that is alive now has the tags of a job; cheap for many jobs with few tags."""
+        """A predicate: does an online machine have the tags of a job? It caches the result for each set of tags."""
         alive = [member for member in self._cluster.member_views() if member.status == ALIVE]
         known: dict[frozenset[tuple[str, str]], bool] = {}
 
@@ -324,7 +324,7 @@ class Service:
         return Selection(self._cluster.cluster_wall_us(), status)
 
     def execution(self, name: str, public_id: str) -> Execution:
-        """One execution of a job by the id people see. Raises UnknownJob, UnknownExecution."""
+        """One execution of a job by its public id. Raises UnknownJob, UnknownExecution."""
         found = self._tables.execution(self.job(name).uid, public_id)
         if found is None:
             raise UnknownExecution(public_id)
@@ -341,11 +341,11 @@ class Service:
     def run_goes_on(self, run_id: str) -> bool:
         """Whether a run has an open execution, or an attempt that is still to be decided.
 
-        An attempt that waits for a machine that is down does not count: the run is over on all other machines.
+        An attempt that waits for an offline machine does not count: the run is over on all other machines.
         """
         if self._catalog.run_open.get(run_id):
             return True
-        return any(owed.run_id == run_id and owed.kind != "away" for owed in self._owed())
+        return any(pending.run_id == run_id and pending.kind != "away" for pending in self._pending())
 
     def runs(self, name: str) -> dict[str, list[str]]:
         """The unfinished runs of a job, each with the public ids of its open executions.
@@ -356,12 +356,12 @@ class Service:
         for execution in sorted(self._catalog.open.values(), key=lambda each: each.index):
             if execution.uid == uid:
                 found.setdefault(execution.run_id, []).append(execution.public_id)
-        for run_id in sorted({owed.run_id for owed in self._owed() if owed.uid == uid}):
+        for run_id in sorted({pending.run_id for pending in self._pending() if pending.uid == uid}):
             found.setdefault(run_id, [])
         return found
 
-    def _owed(self) -> Iterator[PendingRun]:
-        return (owed for owed in self._catalog.owed.values() if owed.kind not in START_NOTHING)
+    def _pending(self) -> Iterator[PendingRun]:
+        return (pending for pending in self._catalog.owed.values() if pending.kind not in START_NOTHING)
 
     def index(self) -> int:
         """The index of the last entry applied in memory. Jobs, tokens and `run_goes_on` reflect this index."""
@@ -399,7 +399,7 @@ class Service:
 
     def open_ticks(self) -> list[int]:
         """The due times of the executions that run, are armed, or wait for their machine."""
-        waiting = [owed.scheduled_wall_us for owed in self._catalog.owed.values() if owed.kind == "away"]
+        waiting = [pending.scheduled_wall_us for pending in self._catalog.owed.values() if pending.kind == "away"]
         return [one.scheduled_wall_us for one in self._catalog.open.values()] + waiting
 
     def _with_reasons(self, executions: list[Execution]) -> list[Execution]:
@@ -431,7 +431,7 @@ class Service:
         return {member.node_id: member for member in self.members() if member.status == FAILED}
 
     def leader(self) -> MemberView:
-        """The member that leads. Raises NoLeader."""
+        """The current leader. Raises NoLeader."""
         for member in self._cluster.member_views():
             if member.leader:
                 return member

@@ -27,7 +27,7 @@ class Explained(Struct, frozen=True):
 
 
 class OutputChunk(Struct, frozen=True):
-    """A piece of an execution's output. `next_offset` is where to go on; `ended` = nothing will follow."""
+    """A chunk of an execution's output. `next_offset` is the start of the next chunk; `ended` = this is the last."""
 
     data: bytes
     next_offset: int
@@ -35,7 +35,7 @@ class OutputChunk(Struct, frozen=True):
 
 
 class PendingRun(Protocol):
-    """A run, or an attempt of one, that is still to be decided."""
+    """A run or a retry that the leader has not yet assigned or skipped."""
 
     @property
     def uid(self) -> int: ...
@@ -80,11 +80,11 @@ class JobAttributes(Protocol):
 
 
 class CatalogSource(Protocol):
-    """The committed state of jobs, tokens and members, held in memory by the core. Read-only for us."""
+    """The committed state of jobs, tokens and members, held in memory by the core. The service only reads it."""
 
     @property
     def applied(self) -> tuple[int, int, int]:
-        """Index, term and chain CRC of the last entry that is in it."""
+        """Index, term and chain CRC of the last applied entry."""
 
     @property
     def open(self) -> Mapping[str, Execution]:

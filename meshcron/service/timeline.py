@@ -35,14 +35,14 @@ USUAL_RUNS = 30
 """The usual duration is the median of this many successful runs."""
 
 NAMED_MAX = 2
-"""A sentence names at most this many agents. For more, it gives their number."""
+"""A sentence names at most this many machines. For more, it gives their number."""
 
 OPEN = frozenset({"running", "armed", "waiting"})
 """The states of an unfinished run."""
 
 
 class Part(Struct, frozen=True, kw_only=True):
-    """One execution of a run: an attempt on an agent."""
+    """One execution of a run: an attempt on a machine."""
 
     id: str
     """The public id."""
@@ -62,7 +62,7 @@ class Part(Struct, frozen=True, kw_only=True):
     excerpt: Excerpt = Excerpt()
     """Empty unless it failed."""
     awaits_agent: bool = False
-    """True if the machine is down. It starts the execution when it is back."""
+    """True if the machine is offline. It starts the execution when it reconnects."""
 
     @property
     def ended(self) -> str:
@@ -88,13 +88,13 @@ class RunSummary(Struct, frozen=True, kw_only=True):
     parts: tuple[Part, ...]
     """Oldest first."""
     mended: bool = False
-    """True if the run failed, but a later run succeeded or a user marked the failure as seen."""
+    """True if the run failed, but a later run succeeded or a user acknowledged the failure."""
     ticks: int = 1
     """More than one: a range of ticks that was skipped for one reason."""
     started_us: int
-    """When its first process started, 0 where none did."""
+    """When its first process started, or 0 if none did."""
     finished_us: int
-    """When its last process ended, 0 while one goes on."""
+    """When its last process ended, or 0 while one is running."""
 
     def took_us(self, now_us: int) -> int:
         """From its first start to its last end, or to now."""
@@ -107,7 +107,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def failed_on(self) -> str:
-        """Where it failed: `on db1`, `on web2, not on web1`, `on all 3 agents`."""
+        """Where it failed: `on db1`, `on web2, not on web1`, `on all 3 machines`."""
         parts = decisive(self.parts, _attempt)
         bad = sorted({part.agent for part in parts if part.status in FAILURES and part.agent})
         good = [part.agent for part in parts if part.status == "success" and part.agent not in bad]
@@ -129,7 +129,7 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
     @property
     def agents(self) -> list[str]:
-        """The agents that ran it, without duplicates. Those that it waits for count only while it has run nowhere."""
+        """The machines that ran it, without duplicates. Offline machines count only while it has run nowhere."""
         parts = [part for part in self.parts if part.agent and part.status != "skipped"]
         ran = [part for part in parts if not part.awaits_agent]
         return list(dict.fromkeys(part.agent for part in (parts if self.status == "waiting" else ran)))
@@ -137,11 +137,11 @@ class RunSummary(Struct, frozen=True, kw_only=True):
 
 def runs_of(executions: Iterable[Execution], now_us: int) -> list[RunSummary]:
     """Groups the executions of one job into runs. Input and result are newest first."""
-    runs, good_since = [], False
+    runs, succeeded_since = [], False
     for _, group in groupby(_together(executions), key=lambda one: one.run_id):
         run = run_of(group, now_us)
-        runs.append(replace(run, mended=True) if good_since and run.status in FAILURES else run)
-        good_since = good_since or run.status == "success"
+        runs.append(replace(run, mended=True) if succeeded_since and run.status in FAILURES else run)
+        succeeded_since = succeeded_since or run.status == "success"
     return runs
 
 
@@ -163,7 +163,7 @@ def run_of(executions: Iterable[Execution], now_us: int) -> RunSummary:
 
 
 def run_status(parts: Sequence[Part]) -> str:
-    """The state of a run. Retried attempts do not count. Machines that are down count only if there are no others."""
+    """The state of a run. Retried attempts do not count. Offline machines count only if there are no others."""
     parts = [part for part in parts if not part.awaits_agent] or parts
     return worst(part.status for part in decisive(parts, _attempt))
 
@@ -173,7 +173,7 @@ def _attempt(part: Part) -> Attempt:
 
 
 def usual_us(runs: Iterable[RunSummary]) -> int:
-    """How long a job usually takes, 0 where no run of it went well."""
+    """The median duration of a job's recent successful runs; 0 if there are none."""
     good = [run.took_us(0) for run in islice((run for run in runs if run.status == "success"), USUAL_RUNS)]
     return int(median(good)) if good else 0
 
@@ -209,7 +209,7 @@ def _end_us(run: RunSummary, now_us: int) -> int:
 
 
 class Mark(NamedTuple):
-    """A run in the picture of the day, or a band of good runs that lie close together."""
+    """A run on the timeline, or a band of successful runs that are close together."""
 
     from_us: int
     to_us: int

@@ -22,7 +22,7 @@ TURN_SECONDS = 1.0
 """The time between two messages. All clients share one timer, which runs only while there are clients."""
 
 COMMENT_TURNS = 15
-"""Every client gets a message at least once in this many turns. Otherwise proxies consider the stream dead."""
+"""Every client gets a message at least once in this many rounds. Otherwise proxies consider the stream dead."""
 
 COMMENT = b": nothing new\n\n"
 
@@ -41,7 +41,7 @@ class Subscriber(Protocol):
 
     @property
     def token_id(self) -> str:
-        """The id of the client's token, "" where none is needed."""
+        """The id of the client's token; "" if authentication is off."""
 
     def tell(self, data: bytes) -> None:
         """Sends data, or disconnects the client if it does not read."""
@@ -63,7 +63,7 @@ class Changes:
         self._members: dict[str, MemberView] = {}
         self._leader = ("", "")
         self.turns = 0
-        """How often the clients were told what changed."""
+        """How many rounds of events have been sent."""
         self._timer: asyncio.TimerHandle | None = None
         self.clients_max = CLIENTS_MAX
 
@@ -73,8 +73,8 @@ class Changes:
             why = f"{len(self._clients)} clients are already subscribed to the events of this agent"
             raise NoEvents(why, "connect to another agent, or poll the API instead")
         if not self._clients:
-            self._look()
-            self._changed.clear()  # what changed while nobody listened
+            self._poll()
+            self._changed.clear()  # changes from before the first subscriber
             self._timer = asyncio.get_running_loop().call_later(TURN_SECONDS, self.turn)
         self._clients[client] = None
 
@@ -127,10 +127,10 @@ class Changes:
                 self._note_job(uid)
 
     def turn(self) -> None:
-        """Tells what has changed since the last turn."""
+        """Sends the changes since the last round."""
         self._timer = asyncio.get_running_loop().call_later(TURN_SECONDS, self.turn)
         self.turns += 1
-        self._look()
+        self._poll()
         message = b"".join(_events(kind, things) for kind, things in self._changed.items())
         self._changed.clear()
         if self.turns % COMMENT_TURNS == 0:
@@ -158,10 +158,10 @@ class Changes:
 
     # What changed
 
-    def _look(self) -> None:
+    def _poll(self) -> None:
         """Notes the changes that the log does not report: member states, the leader, and deleted jobs."""
         names = self._service.job_names()
-        if names is not self._names:  # the same list for as long as no job comes or goes
+        if names is not self._names:  # the same list until a job is added or deleted
             for name in set(self._names).difference(names):
                 self._note("job", name, name)
             self._names = names
@@ -170,7 +170,7 @@ class Changes:
         if leader != self._leader:
             self._leader = leader
             self._note("leader", *leader)
-        known = {node_id: _lasting(one) for node_id, one in members.items()}
+        known = {node_id: _stable_fields(one) for node_id, one in members.items()}
         if known != self._members:
             for node_id in known.keys() | self._members.keys():
                 old, new = self._members.get(node_id), known.get(node_id)
@@ -179,7 +179,7 @@ class Changes:
             self._members = known
 
     def _note_job(self, uid: int) -> None:
-        if name := self._service.job_name(uid):  # _look notes deleted jobs
+        if name := self._service.job_name(uid):  # _poll records deleted jobs
             self._note("job", name, name)
 
     def _note(self, kind: str, id_: str, name: str) -> None:
@@ -192,7 +192,7 @@ class Changes:
             self._changed[kind] = {str(number): "" for number in range(NAMED_MAX + 1)}
 
 
-def _lasting(member: MemberView) -> MemberView:
+def _stable_fields(member: MemberView) -> MemberView:
     """A member without the fields that change all the time, and without `leader`, which has its own event."""
     return replace(member, running=0, clock_skew_ms=0, condition=None, silent_us=None, leader=False)
 

@@ -1,4 +1,4 @@
-"""Filters, sorts and pages the list of jobs. Works in slices, so that many jobs or readers do not delay a tick."""
+"""Filters, sorts and pages the list of jobs. Works in batches, so that many jobs or readers do not delay a run."""
 
 from __future__ import annotations
 
@@ -53,42 +53,42 @@ Key = Callable[[JobAttributes], Any]
 Test = Callable[[JobAttributes], bool]
 
 COLUMNS: Mapping[str, Key] = {
-    "id": lambda facts: facts.job.name,
-    "name": lambda facts: facts.job.name,
-    "displayname": lambda facts: facts.job.displayname,
-    "schedule": lambda facts: facts.job.schedule,
-    "timezone": lambda facts: facts.job.timezone,
-    "command": lambda facts: facts.job.command,
-    "owner": lambda facts: facts.job.owner,
-    "owner_email": lambda facts: facts.job.owner_email,
-    "run_as_user": lambda facts: facts.job.run_as_user,
-    "disabled": lambda facts: facts.job.disabled,
-    "retries": lambda facts: facts.job.retries,
-    "parent_job": lambda facts: facts.job.parent_jobs,
-    "concurrency": lambda facts: facts.job.concurrency,
-    "executor": lambda facts: facts.job.executor,
-    "timeout": lambda facts: facts.job.timeout_us,
-    "ephemeral": lambda facts: facts.job.ephemeral,
-    "starts_at": lambda facts: facts.job.starts_at_wall_us,
-    "expires_at": lambda facts: facts.job.expires_at_wall_us,
-    "success_count": lambda facts: facts.success_count,
-    "error_count": lambda facts: facts.error_count,
-    "last_success": lambda facts: facts.last_success_wall_us,
-    "last_error": lambda facts: facts.last_error_wall_us,
-    "next": lambda facts: facts.next_wall_us or 0,
+    "id": lambda attrs: attrs.job.name,
+    "name": lambda attrs: attrs.job.name,
+    "displayname": lambda attrs: attrs.job.displayname,
+    "schedule": lambda attrs: attrs.job.schedule,
+    "timezone": lambda attrs: attrs.job.timezone,
+    "command": lambda attrs: attrs.job.command,
+    "owner": lambda attrs: attrs.job.owner,
+    "owner_email": lambda attrs: attrs.job.owner_email,
+    "run_as_user": lambda attrs: attrs.job.run_as_user,
+    "disabled": lambda attrs: attrs.job.disabled,
+    "retries": lambda attrs: attrs.job.retries,
+    "parent_job": lambda attrs: attrs.job.parent_jobs,
+    "concurrency": lambda attrs: attrs.job.concurrency,
+    "executor": lambda attrs: attrs.job.executor,
+    "timeout": lambda attrs: attrs.job.timeout_us,
+    "ephemeral": lambda attrs: attrs.job.ephemeral,
+    "starts_at": lambda attrs: attrs.job.starts_at_wall_us,
+    "expires_at": lambda attrs: attrs.job.expires_at_wall_us,
+    "success_count": lambda attrs: attrs.success_count,
+    "error_count": lambda attrs: attrs.error_count,
+    "last_success": lambda attrs: attrs.last_success_wall_us,
+    "last_error": lambda attrs: attrs.last_error_wall_us,
+    "next": lambda attrs: attrs.next_wall_us or 0,
 }
 """Columns to sort by, besides `status`. Maps and lists have no order."""
 
 STATUS = "status"
 
 PAGING = frozenset({"_start", "_end", "pretty", "recent"})
-"""Parameters that only choose a part of an answer or its form."""
+"""Parameters that only select a page or the format of the response."""
 
-SHARE = 10
+CACHE_FACTOR = 10
 """A result is cached this many times as long as its search took: 200 ms for a search of 20 ms. This limits the share of
 time that all readers together spend on searching."""
 
-KEPT_MAX = 8
+CACHED_MAX = 8
 """The most cached results. With 100,000 jobs each result takes 1 MB."""
 
 
@@ -105,18 +105,18 @@ class JobLists:
         self._service = service
         self._wall_clock_us = wall_clock_us
         self._results: SharedResults[Hashable, list[str]] = SharedResults(
-            KEPT_MAX, monotonic, lambda seconds: (1 + SHARE) * seconds
+            CACHED_MAX, monotonic, lambda seconds: (1 + CACHE_FACTOR) * seconds
         )
         self._last_runs = last_runs
         self.turnstile = Turnstile()
         """All readers of long lists pass it between batches, so a due run waits for only one."""
 
     def show(self, view: JobView) -> JobJson:
-        """Renders a job for an answer, including the fields that come from its executions."""
-        facts = self._service.job_attributes(view.job.name)
+        """Renders a job for a response, including the fields that come from its executions."""
+        attrs = self._service.job_attributes(view.job.name)
         last_run = None  # the job was just deleted, or has run since: a repeated write gets its first view again
-        if facts and (facts.success_count, facts.error_count) == (view.success_count, view.error_count):
-            last_run = self._last_runs.of(facts)
+        if attrs and (attrs.success_count, attrs.error_count) == (view.success_count, view.error_count):
+            last_run = self._last_runs.of(attrs)
         if (real := self._service.coming(view.job, 1)) is not None:
             view = replace(view, next_wall_us=next(iter(real), None))
         return views.job(
@@ -140,13 +140,13 @@ class JobLists:
 
     def last_status(self, name: str) -> str:
         """The worst outcome of the last finished run of a job; "" before the first."""
-        facts = self._service.job_attributes(name)
-        return self._last_runs.of(facts).status if facts else ""
+        attrs = self._service.job_attributes(name)
+        return self._last_runs.of(attrs).status if attrs else ""
 
-    def state(self, facts: JobAttributes) -> str:
+    def state(self, attrs: JobAttributes) -> str:
         """`running`, or the worst outcome of the last run; "" before the first run."""
-        status = self._service.job_status(facts)
-        return status if status == Status.RUNNING else self._last_runs.of(facts).status
+        status = self._service.job_status(attrs)
+        return status if status == Status.RUNNING else self._last_runs.of(attrs).status
 
     async def choose(self, query: Query) -> tuple[Sequence[str], int]:
         """Names of the jobs on the page that a query asks for, and how many jobs pass its filters."""
@@ -169,7 +169,7 @@ class JobLists:
         key = self._service.job_status if page.sort == STATUS else COLUMNS[page.sort or "name"]
         names, named = self._service.job_names(), self._service.job_attributes
         pairs = (
-            (key(facts), name) if (facts := named(name)) is not None and (wanted is None or wanted(facts)) else None
+            (key(attrs), name) if (attrs := named(name)) is not None and (wanted is None or wanted(attrs)) else None
             for name in names
         )
         in_order = partial(sorted, key=itemgetter(0), reverse=page.descending)
@@ -181,29 +181,29 @@ class JobLists:
         """The test for the filters of a query; None if there are no filters."""
         tests: list[Test] = []
         if words := (query.text("q") or "").casefold():
-            tests.append(lambda facts: words in facts.job.name.casefold() or words in facts.job.displayname.casefold())
+            tests.append(lambda attrs: words in attrs.job.name.casefold() or words in attrs.job.displayname.casefold())
         if names := frozenset(query.all("id")):
-            tests.append(lambda facts: facts.job.name in names)
+            tests.append(lambda attrs: attrs.job.name in names)
         if status := query.text("status"):
             fields.choice(*STATUSES)(status, "status")
             status = "" if status == UNTRIGGERED else status
-            tests.append(lambda facts: self._service.job_status(facts) == status)
+            tests.append(lambda attrs: self._service.job_status(attrs) == status)
         if state := query.text("state"):
             fields.choice(*STATUSES)(state, "state")
             state = "" if state == UNTRIGGERED else state
-            tests.append(lambda facts: self.state(facts) == state)
+            tests.append(lambda attrs: self.state(attrs) == state)
         if given := query.text("disabled"):
             disabled = fields.flag_word(given, "disabled")
-            tests.append(lambda facts: facts.job.disabled is disabled)
+            tests.append(lambda attrs: attrs.job.disabled is disabled)
         no_agent = query.flag("no_agent")
         if no_agent is not None:
             can_run = self._service.runnable()
-            tests.append(lambda facts: can_run(facts.job) is not no_agent)
+            tests.append(lambda attrs: can_run(attrs.job) is not no_agent)
         if tags := set(query.members("tags")):
-            tests.append(lambda facts: tags <= (facts.job.tags or {}).items())
+            tests.append(lambda attrs: tags <= (attrs.job.tags or {}).items())
         if metadata := set(query.members("metadata")):
-            tests.append(lambda facts: metadata <= (facts.job.metadata or {}).items())
-        return (lambda facts: all(test(facts) for test in tests)) if tests else None
+            tests.append(lambda attrs: metadata <= (attrs.job.metadata or {}).items())
+        return (lambda attrs: all(test(attrs) for test in tests)) if tests else None
 
 
 def _by_name(page: Paging) -> bool:

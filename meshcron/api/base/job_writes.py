@@ -1,4 +1,4 @@
-"""Stores and edits one job: the conditions `If-Match` and `If-None-Match` (RFC 9110, 13.1), and the answer."""
+"""Stores and edits one job: the conditions `If-Match` and `If-None-Match` (RFC 9110, 13.1), and the response."""
 
 from __future__ import annotations
 
@@ -39,7 +39,7 @@ def if_revision(headers: HTTPHeaders, stored: int = NO_JOB) -> int | None:
     """The revision that the job must have for a write to happen: None = any, 0 = there must be no job.
 
     `stored` is the revision that this agent knows. The leader compares again: another write may come in between, and
-    a repeated write must get its first answer. Raises PreconditionFailed where the condition can never become true,
+    a repeated write must get its first response. Raises PreconditionFailed if the condition can never become true,
     and InvalidRequest.
     """
     only_new = headers.get("If-None-Match", "").strip() == "*"
@@ -59,13 +59,13 @@ def precondition(headers: HTTPHeaders) -> Precondition:
 
 
 def check(headers: HTTPHeaders, stored: int) -> None:
-    """Raises PreconditionFailed where `If-Match` does not name the revision of an existing job."""
+    """Raises PreconditionFailed if `If-Match` does not name the revision of an existing job."""
     if "If-Match" in headers and not _named(headers, "If-Match", stored):
         raise PreconditionFailed(f"the job is at revision {stored}, which If-Match does not name")
 
 
 def not_modified(headers: HTTPHeaders, stored: int) -> bool:
-    """True where the caller of a GET already has this revision, by `If-None-Match`."""
+    """Whether the caller of a GET already has this revision, by `If-None-Match`."""
     return "If-None-Match" in headers and _named(headers, "If-None-Match", stored)
 
 
@@ -78,7 +78,7 @@ def _named(headers: HTTPHeaders, header: str, stored: int) -> bool:
 
 def _revisions(headers: HTTPHeaders, header: str, *, weak: bool) -> set[int]:
     """The revisions in a list of ETags. A tag that was never a job's matches nothing. `weak`: tags with `W/` count,
-    too. Raises InvalidRequest for what is not a list of ETags."""
+    too. Raises InvalidRequest if the header is not a list of ETags."""
     text = headers[header].strip()
     found: set[int] = set()
     position = 0
@@ -120,15 +120,15 @@ def job_response(handler: Handler, view: JobView, warnings: Sequence[str] = ()) 
     return job | {"warnings": warnings} if warnings else job
 
 
-def write_response(handler: Handler, answer: JobResponse, warnings: Sequence[str] = ()) -> JobJson:
-    """Answers a write with the job and warnings. Headers say when the edit takes effect and what is still open."""
-    if answer.holds_from_wall_us:
-        handler.set_header("X-Meshcron-From", instant_text(answer.holds_from_wall_us))
-    if answer.open_executions:
-        handler.set_header("X-Meshcron-Open", ",".join(map(quote, answer.open_executions[:OPEN_SHOWN_MAX])))
-    if answer.run_id:
-        handler.set_header("X-Meshcron-Run", answer.run_id)
-    return job_response(handler, answer.view, warnings)
+def write_response(handler: Handler, response: JobResponse, warnings: Sequence[str] = ()) -> JobJson:
+    """The response to a write. Its headers say when the change takes effect and which executions are open."""
+    if response.holds_from_wall_us:
+        handler.set_header("X-Meshcron-From", instant_text(response.holds_from_wall_us))
+    if response.open_executions:
+        handler.set_header("X-Meshcron-Open", ",".join(map(quote, response.open_executions[:OPEN_SHOWN_MAX])))
+    if response.run_id:
+        handler.set_header("X-Meshcron-Run", response.run_id)
+    return job_response(handler, response.view, warnings)
 
 
 async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
@@ -136,17 +136,17 @@ async def put(handler: Handler, body: JsonObject, name: str | None) -> JobJson:
     service = handler.context.service
     stored = service.find_job(body.get("name") if name is None else name)
     save = _replace if must_exist(handler.request.headers) else _create_or_replace
-    answer = await save(handler, body, name, stored)
-    handler.set_header("Location", f"/v1/jobs/{quote(answer.view.job.name)}")
+    response = await save(handler, body, name, stored)
+    handler.set_header("Location", f"/v1/jobs/{quote(response.view.job.name)}")
     paused = [] if stored else paused_cluster(service)
-    return write_response(handler, answer, warnings(service, body, answer.view.job) + paused)
+    return write_response(handler, response, warnings(service, body, response.view.job) + paused)
 
 
 def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
     """Warnings for input that is accepted but is probably a mistake."""
-    told = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()]
-    told += managed_by_apply(job) if body.keys() - {"paused_until"} else []  # apply keeps a pause
-    return told + likely_mistakes(job, service.members() if job.tags else ())
+    messages = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()]
+    messages += managed_by_apply(job) if body.keys() - {"paused_until"} else []  # apply keeps a pause
+    return messages + likely_mistakes(job, service.members() if job.tags else ())
 
 
 def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:

@@ -1,6 +1,6 @@
 """Streams that send an error before they close a bad connection.
 
-Tornado closes some connections without an answer, and the client waits or sees a reset.
+Tornado closes some connections without a response, and the client waits or sees a reset.
 """
 
 from __future__ import annotations
@@ -20,20 +20,20 @@ from tornado.web import HTTPError
 from meshcron.errors import InvalidRequest
 
 MALFORMED = b"HTTP/1.1 400 Bad Request\r\n\r\n"
-"""All that Tornado says to a malformed request line, header, length or chunk."""
+"""Tornado's whole response to a malformed request line, header, length or chunk."""
 
 TLS_HANDSHAKE = 0x16
 """The first byte that a client of https:// sends; no method of HTTP begins with it."""
 
 LINGER_SECONDS = 1.0
-"""How long the rest of a request is read and dropped after the answer: closing a connection with unread data resets it,
-and the client might never see the answer."""
+"""How long the rest of a request is discarded after the response. Closing a connection with unread data resets it,
+and the client might never see the response."""
 
 DROPPED_BYTES = 64 * 1024
-"""Most that is read and dropped in one turn of the loop."""
+"""The most bytes that are discarded in one loop iteration."""
 
 ErrorResponse = Callable[[Exception], bytes]
-"""An error as a whole answer, head and body."""
+"""Converts an error to a complete response, with headers and body."""
 
 
 class ApiStream(IOStream):
@@ -51,11 +51,11 @@ class ApiStream(IOStream):
         return 0 if self.closed() else len(self._write_buffer)
 
     def write(self, data: bytes | memoryview) -> asyncio.Future[None]:
-        """Sends bytes. Tornado's empty refusal becomes one with a body."""
+        """Sends bytes. Replaces Tornado's empty 400 response with one that has a body."""
         return super().write(self._refusal(_malformed()) if data == MALFORMED else data)
 
     def read_from_fd(self, buf: bytearray | memoryview) -> int | None:
-        """Receives bytes. Raises UnsatisfiableReadError where they are the beginning of TLS."""
+        """Receives bytes. Raises UnsatisfiableReadError if they begin a TLS handshake."""
         count = super().read_from_fd(buf)
         if count and self._fresh:
             self._fresh = False
@@ -71,13 +71,13 @@ class ApiStream(IOStream):
         if isinstance(exc_info, UnsatisfiableReadError):
             too_large = HTTPError(HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE)
             cause = exc_info.__cause__
-            self._say(self._refusal(cause if isinstance(cause, Exception) else too_large))
+            self._send_directly(self._refusal(cause if isinstance(cause, Exception) else too_large))
         super().close(exc_info)
 
-    def _say(self, answer: bytes) -> None:
-        """Writes a last answer directly to the socket, because Tornado has given up on this connection."""
+    def _send_directly(self, response: bytes) -> None:
+        """Writes a last response directly to the socket, because Tornado has given up on this connection."""
         with suppress(OSError):
-            self.socket.send(answer)
+            self.socket.send(response)
         _linger(self.socket)
 
 

@@ -29,7 +29,7 @@ from meshcron.text.crontab import Line
 from meshcron.text.crontab_schedules import Dialect, clock_change_differs
 
 SOURCE = "crontab"
-"""The source that imported jobs remember."""
+"""The source label of imported jobs."""
 
 HOST = "meshcron.host"
 """The tag that binds a job to one machine."""
@@ -37,12 +37,12 @@ HOST = "meshcron.host"
 LINES_MAX = 5000
 
 NAME_BYTES = 40
-"""How much of the program's name, and of the agent's, goes into the name of a job."""
+"""The most bytes that the program's name and the machine's name each contribute to a job name."""
 
 SYSTEM_SCRIPTS = re.compile(r"\brun-parts\s+(?:-\S+\s+)*/etc/cron\.|/usr/sbin/anacron\b|\be2scrub")
-"""Jobs of the system itself, in the crontabs that Debian brings."""
+"""System maintenance jobs in the crontabs that Debian ships."""
 
-OBEYED = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
+CRON_SETTINGS = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
 """Crontab settings for cron itself. They do not identify a job, because older versions left them out of its `env`."""
 
 UMASK_IN_COMMAND = "the command sets the umask itself, because a machine has an older version or is offline"
@@ -65,7 +65,7 @@ class CrontabOrigin(NamedTuple):
     timezone: str
     dialect: Dialect
     own_user: str
-    """The user that the agent runs as; "" = the cluster has no such agent."""
+    """The user that the agent runs as; "" = the cluster has no such machine."""
     run_as: tuple[str, ...]
     """Other users that jobs may run as there."""
 
@@ -129,7 +129,7 @@ class ImportPlan:
         async for line in paced(lines):
             try:
                 found.append(self._line(line, of_file, misread.get(line.number)))
-            except InvalidRequest as error:  # such as a job for 31 February, which cron takes and never runs
+            except InvalidRequest as error:  # such as a job for 31 February, which cron accepts but never runs
                 found.append(Planned(line.number, "error", {}, (f"meshcron cannot import this job: {error}",)))
         return found
 
@@ -175,9 +175,9 @@ class ImportPlan:
                 off = f", but {same.name} was imported by Debian's rules and differs. Use --give-back, and import again"
             mail = self._environment.mail_remarks(line, origin.user or line.user, same) if same else ()
             return Planned(line.number, "off", {}, (f"meshcron has taken it over{off}", *changes, *mail))
-        hindrance = _hindrance(origin.user or line.user, origin)
-        if hindrance and self._take_over:
-            return Planned(line.number, "left", {}, (f"stays with cron: {hindrance}",))
+        obstacle = _obstacle(origin.user or line.user, origin)
+        if obstacle and self._take_over:
+            return Planned(line.number, "left", {}, (f"stays with cron: {obstacle}",))
         body["name"] = same.name if same else self._free_name(line.command)
         job = with_source(forms.job_form(body), SOURCE)
         service.check_job(PutJob(job=job))
@@ -187,12 +187,12 @@ class ImportPlan:
         remarks += [*changes, *self._environment.remarks(line, origin.user or line.user, same or job)]
         year = datetime.fromtimestamp(self._context.wall_clock_us() // SECOND_US, UTC).year
         clock_change = clock_change_differs(job.schedule, job.timezone, year, origin.dialect)
-        said = filter(None, (*of_file, hindrance, *line.remarks, *remarks, clock_change))
+        all_remarks = filter(None, (*of_file, obstacle, *line.remarks, *remarks, clock_change))
         words = self._context.job_cache.ahead(job, 0).words
-        return Planned(line.number, "same" if same else "job", body, tuple(said), None if same else job, words)
+        return Planned(line.number, "same" if same else "job", body, tuple(all_remarks), None if same else job, words)
 
     def _same(self, body: JsonObject) -> Job | None:
-        """The stored job that was made of this line, under any name. Somebody may have edited its other settings."""
+        """The stored job that was imported from this line, under any name. Its other settings may have changed."""
         wanted = forms.job_form(body | {"name": SOURCE})
         commands = (wanted.command, with_umask_in_command(wanted).command)
         for job in (job for command in commands for job in self._stored.get((wanted.schedule, command), ())):
@@ -231,7 +231,7 @@ def _origin(context: Context, body: JsonObject) -> CrontabOrigin:
     )
 
 
-def _hindrance(user: str, origin: CrontabOrigin) -> str:
+def _obstacle(user: str, origin: CrontabOrigin) -> str:
     """Why meshcron cannot run a job of this user there; "" = it can."""
     if not origin.own_user:
         return f"the cluster has no machine named {origin.agent}"
@@ -247,7 +247,7 @@ def _hindrance(user: str, origin: CrontabOrigin) -> str:
 def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
     """The body of a job, without its name, and what remains different."""
     remarks: list[str] = []
-    env = {key: value for key, value in line.env.items() if key not in OBEYED}
+    env = {key: value for key, value in line.env.items() if key not in CRON_SETTINGS}
     body: JsonObject = {
         "schedule": line.schedule,
         "command": line.command,

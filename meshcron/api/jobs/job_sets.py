@@ -1,6 +1,6 @@
 """Exports jobs in their shortest form, and applies a set of jobs from files.
 
-The whole set is checked before anything is stored. If one job is wrong, no job is changed.
+The whole set is checked before anything is stored. If one job is invalid, no job is changed.
 """
 
 from __future__ import annotations
@@ -55,7 +55,7 @@ class Change(Struct, frozen=True):
 
 
 def compact(job: Job) -> JsonObject:
-    """A job as a person would write it: only what differs from the default."""
+    """The fields of a job that differ from their defaults."""
     shown = views.definition(job)
     written: JsonObject = {key: value for key, value in shown.items() if key not in DERIVED and value != _DEFAULTS[key]}
     for key in DURATIONS & written.keys():
@@ -81,7 +81,7 @@ def refuse_unknown_keys(body: JsonObject) -> None:
 
 
 def difference(old: Job | None, new: Job) -> Change:
-    """What storing `new` changes, in the words of the API."""
+    """What storing `new` changes, by API key."""
     before, after = (compact(old) if old else {}), compact(new)
     keys = [*before, *(key for key in after if key not in before)]
     changed = {key: (before.get(key), after.get(key)) for key in keys if before.get(key) != after.get(key)}
@@ -153,11 +153,11 @@ class ApplyHandler(Handler):
         jobs = JobSet(service, source, {*known, *names})
         async for at, one in paced(enumerate(bodies)):
             jobs.add(at, one)
-        jobs.refuse_circles()
+        jobs.reject_cycles()
         gone = {view.job.name for view in service.jobs(prune) if source and _is_of(view, source)} - names
-        jobs.refuse_orphans(gone)
+        jobs.reject_orphans(gone)
         if not dry_run:
-            jobs.refuse_errors()
+            jobs.raise_first_error()
             for several in jobs.changed():
                 await asyncio.gather(*map(self._store, several))
             await self._prune(gone)
@@ -193,12 +193,12 @@ class JobSet:
         self._members = service.members()
 
     def add(self, at: int, body: JsonObject) -> None:
-        """Read the job at this place of the set, and note what it changes, or what is wrong with it."""
+        """Validates the job at index `at` of the set, and records its change or its error."""
         view = self._service.find_job(body.get("name"))
         try:
             job = self._checked(body, view)
         except InvalidRequest as error:
-            self.errors.append(_wrong(at, body, error))
+            self.errors.append(_job_error(at, body, error))
             return
         change = difference(view.job if view else None, job)
         self.changes.append(change)
@@ -235,13 +235,13 @@ class JobSet:
             if names and (missing := sorted(set(names) - {one.name for one in self._service.resources(what)})):
                 raise InvalidRequest(field, f"there is no {what} named {missing[0]!r}", hint.format(missing[0]))
 
-    def refuse_circles(self) -> None:
+    def reject_cycles(self) -> None:
         """Notes an error for each job in a dependency cycle."""
         for name, wanted in self._jobs.items():
             if name in self._ancestors(name):
                 why = "the job would depend on itself through other jobs"
                 error = InvalidRequest("parent_jobs", why, "remove one dependency of the cycle")
-                self.errors.append(_wrong(wanted.at, {"name": name}, error))
+                self.errors.append(_job_error(wanted.at, {"name": name}, error))
 
     def _ancestors(self, name: str) -> set[str]:
         above, found = list(self._parents(name)), set[str]()
@@ -251,14 +251,14 @@ class JobSet:
                 above.extend(self._parents(parent))
         return found
 
-    def refuse_orphans(self, gone: set[str]) -> None:
-        """Raise InvalidRequest where a job that stays would run after one that is to be deleted."""
+    def reject_orphans(self, gone: set[str]) -> None:
+        """Raises InvalidRequest if a remaining job depends on one that is to be deleted."""
         children = {child for name in gone for child in self._service.job(name).dependents}
         for child in sorted((children | self._jobs.keys()) - gone):
             if lost := gone.intersection(self._parents(child)):
                 raise InvalidRequest("prune", f"{child!r} runs after {min(lost)!r}", "change or delete that job first")
 
-    def refuse_errors(self) -> None:
+    def raise_first_error(self) -> None:
         """Raise InvalidRequest for the first error."""
         for error in self.errors:
             field = f"jobs.{error['index']}.{error['field']}"
@@ -277,7 +277,7 @@ class JobSet:
         groups: list[list[Wanted]] = []
         while left:
             ready = [one for name, one in left.items() if above[name].isdisjoint(left)]
-            assert ready, "a circle was refused"
+            assert ready, "cycles were rejected earlier"
             groups.append(ready)
             for one in ready:
                 del left[one.job.name]
@@ -302,7 +302,7 @@ def _bodies(value: object) -> list[JsonObject]:
     return value
 
 
-def _wrong(at: int, body: JsonObject, error: InvalidRequest) -> JobMistake:
+def _job_error(at: int, body: JsonObject, error: InvalidRequest) -> JobMistake:
     name = body.get("name")
     mistake: JobMistake = {
         "index": at,

@@ -81,16 +81,16 @@ class JobsHandler(Handler):
 
     def _recent(self, name: str, count: int) -> JsonObject:
         """The extra keys of `?recent=`: the schedule in words, the usual duration and the last runs."""
-        state = self.context.service.job_attributes(name) if count else None
-        if state is None:
+        attrs = self.context.service.job_attributes(name) if count else None
+        if attrs is None:
             return {}
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
-        runs = job_cache.begun(state, now_us)
+        runs = job_cache.begun(attrs, now_us)
         recent: list[RecentRunJson] = [
             {"run_id": run.run_id, "status": run.status, "duration_ms": run.took_us(now_us) // 1000}
             for run in runs[:count]
         ]
-        return {"words": job_cache.ahead(state.job, 0).words, "usual_ms": usual_us(runs) // 1000, "recent": recent}
+        return {"words": job_cache.ahead(attrs.job, 0).words, "usual_ms": usual_us(runs) // 1000, "recent": recent}
 
 
 class JobHandler(Handler):

@@ -129,7 +129,7 @@ def _until_us(body: JsonObject, now_us: int) -> int:
 def _active(context: Context) -> PausesJson:
     service, now_us = context.service, context.wall_clock_us()
     whole, tags = service.pauses()
-    jobs = [(state.job.name, of_job(state.job)) for state in context.job_cache.jobs()]
+    jobs = [(attrs.job.name, of_job(attrs.job)) for attrs in context.job_cache.jobs()]
     return {
         "paused": whole is not None,
         "allow_new_jobs": service.allows_new_jobs(),

@@ -1,4 +1,4 @@
-"""Restores jobs as Dkron does, from a file with the answer of `GET /v1/jobs`."""
+"""Restores jobs as Dkron does, from a file with the response of `GET /v1/jobs`."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ from meshcron.service.actions.jobs import save_job
 from meshcron.text import dkron
 
 JOBS_MAX = 1000
-"""Jobs of one file. The largest body holds about 800 as `GET /v1/jobs` shows them."""
+"""The most jobs in one file. The largest allowed body holds about 800 as `GET /v1/jobs` shows them."""
 
 CONCURRENT_WRITES = 25
 
@@ -47,7 +47,7 @@ class RestoreHandler(Handler):
         body={"multipart/form-data": BackupJson, JSON: list[JobInput]},
     )
     async def post(self) -> Restored:
-        """Answers as Dkron does: with a JSON string that holds a JSON array."""
+        """Responds as Dkron does: with a JSON string that holds a JSON array."""
         jobs = await self._checked(_items(_file(self.request.body)))
         for group in jobs.changed():
             for at in range(0, len(group), CONCURRENT_WRITES):
@@ -61,7 +61,7 @@ class RestoreHandler(Handler):
         jobs = JobSet(self.context.service, "", {str(body.get("name")) for body in bodies})
         async for at, body in paced(enumerate(bodies)):
             jobs.add(at, body)
-        jobs.refuse_circles()
+        jobs.reject_cycles()
         for error in jobs.errors:
             raise _invalid(error["index"], error["name"], error["field"], error["message"], error["hint"])
         return jobs
@@ -74,7 +74,7 @@ class RestoreHandler(Handler):
 def _file(body: bytes) -> bytes:
     """The part `file` of a form, or the whole body if it is not a form.
 
-    The boundary comes from the first line, because agents pass a request on without its `Content-Type`.
+    The boundary comes from the first line, because agents forward a request without its `Content-Type`.
     """
     body = body.removeprefix(b"\r\n")
     if not body.startswith(b"--"):
@@ -105,7 +105,7 @@ def _items(file: bytes) -> list[msgspec.Raw]:
 
 
 def _body(at: int, item: msgspec.Raw) -> JsonObject:
-    """One job of the file, with the meaning that it had where it was saved."""
+    """One job of the file, converted from Dkron's format if needed."""
     try:
         return dkron.converted(parse_object(bytes(item)))
     except InvalidRequest as error:

@@ -1,4 +1,4 @@
-"""Handlers that list the upcoming ticks of jobs, and the agents that a job would run on."""
+"""Handlers that list the upcoming ticks of jobs, and the machines that a job would run on."""
 
 from __future__ import annotations
 
@@ -24,10 +24,10 @@ HOURS_MAX = 7 * 24
 
 TICKS_DEFAULT = 100
 TICKS_MAX = 1000
-"""Ticks in one answer. A job may have one each second."""
+"""The most ticks in one response. A job may have one each second."""
 
 START_MAX = 10_000
-"""The limit of `_start`. All ticks before the page must be computed, and the loop also has to schedule."""
+"""The limit of `_start`. All ticks before the page must be computed."""
 
 NEXT_DEFAULT = 5
 
@@ -55,8 +55,8 @@ class UpcomingHandler(Handler):
         ticks = await next_ticks(job_cache, now_us, now_us + hours * HOUR_US, page.start + most)
         usual_ms: dict[str, int] = {}
         async for name in paced({tick.name for tick in ticks[page.start :]}):
-            facts = self.context.service.job_attributes(name)
-            usual_ms[name] = usual_us(job_cache.runs(facts, now_us)) // 1000 if facts else 0
+            attrs = self.context.service.job_attributes(name)
+            usual_ms[name] = usual_us(job_cache.runs(attrs, now_us)) // 1000 if attrs else 0
         rows: list[JobTickJson] = [
             {"job": tick.name, "at": instant_text(tick.at_us), "usual_ms": usual_ms[tick.name]}
             for tick in ticks[page.start :]
@@ -82,7 +82,7 @@ class NextTicksHandler(Handler):
     def get(self, name: str) -> Listing[TickJson]:
         """Lists the next ticks that no blackout, calendar or pause excludes."""
         job = self.context.service.job(fields.name(name, "name")).job
-        facts = self.context.service.job_attributes(job.name)
+        attrs = self.context.service.job_attributes(job.name)
         count = self.query.whole("count", 1, TICKS_MAX) or NEXT_DEFAULT
-        ticks = self.context.job_cache.next_ticks(facts, self.context.wall_clock_us(), count) if facts else []
+        ticks = self.context.job_cache.next_ticks(attrs, self.context.wall_clock_us(), count) if attrs else []
         return Listing([[{"at": instant_text(tick)} for tick in ticks]])

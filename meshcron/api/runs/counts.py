@@ -45,7 +45,7 @@ class CountsHandler(Handler):
     @operation(Section.EXECUTIONS, "viewer", "Count executions by result", STEP, SINCE, UNTIL)
     async def get(self) -> Listing[CountJson]:
         """Answers with the counts, by default for the last day in half hours."""
-        window, step_us = _asked(self.query, self.context.wall_clock_us())
+        window, step_us = _parse_query(self.query, self.context.wall_clock_us())
         found = await Counting(self.context.service, self.context.job_cache.last_runs, window, step_us).count()
         rows: Iterator[CountJson] = ({"from": instant_text(one.from_us), **outcomes([one])} for one in found)
         return Listing(batches(rows))
@@ -61,7 +61,7 @@ def outcomes(counts: Sequence[Count]) -> Outcomes:
     }
 
 
-def _asked(query: Query, now_us: int) -> tuple[Window, int]:
+def _parse_query(query: Query, now_us: int) -> tuple[Window, int]:
     """The requested window and step. Raises InvalidRequest."""
     until_us = query.instant("until") or now_us
     since_us = query.instant("since") or max(0, until_us - DAY_US)

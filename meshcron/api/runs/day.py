@@ -21,7 +21,7 @@ DAYS_MAX = 7
 
 JOBS_DEFAULT = 60
 JOBS_MAX = 500
-"""Jobs in one answer. The runs of each are read from the disk: about 1 ms."""
+"""The most jobs in one response. The runs of each are read from the disk: about 1 ms."""
 
 TICKS_MAX = 100
 """The most upcoming ticks that are shown for one job."""
@@ -59,19 +59,19 @@ class DayHandler(Handler):
     async def get(self) -> Listing[JobDayJson]:
         """A row for each job, the most important ones first."""
         job_cache, now_us = self.context.job_cache, self.context.wall_clock_us()
-        window, page = _asked(self.query, now_us), self.query.page(())
+        window, page = _parse_query(self.query, now_us), self.query.page(())
         await job_cache.load_results()
         first, others = jobs_of_day(job_cache, window)
         length = min(JOBS_DEFAULT if page.length is None else page.length, JOBS_MAX)
         chosen = [*first, *others][page.start : page.start + length]
         rows = [
-            _row(facts.job.name, await day_of(job_cache, facts, window, now_us), now_us)
-            async for facts in paced(chosen)
+            _row(attrs.job.name, await day_of(job_cache, attrs, window, now_us), now_us)
+            async for attrs in paced(chosen)
         ]
         return Listing(([row] for row in rows), len(first) + len(others))
 
 
-def _asked(query: Query, now_us: int) -> Window:
+def _parse_query(query: Query, now_us: int) -> Window:
     """The requested window; by default the window that the web page shows. Raises InvalidRequest."""
     from_us, to_us = query.instant("from") or 0, query.instant("to") or 0
     if not from_us and not to_us:

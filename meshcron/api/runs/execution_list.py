@@ -1,4 +1,4 @@
-"""Pages and sorts lists of executions, and reads and renders them slice by slice."""
+"""Pages and sorts lists of executions, and reads and renders them in batches."""
 
 from __future__ import annotations
 

@@ -33,11 +33,11 @@ if TYPE_CHECKING:
 
 HISTORY_DEFAULT = 100
 HISTORY_MAX = 1000
-"""Executions of all jobs in one answer; there may be a million."""
+"""The most executions in one response of the history, which may have a million."""
 
 
 OUTPUT_SHOWN_MAX = 1024 * 1024
-"""Output shown within an execution; the rest is read at `.../output`."""
+"""The most output in the JSON of an execution. Longer output is available at `.../output`."""
 
 OUTPUT_SECONDS = 3.0
 """How long to wait for output from another agent. A forwarded request has 6 s in total (runtime/peers/rpc)."""

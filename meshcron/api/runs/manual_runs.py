@@ -1,4 +1,4 @@
-"""Handlers that run a job, or a one-off command, on agents that the caller chooses."""
+"""Handlers that run a job, or a one-off command, on machines that the caller chooses."""
 
 from __future__ import annotations
 
@@ -49,9 +49,9 @@ class RunOnInput(runs.RunInput):
 
 
 class RunOnHandler(Handler):
-    """`POST /v1/jobs/{name}/run-on`: runs a job on the agents that the body names.
+    """`POST /v1/jobs/{name}/run-on`: runs a job on the machines that the body names.
 
-    This is a path of its own, because a leader of an older version would ignore the names and run the job on all agents
+    This is a path of its own, because a leader of an older version would ignore the names and run the job everywhere
     that its tags select.
     """
 
@@ -64,7 +64,7 @@ class RunOnHandler(Handler):
 
 
 class ExecHandler(Handler):
-    """`POST /v1/exec`: runs a command at once on the agents that match.
+    """`POST /v1/exec`: runs a command at once on the matching machines.
 
     The command is recorded as a run of a new job. No list shows that job, and it is deleted when its history expires.
     """
@@ -78,7 +78,7 @@ class ExecHandler(Handler):
         return await runs.run_response(self, started, seconds)
 
     def _chosen(self, body: JsonObject) -> tuple[str, ...]:
-        """The agents that the body names; none where it has tags or wants all. Raises InvalidRequest."""
+        """The machines that the body names; empty if it has `tags` or `all`. Raises InvalidRequest."""
         for key in body.keys() - TAKEN:
             raise InvalidRequest(printable(key), "is an unknown field", f"one of {', '.join(sorted(TAKEN))}")
         if [bool(body.get(key)) for key in WHERE].count(True) != 1:
@@ -100,20 +100,20 @@ class ExecHandler(Handler):
             asked = ", ".join(f"{key}={value}" for key, value in wanted.items())
             raise InvalidRequest("tags", f"no machine has {printable(asked)}", '"meshcron members" shows their tags')
         if agents := body.get("agents"):
-            # A later run that must name at least one machines must not run everywhere. A tag with several names matches no agent.
+            # A later run without `on` must not run everywhere. A tag with several names matches no machine.
             job = replace(job, tags={f"{FACT_PREFIX}host": ",".join(agents_of(agents))})
         return replace(job, history=History(runs=HISTORY_RUNS_MAX))
 
 
 def _program(command: str) -> str:
-    """The first word of a command as a part of a name, such as `uptime-`; "" where it has no usable letters."""
+    """The first word of a command as a part of a name, such as `uptime-`; "" if it has no usable letters."""
     words = command.split()
     letters = _UNUSABLE.sub("", words[0].rpartition("/")[2])[:PROGRAM_LETTERS] if words else ""
     return f"{letters}-" if letters else ""
 
 
 def agents_of(value: object) -> tuple[str, ...]:
-    """The names of agents in a body, each once. Raises InvalidRequest."""
+    """The machine names in a body, without duplicates. Raises InvalidRequest."""
     named = fields.items(value, "agents", fields.line()) if value is not None else ()
     if not named or "" in named:
         raise InvalidRequest("agents", "must name at least one machine", 'e.g. "agents": ["web2"]')

@@ -21,10 +21,10 @@ from meshcron.service.service import COMMIT_WAIT_SECONDS
 from meshcron.service.sources import OutputChunk
 
 CHUNK_BYTES = 64 * 1024
-"""Output read and sent in one turn of the loop."""
+"""How much output is read and sent in one loop iteration."""
 
-LOOK_SECONDS_MIN = 0.05
-LOOK_SECONDS_MAX = 0.5
+POLL_SECONDS_MIN = 0.05
+POLL_SECONDS_MAX = 0.5
 """The polling interval while a client follows an output. It is shortest right after new output."""
 
 COMMENT_SECONDS = 15.0
@@ -57,30 +57,30 @@ class OutputHandler(Handler):
         """Sends the raw bytes, or events for `Accept: text/event-stream`. An event's id is the offset to resume at."""
         found = self.context.service.execution(fields.name(name, "name"), execution_id)
         as_events = EVENTS_HEADER in self.request.headers.get("Accept", "")
-        if as_events and self._has_the_end():
+        if as_events and self._has_seen_end():
             self.set_status(HTTPStatus.NO_CONTENT)  # this stops an EventSource from reconnecting
             return
         offset = self._offset(as_events)
         follow = bool(self.query.flag("follow"))
-        # Read the first piece before any header is sent, so that an error can still get a proper answer.
-        first = await self._piece(found, offset)
+        # Read the first chunk before any header is sent, so that an error can still get a proper response.
+        first = await self._chunk(found, offset)
         self.stream_as(EVENTS_HEADER if as_events else TEXT_HEADER)
         if self.request.method == "HEAD":
             return
-        passed_on = bool(self.clearance.via)  # forwarding waits for the whole answer, so it cannot stream
+        is_forwarded = bool(self.clearance.via)  # forwarding waits for the whole response, so it cannot stream
         if as_events:
-            await self._send_events(name, found, first, follow=follow and not passed_on)
-        elif self.query.flag("piece") or (follow and passed_on):
+            await self._send_events(name, found, first, follow=follow and not is_forwarded)
+        elif self.query.flag("piece") or (follow and is_forwarded):
             self.set_header(OVER, "true" if first.ended else "false")
             self.set_header(OFFSET, str(first.next_offset))
             self.finish(first.data)
         else:
             await self._send_bytes(found, first, follow=follow)
 
-    async def _piece(self, found: Execution, offset: int) -> OutputChunk:
+    async def _chunk(self, found: Execution, offset: int) -> OutputChunk:
         return await read_output(self.context.service, self.context.forwarder, found, offset, CHUNK_BYTES)
 
-    def _has_the_end(self) -> bool:
+    def _has_seen_end(self) -> bool:
         given = self.request.headers.get("Last-Event-ID", "")
         return given.isascii() and given.isdecimal() and len(given) > 1 and given.startswith(ENDED)
 
@@ -91,11 +91,11 @@ class OutputHandler(Handler):
         return self.query.whole("offset") or 0
 
     async def _send_bytes(self, found: Execution, chunk: OutputChunk, *, follow: bool) -> None:
-        pause = LOOK_SECONDS_MIN
+        pause = POLL_SECONDS_MIN
         while True:
             if chunk.data:
                 self.write(chunk.data)
-                pause = LOOK_SECONDS_MIN
+                pause = POLL_SECONDS_MIN
             if chunk.ended or (not chunk.data and not follow):
                 return
             if not await self.sent():
@@ -103,18 +103,18 @@ class OutputHandler(Handler):
             if not chunk.data:
                 if await self.pause(pause):
                     return
-                pause = min(pause * 2, LOOK_SECONDS_MAX)
-            chunk = await self._piece(found, chunk.next_offset)
+                pause = min(pause * 2, POLL_SECONDS_MAX)
+            chunk = await self._chunk(found, chunk.next_offset)
 
     async def _send_events(self, name: str, found: Execution, chunk: OutputChunk, *, follow: bool) -> None:
         decoder = codecs.getincrementaldecoder("utf-8")("replace")
-        pause, silent_seconds = LOOK_SECONDS_MIN, 0.0
+        pause, silent_seconds = POLL_SECONDS_MIN, 0.0
         while True:
             text = decoder.decode(chunk.data, final=chunk.ended)
             if text:
                 # The id excludes an incomplete character, so a client that resumes there gets the whole character.
                 self._event("output", chunk.next_offset - len(decoder.getstate()[0]), {"output": text})
-                pause, silent_seconds = LOOK_SECONDS_MIN, 0.0
+                pause, silent_seconds = POLL_SECONDS_MIN, 0.0
             elif silent_seconds >= COMMENT_SECONDS:
                 self.write(b": still running\n\n")
                 silent_seconds = 0.0
@@ -127,8 +127,8 @@ class OutputHandler(Handler):
                 if await self.pause(pause):
                     return
                 silent_seconds += pause
-                pause = min(pause * 2, LOOK_SECONDS_MAX)
-            chunk = await self._piece(found, chunk.next_offset)
+                pause = min(pause * 2, POLL_SECONDS_MAX)
+            chunk = await self._chunk(found, chunk.next_offset)
 
     async def _send_end(self, name: str, found: Execution, offset: int, *, follow: bool) -> None:
         """Sends the `end` event once the result is committed and on this agent's disk. The process ends before that.
@@ -136,7 +136,7 @@ class OutputHandler(Handler):
         With `follow`, waits as long as a write would. Then raises NoLeader, so that the stream breaks off and the
         client reconnects.
         """
-        deadline, pause = self.context.monotonic() + COMMIT_WAIT_SECONDS, LOOK_SECONDS_MIN
+        deadline, pause = self.context.monotonic() + COMMIT_WAIT_SECONDS, POLL_SECONDS_MIN
         while not (ending := self.context.service.execution(name, found.public_id)).status.final:
             if not follow or not await self.sent():
                 return
@@ -144,7 +144,7 @@ class OutputHandler(Handler):
                 raise NoLeader("the cluster has not stored the result of this execution yet; try again")
             if await self.pause(pause):
                 return
-            pause = min(pause * 2, LOOK_SECONDS_MAX)
+            pause = min(pause * 2, POLL_SECONDS_MAX)
         self._event("end", f"{ENDED}{offset}", execution_json(ending, name, output=""))
 
     def _event(self, kind: str, event_id: int | str, value: object) -> None:

@@ -29,14 +29,14 @@ WAIT_SECONDS_MAX = 3600.0
 """The limit of `?wait=`. No client holds a connection open for longer."""
 
 VIA_WAIT_SECONDS = 4.0
-"""How long `?wait=` may wait in a request that was passed on. The other agent gives up after 6 s."""
+"""How long `?wait=` may wait in a forwarded request. The other agent gives up after 6 s."""
 
-LOOK_SECONDS_MIN = 0.02
-LOOK_SECONDS_MAX = 0.5
+POLL_SECONDS_MIN = 0.02
+POLL_SECONDS_MAX = 0.5
 """The polling interval while waiting for a run. It grows from the minimum to the maximum."""
 
 DISK_SECONDS = 10.0
-"""How long an answer waits until the end of a run is on disk. A write takes milliseconds."""
+"""How long a response waits until the end of a run is on disk. A write takes milliseconds."""
 
 
 OVER_HEADER = Parameter(OVER, Annotated[bool, about("Whether the response is final.")], "response")
@@ -119,23 +119,23 @@ async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> JobJso
     )
 
 
-async def run_response(handler: Handler, answer: JobResponse, seconds: float) -> JobJson:
+async def run_response(handler: Handler, response: JobResponse, seconds: float) -> JobJson:
     """The job of a run that was just started. Waits up to `seconds` for the run to end."""
-    if seconds and await _wait(handler, answer.run_id, seconds):
+    if seconds and await _wait(handler, response.run_id, seconds):
         # The job may be gone by now, like an ephemeral job after a success.
-        answer = replace(answer, view=handler.context.service.find_job(answer.view.job.name) or answer.view)
-    return job_writes.write_response(handler, answer)
+        response = replace(response, view=handler.context.service.find_job(response.view.job.name) or response.view)
+    return job_writes.write_response(handler, response)
 
 
 async def _wait(handler: Handler, run_id: str, seconds: float) -> bool:
     """Waits for the end of a run, polling less and less often. Returns False on timeout, or if the caller has left."""
     service, monotonic = handler.context.service, handler.context.monotonic
-    deadline, pause = monotonic() + seconds, LOOK_SECONDS_MIN
+    deadline, pause = monotonic() + seconds, POLL_SECONDS_MIN
     while not await is_over(service, run_id, deadline - monotonic(), monotonic, handler.pause):
         left = deadline - monotonic()
         if left <= 0 or await handler.pause(min(pause, left)):
             return False
-        pause = min(pause * 2, LOOK_SECONDS_MAX)
+        pause = min(pause * 2, POLL_SECONDS_MAX)
     return True
 
 

@@ -70,7 +70,7 @@ class StatsHandler(Handler):
         return {
             "jobs": {
                 "total": len(jobs),
-                "disabled": sum(facts.job.disabled for facts in jobs),
+                "disabled": sum(attrs.job.disabled for attrs in jobs),
                 "failed": len(context.job_cache.needing()),
             },
             "running": sum(one.status is Status.RUNNING for one in service.open_executions()),
@@ -103,15 +103,15 @@ class StatsHandler(Handler):
         ]
 
     def _next(self, now_us: int) -> JobTickJson | None:
-        """The job that is due next, None where none is."""
-        comes = [
-            (facts.next_wall_us, facts.job.name)
-            for facts in self.context.job_cache.jobs()
-            if facts.next_wall_us and facts.next_wall_us > now_us and not facts.job.disabled
+        """The job that is due next, or None."""
+        due = [
+            (attrs.next_wall_us, attrs.job.name)
+            for attrs in self.context.job_cache.jobs()
+            if attrs.next_wall_us and attrs.next_wall_us > now_us and not attrs.job.disabled
         ]
-        if not comes:
+        if not due:
             return None
-        at_us, name = min(comes)
+        at_us, name = min(due)
         return {"job": name, "at": instant_text(at_us)}
 
 

@@ -110,15 +110,15 @@ async def acknowledge(
     Raises UnknownJob, and Conflict if the last run did not fail or a newer run has failed.
     """
     service = job_cache.service
-    state = service.job_attributes(name)
-    if state is None:
+    attrs = service.job_attributes(name)
+    if attrs is None:
         raise UnknownJob(name)
-    failed = next((run for run in job_cache.runs(state, now_us) if run.status in FAILURES), None)
-    if job_cache.result(state) not in FAILURES or failed is None:
+    failed = next((run for run in job_cache.runs(attrs, now_us) if run.status in FAILURES), None)
+    if job_cache.result(attrs) not in FAILURES or failed is None:
         raise Conflict("name", f"the last run of {name!r} did not fail", "there is no failure to acknowledge")
     if run_id not in {"", failed.run_id}:
         raise Conflict("run_id", "another run has failed since", f"check the run {failed.run_id} first")
-    seen = Seen(failed.run_id, caller.actor, now_us, state.last_error_wall_us, state.last_success_wall_us)
+    seen = Seen(failed.run_id, caller.actor, now_us, attrs.last_error_wall_us, attrs.last_success_wall_us)
     return await edit_job(service, caller, name, lambda job: with_seen(job, seen), precondition=precondition, key=key)
 
 

@@ -57,8 +57,8 @@ async def run_job(
     if not caller.may("editor"):
         if on:
             _check_machines(service, caller, name, on)
-        state = service.job_attributes(name)  # a repeated request may name a job that is already deleted
-        if state is not None and not state.job.listed:
+        attrs = service.job_attributes(name)  # a repeated request may name a job that is already deleted
+        if attrs is not None and not attrs.job.listed:
             raise Forbidden(f"{name!r} is a one-off command; like exec, running it needs the role editor")
         if env:
             _check_env(service.job(name).job, env)

@@ -30,9 +30,9 @@ class Count(Struct, frozen=True, kw_only=True):
     from_us: int
     success: int
     failed: int
-    """Failed runs after which no run of the job went well."""
+    """Failed runs of jobs that have not succeeded since."""
     mended: int
-    """Failed runs after which a run of the job succeeded."""
+    """Failed runs of jobs that have succeeded since."""
     skipped: int
 
 
@@ -44,7 +44,7 @@ class Counting:
         self._last_runs = last_runs
         self._window = window
         self._step_us = step_us
-        self._good_since: dict[int, int] = {}
+        self._succeeded_since: dict[int, int] = {}
         """Cache: job uid -> time of its last success."""
 
     async def count(self) -> list[Count]:
@@ -83,7 +83,7 @@ class Counting:
     def _word(self, status: Status, uid: int, finished_us: int) -> str:
         if status not in FAILURES:
             return str(status)
-        if uid not in self._good_since:
-            facts = self._service.job_attributes(self._service.job_name(uid))
-            self._good_since[uid] = self._last_runs.succeeded_us(facts) if facts else 0
-        return "mended" if self._good_since[uid] > finished_us > 0 else "failed"
+        if uid not in self._succeeded_since:
+            attrs = self._service.job_attributes(self._service.job_name(uid))
+            self._succeeded_since[uid] = self._last_runs.succeeded_us(attrs) if attrs else 0
+        return "mended" if self._succeeded_since[uid] > finished_us > 0 else "failed"

@@ -30,33 +30,33 @@ def jobs_of_day(job_cache: JobCache, window: Window) -> tuple[list[JobAttributes
     so that the rows of an open page stay in place.
     """
     needing = job_cache.needing()
-    names = {facts.job.name for facts in needing}
+    names = {attrs.job.name for attrs in needing}
     first, others = [*needing], list[JobAttributes]()
-    for facts in job_cache.jobs():
-        if (facts.open_ids or _is_of_day(facts, window)) and facts.job.name not in names:
-            (first if facts.open_ids else others).append(facts)
-    return first, sorted(others, key=lambda facts: last_end_us(facts) // QUARTER_US, reverse=True)
+    for attrs in job_cache.jobs():
+        if (attrs.open_ids or _is_of_day(attrs, window)) and attrs.job.name not in names:
+            (first if attrs.open_ids else others).append(attrs)
+    return first, sorted(others, key=lambda attrs: last_end_us(attrs) // QUARTER_US, reverse=True)
 
 
-async def day_of(job_cache: JobCache, facts: JobAttributes, window: Window, now_us: int) -> JobDay:
-    """The day of one job."""
-    runs = await runs_since(job_cache, facts, window.from_us, now_us)
+async def day_of(job_cache: JobCache, attrs: JobAttributes, window: Window, now_us: int) -> JobDay:
+    """The runs and upcoming ticks of one job in a window."""
+    runs = await runs_since(job_cache, attrs, window.from_us, now_us)
     oldest_us = runs[-1].due_us if runs else 0
     return JobDay(
         runs=within(runs, window, now_us),
-        ticks=job_cache.coming(facts, now_us, window.to_us),
+        ticks=job_cache.coming(attrs, now_us, window.to_us),
         usual_us=usual_us(runs),
-        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and job_cache.lacks_some(facts) else 0,
+        kept_from_us=oldest_us if window.from_us < oldest_us < window.to_us and job_cache.lacks_some(attrs) else 0,
     )
 
 
-def last_end_us(facts: JobAttributes) -> int:
-    """When a job ended last, 0 = never."""
-    return max(facts.last_success_wall_us, facts.last_error_wall_us)
+def last_end_us(attrs: JobAttributes) -> int:
+    """When the last execution of a job ended; 0 = never."""
+    return max(attrs.last_success_wall_us, attrs.last_error_wall_us)
 
 
-def _is_of_day(facts: JobAttributes, window: Window) -> bool:
+def _is_of_day(attrs: JobAttributes, window: Window) -> bool:
     """Whether a job has anything to show in these hours."""
-    if facts.last_success_wall_us > window.from_us or facts.last_error_wall_us > window.from_us:
+    if attrs.last_success_wall_us > window.from_us or attrs.last_error_wall_us > window.from_us:
         return True
-    return 0 < (facts.next_wall_us or 0) < window.to_us and not facts.job.disabled
+    return 0 < (attrs.next_wall_us or 0) < window.to_us and not attrs.job.disabled

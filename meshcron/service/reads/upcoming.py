@@ -28,13 +28,13 @@ async def next_ticks(
     wanted: Callable[[Job], bool] = lambda _: True,
 ) -> list[Tick]:
     """The next ticks of all wanted jobs until `until_us`, in order. Computes only the jobs that are due first."""
-    comes = [facts for facts in job_cache.jobs() if now_us < (facts.next_wall_us or 0) < until_us]
-    comes.sort(key=lambda facts: facts.next_wall_us or 0)
+    due = [attrs for attrs in job_cache.jobs() if now_us < (attrs.next_wall_us or 0) < until_us]
+    due.sort(key=lambda attrs: attrs.next_wall_us or 0)
     found: list[Tick] = []
-    async for facts in paced(comes):
-        if len(found) >= most and (facts.next_wall_us or 0) >= found[-1].at_us:
+    async for attrs in paced(due):
+        if len(found) >= most and (attrs.next_wall_us or 0) >= found[-1].at_us:
             break
-        if not facts.job.disabled and wanted(facts.job):
-            ticks = islice(job_cache.coming(facts, now_us, until_us), same_job_max or most)
-            found = sorted([*found, *(Tick(at_us, facts.job.name) for at_us in ticks)])[:most]
+        if not attrs.job.disabled and wanted(attrs.job):
+            ticks = islice(job_cache.coming(attrs, now_us, until_us), same_job_max or most)
+            found = sorted([*found, *(Tick(at_us, attrs.job.name) for at_us in ticks)])[:most]
     return found
