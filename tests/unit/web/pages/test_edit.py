@@ -15,6 +15,8 @@ from tests.unit.api.api_fake import FakeCluster
 from tests.unit.web.conftest import Browser, Visit
 from tests.unit.web.test_pages import EVIL, page, words
 
+HIDDEN = re.compile(r'<input type="hidden" name="(\w+)" value="([^"]*)">')
+
 
 class _Form(HTMLParser):
     """Collects what a browser would submit (HTML standard, "constructing the entry list")."""
