@@ -129,15 +129,12 @@ class ExportHandler(Handler):
         Parameter("name", Annotated[list[Name], about("Only these jobs.")]),
         Parameter("source", Annotated[str, about("Only the jobs that apply created from this source.")]),
     )
-    def get(self) -> Listing[JobInput]:
+    async def get(self) -> Listing[JobInput]:
         source, service = self.query.text("source"), self.context.service
         names = sorted({fields.name(name, "name") for name in self.query.all("name")}) or service.job_names()
-        jobs = (compact(view.job) if _is_of(view, source) else None for name in names for view in service.jobs([name]))
-        return Listing([job for job in batch if job is not None] for batch in batches(jobs))
-
-
-def _is_of(view: JobView, source: str | None) -> bool:
-    return source is None or source_of(view.job) == source
+        found = paced(map(service.job_attributes, names))
+        jobs = [attrs.job async for attrs in found if attrs and (source is None or source_of(attrs.job) == source)]
+        return Listing(batches(map(compact, jobs)))
 
 
 class ApplyHandler(Handler):
@@ -154,7 +151,7 @@ class ApplyHandler(Handler):
         async for at, one in paced(enumerate(bodies)):
             jobs.add(at, one)
         jobs.reject_cycles()
-        gone = {view.job.name for view in service.jobs(prune) if source and _is_of(view, source)} - names
+        gone = {view.job.name for view in service.jobs(prune) if source and source_of(view.job) == source} - names
         jobs.reject_orphans(gone)
         if not dry_run:
             jobs.raise_first_error()
