@@ -1,4 +1,4 @@
-"""`python -m meshcron` is `meshcron`."""
+"""Entry point for `python -m meshcron`."""
 
 from __future__ import annotations
 

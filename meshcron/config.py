@@ -1,8 +1,8 @@
-"""An agent's configuration: one table of keys defines the flags, the variables, the file and the help.
+"""The agent's configuration. One table of keys defines the flags, the environment variables, the file and the help.
 
 A flag is its key with `-` for `_`. A variable is `MESHCRON_` and the key in upper case; commas separate list items.
 Flags override variables, variables override files, and files override the defaults. A later file overrides an earlier
-one. Lists are replaced, not merged. An unknown key or a wrong value is refused with its place and the remedy.
+one. Lists are replaced, not merged. The error for an unknown key or an invalid value names its source and the remedy.
 """
 
 from __future__ import annotations
@@ -26,53 +26,53 @@ from meshcron.text import toml_text, values
 from meshcron.text.values import Address, Reader
 
 FILE_BYTES_MAX = 1024 * 1024
-"""The largest configuration file. The shipped one has a few KiB."""
+"""Size limit of a configuration file. The shipped file has a few KiB."""
 
 DEFAULT_FILE = Path("/etc/meshcron/meshcron.toml")
-"""This file is read if it exists. Then `conf.d/*.toml` beside it are read in the order of their names."""
+"""The main configuration file, read if it exists. `conf.d/*.toml` in the same directory follow, sorted by name."""
 
 ROOT_DATA_DIR = Path("/var/lib/meshcron")
 """The data directory of an agent that runs as root (FHS 3.0, 5.8)."""
 
 GATE_PORT = 8946
-"""The default of `gate_port`, and what a `join` without a port means."""
+"""The default of `gate_port`, also used for a `join` address without a port."""
 
 HORIZON_US_MIN = 1_500_000
-"""Ticks are armed ahead to outlast the leader's death, and a fail-over may take 1.3 s."""
+"""Lower limit of `horizon`. Runs are scheduled ahead so that they survive a leader failover, which may take 1.3 s."""
 
 HORIZON_US_MAX = 60_000_000
-"""An edit of a job takes effect only beyond the horizon, and people accept at most a minute of delay."""
+"""Upper limit of `horizon`. A job edit takes effect only beyond the horizon, so a longer delay would surprise users."""
 
 MEMBERS_MAX = 100
-"""The limit of `expect`. The largest real cluster so far had fifty members (tests/README.md)."""
+"""Upper limit of `expect`. The largest cluster tested has fifty members (tests/README.md)."""
 
 ORPHAN_AGE_US_MAX = 365 * 86_400 * 10**6
-"""One year. After that, nobody looks for output whose record a damaged database has lost."""
+"""Upper limit of `output_orphan_age`: one year."""
 
 EVERYWHERE = ("0.0.0.0", "::")
 """The wildcard addresses: a socket bound to one listens on all addresses."""
 
 
 SLOTS_MAX = 10_000
-"""Processes at once; more would meet the system's own limits on processes and open files first."""
+"""Upper limit of `slots`. More processes would hit the system's limits on processes and open files first."""
 
 DOWN_AFTER_US_MIN = 5_000_000
-"""A shorter time would report an election or the restart of an agent."""
+"""Lower limit of `down_after`. A shorter time would raise an alert for a leader election or an agent restart."""
 
 DOWN_AFTER_US_MAX = 7 * 24 * 3600 * 1_000_000
 
 PRIORITY_MAX = 1_000_000
-"""Priorities are only compared. The limit catches typing errors."""
+"""Upper limit of `priority`. Priorities are only compared, so the limit just catches typing errors."""
 
 OTHER_VARIABLES = frozenset(
     f"MESHCRON_{word}"
     for word in (
-        *("KEY", "URL", "TOKEN"),  # the key is never in a Config; the other two are for the command line
+        *("KEY", "URL", "TOKEN"),  # the key is never part of Config; the other two are for the CLI
         *("JOB", "RUN", "EXECUTION", "SCHEDULED_AT", "ATTEMPT", "AGENT"),  # set for jobs, which may start an agent
         *("FAIL", "SEEDS"),  # used by the tests
     )
 )
-"""Variables that have our prefix but are not configuration keys."""
+"""Environment variables that start with `MESHCRON_` but are not configuration keys."""
 
 
 RELOADED = frozenset({"tag"})
@@ -80,7 +80,7 @@ RELOADED = frozenset({"tag"})
 
 
 class Setting(NamedTuple):
-    """A value as it was written, and its place: `FILE: KEY`, a variable or a flag."""
+    """An unparsed configuration value and its source (`place`): `FILE: KEY`, a variable name or a flag."""
 
     place: str
     value: object
@@ -90,39 +90,39 @@ class Key(Struct, frozen=True, kw_only=True):
     """One configuration key: its names, its parser and its help text."""
 
     name: str
-    """As in a file; `flag` and `variable` follow from it."""
+    """The key's name in a configuration file. `flag` and `variable` are derived from it."""
     attribute: str
-    """The field of Config: the name, with its unit where there is one."""
+    """The name of the Config field: the key's name plus a unit suffix, if any."""
     read: Reader
     written_default: str | int | bool | list[str]
-    """As a person would write it in a file; conf/meshcron.toml shows it."""
+    """The default in configuration file syntax, as shown in conf/meshcron.toml."""
     help: str
     metavar: str = ""
-    """What the help shows for the value; empty for a switch."""
+    """The placeholder for the value in the help. Empty for a boolean flag."""
     choices: tuple[str, ...] = ()
     repeatable: bool = False
     """The flag may be given more than once."""
     flag_only: bool = False
-    """No file may hold it."""
+    """True if the key is not allowed in a configuration file."""
 
     @property
     def flag(self) -> str:
-        """`--gate-port` for `gate_port`."""
+        """The command-line flag, such as `--gate-port` for `gate_port`."""
         return "--" + self.name.replace("_", "-")
 
     @property
     def variable(self) -> str:
-        """`MESHCRON_GATE_PORT` for `gate_port`."""
+        """The environment variable, such as `MESHCRON_GATE_PORT` for `gate_port`."""
         return "MESHCRON_" + self.name.upper()
 
     @property
     def switch(self) -> bool:
-        """True when the flag stands alone, without a value."""
+        """Whether this is a boolean flag, which takes no value."""
         return isinstance(self.written_default, bool)
 
 
 UNITS = ("_us", "_bytes")
-"""Unit suffixes of attributes. Keys omit them, because each value names its own unit."""
+"""Unit suffixes of Config fields. Key names omit them, because the user writes the unit in the value."""
 
 
 def _key(
@@ -139,7 +139,7 @@ def _machine_key(read: Reader, help_: str, metavar: str) -> Any:
 
 
 def _choice(words: tuple[str, ...], help_: str) -> Any:
-    """A key with a few words as values, the first of them the default."""
+    """Declare a key whose value is one of `words`. The first is the default."""
     return _key(values.choice(*words), words[0], help_, "|".join(words), choices=words)
 
 
@@ -150,76 +150,101 @@ class Config:
     config: Path | None = _key(
         values.path,
         "",
-        f"Configuration file ({DEFAULT_FILE} where it exists, then conf.d/*.toml beside it).",
+        f"Configuration file (default: {DEFAULT_FILE} if it exists). conf.d/*.toml next to it are read too.",
         "FILE",
         flag_only=True,
     )
-    name: str = _machine_key(values.agent_name, "This agent's name in the cluster (the host name).", "NAME")
+    name: str = _machine_key(values.agent_name, "Name of this machine in the cluster (default: the host name).", "NAME")
     data_dir: Path = _machine_key(
-        values.path, f"Folder of its state ({ROOT_DATA_DIR} as root, else the user's state folder).", "DIR"
+        values.path, f"Data directory (default: {ROOT_DATA_DIR} for root, otherwise the user's state directory).", "DIR"
     )
     adopt_data_dir: bool = _key(
         values.switch,
         False,
-        "Go on as a new agent where data_dir was copied or moved here; its old identity is set aside.",
+        "Start with a new identity if data_dir was copied or moved here. The old identity is kept in a backup file.",
         flag_only=True,
     )
     tag: Mapping[str, str] = _key(
-        values.tags, [], "What jobs select this agent by, such as role=web.", "K=V", repeatable=True
+        values.tags, [], "Tag by which jobs select this machine, such as role=web.", "K=V", repeatable=True
     )
     key_file: Path | None = _key(
-        values.path, "", "File with the cluster key (MESHCRON_KEY holds the key itself).", "FILE"
+        values.path, "", "File with the cluster key. Alternatively, set the key in MESHCRON_KEY.", "FILE"
     )
     join: tuple[Address, ...] = _key(
         values.listed(values.peer_address(GATE_PORT)),
         [],
-        f"Another agent's gate, where multicast does not pass (port {GATE_PORT}).",
+        f"Address of a machine to join, for networks without multicast (default port: {GATE_PORT}).",
         "HOST[:PORT]",
         repeatable=True,
     )
-    no_mdns: bool = _key(values.switch, False, "Neither announce this agent by mDNS nor look for others.")
+    no_mdns: bool = _key(values.switch, False, "Disable mDNS: do not announce this machine or discover others.")
     mdns_interface: tuple[str, ...] = _key(
-        values.listed(values.ip), [], "Address of an interface for mDNS (all that have one).", "ADDR", repeatable=True
+        values.listed(values.ip),
+        [],
+        "Address of an interface to use for mDNS (default: all interfaces).",
+        "ADDR",
+        repeatable=True,
     )
-    bind: str = _key(values.ip, "::", "Address the three mesh ports listen on (all, IPv4 and IPv6).", "ADDR")
-    advertise: str = _key(values.optional_host, "", "Address under which others reach this agent (detected).", "ADDR")
-    gate_port: int = _key(values.port, GATE_PORT, "Port where new agents join; 0 = any free one.", "PORT")
-    mesh_port: int = _key(values.port, 8947, "Port for messages between members; 0 = any free one.", "PORT")
-    pub_port: int = _key(values.port, 8948, "Port where orders are published; 0 = any free one.", "PORT")
+    bind: str = _key(
+        values.ip, "::", "Address on which the three cluster ports listen (default: all, IPv4 and IPv6).", "ADDR"
+    )
+    advertise: str = _key(
+        values.optional_host, "", "Address at which other machines reach this one (default: detected).", "ADDR"
+    )
+    gate_port: int = _key(values.port, GATE_PORT, "Port for join requests; 0 = any free port.", "PORT")
+    mesh_port: int = _key(values.port, 8947, "Port for messages between machines; 0 = any free port.", "PORT")
+    pub_port: int = _key(values.port, 8948, "Port for broadcasts to other machines; 0 = any free port.", "PORT")
     http: Address = _key(
-        values.listen_address, "127.0.0.1:8080", "Where API and page listen; port 0 = any free one.", "ADDR:PORT"
+        values.listen_address,
+        "127.0.0.1:8080",
+        "Listen address of the API and web UI; port 0 = any free port.",
+        "ADDR:PORT",
     )
     api_names: tuple[str, ...] = _key(
         values.listed(values.host),
         [],
-        "Another name of the API, as of a proxy or a certificate; NAME.local and the host name always work.",
+        "Additional host name of the API, such as that of a proxy or certificate. NAME.local and the host name "
+        "always work.",
         "NAME",
         repeatable=True,
     )
-    tls_cert: Path | None = _key(values.path, "", "Certificate chain (PEM) for API and page; with tls_key.", "FILE")
-    tls_key: Path | None = _key(values.path, "", "Private key (PEM) for API and page; with tls_cert.", "FILE")
-    auth: Literal["on", "off"] = _choice(("on", "off"), "Whether the API asks for a token; off on loopback only.")
+    tls_cert: Path | None = _key(
+        values.path, "", "TLS certificate chain (PEM) for the API and web UI. Requires tls_key.", "FILE"
+    )
+    tls_key: Path | None = _key(
+        values.path, "", "TLS private key (PEM) for the API and web UI. Requires tls_cert.", "FILE"
+    )
+    auth: Literal["on", "off"] = _choice(
+        ("on", "off"), "Whether the API requires a token. Off is allowed only on loopback, or with trust_lan."
+    )
     trust_lan: bool = _key(
-        values.switch, False, "Allow auth off beyond loopback: whoever reaches the port runs commands."
+        values.switch,
+        False,
+        "Allow auth off on a non-loopback address. Anyone who can reach the port can run commands.",
     )
     proxy: tuple[str, ...] = _key(
         values.listed(values.network),
         [],
-        "A reverse proxy that signs people in. The agent trusts the user and groups in its headers.",
+        "Address of a reverse proxy that authenticates users. The agent trusts the user and groups in its headers.",
         "ADDR",
         repeatable=True,
     )
-    proxy_user: str = _key(values.header, "Remote-User", "Header with the user that the proxy has signed in.", "NAME")
-    proxy_groups: str = _key(values.header, "Remote-Groups", "Header with the groups of that user.", "NAME")
+    proxy_user: str = _key(values.header, "Remote-User", "Header in which the proxy sends the user name.", "NAME")
+    proxy_groups: str = _key(
+        values.header, "Remote-Groups", "Header in which the proxy sends the user's groups.", "NAME"
+    )
     proxy_role: Mapping[str, Role] = _key(
         values.mapped(values.choice(*ROLES)),
         [],
-        "The role of a group: " + ", ".join(ROLES) + ".",
+        "Role of a proxy group: " + ", ".join(ROLES) + ".",
         "GROUP=ROLE",
         repeatable=True,
     )
     public_url: str = _key(
-        values.web_address, "", "Address that users open, as of a reverse proxy; links use it (detected).", "URL"
+        values.web_address,
+        "",
+        "External URL of the web UI, such as that of a reverse proxy. Used in links (default: detected).",
+        "URL",
     )
     notify_local: tuple[str, ...] = _key(
         values.listed(values.network),
@@ -231,64 +256,86 @@ class Config:
     down_after_us: int = _key(
         values.duration(DOWN_AFTER_US_MIN, DOWN_AFTER_US_MAX),
         "2m",
-        "How long a machine or the leader must be missing before receivers are notified.",
+        "How long a machine must be offline, or the cluster without a leader, before receivers are notified.",
         "TIME",
     )
-    sometimes_offline: bool = _key(values.switch, False, "Send no alert when this machine is offline (a laptop).")
-    priority: int = _key(
-        values.integer(0, PRIORITY_MAX), 100, "The voter with the highest leads when it is fit to.", "N"
+    sometimes_offline: bool = _key(
+        values.switch, False, "Send no alert when this machine is offline, for example a laptop."
     )
-    voter: Literal["auto", "never"] = _choice(("auto", "never"), "Whether this agent may hold the log and vote.")
+    priority: int = _key(
+        values.integer(0, PRIORITY_MAX),
+        100,
+        "Leader priority. The eligible voter with the highest value becomes the leader.",
+        "N",
+    )
+    voter: Literal["auto", "never"] = _choice(
+        ("auto", "never"), "Whether this machine may keep a replica of the cluster's data and vote."
+    )
     expect: int = _key(
-        values.integer(0, MEMBERS_MAX), 0, "Form the cluster only when this many agents are seen; 0 = do not wait.", "N"
+        values.integer(0, MEMBERS_MAX),
+        0,
+        "Form the cluster only after this many machines are discovered; 0 = do not wait.",
+        "N",
     )
     horizon_us: int = _key(
-        values.duration(HORIZON_US_MIN, HORIZON_US_MAX), "3s", "How far ahead ticks are committed and armed.", "TIME"
+        values.duration(HORIZON_US_MIN, HORIZON_US_MAX),
+        "3s",
+        "How far ahead scheduled runs are committed and sent to their machines.",
+        "TIME",
     )
-    timing: Literal["lan", "slow"] = _choice(("lan", "slow"), "Time scale of heartbeats and elections.")
-    slots: int = _key(values.integer(1, SLOTS_MAX), 64, "Processes at once on this agent; the rest wait.", "N")
+    timing: Literal["lan", "slow"] = _choice(("lan", "slow"), "Timing profile for heartbeats and elections.")
+    slots: int = _key(
+        values.integer(1, SLOTS_MAX), 64, "Maximum number of concurrent runs on this machine. Further runs wait.", "N"
+    )
     run_as: tuple[str, ...] = _key(
         values.listed(values.user_name),
         [],
-        "A user that jobs may run as; root only when named here.",
+        "User that jobs may run as. root is allowed only if listed.",
         "USER",
         repeatable=True,
     )
     no_new_privileges: bool = _key(
-        values.switch, False, "Keep jobs with run_as_user from sudo and all other set-user-id programs."
+        values.switch, False, "Prevent jobs with run_as_user from using sudo and other setuid programs."
     )
     job_timezone: str = _key(
         values.text,
         "",
-        'Zone of the jobs that "meshcron add" makes here without --tz (UTC); local = that of the terminal.',
+        'Default time zone for "meshcron add" on this machine (default: UTC); local = the terminal\'s time zone.',
         "ZONE",
     )
-    output_max_bytes: int = _key(values.size, "10MiB", "Output kept of one execution: its head and its tail.", "SIZE")
+    output_max_bytes: int = _key(
+        values.size,
+        "10MiB",
+        "Maximum output kept for one run on this machine. Longer output keeps its beginning and end.",
+        "SIZE",
+    )
     output_total_max_bytes: int = _key(
-        values.size, "1GiB", "Output kept of all executions on this agent; the oldest goes first.", "SIZE"
+        values.size, "1GiB", "Maximum output kept for all runs on this machine. The oldest is deleted first.", "SIZE"
     )
     output_orphan_age_us: int = _key(
         values.duration(0, ORPHAN_AGE_US_MAX),
         "7d",
-        "How long output stays whose record this agent does not know.",
+        "How long to keep output for which this machine has no run record.",
         "TIME",
     )
     log_level: Literal["info", "debug", "warning", "error"] = _choice(
-        ("info", "debug", "warning", "error"), "The least serious events to log."
+        ("info", "debug", "warning", "error"), "Minimum level of log messages."
     )
-    log_format: Literal["text", "json"] = _choice(("text", "json"), "How a line of the log looks.")
+    log_format: Literal["text", "json"] = _choice(("text", "json"), "Format of log lines.")
 
     settings: Mapping[str, Setting] = dataclasses.field(default_factory=dict, compare=False, repr=False)
-    """Not a key: the keys that were given, as they were written."""
+    """The explicitly set keys with their unparsed values. This field is not itself a key."""
 
     def validate(self) -> None:
-        """Check what several keys must agree on. Raises InvalidRequest; looks at no file and no socket."""
+        """Check the constraints between keys, without any I/O. Raises InvalidRequest."""
         if self.auth == "off" and not (values.is_loopback(self.http.host) or self.trust_lan):
-            why = f"without tokens, whoever reaches {self.http} runs commands on every machine"
-            raise InvalidRequest("auth", why, "keep auth on, listen on 127.0.0.1, or accept it with trust_lan")
+            why = f"without tokens, anyone who can reach {self.http} can run commands on every machine"
+            raise InvalidRequest("auth", why, "keep auth on, listen on 127.0.0.1, or accept the risk with trust_lan")
         if (self.tls_cert is None) != (self.tls_key is None):
             missing = "tls_key" if self.tls_key is None else "tls_cert"
-            raise InvalidRequest(missing, "certificate and private key go together", "give both tls_cert and tls_key")
+            raise InvalidRequest(
+                missing, "TLS needs both a certificate and a private key", "set both tls_cert and tls_key"
+            )
         if self.proxy and not self.proxy_role:
             raise InvalidRequest("proxy_role", "is missing, so the users of the proxy have no role", "admins=admin")
         if self.output_total_max_bytes < self.output_max_bytes:
@@ -301,18 +348,18 @@ class Config:
         ports = {"gate_port": self.gate_port, "mesh_port": self.mesh_port, "pub_port": self.pub_port}
         for name, number in (ports | {"http": self.http.port}).items():
             if number and number in taken:
-                why = f"port {number} is {taken[number]}'s already"
-                raise InvalidRequest(name, why, "choose another port, or 0 for any free one")
+                why = f"port {number} is already used by {taken[number]}"
+                raise InvalidRequest(name, why, "choose another port, or 0 for any free port")
             taken[number] = name
 
     @property
     def public_host(self) -> str:
-        """The host of `public_url` in ASCII; "" = not set."""
+        """The host of `public_url` in ASCII, or "" if it is not set."""
         return urlsplit(values.origin(self.public_url)).hostname or ""
 
     @property
     def page(self) -> str:
-        """Where others open this agent's web page, as `messages.Profile` has it."""
+        """The URL of this agent's web UI for `messages.Profile`. Empty if other machines cannot reach it."""
         if values.is_loopback(self.http.host) or not self.http.port:
             return ""
         host = "" if self.http.host in EVERYWHERE else self.http.host
@@ -327,10 +374,13 @@ class Config:
             return said
         if self.tls_cert is None:
             said.append(
-                f"API and page on {self.http} are not encrypted: tokens can be read on the way (tls_cert, tls_key)"
+                f"the API and web UI on {self.http} are not encrypted: tokens can be intercepted (set tls_cert and "
+                "tls_key)"
             )
         if self.auth == "off":
-            said.append(f"auth is off on {self.http}: whoever reaches it runs commands on every machine of the cluster")
+            said.append(
+                f"auth is off on {self.http}: anyone who can reach it can run commands on every machine of the cluster"
+            )
         return said
 
 
@@ -343,14 +393,14 @@ def _table() -> Iterator[Key]:
 
 
 KEYS: Mapping[str, Key] = {key.name: key for key in _table()}
-"""Every key by its name, in the order of the help."""
+"""All keys by name, in the order of the help."""
 
 FILE_KEYS: Mapping[str, Key] = {name: key for name, key in KEYS.items() if not key.flag_only}
-"""The keys that a file may hold."""
+"""The keys that are allowed in a configuration file."""
 
 
 def file_key(name: str) -> Key:
-    """The key of this name. Raises InvalidRequest unless a file may hold it."""
+    """Look up a key by name. Raises InvalidRequest if it is unknown or not allowed in a configuration file."""
     if name in KEYS and name not in FILE_KEYS:
         raise InvalidRequest(name, "cannot be set in a file", f"meshcron up {KEYS[name].flag}")
     _refuse_unknown(name, FILE_KEYS, name)
@@ -365,22 +415,22 @@ class Machine(Struct, frozen=True):
 
 
 def this_machine() -> Machine:
-    """The machine and user we run on."""
+    """Return the defaults for the current host and user."""
     return Machine(socket.gethostname(), _default_data_dir())
 
 
 def _default_data_dir() -> Path:
-    """The user's state folder, or ROOT_DATA_DIR for root and for a user without a home (as in a container)."""
+    """Return the user's state directory, or ROOT_DATA_DIR for root and for a user without a home directory."""
     if os.geteuid() == 0:
         return ROOT_DATA_DIR
     try:
         return platformdirs.user_state_path("meshcron", appauthor=False)
-    except RuntimeError:  # neither HOME nor a line in /etc/passwd
+    except RuntimeError:  # no HOME and no entry in /etc/passwd, as in a container
         return ROOT_DATA_DIR
 
 
 def config_files(flags: Mapping[str, object], env: Mapping[str, str]) -> list[Path]:
-    """The files to pass to `load`: the main file, then `conf.d/*.toml` beside it, sorted by name.
+    """Return the files to pass to `load`: the main file, then `conf.d/*.toml` in its directory, sorted by name.
 
     A flag or variable may name the main file; otherwise it is the default file, if that exists. Raises StartRefused if
     a named file does not exist.
@@ -389,7 +439,7 @@ def config_files(flags: Mapping[str, object], env: Mapping[str, str]) -> list[Pa
 
 
 def named_file(flags: Mapping[str, object], env: Mapping[str, str]) -> Path | None:
-    """The main file that a flag or variable names. Raises StartRefused if it does not exist."""
+    """Return the file given by `--config` or MESHCRON_CONFIG, if any. Raises StartRefused if it does not exist."""
     named = values.path("--config", flags.get("config") or env.get(KEYS["config"].variable) or "")
     if named and not named.is_file():
         raise StartRefused(f"{named} is not a file: correct --config or {KEYS['config'].variable}")
@@ -397,29 +447,29 @@ def named_file(flags: Mapping[str, object], env: Mapping[str, str]) -> Path | No
 
 
 def files_beside(main: Path) -> list[Path]:
-    """The main file, if it exists, and then `conf.d/*.toml` beside it."""
+    """Return the main configuration file, if it exists, followed by `conf.d/*.toml` in its directory."""
     return [*([main] if main.is_file() else []), *sorted((main.parent / "conf.d").glob("*.toml"))]
 
 
 def load(
     flags: Mapping[str, object], env: Mapping[str, str], files: Sequence[Path], machine: Machine | None = None
 ) -> Config:
-    """Read and validate. `flags` are by key, None and () meaning not given; `env` is the whole environment.
+    """Load and validate the configuration. `flags` maps key names to values; None and () mean that a flag is not set.
 
-    Raises InvalidRequest for an unknown key, a wrong value or values that do not go together, and StartRefused for a
-    file that cannot be read.
+    `env` is the whole environment. Raises InvalidRequest for an unknown key, an invalid value or conflicting values,
+    and StartRefused for an unreadable file.
     """
     given = from_texts({file: file_text(file) for file in files})
     return build(given | overrides(flags, env), machine)
 
 
 def overrides(flags: Mapping[str, object], env: Mapping[str, str]) -> dict[str, Setting]:
-    """The keys that variables and flags set. Raises InvalidRequest."""
+    """Return the settings from environment variables and flags, which override the files. Raises InvalidRequest."""
     return dict(_from_env(env)) | dict(_from_flags(flags))
 
 
 def build(given: Mapping[str, Setting], machine: Machine | None = None) -> Config:
-    """Parse and validate the keys that were given. Raises InvalidRequest."""
+    """Build a validated Config from unparsed settings. Raises InvalidRequest."""
     found = {KEYS[name].attribute: KEYS[name].read(place, value) for name, (place, value) in given.items()}
     machine = machine or this_machine()
     found["name"] = found.get("name") or values.agent_name("--name", machine.host_name)
@@ -430,30 +480,30 @@ def build(given: Mapping[str, Setting], machine: Machine | None = None) -> Confi
 
 
 def from_texts(texts: Mapping[Path, str]) -> dict[str, Setting]:
-    """The keys that files set, given their texts in order. Raises InvalidRequest, StartRefused."""
+    """Merge the settings of configuration files, given their contents in order. Raises InvalidRequest, StartRefused."""
     given: dict[str, Setting] = {}
     for file, text in texts.items():
         for name, value in file_table(file, text).items():
             _refuse_unknown(name, FILE_KEYS, f"{file}: {name}")
             given[name] = Setting(f"{file}: {name}", value)
-    # A later file may leave a key empty to take back what an earlier one says.
+    # An empty value in a later file restores the default.
     return {name: found for name, found in given.items() if not _is_empty(found.value)}
 
 
 def file_text(file: Path) -> str:
-    """The text of a configuration file. Raises StartRefused."""
+    """Read a configuration file as text. Raises StartRefused."""
     try:
         return saved_text(read_file(file, FILE_BYTES_MAX))
     except OSError as error:
-        raise StartRefused(f"{file} cannot be read ({error.strerror}): make it readable or name another") from error
+        raise StartRefused(f"{file} cannot be read ({error.strerror}): make it readable or use another file") from error
     except FileTooLarge as error:
-        raise StartRefused(f"{file} {error}: shorten it or name another") from error
+        raise StartRefused(f"{file} {error}: shorten it or use another file") from error
     except ValueError as error:
         raise StartRefused(f"{file} {error}: {SAVE_AS_UTF_8}") from error
 
 
 def file_table(file: Path, text: str) -> dict[str, object]:
-    """The TOML table in the text of a file. Raises StartRefused."""
+    """Parse the text of a configuration file as TOML. Raises StartRefused."""
     try:
         return toml_text.read(text)
     except ValueError as error:
@@ -467,7 +517,7 @@ def _from_env(env: Mapping[str, str]) -> Iterator[tuple[str, Setting]]:
             continue
         _refuse_unknown(variable, names, variable)
         name = names[variable]
-        if not _is_empty(value):  # an empty variable is how compose files and units say "not set"
+        if not _is_empty(value):  # compose files and units use an empty variable for "not set"
             yield name, Setting(variable, list_items(value) if KEYS[name].repeatable else value)
 
 
@@ -476,7 +526,7 @@ def _is_empty(value: object) -> bool:
 
 
 def list_items(value: str) -> list[str]:
-    """The items of a list that is written as one text."""
+    """Split a comma-separated list, dropping empty items."""
     return [item for item in value.split(",") if item.strip()]
 
 

@@ -1,20 +1,20 @@
-"""The errors that meshcron raises on purpose. Each docstring says whether any state has changed.
+"""The exceptions that meshcron raises deliberately. Each docstring states whether any state has changed.
 
-`api/routes.py` maps them to a status once; `cli/` maps them to an exit code once.
+The API maps them to HTTP statuses, and the CLI to exit codes, each in one place.
 """
 
 from __future__ import annotations
 
 
 class MeshcronError(Exception):
-    """Base of all errors raised on purpose. Never raised itself."""
+    """Base class of all meshcron errors. Never raised directly."""
 
 
 class InvalidRequest(MeshcronError):
-    """The caller's input is wrong. Nothing was stored.
+    """The caller's input is invalid. Nothing was stored.
 
-    `field` names the input (dotted path, e.g. `limits.memory`), `why` is a sentence about what is wrong, `hint` the
-    remedy. `code` is the stable word clients may compare.
+    `field` names the input (a dotted path such as `limits.memory`), `why` describes the problem, and `hint` is the
+    remedy. `code` is a stable identifier for clients.
     """
 
     code = "invalid_request"
@@ -27,7 +27,10 @@ class InvalidRequest(MeshcronError):
 
 
 class InvalidSchedule(InvalidRequest):
-    """The text of a schedule is wrong. Nothing was stored. `column` counts characters from 1; 0 = the whole text."""
+    """A schedule is invalid.
+
+    Nothing was stored. `column` is the 1-based position of the error, or 0 for the whole text.
+    """
 
     code = "invalid_schedule"
 
@@ -50,13 +53,13 @@ class TooLarge(InvalidRequest):
 
 
 class Unsupported(InvalidRequest):
-    """The body is of a media type that this route does not read. Nothing was stored."""
+    """The route does not accept the media type of the request body. Nothing was stored."""
 
     code = "unsupported_media_type"
 
 
 class NotFound(MeshcronError):
-    """The thing named does not exist. Nothing was stored."""
+    """The requested resource does not exist. Nothing was stored."""
 
     code = "not_found"
 
@@ -67,7 +70,7 @@ class NotFound(MeshcronError):
 
 
 class UnknownJob(NotFound):
-    """No job of that name. Nothing was stored."""
+    """No job has the given name. Nothing was stored."""
 
     code = "unknown_job"
 
@@ -76,7 +79,7 @@ class UnknownJob(NotFound):
 
 
 class UnknownExecution(NotFound):
-    """No execution or run of that id. Nothing was stored."""
+    """No execution or run has the given ID. Nothing was stored."""
 
     code = "unknown_execution"
 
@@ -85,7 +88,7 @@ class UnknownExecution(NotFound):
 
 
 class Conflict(MeshcronError):
-    """The request is well formed but the state of the cluster forbids it. Nothing was stored."""
+    """The request is valid but conflicts with the state of the cluster. Nothing was stored."""
 
     code = "conflict"
 
@@ -97,25 +100,25 @@ class Conflict(MeshcronError):
 
 
 class PreconditionFailed(MeshcronError):
-    """`If-Match` named another revision than the stored one. Nothing was stored."""
+    """The revision in `If-Match` differs from the stored revision. Nothing was stored."""
 
     code = "precondition_failed"
 
 
 class Unauthenticated(MeshcronError):
-    """No token, or a token nobody knows. Nothing was stored."""
+    """The token is missing or unknown. Nothing was stored."""
 
     code = "unauthenticated"
 
 
 class Forbidden(MeshcronError):
-    """The token's role does not allow the request, or Host/Origin is not ours. Nothing was stored."""
+    """The token's role does not allow the request, or its Host or Origin header is not allowed. Nothing was stored."""
 
     code = "forbidden"
 
 
 class TooManyAttempts(MeshcronError):
-    """Too many wrong tokens from one address. Nothing was stored."""
+    """One client address has sent too many invalid tokens. Nothing was stored."""
 
     code = "too_many_attempts"
 
@@ -125,35 +128,37 @@ class TooManyAttempts(MeshcronError):
 
 
 class NotLeader(MeshcronError):
-    """This agent does not lead. Nothing was stored; ask the leader."""
+    """This agent is not the leader. Nothing was stored; send the request to the leader."""
 
     code = "not_leader"
 
 
 class NoLeader(MeshcronError):
-    """Nobody leads at the moment. Nothing was stored; try again shortly."""
+    """The cluster currently has no leader. Nothing was stored; retry shortly."""
 
     code = "no_leader"
 
 
 class RefusedByMembers(NoLeader):
-    """The members refuse this agent, or no longer know it.
+    """The other members reject this agent, or have removed it.
 
-    Nothing was stored. The agent has no leader until an operator does what the message says.
+    Nothing was stored. The agent has no leader until an operator follows the instructions in the message.
     """
 
     code = "refused_by_members"
 
 
 class OutcomeUnknown(MeshcronError):
-    """A write was proposed and not seen committed in time. It may or may not take effect; repeating it with the same
-    `Idempotency-Key` is safe."""
+    """A write was proposed, but its commit was not confirmed in time.
+
+    It may or may not take effect. Retrying with the same `Idempotency-Key` is safe.
+    """
 
     code = "outcome_unknown"
 
 
 class NoEvents(MeshcronError):
-    """This agent cannot send events to one more client. Nothing was stored. `hint` is the remedy."""
+    """This agent cannot serve another event stream. Nothing was stored. `hint` is the remedy."""
 
     code = "no_events"
 
@@ -170,13 +175,13 @@ class SchedulesPaused(MeshcronError):
 
 
 class StartRefused(MeshcronError):
-    """The agent cannot start, and the operator has to act. Nothing was overwritten. The text names the remedy."""
+    """The agent cannot start until an operator intervenes. Nothing was overwritten. The message names the remedy."""
 
     code = "start_refused"
 
 
 class WrongConfiguration(StartRefused):
-    """A setting is wrong. Nothing was overwritten. Another start would fail in the same way."""
+    """A setting is invalid, so a restart would fail in the same way. Nothing was overwritten."""
 
 
 class PortInUse(WrongConfiguration):
@@ -184,7 +189,7 @@ class PortInUse(WrongConfiguration):
 
 
 class NewerProtocol(StartRefused):
-    """The cluster has moved on to a protocol that this agent does not speak. Nothing was stored; upgrade the agent."""
+    """The cluster uses a newer protocol version than this agent supports. Nothing was stored; upgrade the agent."""
 
     code = "newer_protocol"
 

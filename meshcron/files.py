@@ -1,6 +1,7 @@
-"""File names and file helpers that the agent and the command line share.
+"""File names and file helpers shared by the agent and the CLI.
 
-A file is replaced atomically: a temporary file beside it is written, synced and renamed. Then the folder is synced.
+Files are replaced atomically: a temporary file in the same directory is written, synced and renamed, and then the
+directory is synced.
 """
 
 from __future__ import annotations
@@ -11,10 +12,10 @@ from pathlib import Path
 from typing import IO
 
 AGENT_FILE = "agent.json"
-"""Holds the address of the running agent."""
+"""The file in the data directory that contains the address of the running agent."""
 
 LOCAL_FILE = "local.token"
-"""Holds the API token for programs on the agent's machine."""
+"""The file in the data directory that contains the API token for local programs."""
 
 SAVE_AS_UTF_8 = "save it as UTF-8"
 
@@ -23,14 +24,14 @@ PRIVATE_DIRECTORY_MODE = 0o700
 
 
 class FileTooLarge(Exception):
-    """A file exceeds its limit. The text says so, without the name of the file."""
+    """A file exceeds its size limit. The message does not include the file name."""
 
     def __init__(self, most: int) -> None:
         super().__init__(f"is larger than {most >> 20} MiB" if most >> 20 else f"is larger than {most >> 10} KiB")
 
 
 def read_at_most(stream: IO[bytes], most: int) -> bytes:
-    """The rest of a stream, which may be endless. Raises FileTooLarge after `most` bytes, and OSError."""
+    """Read a possibly endless stream to its end. Raises FileTooLarge after `most` bytes, and OSError."""
     data = stream.read(most + 1)
     if len(data) > most:
         raise FileTooLarge(most)
@@ -38,15 +39,17 @@ def read_at_most(stream: IO[bytes], most: int) -> bytes:
 
 
 def read_file(path: Path, most: int) -> bytes:
-    """The content of a file, pipe or device. Raises FileTooLarge after `most` bytes, and OSError."""
+    """Read a file, pipe or device. Raises FileTooLarge after `most` bytes, and OSError."""
     with path.open("rb") as stream:
         return read_at_most(stream, most)
 
 
 def saved_text(data: bytes) -> str:
-    """The text of a file or a body as an editor saved it: UTF-8, with or without the byte order mark that Windows puts
-    first. Raises ValueError, whose text says what is wrong; the remedy is SAVE_AS_UTF_8."""
-    if data.startswith((b"\xff\xfe", b"\xfe\xff")) or data[:2].count(0) == 1:  # UTF-16 without a BOM has 0 bytes
+    """Decode a file or request body as UTF-8, with or without a byte order mark.
+
+    Raises ValueError with a description of the problem; the remedy is SAVE_AS_UTF_8.
+    """
+    if data.startswith((b"\xff\xfe", b"\xfe\xff")) or data[:2].count(0) == 1:  # UTF-16 without a BOM has NUL bytes
         raise ValueError("is saved as UTF-16")
     try:
         return data.decode("utf-8-sig")
@@ -55,7 +58,7 @@ def saved_text(data: bytes) -> str:
 
 
 def sync_directory(folder: Path) -> None:
-    """Names created, renamed or removed in `folder` are on stable storage when this returns. Raises OSError."""
+    """Fsync a directory, so that files created, renamed or removed in it survive a crash. Raises OSError."""
     descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
@@ -64,7 +67,7 @@ def sync_directory(folder: Path) -> None:
 
 
 def write_new(path: Path, data: bytes) -> None:
-    """Write and sync a file of mode 0600, in place of any leftover of an earlier try. Raises OSError."""
+    """Create, write and fsync a file with mode 0600, removing any existing file first. Raises OSError."""
     path.unlink(missing_ok=True)
     descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, PRIVATE_FILE_MODE)
     try:
@@ -77,9 +80,9 @@ def write_new(path: Path, data: bytes) -> None:
 
 
 def replace_whole(path: Path, data: bytes, *, mode: int | None = None, owner: tuple[int, int] | None = None) -> None:
-    """`path` holds `data` when this returns, and either its old or its new content after a crash. Raises OSError.
+    """Replace a file atomically and durably: after a crash it has either the old or the new content. Raises OSError.
 
-    The file gets `mode` instead of 0600, and the user and group of `owner`.
+    `mode` overrides the default of 0600. `owner` is the file's (uid, gid).
     """
     beside = path.with_name(path.name + ".new")
     try:

@@ -1,4 +1,4 @@
-"""Runs an agent: builds and starts its parts in order, and closes them in reverse order."""
+"""Runs an agent: builds and starts its components in order, and closes them in reverse order."""
 
 from __future__ import annotations
 
@@ -91,22 +91,22 @@ if TYPE_CHECKING:
     from meshcron.runtime.recovery.restore import Restore
 
 SWITCH_SECONDS = 0.0005
-"""How long a thread may hold the interpreter: at the default 5 ms a busy loop turns 0.2 ms commits into 20-40 ms."""
+"""How long a thread may hold the GIL. At the default of 5 ms, a busy event loop turns 0.2 ms commits into 20-40 ms."""
 
 GC_THRESHOLDS = (7000, 1, 10)
-"""When to look for garbage. At Python's 700 objects, most of the search goes over requests that are still open."""
+"""Garbage collector thresholds. At Python's default of 700, collections mostly scan requests that are still open."""
 
 HTTP_PARTS = 4
 """HTTP connections get 1/HTTP_PARTS of the free file descriptors. Runs and the mesh need the rest."""
 
 START_ID_DIGITS = 12
-"""48 random bits: enough to tell the starts of one node id apart."""
+"""Hex digits in a start ID. 48 random bits are enough to distinguish the starts of one node ID."""
 
 SESSION_KEY = "web session"
 """The label with which the key for web session cookies is derived from the cluster key."""
 
 HANG_UP = frozenset({signal.SIGHUP})
-"""SIGHUP is blocked from the start of the process (cli/__init__.py) until its handler is installed."""
+"""The signals to block from process start (cli/__init__.py) until the SIGHUP handler is installed."""
 
 log = structlog.get_logger("meshcron")
 
@@ -117,7 +117,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     `reread` loads the configuration again on SIGHUP. Raises StartRefused if the operator has to act.
     """
     sys.setswitchinterval(SWITCH_SECONDS)
-    gc.freeze()  # the imported modules stay for good
+    gc.freeze()  # imported modules are never garbage
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
     fill_standard()
@@ -127,20 +127,20 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     open_files = raise_limit()
     code, first = START_OVER, True
     while code == START_OVER:
-        signal.pthread_sigmask(signal.SIG_BLOCK, HANG_UP)  # again: closing a loop restores the default handler
+        signal.pthread_sigmask(signal.SIG_BLOCK, HANG_UP)  # closing an event loop restores the default handler
         quarantine.finish(Path(config.data_dir))
         try:
             code = asyncio.run(AgentProcess(config, reread, open_files=open_files).live())
         except PortInUse as error:
             if first:
                 raise
-            raise StartRefused(str(error)) from None  # it may be our own socket, still closing: a restart helps
+            raise StartRefused(str(error)) from None  # our own socket may still be closing, so a restart helps
         first = False
     return code
 
 
 class Parts(Struct, frozen=True, kw_only=True):
-    """What an agent consists of, built and not yet started."""
+    """The components of an agent, built but not yet started."""
 
     local: Token
     endpoint: Endpoint
@@ -153,10 +153,10 @@ class Parts(Struct, frozen=True, kw_only=True):
 
 
 class AgentProcess:
-    """One agent's process, from its data directory to its listening sockets."""
+    """The lifecycle of an agent process: opens the data directory, starts the components and serves until shutdown."""
 
     def __init__(self, config: Config, reread: Callable[[], Config], *, open_files: int | None = None) -> None:
-        """`open_files`: the soft limit on open files that jobs get; None = the agent's own."""
+        """`open_files` is the soft limit on open files for jobs. With None, jobs inherit the agent's limit."""
         self._config = config
         self._open_files = open_files
         self._folder = Path(config.data_dir)
@@ -176,9 +176,9 @@ class AgentProcess:
         return self._key_files.found
 
     async def live(self) -> int:
-        """Start, serve until asked to end, and close in reverse order.
+        """Start the agent, serve until shutdown, close everything, and return the exit code.
 
-        Wrong settings are refused before anything in the data directory changes, except the lock file.
+        Invalid settings are rejected before anything in the data directory changes, except the lock file.
         """
         loop, config = asyncio.get_running_loop(), self._config
         self._shutdown = Shutdown(loop)
@@ -199,10 +199,10 @@ class AgentProcess:
             PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
             if marker.votes_elsewhere(self._folder, loaded):
                 await commands.refuse_to_join_nobody(self._folder, loaded.meta["cluster"], key, config.join, interfaces)
-                return self._start_anew(sockets, "others vote in its cluster, which goes on without it")
+                return self._start_anew(sockets, "its cluster has other voters and continues without it")
             self._load_keys(found or self._new_key())
             parts = self._build(marker.as_itself(self._folder, loaded))
-            del loaded  # as large as the catalog, and this frame lives as long as the agent
+            del loaded  # free a copy of the catalog: this frame lives as long as the agent
             return await self._with_store(parts, sockets, secured)
         except OSError as error:
             raise StartRefused(words(error, self._folder)) from error
@@ -210,13 +210,16 @@ class AgentProcess:
             self._store.close()
 
     def _start_anew(self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False) -> int:
-        """Close the HTTP sockets and start over as a new agent. Call this before any part has started."""
+        """Close the HTTP sockets and restart with a new identity. Call this before any component has started."""
         for one in sockets:
             one.close()
         return self._start_over(why, loud=loud)
 
     async def _with_store(self, parts: Parts, sockets: Sequence[socket.socket], secured: ssl.SSLContext | None) -> int:
-        """Start the parts and serve. Processes and writer start first, the API last. They close in reverse order."""
+        """Start the components and serve.
+
+        The process manager and the writer start first, the API last; they close in reverse order.
+        """
         parts.processes.start()
         parts.writer.start()
         parts.cleanup.start()
@@ -254,7 +257,7 @@ class AgentProcess:
                 await close_server(server)
             await self._close(parts)
 
-    # the steps from start to close
+    # Startup and shutdown steps
 
     def _build(self, loaded: Loaded) -> Parts:
         identity, wall_us = self._store.identity, wall_clock_us()
@@ -343,7 +346,7 @@ class AgentProcess:
         readiness = Readiness(self._folder, parts.agent, parts.driver, status, parts.local)
         await readiness.wait(self._shutdown, lambda: reachable(prepared()))
         if not self._shutdown.decided:
-            show = prepared()  # write first, so that a full disk cannot fail us after we said "ready"
+            show = prepared()  # write first, so that a full disk cannot fail the start after "ready" is printed
             marker.drop(self._folder)
             print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._folder})")
             if self._invitation:
@@ -358,7 +361,9 @@ class AgentProcess:
     def _start_over(self, why: str, *, loud: bool = False) -> int:
         aside = quarantine.begin(self._folder, self._store.identity.node_id, why)
         if loud:
-            log.error("the database is damaged: this agent joins its cluster as a new one", why=why, files=str(aside))
+            log.error(
+                "the database is damaged: this agent rejoins its cluster with a new identity", why=why, files=str(aside)
+            )
         return START_OVER
 
     async def _close(self, parts: Parts) -> None:
@@ -370,7 +375,7 @@ class AgentProcess:
         await asyncio.get_running_loop().run_in_executor(None, parts.writer.close)
         withdraw(self._folder)
 
-    # builders of the single parts
+    # Component builders
 
     def _processes(self, happened: Callable[[Event], None]) -> Processes:
         return Processes(
@@ -387,8 +392,8 @@ class AgentProcess:
         return Writer(
             self._store,
             on_persisted=persisted,
-            on_failure=lambda error: self._shutdown.halt(f"the disk cannot be written: {words(error, self._folder)}"),
-            on_low_disk=lambda: log.error("the disk is full: the reserve was given back; free some space"),
+            on_failure=lambda error: self._shutdown.halt(f"cannot write to disk: {words(error, self._folder)}"),
+            on_low_disk=lambda: log.error("the disk is full: the reserved space was released; free some space"),
             hop=asyncio.get_running_loop().call_soon_threadsafe,
             clock=monotonic_seconds,
         )
@@ -408,7 +413,7 @@ class AgentProcess:
         )
 
     async def _asked(self, sender: str, call: Call) -> Answered:
-        """Answer a call from another agent: its own request, or one that it forwards from its API."""
+        """Handle an RPC from another agent: either its own request, or an API request that it forwards."""
         if self._answering is None:
             raise NoLeader("this agent is starting")
         return await self._answering(sender, call)
@@ -425,7 +430,7 @@ class AgentProcess:
         self._answering = answer
 
     def _notify(self, parts: Parts, service: Service, sender: Sender) -> ReceiverTests:
-        """Send notifications from now on. Returns what sends test messages."""
+        """Enable the delivery of notifications. Returns the object that sends test notifications."""
 
         def deliver(message: Message, receiver: Receiver) -> None:
             completed = with_last_successes(service, message)
@@ -548,7 +553,7 @@ class AgentProcess:
         return rotation
 
     def _use(self, key: ClusterKey, parts: Parts, status: AgentStatus, app: Api) -> None:
-        """Switch to a new cluster key. This ends all sessions of the web page."""
+        """Switch to a new cluster key. This ends all web UI sessions."""
         parts.mesh.change_key(key)
         status.change_key(key.fingerprint)
         app.context.authenticator.tickets = Tickets(key.derive(SESSION_KEY))
@@ -556,7 +561,7 @@ class AgentProcess:
             update_key(self._folder, self._key)
 
     def _found_key(self) -> FoundKey | None:
-        """The key this machine holds; None where a new one may be made. Raises StartRefused."""
+        """Return this machine's cluster key, or None if it has none and may generate one. Raises StartRefused."""
         found = find_key(self._config.key_file, self._folder, os.environ)
         if found is None:
             refuse_new_key(self._folder, joins=bool(self._config.join))
@@ -592,7 +597,7 @@ def begin_restore(config: Config, file: BinaryIO, *, as_new_cluster: bool) -> Re
 
 
 def quarantine_data_dir(data_dir: Path) -> Path:
-    """Set the database of a stopped agent aside, and return its new place. Raises StartRefused and OSError."""
+    """Move the database of a stopped agent into quarantine, and return its new path. Raises StartRefused, OSError."""
     configure_logs("error", "text")
     return removal.set_aside(data_dir)
 

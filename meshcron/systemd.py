@@ -1,4 +1,4 @@
-"""What a process tells systemd: that it has started (sd_notify(3)), and the priority of a log line (sd-daemon(3))."""
+"""systemd integration: the start notification (sd_notify(3)) and journal log priorities (sd-daemon(3))."""
 
 from __future__ import annotations
 
@@ -9,13 +9,13 @@ EXIT_CONFIGURATION = 78
 """EX_CONFIG of sysexits.h. The unit does not restart an agent that exits with it."""
 
 HOW_TO_START = '"systemctl start meshcron" (without the service: "meshcron up")'
-"""The commands that start an agent, for messages. An agent from "meshcron up" ends with its terminal."""
+"""The commands that start an agent, for use in messages. An agent started by "meshcron up" exits with its terminal."""
 
 PRIORITIES = {"critical": 2, "error": 3, "warning": 4, "info": 6, "debug": 7}
 """The syslog priority of each log level."""
 
 NOTIFY_SECONDS = 1.0
-"""How long a notification may wait for room in systemd's queue."""
+"""Timeout for sending a notification when systemd's queue is full."""
 
 
 def waits_for_start() -> bool:
@@ -24,7 +24,7 @@ def waits_for_start() -> bool:
 
 
 def notify_started() -> None:
-    """End the wait of `systemctl start`, if there is one. Raises OSError."""
+    """Send READY=1 to systemd if the unit has `Type=notify`. Raises OSError."""
     if not waits_for_start():
         return
     address = os.environ["NOTIFY_SOCKET"]
@@ -34,7 +34,10 @@ def notify_started() -> None:
 
 
 def is_journal(fd: int) -> bool:
-    """Whether a file descriptor leads to the journal. The variable alone may be inherited (systemd.exec(5))."""
+    """Whether a file descriptor is connected to the journal.
+
+    Checking only that JOURNAL_STREAM is set is not enough, because it may be inherited (systemd.exec(5)).
+    """
     try:
         stream = os.fstat(fd)
     except OSError:

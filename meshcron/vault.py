@@ -1,7 +1,8 @@
-"""Seals secrets and the credentials of receivers, so that no disk holds them in plain text.
+"""Encrypts secrets and receiver credentials, so that they are never stored in plain text.
 
-A value is sealed with a data key, and the data key with the cluster key. So a new cluster key changes the few data keys
-and no secret. Each is bound to its name: a sealed value that is put under another name cannot be opened.
+A value is encrypted ("sealed") with a data key, and the data key with the cluster key. Rotating the cluster key
+therefore re-encrypts only the few data keys. Each ciphertext is bound to its name, and cannot be decrypted under
+another name.
 """
 
 from __future__ import annotations
@@ -23,36 +24,36 @@ LABEL = "secrets"
 """The label with which the vault's key is derived from the cluster key."""
 
 DATA_KEY = ".key-"
-"""The prefix of the names of data keys. They are stored beside the secrets, and no secret has such a name."""
+"""The name prefix of data keys. They are stored in the same table as secrets, whose names never have this prefix."""
 
 
 class Locked(Conflict):
-    """A secret is sealed with another cluster key than this machine has, or damaged. Nothing was changed."""
+    """A secret cannot be decrypted: it is encrypted with another cluster key, or damaged. Nothing was changed."""
 
     def __init__(self, why: str) -> None:
         super().__init__("secrets", why)
 
 
 class DataKey(Struct, frozen=True, omit_defaults=True):
-    """A stored data key: one sealed copy for each cluster key that may open it, by the name of that cluster key."""
+    """A stored data key. `sealed` has one encrypted copy for each cluster key that may decrypt it, by vault name."""
 
     sealed: dict[str, str]
     closed: bool = False
-    """True: a replaced cluster key could open it, so no new value is sealed with it."""
+    """True if a retired cluster key could decrypt this data key, so it must not encrypt new values."""
 
 
 class Vault:
-    """Seals and opens secrets for the holders of one cluster key."""
+    """Encrypts and decrypts secrets with a key derived from the cluster key."""
 
     def __init__(self, key: bytes, older: Iterable[bytes] = ()) -> None:
-        """`key`: 32 bytes, derived from the cluster key for LABEL. `older`: replaced keys, which only open."""
+        """`key` is 32 bytes derived from the cluster key with LABEL. `older` are retired keys, used only to decrypt."""
         self._key = key
         self._keys = {_name_of(one): one for one in (*older, key)}
         self.name = _name_of(key)
-        """The name of the key. It says nothing about the key."""
+        """An identifier of the key that reveals nothing about it."""
 
     def change_key(self, key: bytes) -> None:
-        """Seal with another key from now on. The previous keys still open what they sealed."""
+        """Encrypt with a new key from now on. The previous keys remain available for decryption."""
         self._keys = self._keys | {_name_of(key): key}  # a new dict, because other threads read it
         self._key, self.name = key, _name_of(key)
 
@@ -64,16 +65,16 @@ class Vault:
         return name, _stored({self.name: self.wrapped(name, random(32))})
 
     def has_key_of(self, data_key: str) -> bool:
-        """Whether this vault opens a stored data key."""
+        """Whether this vault can decrypt a stored data key."""
         return not self._keys.keys().isdisjoint(_read(data_key).sealed)
 
     def may_seal_with(self, data_key: str) -> bool:
-        """Whether a stored data key is fit for new values."""
+        """Whether a stored data key may be used to encrypt new values."""
         stored = _read(data_key)
         return self.name in stored.sealed and not stored.closed
 
     def without(self, name: str, data_key: str, retired: Collection[str]) -> str:
-        """Remove the copies for the vaults named `retired` from a stored data key. Raises Locked."""
+        """Return a stored data key without its copies for the vault names in `retired`. Raises Locked."""
         before = _read(data_key).sealed
         kept = {vault: sealed for vault, sealed in before.items() if vault not in retired}
         if kept == before:
@@ -81,21 +82,21 @@ class Vault:
         return _stored(kept | {self.name: self.wrapped(name, self._data_key(name, data_key))}, closed=True)
 
     def protected_for(self, name: str, data_key: str, other: Vault, *, close: bool = False) -> str:
-        """Seal a data key again, for this vault and `other` only. Returns its stored form; raises Locked."""
+        """Re-encrypt a data key for this vault and `other` only. Returns its stored form; raises Locked."""
         plain = self._data_key(name, data_key)
         sealed = {vault.name: vault.wrapped(name, plain) for vault in (self, other)}
         return _stored(sealed, closed=close or _read(data_key).closed)
 
     def wrapped(self, name: str, plain: bytes) -> str:
-        """A data key, sealed with the key of this vault."""
+        """Encrypt a data key with this vault's key."""
         return _seal(self._key, name, plain)
 
     def seal(self, name: str, value: str, key_name: str, data_key: str) -> str:
-        """The value of a secret as it is stored. Raises Locked."""
+        """Encrypt the value of a secret for storage. Raises Locked."""
         return _seal(self._data_key(key_name, data_key), name, value.encode())
 
     def open(self, name: str, sealed: str, key_name: str, data_key: str) -> str:
-        """The value of a secret. Raises Locked."""
+        """Decrypt the stored value of a secret. Raises Locked."""
         return _open(self._data_key(key_name, data_key), name, sealed).decode()
 
     def _data_key(self, name: str, data_key: str) -> bytes:
@@ -106,7 +107,7 @@ class Vault:
 
 
 def public_key_of(secret_key: bytes) -> bytes:
-    """The public half of an X25519 key."""
+    """Derive the public key from an X25519 secret key."""
     from nacl.public import PrivateKey  # noqa: PLC0415 - as above
 
     return bytes(PrivateKey(secret_key).public_key)
@@ -124,7 +125,7 @@ def seal_for(public_key: bytes, text: str) -> str:
 
 
 def open_sealed(secret_key: bytes, sealed: str) -> str:
-    """Decrypt what `seal_for` returned. Raises Locked."""
+    """Decrypt a result of `seal_for`. Raises Locked."""
     from nacl.exceptions import CryptoError  # noqa: PLC0415 - as above
     from nacl.public import PrivateKey, SealedBox  # noqa: PLC0415
 

@@ -1,4 +1,4 @@
-"""The version of the running build. It changes with every commit, also in a checkout that nobody installed again."""
+"""The version of the running build. It changes with every commit, even if the checkout was not reinstalled."""
 
 from __future__ import annotations
 
@@ -8,11 +8,11 @@ import subprocess
 from pathlib import Path
 
 RELEASE = "0.1.0"
-"""The newest release. Commits after it count on from there: 0.1.0.post421+g1a2b3c4."""
+"""The latest release. Later commits get versions such as 0.1.0.post421+g1a2b3c4."""
 
 ROOT = Path(__file__).parent.parent
 VERSION_FILE = ROOT / "meshcron" / "VERSION"
-"""Exists only in a copy of a checkout that has no git history, such as the one that a rolling upgrade sends."""
+"""Contains the version in a copy of a checkout without git history, such as the copy that a rolling upgrade sends."""
 
 GIT_SECONDS_MAX = 5
 """The timeout of one git command. A checkout on a dead network mount must not block an agent."""
@@ -34,7 +34,8 @@ def version() -> str:
 
 
 def _of_checkout() -> str:
-    """The number and name of the last commit, and a digest of the sources where they differ from it."""
+    """Build the version from the commit count and hash, plus a digest of the sources if they have uncommitted
+    changes."""
     try:
         number, commit = _git("rev-list", "--count", "HEAD"), _git("rev-parse", "--short=7", "HEAD")
         edited = _git("status", "--porcelain", "--", "meshcron")
@@ -51,7 +52,7 @@ def _git(*words: str) -> str:
 
 
 def _digest() -> str:
-    """Eight hex digits that change with any source file of the package."""
+    """Return a short hash of all source files of the package."""
     digest = hashlib.sha256()
     for path in sorted(ROOT.glob("meshcron/**/*.*")):
         if path.suffix != ".pyc" and path.is_file():

@@ -35,11 +35,11 @@ def core_settings(
     endpoint: Endpoint,
     made_key: bool,
 ) -> Settings:
-    """The settings of the core.
+    """Build the settings of the core.
 
-    `boot_start` is the number of the first start since the machine booted. `cluster` and `tokens` are those of the
-    cluster that this agent forms, if it forms one. `generation` is the one that this start opens, 0 = none. With
-    `made_key` nobody else can have this key yet.
+    `boot_start` is the number of the agent's first start since the machine booted. `cluster` and `tokens` are used only
+    if this agent forms a new cluster. `generation` is the recovery generation that this start begins, or 0. `made_key`
+    means that the cluster key was just generated, so no other agent can have it.
     """
     return Settings(
         node_id=identity.node_id,
@@ -76,7 +76,7 @@ def _built_in_tags(config: Config) -> dict[str, str]:
 
 
 def mesh_settings(config: Config) -> MeshSettings:
-    """The settings of the mesh: where this agent listens, and where it looks for peers."""
+    """Build the settings of the mesh: where this agent listens, and where it looks for peers."""
     return MeshSettings(
         bind=config.bind,
         advertise=config.advertise,
@@ -91,7 +91,7 @@ def mesh_settings(config: Config) -> MeshSettings:
 
 
 def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) -> AgentInfo:
-    """The facts that this agent shows in its status. `fingerprint` identifies the cluster key."""
+    """Build the static information for this agent's status. `fingerprint` identifies the cluster key."""
     return AgentInfo(
         node_id=node_id,
         name=config.name,
@@ -107,7 +107,7 @@ def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) 
 def sender(
     config: Config, page: Callable[[], str], wall_clock_us: Callable[[], int], tasks: Tasks, decrypt: Decrypt
 ) -> Sender:
-    """Build the sender of notifications. `page` gives the URL of this agent's web page if `public_url` is unset."""
+    """Build the notification sender. `page` returns the URL of this agent's web UI, used if `public_url` is not set."""
     return Sender(
         agent=config.name,
         page=lambda: config.public_url or page(),
@@ -119,8 +119,10 @@ def sender(
 
 
 def machine_names(name: str) -> set[str]:
-    """The names under which a network knows a machine of this name: with and without its domain, and by mDNS. Browsers
-    write letters such as ü in their ASCII form."""
+    """Return the host names of a machine: with and without its domain, and its mDNS names.
+
+    The IDNA form of each is included, because browsers send that form.
+    """
     first = name.partition(".")[0]
     names = {name, first, f"{name}.local", f"{first}.local"}
     for one in tuple(names):
@@ -130,7 +132,7 @@ def machine_names(name: str) -> set[str]:
 
 
 def api_names(config: Config) -> set[str]:
-    """The names and addresses of this agent's API, without the host of `public_url`."""
+    """Return the host names and addresses of this agent's API, excluding the host of `public_url`."""
     names = {"localhost", "127.0.0.1", "::1", config.http.host, config.advertise, *config.api_names}
     return (names | machine_names(config.name) | machine_names(this_machine().host_name)) - EVERY_ADDRESS
 
@@ -138,10 +140,9 @@ def api_names(config: Config) -> set[str]:
 def api_settings(
     config: Config, node_id: str, passing_secret: str, session_key: bytes = b"", secrets_key: bytes = b""
 ) -> ApiSettings:
-    """The settings of the API.
+    """Build the settings of the API.
 
-    `passing_secret` marks forwarded requests. `session_key` signs the cookies of the web page. `secrets_key` seals
-    secrets.
+    `passing_secret` marks forwarded requests. `session_key` signs the web UI's cookies. `secrets_key` encrypts secrets.
     """
     names = {*api_names(config), config.public_host}
     return ApiSettings(

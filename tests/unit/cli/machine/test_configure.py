@@ -90,7 +90,7 @@ def test_only_the_key_changes(file: Path, before: str, words: str, after: str) -
         (["unset", "slot"], "did you mean slots?"),
         (["get", "slot"], "did you mean slots?"),
         (["set", "slots=2", "gate_port=8947"], "nothing was changed: mesh_port"),
-        (["set", "tls_cert", "a.pem"], "go together"),
+        (["set", "tls_cert", "a.pem"], "TLS needs both"),
         (["set", "tag", "meshcron.host=a"], "choose another key"),
         (["set", "name", "a\nslots = 3"], "control character"),
         (["set", "adopt_data_dir", "true"], "cannot be set in a file"),
