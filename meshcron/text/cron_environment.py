@@ -1,4 +1,4 @@
-"""The umask and the variables that cron gives a command besides the settings of its crontab."""
+"""The umask and environment variables that cron sets for a command, in addition to the crontab's own variables."""
 
 from __future__ import annotations
 
@@ -6,14 +6,17 @@ import re
 from collections.abc import Iterable, Iterator
 
 UMASK = "022"
-"""The umask of cron's jobs. Debian's cron passes on the one that it got from systemd or init."""
+"""The umask of cron jobs. Debian's cron inherits it from systemd or init."""
 
 FILES = {
     "debian": ("/etc/environment", "/etc/default/locale"),
     "cronie": ("/etc/environment", "/etc/locale.conf"),
 }
-"""The files with variables for each cron's jobs. The later file wins. Debian's /etc/pam.d/cron names both. cronie gets
-the first through PAM, and inherits the locale from systemd. BusyBox reads none."""
+"""The environment files that each cron implementation reads.
+
+The later file wins. Debian's /etc/pam.d/cron names both. cronie reads the first through PAM and inherits the locale
+from systemd. BusyBox reads none.
+"""
 
 UNLIKE_CRON = (
     "a run that was missed while the machine was off starts when it is back",
@@ -23,7 +26,7 @@ UNLIKE_CRON = (
     "a job of the agent's own user has the supplementary groups of the agent",
     "limits.conf and pam_env.conf in /etc/security do not apply",
 )
-"""What differs for every imported job."""
+"""The differences from cron that apply to every imported job, as shown to the user."""
 
 _ASSIGNMENT = re.compile(r"[ \t]*(?:export )?(\w+)(?:=(.*))?", re.ASCII)
 _QUOTED = re.compile(r"""["'](.*?)["']?""")
@@ -31,9 +34,10 @@ _SETS_UMASK = re.compile(r"\bumask\s+\w")
 
 
 def variables(texts: Iterable[str]) -> dict[str, str]:
-    """The variables of files such as /etc/environment, as pam_env of Linux-PAM 1.5 reads them.
+    """Parse files such as /etc/environment the way pam_env of Linux-PAM 1.5 does.
 
-    This is not shell syntax: $NAME stays as it is, # starts a comment even in quotes, and a bare name is unset.
+    This is not shell syntax: $NAME is not expanded, # starts a comment even in quotes, and a bare name unsets the
+    variable.
     """
     found: dict[str, str] = {}
     for text in texts:
@@ -47,7 +51,7 @@ def variables(texts: Iterable[str]) -> dict[str, str]:
 
 
 def _lines(text: str) -> Iterator[str]:
-    """The lines without comments. A line that ends with a backslash is joined with the next one."""
+    """Yield the lines without comments. A line that ends with a backslash is joined with the next one."""
     parts: list[str] = []
     for line in text.split("\n"):
         code, comment, _ = line.partition("#")

@@ -1,4 +1,4 @@
-"""Reads a crontab as Debian's cron, cronie or BusyBox does, also where their manuals are silent.
+"""Parses a crontab the way Debian's cron, cronie or BusyBox does, including their undocumented behavior.
 
 Sources: Debian's cron 3.0pl1-162; entry.c, env.c and do_command.c of cronie 1.7.2; miscutils/crond.c and
 libbb/parse_config.c of BusyBox 1.35 and 1.38.
@@ -20,13 +20,13 @@ from meshcron.text.crontab_schedules import FIELDS, Dialect, IdleLine, InvalidLi
 DIALECTS: Mapping[Dialect, str] = MappingProxyType(
     {"debian": "Debian, Ubuntu", "cronie": "Fedora, RHEL, SUSE, Arch", "busybox": "Alpine, OpenWrt"}
 )
-"""The systems that use each cron."""
+"""The distributions that use each cron implementation."""
 
 COMMAND_BYTES_MAX = 998
-"""The longest command that Debian's cron takes."""
+"""The longest command that Debian's cron accepts."""
 
 TAKEN_OVER = "# taken over by meshcron: "
-"""`meshcron import crontab --take-over` puts this before a line."""
+"""The prefix with which `meshcron import crontab --take-over` comments out a line."""
 
 BYTE_ORDER_MARK = "\ufeff"
 
@@ -36,11 +36,11 @@ _BLANKS = re.compile(r"[ \t]+")
 _COMMAND = re.compile(r"((?:[^\\%]|\\.?)*+)%?(.*)")
 _BUSYBOX_SETTING = re.compile(r"(MAILTO|SHELL|PATH)=([^ \t#]*)")
 _ANACRON_JOB = re.compile(r"(?:@[a-z]+[ \t]+\d+[ \t]+[^\s/*]+|\d+[ \t]+\d+[ \t]+[A-Za-z_][^\s/]*)[ \t]+[^\s\d*?]")
-"""Period, delay, name and command."""
+"""Matches an anacrontab line: period, delay, name and command."""
 _EXAMPLE = re.compile(
     r"\bcommand to (?:be executed|execute)\b|^#\s*0 5 \* \* 1 tar -zcf /var/backups/home\.tgz /home/$"
 )
-"""The legend in /etc/crontab, and the example in the template of Debian's `crontab -e`."""
+"""Matches comments that only look like jobs: the legend in /etc/crontab, and the example in Debian's `crontab -e`."""
 
 
 class Line(Struct, frozen=True):
@@ -48,32 +48,36 @@ class Line(Struct, frozen=True):
 
     number: int
     kind: Literal["job", "setting", "error", "off", "taken", "idle"]
-    """off: a user commented the job out. taken: meshcron commented it out. idle: valid for cron, but never runs."""
+    """"off": commented out by a user. "taken": commented out by meshcron. "idle": valid for cron, but never runs."""
     why: str = ""
-    """What is wrong with an error or an idle line."""
+    """For the kinds "error" and "idle": the reason."""
     schedule: str = ""
-    """In five fields that mean the same to meshcron, or a keyword such as @daily."""
+    """The equivalent meshcron schedule: five fields, or a keyword such as @daily."""
     user: str = ""
-    """In a system crontab: who runs the job."""
+    """The user that runs the job. Only set in a system crontab."""
     command: str = ""
     stdin: str = ""
-    """What follows the first % of a command."""
+    """The command's standard input: the text after its first %."""
     env: dict[str, str] = {}
-    """The settings that stand above the job. cron applies them only to the lines below."""
+    """The variables defined above this line. cron applies a variable only to the lines below it."""
     mail_only_failures: bool = False
-    """cronie's option -n."""
+    """Set by cronie's option -n."""
     remarks: tuple[str, ...] = ()
-    """What the user should know about how the line was read."""
+    """Notes for the user about how the line was interpreted."""
 
 
 def read(text: str, *, system: bool, dialect: Dialect = "debian", root: bool = True) -> list[Line]:
-    """The lines of a crontab. `system`: as /etc/crontab, where a user stands before each command. `root`: the crontab
-    belongs to root or to the system."""
+    """Parse a crontab. `system` means the format of /etc/crontab, with a user before each command.
+
+    `root` means that the crontab belongs to root or to the system.
+    """
     env: dict[str, str] = {}
     lines: list[Line] = []
     for number, line in _numbered(text, dialect):
         if "\r" in line:
-            lines.append(Line(number, "error", "a carriage return stands in the line: save the file with LF line ends"))
+            lines.append(
+                Line(number, "error", "the line contains a carriage return: save the file with LF line endings")
+            )
         elif line.startswith("#"):
             job = _job(
                 Line(number, "job", env=env), line.removeprefix(TAKEN_OVER).lstrip("# \t"), system, dialect, root
@@ -89,7 +93,7 @@ def read(text: str, *, system: bool, dialect: Dialect = "debian", root: bool = T
         elif line:
             lines.append(_job(Line(number, "job", env=env), line, system, dialect, root))
     if dialect == "cronie" and lines and lines[-1].kind == "job" and lines[-1].number > text.count("\n"):
-        remark = "does not run today, but will in meshcron: cronie ignores a last line without a line end"
+        remark = "does not run today, but will in meshcron: cronie ignores a last line without a newline"
         lines[-1] = replace(lines[-1], remarks=(remark, *lines[-1].remarks))
     return lines
 
@@ -102,15 +106,17 @@ def is_anacrontab(text: str) -> bool:
 
 
 def refuse_anacrontab(text: str) -> None:
-    """Raises InvalidRequest for an anacrontab. Its jobs have periods instead of times."""
+    """Raise InvalidRequest if the text is an anacrontab, whose jobs have periods instead of times."""
     if is_anacrontab(text):
         hint = "meshcron add with @daily, @weekly or @monthly for each of its jobs"
         raise InvalidRequest("crontab", "is an anacrontab, which cannot be imported", hint)
 
 
 def misread(text: str, lines: list[Line], *, system: bool) -> dict[int, Line]:
-    """What Debian's rules make of the jobs in `lines`, by line number, where that is a job that the crontab does not
-    have. Earlier versions imported every crontab by these rules."""
+    """Return the jobs, by line number, that Debian's rules would parse from `text` but that are not among `lines`.
+
+    Earlier versions imported every crontab with Debian's rules, so they may have created these incorrect jobs.
+    """
     own = {line.number: line for line in lines}
     jobs = {(line.schedule, line.command, line.stdin) for line in lines}
     return {
@@ -121,7 +127,7 @@ def misread(text: str, lines: list[Line], *, system: bool) -> dict[int, Line]:
 
 
 def _numbered(text: str, dialect: Dialect) -> Iterator[tuple[int, str]]:
-    """The lines with their numbers. For BusyBox, a backslash at the end continues a line, even a comment."""
+    """Yield each line with its number. For BusyBox, a trailing backslash continues a line, even a comment."""
     number = 1
     for raw in re.split(r"(?<!\\)\n" if dialect == "busybox" else "\n", text.removeprefix(BYTE_ORDER_MARK)):
         yield number, raw.replace("\\\n", "").strip(" \t\r")
@@ -129,7 +135,7 @@ def _numbered(text: str, dialect: Dialect) -> Iterator[tuple[int, str]]:
 
 
 def _variable(setting: re.Match[str], dialect: Dialect) -> dict[str, str]:
-    """The variable that a line sets. Raises InvalidLine or IdleLine."""
+    """Parse a variable assignment. Raises InvalidLine or IdleLine."""
     name, value = _unquoted(setting[1]), setting[2]
     if dialect == "busybox":
         if known := _BUSYBOX_SETTING.match(setting.string):
@@ -152,7 +158,7 @@ def _refused(number: int, error: InvalidLine | IdleLine) -> Line:
 
 
 def _job(job: Line, line: str, system: bool, dialect: Dialect, root: bool) -> Line:
-    """Fill in a job from its line, or return the reason why the line is no job."""
+    """Parse a job line into `job`. Returns an "error" or "idle" line if the line is not a runnable job."""
     if _ANACRON_JOB.match(line):
         return Line(job.number, "error", "this is a line of an anacrontab: a period, a delay, a name and a command")
     if dialect == "cronie" and line.startswith("-"):  # keeps the job out of syslog
@@ -171,14 +177,14 @@ def _job(job: Line, line: str, system: bool, dialect: Dialect, root: bool) -> Li
 
 
 def _parts(line: str, *, system: bool, dialect: Dialect) -> tuple[list[str], str, str]:
-    """The fields of the schedule, the user and the rest of a line."""
+    """Split a job line into its schedule fields, its user and the rest."""
     count = 1 if line.startswith("@") else len(FIELDS)
     words = _BLANKS.split(line, count + system)
     rest = "".join(words[count + system :])
     if len(words) < count:
         raise InvalidLine("a job needs five fields: minute, hour, day, month, weekday")
     if system and not rest:
-        raise InvalidLine("a system crontab needs a user and a command behind the schedule")
+        raise InvalidLine("a system crontab needs a user and a command after the schedule")
     if rest.startswith("*") and not system:
         raise InvalidLine("the command begins with *: a schedule has only five fields")
     if dialect == "debian" and len(rest.encode(errors="replace")) > COMMAND_BYTES_MAX:
@@ -187,8 +193,11 @@ def _parts(line: str, *, system: bool, dialect: Dialect) -> tuple[list[str], str
 
 
 def _with_command(job: Line, text: str, dialect: Dialect) -> Line:
-    r"""Add the command and its input. The first % begins the input, each other % a new line, and \% is a plain %.
-    Debian's cron also turns \\ in the command into one backslash. BusyBox passes everything to the shell."""
+    r"""Set the job's command and standard input.
+
+    The first % starts the input, each further % is a newline, and \% is a literal %. Debian's cron also turns \\ in the
+    command into one backslash. BusyBox passes everything to the shell.
+    """
     if dialect == "busybox":
         return replace(job, command=text.rstrip(" \t"))
     if dialect == "cronie" and text.startswith("-"):
@@ -204,13 +213,13 @@ def _with_command(job: Line, text: str, dialect: Dialect) -> Line:
 
 
 def ignored_because(text: str, lines: list[Line]) -> str:
-    """Why Debian's cron ignores a whole crontab; "" = it does not."""
+    """Return the reason why Debian's cron ignores the whole crontab, or "" if it does not."""
     *whole, last = (line.lstrip(" \t") for line in text.split("\n"))
     if text.startswith(BYTE_ORDER_MARK):
         return "it begins with a byte order mark"
     if last and not last.startswith("#"):
-        return "its last line has no line end"
+        return "its last line does not end with a newline"
     if "\r" in whole:
-        return "an empty line has a Windows line end"
+        return "an empty line has a Windows line ending"
     wrong = next((line for line in lines if line.kind == "error"), None)
-    return f"line {wrong.number} is wrong" if wrong else ""
+    return f"line {wrong.number} is invalid" if wrong else ""

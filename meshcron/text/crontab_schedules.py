@@ -14,14 +14,14 @@ from typing import Literal, NamedTuple
 from zoneinfo import ZoneInfo
 
 Dialect = Literal["debian", "cronie", "busybox"]
-"""The cron whose rules apply to a crontab."""
+"""The cron implementation whose rules apply to a crontab."""
 
 MONTHS = ("jan", "feb", "mar", "apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec")
 DAYS = ("sun", "mon", "tue", "wed", "thu", "fri", "sat", "sun")
 
 
 class Range(NamedTuple):
-    """What one of the five fields may hold."""
+    """The name and the allowed values of one of the five cron fields."""
 
     name: str
     low: int
@@ -30,7 +30,7 @@ class Range(NamedTuple):
 
     @property
     def size(self) -> int:
-        """How many different values the field has: the weekdays 0 and 7 are the same."""
+        """The number of distinct values of the field. The weekdays 0 and 7 count as one."""
         return len(set(self.words)) or self.high - self.low + 1
 
 
@@ -55,20 +55,23 @@ class InvalidLine(Exception):
 
 
 class IdleLine(Exception):
-    """A line that cron accepts, and that never starts anything."""
+    """A line that cron accepts but never runs."""
 
 
 class CrontabField(NamedTuple):
-    """One of the five fields, as cron has read it."""
+    """One of the five cron fields, parsed by cron's rules."""
 
     values: set[int]
     text: str
-    """A spelling that meshcron reads the same way. It begins with `*` if cron treats the field as a wildcard."""
+    """The equivalent field in meshcron's syntax. It begins with `*` if cron treats the field as a wildcard."""
     remarks: tuple[str, ...] = ()
 
 
 def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...]]:
-    """The schedule for a job with `crontab_days`, and remarks on it. Raises InvalidLine or IdleLine."""
+    """Return the equivalent schedule for a job with `crontab_days`, and notes for the user.
+
+    Raises InvalidLine or IdleLine.
+    """
     if words[0].startswith("@"):
         if words[0] not in KEYWORDS:
             raise InvalidLine(f"{words[0]} is not a schedule: use one of {', '.join(sorted(KEYWORDS))}")
@@ -78,7 +81,7 @@ def translate(words: list[str], dialect: Dialect) -> tuple[str, tuple[str, ...]]
     else:
         found = list(map(_cronie_field if dialect == "cronie" else _debian_field, words, FIELDS))
     minute, hour, day, month, weekday = (each.text for each in found)
-    if "*" not in minute + hour:  # a fixed time at clock changes; meshcron sees that only without steps
+    if "*" not in minute + hour:  # cron treats this as a fixed time at DST changes; meshcron does so only without steps
         minute, hour = map(_without_steps, found[:2])
     if "*" not in day + weekday and (day or weekday):  # either day field is enough, so ignore an empty one
         day, weekday = day or "*", weekday or "*"
@@ -109,12 +112,13 @@ def _debian_field(text: str, field: Range) -> CrontabField:
         elif own:
             spelt.append(_written(own) if word.startswith("*") or numbers.step > field.size else item[0])
         if item[0] != word:
-            break  # cron passes over the rest of the field, such as the #2 of fri#2
+            break  # cron ignores the rest of the field, such as the #2 of fri#2
     return CrontabField(values, ",".join(spelt))
 
 
 def _cronie_field(text: str, field: Range) -> CrontabField:
-    """cronie adds random values and ranges that end on Sunday, and refuses trailing characters."""
+    """Parse a field by cronie's rules: it adds random values and ranges that end on Sunday, and rejects trailing
+    characters."""
     plain: list[str] = []
     random: list[str] = []
     remarks: list[str] = []
@@ -141,8 +145,11 @@ def _cronie_field(text: str, field: Range) -> CrontabField:
 
 
 def _busybox_fields(words: list[str]) -> list[CrontabField]:
-    """For BusyBox, a day field that has all values is a wildcard, however it is written. If neither day field is a
-    wildcard, either is enough."""
+    """Parse the five fields by BusyBox's rules.
+
+    A day field that selects all values is a wildcard, however it is written. If neither day field is a wildcard, a
+    match of either is enough.
+    """
     minute, hour, day, month, weekday = map(_busybox_field, words, FIELDS)
     every_day, every_weekday = len(day.values) == len(range(32)), len(weekday.values) == FIELDS[-1].size
     if every_day:
@@ -155,7 +162,10 @@ def _busybox_fields(words: list[str]) -> list[CrontabField]:
 
 
 def _busybox_field(text: str, field: Range) -> CrontabField:
-    """Ranges wrap around. The days of the month start at 0, so `*/2` selects the even days. There is no weekday 7."""
+    """Parse a field by BusyBox's rules.
+
+    Ranges wrap around. Days of the month start at 0, so `*/2` selects the even days. There is no weekday 7.
+    """
     own = field._replace(high=6) if field.words is DAYS else field._replace(low=0) if field is FIELDS[2] else field
     cycle = list(range(own.low, own.high + 1))
     values: set[int] = set()
@@ -179,7 +189,7 @@ def _whole_item(word: str, field: Range) -> re.Match[str]:
 
 
 def _range(item: re.Match[str], field: Range) -> range:
-    """The numbers of one item of a list. A range that runs backward has none."""
+    """Return the numbers that one list item selects. A backward range is empty."""
     first, last, step = _bounds(item, field)
     if item["first"] is not None and item["last"] is None and item["step"] is not None:
         hint = f"a step needs a range, such as {first}-{field.high}/{step}"
@@ -209,7 +219,7 @@ def _number(word: str, field: Range, item: str) -> int:
 
 
 def _written(values: set[int]) -> str:
-    """Numbers as `1-5,7`."""
+    """Format numbers as a list of ranges, such as `1-5,7`."""
     runs: list[list[int]] = []
     for value in sorted(values):
         if runs and value == runs[-1][-1] + 1:
@@ -220,7 +230,7 @@ def _written(values: set[int]) -> str:
 
 
 def clock_change_differs(schedule: str, zone: str, year: int, dialect: Dialect = "debian") -> str:
-    """How the runs of a translated schedule differ from cron's when the clocks change; "" = they do not."""
+    """Describe how a translated schedule behaves differently from cron at a DST change. Returns "" if it does not."""
     if schedule.startswith("@"):
         return ""
     skipped, repeated = _changed_minutes(zone or "UTC", year)
@@ -233,7 +243,7 @@ def clock_change_differs(schedule: str, zone: str, year: int, dialect: Dialect =
     follows_clock = re.search(r"\*(?!/60)", minute.text) or re.search(r"\*(?!/24)", hour.text)  # in meshcron
     if not starred and dialect != "busybox":
         if len(due & (skipped | {(each + 1) % DAY_MINUTES for each in skipped})) > 1:
-            return "when the clocks go forward, cron makes up for each skipped time; meshcron runs the job once"
+            return "when the clocks go forward, cron catches up on each skipped time; meshcron runs the job once"
     elif not follows_clock and (starred or due & (skipped | repeated)):
         return "cron may skip or repeat this time when the clocks change; meshcron runs the job once"
     return ""
@@ -241,7 +251,7 @@ def clock_change_differs(schedule: str, zone: str, year: int, dialect: Dialect =
 
 @lru_cache(maxsize=64)
 def _changed_minutes(zone: str, year: int) -> tuple[frozenset[int], frozenset[int]]:
-    """The minutes of the day that the clocks of a zone skip in a year, and those that they repeat."""
+    """Return the minutes of the day that the DST changes of a year skip in a time zone, and those that they repeat."""
     step = timedelta(minutes=30)  # clocks change on the half hour at most
     start, info = datetime(year, 1, 1, tzinfo=UTC), ZoneInfo(zone)
     skipped: set[int] = set()

@@ -6,7 +6,7 @@ from typing import Any
 
 
 def converted(job: dict[str, Any]) -> dict[str, Any]:
-    """The job with Dkron's defaults spelled out. A job that meshcron saved is returned unchanged."""
+    """Return a Dkron job with Dkron's defaults made explicit. A job exported by meshcron is returned unchanged."""
     if job.get("parent_job") and "parent_jobs" not in job:
         job = as_child(job)
     config = job.get("executor_config")
@@ -18,5 +18,5 @@ def converted(job: dict[str, Any]) -> dict[str, Any]:
 
 
 def as_child(job: dict[str, Any]) -> dict[str, Any]:
-    """Dkron ignores the schedule of a job that has a parent, while meshcron obeys both."""
+    """Clear the schedule of a job that has a parent. Dkron ignores that schedule, while meshcron would obey both."""
     return job | {"schedule": ""}

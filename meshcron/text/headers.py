@@ -1,4 +1,4 @@
-"""Parses HTTP headers that people write as for curl."""
+"""Parses HTTP headers in the `NAME: VALUE` form of curl's -H option."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from meshcron.errors import InvalidRequest
 
 
 def header_lines(lines: Iterable[str]) -> dict[str, str]:
-    """Read lines of the form `NAME: VALUE`, and skip empty ones. Raises InvalidRequest, which quotes no line."""
+    """Parse `NAME: VALUE` lines, skipping empty ones. Raises InvalidRequest, whose message never quotes a line."""
     found: dict[str, str] = {}
     for number, line in enumerate(filter(str.strip, lines), 1):
         name, colon, value = (part.strip() for part in line.partition(":"))

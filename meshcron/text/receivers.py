@@ -1,4 +1,4 @@
-"""Parses and checks the mail server, URL and template of a notification receiver, and hides its secrets."""
+"""Parses and validates the mail server, URL and template of a notification receiver, and redacts its credentials."""
 
 from __future__ import annotations
 
@@ -16,13 +16,13 @@ from meshcron.domain.notices import Receiver, masked
 from meshcron.errors import InvalidRequest
 
 PLACEHOLDERS = ("title", "text", "id", "job", "occasion", "agent", "status", "reason", "output", "url")
-"""What a template may name, as in `{"content": "{title}"}`."""
+"""The placeholders allowed in a webhook template, as in `{"content": "{title}"}`."""
 
 MAIL_PORTS = {"smtp": 25, "smtps": 465}
-"""The default port of a mail server. `smtps` begins with TLS; `smtp` changes to TLS where the server offers it."""
+"""The default port of each scheme. `smtps` uses implicit TLS; `smtp` uses STARTTLS if the server offers it."""
 
 SMTPS_PORT = 465
-"""A server on this port always begins with TLS."""
+"""A server on this port always uses implicit TLS."""
 
 WEB_SCHEMES = frozenset({"http", "https"})
 
@@ -30,7 +30,7 @@ HEADERS_MAX = 20
 HEADER_CHARS_MAX = 4096
 
 RESERVED_HEADERS = frozenset({"connection", "content-length", "expect", "host", "transfer-encoding"})
-"""The headers that the HTTP client needs to control."""
+"""Headers that a receiver may not set, because the HTTP client controls them."""
 
 CA_CHARS_MAX = 16 * 1024
 
@@ -43,15 +43,12 @@ _USER = re.compile(r"[a-z_][a-z0-9_-]*")
 _CERTIFICATE = re.compile(r"-----BEGIN CERTIFICATE-----[A-Za-z0-9+/=\s]+-----END CERTIFICATE-----", re.ASCII)
 
 MAIL_ADDRESS = re.compile(r"[^\s@,;<>]+@[^\s@,;<>]+")
-"""The form of a mail address."""
 
 
 class Recipient(Struct, frozen=True):
-    """One recipient of a mail."""
-
     name: str
     address: str
-    """Without a domain for a user of the machine."""
+    """A mail address, or the bare name of a local user."""
 
 
 class MailServer(Struct, frozen=True):
@@ -64,7 +61,7 @@ class MailServer(Struct, frozen=True):
 
 
 def mail_server(text: str) -> MailServer:
-    """Read `smtp://USER@HOST:PORT`; "" = the mail server of this machine. Raises InvalidRequest."""
+    """Parse `smtp://USER@HOST:PORT`. An empty text means the local mail server. Raises InvalidRequest."""
     example = "smtp://USER@mail.example.org:587"
     try:
         url = urlsplit(text if "://" in text else f"smtp://{text or 'localhost'}")
@@ -74,13 +71,15 @@ def mail_server(text: str) -> MailServer:
     if url.scheme not in MAIL_PORTS or not url.hostname or url.path.strip("/") or url.query or url.fragment:
         raise InvalidRequest("server", "is not the address of a mail server", example)
     if url.password is not None:
-        raise InvalidRequest("server", "holds a password, which everybody would see", "give it as the password")
+        raise InvalidRequest(
+            "server", "contains a password, which would be visible to every user", "give it as the password"
+        )
     port = port or MAIL_PORTS[url.scheme]
     return MailServer(url.hostname, port, unquote(url.username or ""), url.scheme == "smtps" or port == SMTPS_PORT)
 
 
 def recipients(text: str) -> list[Recipient]:
-    """Read `root, a@example.org, Ops <b@example.org>`. Raises InvalidRequest."""
+    """Parse a recipient list such as `root, a@example.org, Ops <b@example.org>`. Raises InvalidRequest."""
     found = []
     for part in _RECIPIENT.findall(text.strip()):
         named = _NAMED.fullmatch(part.strip())
@@ -94,7 +93,10 @@ def recipients(text: str) -> list[Recipient]:
 
 
 def certificates(text: str) -> str:
-    """The certificates in the text of a PEM file, without any key; "" is fine. Raises InvalidRequest."""
+    """Extract the certificates from PEM text, dropping any private key.
+
+    Empty text is allowed. Raises InvalidRequest.
+    """
     if not text:
         return ""
     found = "\n".join(_CERTIFICATE.findall(text))
@@ -108,7 +110,7 @@ def certificates(text: str) -> str:
 
 
 def check_web_url(url: str) -> None:
-    """Raise InvalidRequest for a text that is not the URL of a web server."""
+    """Raise InvalidRequest unless `url` is a valid http or https URL."""
     try:
         parts = urlsplit(url)
         is_complete = parts.scheme in WEB_SCHEMES and bool(parts.hostname) and parts.port != 0
@@ -119,7 +121,7 @@ def check_web_url(url: str) -> None:
 
 
 def headers(value: object) -> tuple[tuple[str, str], ...]:
-    """Read the headers of a webhook from a JSON object. Raises InvalidRequest, which shows no value."""
+    """Parse webhook headers from a JSON object. Raises InvalidRequest, whose message never contains a header value."""
     example = '{"Authorization": "Bearer TOKEN"}'
     if not isinstance(value, dict) or len(value) > HEADERS_MAX:
         raise InvalidRequest("headers", f"is not an object with at most {HEADERS_MAX} headers", example)
@@ -135,7 +137,7 @@ def headers(value: object) -> tuple[tuple[str, str], ...]:
 
 
 def kind_of(to: str) -> str:
-    """What kind of receiver has such an address: `mail`, `webhook`, or `apprise` for every other kind of URL."""
+    """Infer the receiver type from its address: `mail`, `webhook`, or `apprise` for any other URL scheme."""
     scheme, separator, _ = to.partition("://")
     if not separator:
         return "mail"
@@ -143,9 +145,9 @@ def kind_of(to: str) -> str:
 
 
 def warnings(receiver: Receiver) -> list[str]:
-    """Why this agent cannot send to a valid receiver."""
+    """Return the reasons why this agent cannot send to an otherwise valid receiver."""
     if receiver.kind == "apprise" and find_spec("apprise") is None:
-        return [f"this receiver needs Apprise on every machine that may lead. {NO_APPRISE}"]
+        return [f"this receiver needs Apprise on every machine that can become the leader. {NO_APPRISE}"]
     return []
 
 
@@ -161,7 +163,7 @@ def check_template(template: str) -> None:
     except ValueError as error:
         raise InvalidRequest("template", f"is not JSON: {error}", '{"content": "{text}"}') from None
     except RecursionError:
-        raise InvalidRequest("template", "is nested too deep", '{"content": "{text}"}') from None
+        raise InvalidRequest("template", "is nested too deeply", '{"content": "{text}"}') from None
     unknown = next(iter(_PLACEHOLDER.findall(left)), "")
     if unknown:
         raise InvalidRequest(
@@ -170,7 +172,10 @@ def check_template(template: str) -> None:
 
 
 def fill(template: str, values: Mapping[str, str]) -> object:
-    """Parse a JSON template and fill its placeholders. Values go only into strings, so they stay text."""
+    """Parse a JSON template and fill in its placeholders.
+
+    Values are inserted only into strings, so they cannot alter the JSON structure.
+    """
 
     def filled(value: object) -> object:
         match value:

@@ -7,12 +7,12 @@ _PREFIX = "no agent has "
 
 
 def message(job: str, missing: str, known: str) -> str:
-    """The warning. `missing` and `known` are lists of tags; `known` may be empty."""
+    """Build the warning. `missing` and `known` are formatted lists of tags; `known` may be empty."""
     return f"{_PREFIX}{missing}, so {job} will not run; " + (
         f"the agents have {known}" if known else "no agent has any tag"
     )
 
 
 def matches(warning: str) -> bool:
-    """Whether a warning of the API is this one."""
+    """Whether a warning from the API is the warning about missing tags."""
     return warning.startswith(_PREFIX)

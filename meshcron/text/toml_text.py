@@ -1,4 +1,4 @@
-"""Reads TOML within limits, for configuration files and job files."""
+"""Parses TOML with limits on size and depth, for configuration files and job files."""
 
 from __future__ import annotations
 
@@ -7,20 +7,23 @@ import tomllib
 from typing import Any
 
 VALUES_MAX = 1_000_000
-"""The most lines and commas in one file. tomllib takes a few seconds for that many."""
+"""Maximum number of lines plus commas in one file. tomllib takes a few seconds for that many."""
 
 DEPTH_MAX = 32
-"""The deepest nesting of tables and arrays. A job needs five levels."""
+"""Maximum nesting depth of tables and arrays. A job needs five levels."""
 
 TOO_DEEP = "the values are nested too deeply"
 
 _PART = r"""[ \t]*+(?:[\w-]++|"(?:[^"\\\n]|\\.)*+"|'[^'\n]*+')[ \t]*+"""
 _LONG_KEY = re.compile(rf"(?:^|[\[{{,])(?:{_PART}\.){{{DEPTH_MAX},}}+{_PART}[=\]]", re.MULTILINE)
-"""Found before parsing, because tomllib needs quadratic memory for the parts of a key."""
+"""Matches a dotted key with too many parts.
+
+It is checked before parsing, because tomllib needs quadratic memory for such a key.
+"""
 
 
 def read(text: str) -> dict[str, Any]:
-    """The table that a text holds. Raises ValueError, which names the line where it is known."""
+    """Parse TOML text. Raises ValueError, with the line number if it is known."""
     if text.count(",") + text.count("\n") > VALUES_MAX:
         raise ValueError("there are too many values")
     if key := _LONG_KEY.search(text):

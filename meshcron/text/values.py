@@ -1,8 +1,8 @@
 """Parsers ("readers") for configuration values such as durations, sizes, addresses and names.
 
-A reader takes the value's place (for error messages) and the raw value from a flag, a variable or a TOML file. It
-returns the typed value, or raises InvalidRequest with the place and the remedy. No reader uses a file, a clock or the
-network.
+A reader takes the value's source (`place`, for error messages) and the raw value from a flag, a variable or a TOML
+file. It returns the typed value, or raises InvalidRequest with the source and the remedy. No reader uses a file, a
+clock or the network.
 """
 
 from __future__ import annotations
@@ -27,10 +27,10 @@ NAME_BYTES_MAX = 128
 """Size limit of the name of an agent or a job, in UTF-8."""
 
 TAG_BYTES_MAX = 255
-"""The limit for a whole `K=V`. Tags travel in every heartbeat and name topics, so a longer tag is a mistake."""
+"""Size limit of one `K=V` tag. Tags are sent in every heartbeat and used as topic names, so they must be short."""
 
 TAGS_BYTES_MAX = 64 * 1024
-"""The limit for all tags of an agent. Each heartbeat, four a second, carries them in one message."""
+"""Size limit of all tags of an agent together. Every heartbeat, four per second, carries them in one message."""
 
 PORT_MAX = 65535
 """Ports have 16 bits."""
@@ -38,11 +38,11 @@ PORT_MAX = 65535
 SWITCH_WORDS = {"1": True, "true": True, "yes": True, "on": True, "0": False, "false": False, "no": False, "off": False}
 
 Reader = Callable[[str, object], Any]
-"""(place, value as given) -> typed value."""
+"""A parser that takes the value's source and the raw value, and returns the typed value."""
 
 
 class Address(Struct, frozen=True):
-    """A host and a port. `host` is an IP address or, where that is allowed, a DNS name; never in brackets."""
+    """A host and a port. `host` is an IP address without brackets or, where allowed, a DNS name."""
 
     host: str
     port: int
@@ -52,7 +52,7 @@ class Address(Struct, frozen=True):
 
 
 def is_ip(host: str) -> bool:
-    """True for an IPv4 or IPv6 address as text."""
+    """Whether `host` is an IPv4 or IPv6 address."""
     try:
         ip_address(host)
     except ValueError:
@@ -61,12 +61,12 @@ def is_ip(host: str) -> bool:
 
 
 def is_loopback(host: str) -> bool:
-    """True for an IP address that only this machine reaches; a DNS name never is one."""
+    """Whether `host` is a loopback IP address. Always False for a DNS name."""
     return is_ip(host) and ip_address(host).is_loopback
 
 
 def nearest(word: str, words: Collection[str]) -> str:
-    """`did you mean ...?` with the likeliest of `words`; empty when none is near."""
+    """Return a `did you mean ...?` hint with the closest of `words`, or "" if none is similar."""
     near = get_close_matches(word, words, n=1)
     return f"did you mean {near[0]}?" if near else ""
 
@@ -75,25 +75,25 @@ def nearest(word: str, words: Collection[str]) -> str:
 
 
 def text(place: str, value: object) -> str:
-    """Any text, without surrounding blanks."""
+    """Parse a printable string, and strip surrounding white space."""
     if not isinstance(value, str):
         raise InvalidRequest(place, f"{value!r} is not text", "put it in quotes")
     if not value.isprintable():
-        raise InvalidRequest(place, f"{value!r} holds a control character", "remove it")
+        raise InvalidRequest(place, f"{value!r} contains a control character", "remove it")
     return value.strip()
 
 
 def path(place: str, value: object) -> Path | None:
-    """A path made absolute here and now, `~` resolved; empty = None."""
+    """Parse a path, expand `~`, and resolve it against the current directory. Returns None for an empty value."""
     given = text(place, os.fspath(value) if isinstance(value, Path) else value)
     try:
         return Path(given).expanduser().absolute() if given else None
-    except RuntimeError as error:  # pathlib cannot find the home folder
-        raise InvalidRequest(place, f"{given!r}: there is no such home", "write the whole path") from error
+    except RuntimeError as error:  # pathlib cannot find the home directory
+        raise InvalidRequest(place, f"{given!r}: there is no such home directory", "use an absolute path") from error
 
 
 def switch(place: str, value: object) -> bool:
-    """A yes or no."""
+    """Parse a boolean, such as `true`, `no`, `on` or `0`."""
     found = value if isinstance(value, bool) else SWITCH_WORDS.get(str(value).strip().lower())
     if found is None:
         raise InvalidRequest(place, f"{value!r} is neither true nor false", "true or false")
@@ -101,23 +101,25 @@ def switch(place: str, value: object) -> bool:
 
 
 def choice(*words: str) -> Reader:
-    """One of a few words."""
+    """Return a reader that accepts only one of `words`."""
 
     def read(place: str, value: object) -> str:
         word = text(place, value)
         if word not in words:
             known = ", ".join(words)
-            raise InvalidRequest(place, f"{word!r} is none of {known}", nearest(word, words) or "write one of them")
+            raise InvalidRequest(
+                place, f"{word!r} is not one of {known}", nearest(word, words) or "use one of these values"
+            )
         return word
 
     return read
 
 
 def integer(low: int, high: int) -> Reader:
-    """A whole number from `low` to `high`."""
+    """Return a reader for an integer from `low` to `high`, inclusive."""
 
     def read(place: str, value: object) -> int:
-        # Nineteen digits hold every limit here; int() itself would take a text of thousands.
+        # Nineteen digits cover every limit used here; int() alone would parse thousands of digits.
         if isinstance(value, bool) or not re.fullmatch(r"\s*-?[0-9]{1,19}\s*", str(value)):
             raise InvalidRequest(place, f"{value!r} is not a whole number", f"{low} to {high}")
         number = int(str(value))
@@ -129,11 +131,11 @@ def integer(low: int, high: int) -> Reader:
 
 
 port = integer(0, PORT_MAX)
-"""A port to listen on; 0 = any free one."""
+"""Reader for a port to listen on. 0 means any free port."""
 
 
 def duration(low_us: int, high_us: int) -> Reader:
-    """A duration such as `3s`, `10m` or `1h30m`, as microseconds."""
+    """Return a reader that parses a duration such as `3s`, `10m` or `1h30m` into microseconds."""
 
     def read(place: str, value: object) -> int:
         given = str(value).strip()
@@ -156,8 +158,8 @@ def size(place: str, value: object) -> int:
 
 
 def agent_name(place: str, value: object) -> str:
-    """A name: letters of any script, digits, `_ - .`, no leading dot; empty stays empty."""
-    name = unicodedata.normalize("NFC", text(place, value))  # a Mac writes an umlaut as two characters
+    """Parse an agent name: letters of any script, digits and `_ - .`, with no leading dot. An empty name is allowed."""
+    name = unicodedata.normalize("NFC", text(place, value))  # macOS writes an umlaut as two characters
     if name.startswith(".") or not all(c.isalnum() or c in "_-." for c in name):
         raise InvalidRequest(place, f"{name!r} is not a name", "letters, digits and _ - . with no leading dot")
     if len(name.encode()) > NAME_BYTES_MAX:
@@ -166,7 +168,7 @@ def agent_name(place: str, value: object) -> str:
 
 
 def user_name(place: str, value: object) -> str:
-    """A name as in /etc/passwd. Whether the user exists is checked only when a job needs it."""
+    """Parse a Unix user name. Whether the user exists is checked only when a job needs it."""
     name = text(place, value)
     if not re.fullmatch(r"[^\s:/]+", name):
         raise InvalidRequest(place, f"{name!r} is not a user name", "a name as in /etc/passwd")
@@ -177,15 +179,15 @@ def user_name(place: str, value: object) -> str:
 
 
 def ip(place: str, value: object) -> str:
-    """An IP address."""
+    """Parse an IPv4 or IPv6 address."""
     host = text(place, value)
     if not is_ip(host):
-        raise InvalidRequest(place, f"{host!r} is not an IP address", "one of this machine's, such as 192.168.1.5")
+        raise InvalidRequest(place, f"{host!r} is not an IP address", "an address of this machine, such as 192.168.1.5")
     return host
 
 
 def network(place: str, value: object) -> str:
-    """An IP address, or all addresses of a network such as `172.18.0.0/16`."""
+    """Parse an IP address or a network such as `172.18.0.0/16`, and return it in CIDR notation."""
     given = text(place, value)
     try:
         return str(ip_network(given, strict=False))
@@ -195,7 +197,7 @@ def network(place: str, value: object) -> str:
 
 
 def header(place: str, value: object) -> str:
-    """The name of an HTTP header."""
+    """Parse an HTTP header name."""
     name = text(place, value)
     if not re.fullmatch(r"[A-Za-z0-9-]{1,100}", name):
         raise InvalidRequest(place, f"{name!r} is not the name of a header", "Remote-User")
@@ -203,10 +205,14 @@ def header(place: str, value: object) -> str:
 
 
 def host(place: str, value: object) -> str:
-    """An IP address or DNS name (RFC 1123, and `_`, which LANs use) that others can dial."""
+    """Parse an IP address or DNS name that other machines can connect to (RFC 1123, plus `_`, which LANs use)."""
     given = text(place, value)
     if is_ip(given) and ip_address(given).is_unspecified:
-        raise InvalidRequest(place, f"nobody can dial {given}", "the address under which other machines reach this one")
+        raise InvalidRequest(
+            place,
+            f"{given} is a wildcard address, which other machines cannot connect to",
+            "the address at which other machines reach this one",
+        )
     labels = given.removesuffix(".").split(".")
     well_formed = all(re.fullmatch(r"(?!-)[A-Za-z0-9_-]{1,63}(?<!-)", label) for label in labels)
     if not is_ip(given) and (not well_formed or labels[-1].isdigit()):  # 192.168.1.300 is a typo, not a name
@@ -215,20 +221,20 @@ def host(place: str, value: object) -> str:
 
 
 def optional_host(place: str, value: object) -> str:
-    """As `host`; empty stays empty."""
+    """Like `host`, but an empty value is allowed."""
     return host(place, value) if text(place, value) else ""
 
 
 WEB_PORTS = {"http": 80, "https": 443}
 
 OWN_PATHS = frozenset({"ui", "v1", "docs", "metrics", "debug", "health", "ready"})
-"""The first segments of the agent's routes."""
+"""The first path segments of the agent's routes. `public_url` cannot use them as its prefix."""
 
 _WEB_ADDRESS = re.compile(r"https?://[^/?#@\s]+(?:/(?!\.+(?:/|$))[A-Za-z0-9._~-]+)*")
 
 
 def web_address(place: str, value: object) -> str:
-    """`https://HOST[:PORT][/PATH]`, without a slash at its end; empty stays empty."""
+    """Parse `https://HOST[:PORT][/PATH]`, and strip any trailing slash. An empty value is allowed."""
     given = text(place, value).rstrip("/")
     if given and not (origin(given) and _WEB_ADDRESS.fullmatch(given)):
         raise InvalidRequest(place, f"{given!r} is not the address of a web page", "https://cron.example.org")
@@ -253,7 +259,7 @@ def origin(url: str) -> str:
 
 
 def listen_address(place: str, value: object) -> Address:
-    """`ADDR:PORT` to listen on; `[::1]:8080` for IPv6; `localhost` is 127.0.0.1."""
+    """Parse an `ADDR:PORT` to listen on. IPv6 needs brackets, as in `[::1]:8080`. `localhost` means 127.0.0.1."""
     address, number = _split(place, value)
     if not address or number is None:
         raise InvalidRequest(place, f"{value!r} is not ADDR:PORT", "127.0.0.1:8080, or 0.0.0.0:8080 for all interfaces")
@@ -261,19 +267,19 @@ def listen_address(place: str, value: object) -> Address:
 
 
 def peer_address(default_port: int) -> Reader:
-    """`HOST[:PORT]` of another machine."""
+    """Return a reader for the `HOST[:PORT]` of another machine."""
 
     def read(place: str, value: object) -> Address:
         address, number = _split(place, value)
         if number == 0:
-            raise InvalidRequest(place, "nobody can dial port 0", f"the other agent's port, usually {default_port}")
+            raise InvalidRequest(place, "cannot connect to port 0", f"the other agent's port, usually {default_port}")
         return Address(host(place, address), default_port if number is None else number)
 
     return read
 
 
 def _split(place: str, value: object) -> tuple[str, int | None]:
-    """The halves of `HOST[:PORT]`; an IPv6 address stands in brackets where a port follows."""
+    """Split `HOST[:PORT]` into host and port. An IPv6 address needs brackets if a port follows."""
     given = text(place, value)
     found = re.fullmatch(r"(?:\[([^\]]*)\]|([^:\[\]]*))(?::([^:]*))?", given)
     if is_ip(given) or not found:
@@ -285,7 +291,7 @@ def _split(place: str, value: object) -> tuple[str, int | None]:
 
 
 def listed(item: Reader) -> Reader:
-    """A list; a single value is a list of one."""
+    """Return a reader for a list whose elements are parsed by `item`. A single value counts as a list of one."""
 
     def read(place: str, value: object) -> tuple[object, ...]:
         return tuple(item(place, each) for each in (value if isinstance(value, list | tuple) else [value]))
@@ -294,7 +300,10 @@ def listed(item: Reader) -> Reader:
 
 
 def mapped(item: Reader) -> Reader:
-    """`K=V` texts or a TOML table, each value read by `item`. A key may hold `=`, as a group of LDAP does."""
+    """Return a reader for `K=V` strings or a TOML table, with each value parsed by `item`.
+
+    A key may contain `=`, as LDAP group names do.
+    """
 
     def read(place: str, value: object) -> dict[str, object]:
         if isinstance(value, dict):
@@ -311,15 +320,15 @@ def mapped(item: Reader) -> Reader:
 
 
 def tags(place: str, value: object) -> dict[str, str]:
-    """`K=V` texts or a TOML table. `meshcron.*` is reserved for the facts of a machine."""
+    """Parse tags from `K=V` strings or a TOML table. The prefix `meshcron.` is reserved for built-in tags."""
     found: dict[str, str] = {}
     for name, content in _tag_pairs(place, value):
         if not name or len(f"{name}={content}".encode()) > TAG_BYTES_MAX:
             raise InvalidRequest(place, f"{name!r} is empty or too long", f"K=V of at most {TAG_BYTES_MAX} bytes")
         if name.startswith("meshcron."):
-            raise InvalidRequest(place, f"{name!r} is what the machine says of itself", "choose another key")
+            raise InvalidRequest(place, f"{name!r} is reserved for built-in tags", "choose another key")
         if name in found:
-            raise InvalidRequest(place, f"{name!r} is given twice", "an agent has one value for a tag")
+            raise InvalidRequest(place, f"{name!r} is given twice", "a machine has one value per tag")
         found[name] = content
     if sum(len(f"{name}={content}".encode()) for name, content in found.items()) > TAGS_BYTES_MAX:
         raise InvalidRequest(place, f"{len(found)} tags are too long together", f"at most {TAGS_BYTES_MAX} bytes")

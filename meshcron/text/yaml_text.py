@@ -16,16 +16,19 @@ from meshcron.domain.field_types import List, Map, String
 from meshcron.domain.job_fields import ALL_FIELDS, FIELDS
 
 VALUES_MAX = 2_000_000
-"""The most values in one file. A few aliases can expand to billions."""
+"""Maximum number of values in one file. A few aliases can expand to billions."""
 
 VALUES_PER_CHAR = 50
-"""Stops a small file with too many aliases quickly. Jobs that share their keys stay far below this limit."""
+"""Maximum number of values per character of input, to reject a small file with too many aliases early.
+
+Jobs that share keys through aliases stay far below this limit.
+"""
 
 CHARS_PER_VALUE = 32
 """Limits how much text aliases may add: this many characters for each allowed value, 64 MB for a file."""
 
 ENTRIES_MAX = 100_000
-"""The most entries of one list or map, and the most documents. It stops a file that is no job file early."""
+"""Maximum number of entries in one list or map, and of documents. It rejects unrelated large files early."""
 
 DEPTH_MAX = 32
 
@@ -71,7 +74,7 @@ Lines = dict[str, int]
 
 
 class YamlError(Exception):
-    """What is wrong in a text, in which line, and the remedy."""
+    """A YAML error with its line number, a description and a remedy."""
 
     def __init__(self, line: int, why: str, remedy: str = "") -> None:
         super().__init__(why)
@@ -83,9 +86,9 @@ class YamlError(Exception):
 def read(
     text: str, values_max: int = VALUES_MAX, warn: Callable[[int, str], None] | None = None
 ) -> list[tuple[Any, Lines]]:
-    """Each document of a text, with the line of each key by its dotted path. Raises YamlError.
+    """Parse YAML text. Returns each document together with the line number of each key, by dotted path.
 
-    `warn` gets the line and a message for each value that a comment seems to cut short.
+    `warn` is called with a line number and a message for each value that a comment seems to truncate. Raises YamlError.
     """
     try:
         _look_ahead(text, values_max)
@@ -108,7 +111,8 @@ def read(
 
 
 def _warn_of_comments(text: str, text_ends: dict[int, int], warn: Callable[[int, str], None]) -> None:
-    """Warn of `--channel #ops`. People put a space after the # of a real comment."""
+    """Warn about values such as `--channel #ops`, where a # without a following space probably was not meant as a
+    comment."""
     lines = _LINE_BREAK.split(text)
     for line, column in sorted(text_ends.items()):
         if line < len(lines) and (comment := _GLUED_COMMENT.match(lines[line], column)):
@@ -117,7 +121,7 @@ def _warn_of_comments(text: str, text_ends: dict[int, int], warn: Callable[[int,
 
 
 def _look_ahead(text: str, values_max: int) -> None:
-    """Refuse what PyYAML mishandles: deep nesting overflows its stack, and it drops the `!` before a command."""
+    """Reject input that PyYAML mishandles: deep nesting overflows its stack, and it drops a `!` before a command."""
     room = [ENTRIES_MAX]  # how many more nodes the stream and each open collection may hold
     for count, event in enumerate(yaml.parse(text, Loader=_Loader)):
         line = event.start_mark.line + 1 if event.start_mark else 1
@@ -129,23 +133,27 @@ def _look_ahead(text: str, values_max: int) -> None:
         elif isinstance(event, yaml.CollectionEndEvent):
             room.pop()
         if len(room) > DEPTH_MAX + 1 or count > values_max:
-            raise YamlError(line, "there are too many values, or they are nested too deeply", "Write less")
+            raise YamlError(
+                line,
+                "there are too many values, or they are nested too deeply",
+                "Shorten the file or reduce its nesting",
+            )
         if (getattr(event, "tag", None) or "").startswith("!"):
-            raise YamlError(line, "no word can begin with '!'", QUOTE_IT)
+            raise YamlError(line, "an unquoted value cannot begin with '!'", QUOTE_IT)
 
 
 def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
-    """An error of PyYAML with the usual remedy."""
+    """Convert a PyYAML error into a YamlError with the most likely remedy."""
     said = " ".join(filter(None, (error.context, error.problem)))
     mark = error.problem_mark or error.context_mark
     line = mark.line if mark else 0
     for at in (line, error.context_mark.line if error.context_mark else line - 1):
         if "\xa0" in "".join(text.splitlines()[at : at + 1]):
-            return YamlError(at + 1, "is not YAML: the line holds a no-break space", "Type a plain space")
+            return YamlError(at + 1, "is not YAML: the line contains a no-break space", "Type a plain space")
     if "cannot start any token" in said:
         rest = "".join(text.splitlines()[line : line + 1])[mark.column :] if mark else ""
         remedy = "Indent with spaces, not with tabs" if rest.startswith("\t") else QUOTE_IT
-        return YamlError(line + 1, f"is not YAML: no word can begin with {rest[:1]!r}", remedy)
+        return YamlError(line + 1, f"is not YAML: an unquoted value cannot begin with {rest[:1]!r}", remedy)
     lines = _LINE_BREAK.split(text)
     for each in filter(None, (mark, error.context_mark)):
         value = _SYNTAX_AS_VALUE.match("".join(lines[each.line : each.line + 1]))
@@ -157,7 +165,7 @@ def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
 
 
 def json_lines(text: str) -> Lines:
-    """The line of each key in a JSON text. JSON is valid YAML once its tabs are replaced."""
+    """Return the line number of each key in JSON text. JSON is valid YAML once its tabs are replaced."""
     try:
         return read(text.replace("\t", " "))[0][1]
     except (YamlError, IndexError):
@@ -165,7 +173,7 @@ def json_lines(text: str) -> Lines:
 
 
 class _Reader:
-    """Turns the nodes of a text into values. All its documents share the limits."""
+    """Converts YAML nodes into Python values. The size limits apply to all documents of a file together."""
 
     def __init__(self, values_max: int, chars_max: int, text_ends: dict[int, int]) -> None:
         """`text_ends` collects, for each line, the column at which its last unquoted text ends."""
@@ -204,7 +212,7 @@ class _Reader:
         for key_node, value_node in node.value:
             line = key_node.start_mark.line + 1
             if not isinstance(key_node, yaml.ScalarNode):
-                raise YamlError(line, "a key must be a word", QUOTE_IT)
+                raise YamlError(line, "a key must be a string", QUOTE_IT)
             key = str(key_node.value)
             where = f"{path}.{key}".lstrip(".")
             if key == "<<" and not key_node.style:
@@ -220,7 +228,7 @@ class _Reader:
     def _shared(self, node: yaml.Node, path: str, depth: int) -> dict[str, Any]:
         value = self.value(node, path, depth + 1)
         if not isinstance(value, dict):
-            raise YamlError(node.start_mark.line + 1, "<< needs an anchor of keys", "Write it as <<: *defaults")
+            raise YamlError(node.start_mark.line + 1, "<< needs an alias of a map", "Write it as <<: *defaults")
         return value
 
 
@@ -240,20 +248,23 @@ def _scalar(node: Any, *, as_text: bool) -> Any:
 
 
 def _text(dumper: Any, text: str) -> yaml.ScalarNode:
-    """Write a multi-line string as a `|` block. Empty lines at the end need quotes: they would end the document."""
+    """Represent a multi-line string as a `|` block.
+
+    Trailing empty lines need quotes, because they would end the document.
+    """
     style = '"' if re.search(r"(^|\n)\n\Z|[\x85\u2028\u2029]", text) else "|" if "\n" in text else None
     node: yaml.ScalarNode = dumper.represent_scalar(_STRING, text, style=style)
     return node
 
 
 class _OurDumper(_Dumper):  # type: ignore[misc] # chosen above
-    """Writes texts of several lines so that people can read them."""
+    """A YAML dumper that writes multi-line strings as readable blocks."""
 
 
 _OurDumper.add_representer(str, _text)
 
 
 def write(value: object) -> str:
-    """A value as YAML, the same text for the same value."""
+    """Serialize a value as YAML. The output is deterministic."""
     text: str = yaml.dump(value, Dumper=_OurDumper, sort_keys=False, allow_unicode=True, width=10**6)
     return text

@@ -94,7 +94,7 @@ def test_a_system_crontab_names_a_user(blank: str) -> None:
     [line] = read(f"0 3 * * *{blank}root{blank}command --all\n", system=True)
     assert (line.user, line.command) == ("root", "command --all")
     [line] = read("0 3 * * * root\n", system=True)
-    assert (line.kind, line.why) == ("error", "a system crontab needs a user and a command behind the schedule")
+    assert (line.kind, line.why) == ("error", "a system crontab needs a user and a command after the schedule")
 
 
 @pytest.mark.parametrize(
@@ -120,15 +120,15 @@ def test_what_cron_refuses(line: str, why: str) -> None:
     text = f"0 3 * * * good\n{line}\n"
     lines = read(text, system=False)
     assert (lines[1].kind, why in lines[1].why) == ("error", True)
-    assert ignored_because(text, lines) == "line 2 is wrong"
+    assert ignored_because(text, lines) == "line 2 is invalid"
 
 
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("@daily x", "its last line has no line end"),
+        ("@daily x", "its last line does not end with a newline"),
         ("\ufeff@daily x\n", "it begins with a byte order mark"),
-        ("@daily x\r\n\r\n", "an empty line has a Windows line end"),
+        ("@daily x\r\n\r\n", "an empty line has a Windows line ending"),
         ("@daily x\n# the end", ""),
         ("@daily x\n0 3 * * fri-sun y\n0 3 * * *\n", ""),
     ],
@@ -196,8 +196,8 @@ def test_a_plan_says_what_remains_different(admin: Client, cluster: FakeCluster)
     answer = admin("POST", "/v1/import?dry_run=true", {"crontab": text, "agent": "agent1"}).json["lines"]
     assert [line["kind"] for line in answer] == ["setting", "job", "left"]
     said = "\n".join(answer[1]["remarks"])
-    assert "cron ignores this file, because its last line has no line end" in said
-    assert "ignores CRON_TZ=Asia/Tokyo" in said
+    assert "cron ignores this file, because its last line does not end with a newline" in said
+    assert "does not obey CRON_TZ=Asia/Tokyo" in said
     assert 'needs run_as = ["alice"]' in said
     assert not cluster.views
     other = admin("POST", "/v1/import?dry_run=true", {"crontab": text, "agent": "agent1", "cron": "cronie"}).json[

@@ -112,11 +112,11 @@ def test_read(reader: str, given_value: object, expected: object) -> None:
     [
         ("text", 5, "quotes"),
         ("text", "a\0b", "remove"),
-        ("path", "~nobody-of-that-name/x", "whole path"),
+        ("path", "~nobody-of-that-name/x", "absolute path"),
         ("switch", "maybe", "true or false"),
         ("switch", 1.0, "true or false"),
         ("choice", "loan", "did you mean lan?"),
-        ("choice", "quick", "write one"),
+        ("choice", "quick", "use one"),
         ("integer", "11", "1 to 10"),
         ("integer", True, "1 to 10"),
         ("integer", 2.0, "1 to 10"),

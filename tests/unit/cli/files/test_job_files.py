@@ -89,7 +89,11 @@ def test_words_mean_what_they_say() -> None:
     ("file", "text", "says"),
     [
         ("f.yaml", "name: a\nschedule: */5 * * * *\n", "f.yaml:2: .*Put a schedule that begins with \\* in quotes"),
-        ("f.yaml", "name: a\nschedule: @daily\n", "f.yaml:2: .*no word can begin with '@'. Put the text in quotes"),
+        (
+            "f.yaml",
+            "name: a\nschedule: @daily\n",
+            "f.yaml:2: .*an unquoted value cannot begin with '@'. Put the text in quotes",
+        ),
         ("f.yaml", "jobs:\n\t- name: a\n", "f.yaml:2: .*Indent with spaces, not with tabs"),
         ("f.yaml", "name: a\ncommand: echo a: b\n", "f.yaml:2: .*Put a text with a colon in quotes"),
         ("f.yaml", "name: a\nname: b\n", "f.yaml:2: the key 'name' appears twice"),
@@ -98,7 +102,7 @@ def test_words_mean_what_they_say() -> None:
         ("f.yaml", "just a text\n", "f.yaml:1: this is not a job"),
         ("f.json", '{"name": "a",\n}', "f.json:2: is not JSON"),
         ("f.json", '{"name": "a", "name": "b"}', "f.json: the key 'name' appears twice"),
-        ("f.yaml", "name: a\ncommand: ! grep x\n", "f.yaml:2: no word can begin with '!'"),
+        ("f.yaml", "name: a\ncommand: ! grep x\n", "f.yaml:2: an unquoted value cannot begin with '!'"),
         ("f.yaml", "name: ä\ncommand: \x07\n", "f.yaml:2: .*Remove the invisible character"),
         pytest.param("f.yaml", "- " * 100_000, "f.yaml:1: .*nested too deeply", id="deep YAML"),
         pytest.param("f.toml", "a = " + "[" * 100_000, "f.toml: is not TOML", id="deep TOML"),
