@@ -22,23 +22,25 @@ def is_name(host: str) -> bool:
 
 
 def are_ports(*ports: int) -> bool:
-    """Whether all are real port numbers. 0 means an unknown port and does not count."""
+    """Whether all arguments are valid port numbers. 0 stands for an unknown port and is not valid."""
     return all(0 < port <= PORT_MAX for port in ports)
 
 
 def endpoint(host: str, port: int) -> str:
-    """A host and port as libzmq writes them."""
+    """Format a host and port as a ZeroMQ endpoint."""
     return f"tcp://[{host}]:{port}" if ":" in host else f"tcp://{host}:{port}"
 
 
 async def resolve(host: str) -> str:
-    """One address of a host, IPv4 before IPv6. Raises OSError or UnicodeError for a name that has none."""
+    """Resolve a host to one address, preferring IPv4. Raises OSError or UnicodeError if it has none."""
     return (await resolve_all(host))[0]
 
 
 async def resolve_all(host: str) -> list[str]:
-    """The addresses of a host, IPv4 before IPv6. Raises OSError or UnicodeError for a name that has none. libzmq would
-    look a name up by itself, but in its only I/O thread, where everything else would wait."""
+    """Resolve a host to all its addresses, IPv4 first. Raises OSError or UnicodeError if it has none.
+
+    libzmq could resolve names itself, but would block its only I/O thread while doing so.
+    """
     found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
     found.sort(key=lambda each: each[0] != socket.AF_INET)
     return list(dict.fromkeys(str(each[4][0]) for each in found))

@@ -31,22 +31,25 @@ from meshcron.formats.messages import (
 )
 
 VERSION = 1
-"""The version of the framing itself; what a message means is negotiated by `protocol` in the profile."""
+"""The version of the framing. The meaning of messages is negotiated separately, by `protocol` in the profile."""
 
 MESSAGE_BYTES_MAX = 512 * 1024
-"""The limit for all frames of a message. It is half the socket's limit, so our messages never close a socket."""
+"""Size limit of all frames of a message.
+
+It is half the socket's limit, so a valid message never closes a connection.
+"""
 
 FRAMES_MAX = 4096
-"""More entries than this in one Append save nothing, and each frame costs a microsecond or two."""
+"""Maximum number of frames in a message. Larger Append batches gain nothing, and each frame costs 1-2 us."""
 
 INTEGER_MAX = 2**63 - 1
-"""The largest integer of either sign: what SQLite stores."""
+"""The largest absolute value of an integer in a message, which is the limit of SQLite."""
 
 CLUSTER_LETTERS_MAX = 64
-"""A cluster id has 32 characters. It is only compared, so a length limit is the only check."""
+"""Length limit of a cluster ID, which normally has 32 characters. IDs are only compared, so nothing else is checked."""
 
 ERROR_CHARS_MAX = 200
-"""The longest error text. It needs a limit because it may quote the received message."""
+"""Length limit of an error message, which may quote the received message."""
 
 PAYLOAD = "payload"
 
@@ -56,25 +59,25 @@ _DIGITS = bytes(ord("0") if byte in b"0123456789" else ord(" ") for byte in rang
 
 
 class Malformed(Exception):
-    """Received frames are not a valid message, or a peer would refuse a message to send. The text says why."""
+    """Received frames are not a valid message, or an outgoing message would be rejected by its peer."""
 
 
 class Header(NamedTuple):
-    """The cluster of a message ("" = none yet), and the sender's generation."""
+    """The cluster ID of a message (empty if the sender has no cluster yet), and the sender's generation."""
 
     cluster: str
     generation: int
 
 
 class Envelope(Struct):
-    """What the first frame of every message holds besides the fields of its kind."""
+    """The fields that the first frame of every message contains, whatever its type."""
 
     v: int
     cluster: str
     generation: int
     type: str
     payload: UnsetType | msgspec.Raw = UNSET
-    """Never there: the payload has frames of its own."""
+    """Must be absent, because the payload is sent in separate frames. Declared only to detect a violation."""
 
 
 class Kind(NamedTuple):
@@ -86,7 +89,7 @@ class Kind(NamedTuple):
 
 
 def kinds(*messages: type[Message]) -> dict[str, Kind]:
-    """Build the table of the tags that a socket accepts. Any other tag is malformed on that socket."""
+    """Build the table of message types that a socket accepts, by tag. Any other tag is malformed on that socket."""
     return {
         str(message.__struct_config__.tag): Kind(
             message, PAYLOAD in message.__struct_fields__, msgspec.json.Decoder(message)
@@ -100,12 +103,12 @@ _envelopes = msgspec.json.Decoder(Envelope)
 
 MESH = kinds(*get_args(MeshMessage))
 PUBLISHED = kinds(Heartbeat, Run)
-"""The kinds accepted from a PUB socket. All other messages have one receiver and arrive at its ROUTER."""
+"""The message types accepted from a PUB socket. All other messages have one recipient and arrive at its ROUTER."""
 
 KNOCKS = kinds(Hello)
 GATE_ANSWERS = kinds(Welcome, Wait, Refused)
 REDEEMS = kinds(Redeem)
-"""All that the holder of an invitation may send."""
+"""The only message type that a client with an invitation may send."""
 
 REDEEM_ANSWERS = kinds(*get_args(RedeemResponse))
 ALL = MESH | KNOCKS | GATE_ANSWERS | REDEEMS | REDEEM_ANSWERS
@@ -130,12 +133,15 @@ def encode(header: Header, message: Message) -> list[bytes]:
 
 
 def encode_answer(answer: Message) -> list[bytes]:
-    """Encode the answer of a gate, which names its own cluster and generation, if any."""
+    """Encode the response to a join request.
+
+    The header is taken from the response's own cluster and generation, if any.
+    """
     return encode(Header(getattr(answer, "cluster", ""), getattr(answer, "generation", 0)), answer)
 
 
 def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[Header, Message]:
-    """Decode a message of one of the `known` kinds. Invalid input of any form raises only Malformed."""
+    """Decode a message of one of the `known` types. Raises Malformed, and nothing else, for any invalid input."""
     if not frames:
         raise Malformed("no frames")
     _refuse_size(frames)
@@ -163,8 +169,8 @@ def _refuse_size(frames: Sequence[bytes]) -> None:
 
 
 def _refuse_unsafe(raw: bytes, text: str) -> None:
-    """Refuse oversized integers and lone surrogates anywhere in the message."""
-    # Both searches run at memory speed; a walk through every message would cost more than all the rest.
+    """Raise Malformed if the message contains an oversized integer or a lone surrogate."""
+    # Both searches run at memory speed. Walking every message would cost more than the rest of decoding.
     if _LONG_INTEGER in raw.translate(_DIGITS) or any(escape in text for escape in _ESCAPED_SURROGATES):
         _walk(msgspec.json.decode(text))
 
@@ -189,9 +195,9 @@ def _walk(value: object) -> None:
 
 def _header(envelope: Envelope) -> Header:
     if envelope.v != VERSION:
-        raise Malformed("framed for another version")
+        raise Malformed("unsupported framing version")
     if len(envelope.cluster) > CLUSTER_LETTERS_MAX:
-        raise Malformed("no cluster named")
+        raise Malformed("invalid cluster ID")
     if envelope.generation < 0:
-        raise Malformed("no generation named")
+        raise Malformed("invalid generation")
     return Header(envelope.cluster, envelope.generation)

@@ -22,23 +22,27 @@ BETWEEN_SECONDS = 0.02
 """The delay between two probes. A port that is only being rebound is open again by then."""
 
 REFUSALS = 2
-"""This many refusals in a row are evidence, if nothing is heard from the peer between them."""
+"""This many consecutive refused connections prove a crash, provided that no message from the peer arrives in
+between."""
 
 PROBES = 5
-"""Probes in one try: some may come while the process is still dying, and two are the evidence."""
+"""Maximum number of probes in one round.
+
+Some may arrive while the process is still exiting, and two must be refused.
+"""
 
 TRY_SECONDS = 0.25
-"""The shortest time between the starts of two tries."""
+"""The minimum time between the starts of two rounds of probes."""
 
 TRIES = 4
-"""The tries take 1 s. A peer that has not refused by then was not killed, and a later refusal is not urgent."""
+"""The number of probe rounds, which take 1 s in total. A peer that has not refused by then has not crashed."""
 
 CONNECT_SECONDS = 0.2
-"""A host on the same network answers or refuses within milliseconds; a silent one is no evidence."""
+"""Timeout of one probe. A host on the LAN accepts or refuses within milliseconds; a timeout proves nothing."""
 
 
 class Probe:
-    """One plain TCP connection attempt. `refused(True)` is called when the host refused it, else `refused(False)`."""
+    """One plain TCP connection attempt. Calls `refused(True)` if the host refuses it, otherwise `refused(False)`."""
 
     def __init__(self, address: str, port: int, refused: Callable[[bool], None]) -> None:
         self._address = address
@@ -48,7 +52,7 @@ class Probe:
         self._deadline: asyncio.TimerHandle | None = None
 
     def start(self) -> None:
-        """Try to connect. A host's name is not looked up, for that may take long: it counts as not refused."""
+        """Start the connection attempt. A host name is not resolved, which could be slow, and counts as not refused."""
         family = socket.AF_INET6 if ":" in self._address else socket.AF_INET
         try:
             self._socket = socket.socket(family, socket.SOCK_STREAM | socket.SOCK_NONBLOCK)
@@ -64,7 +68,7 @@ class Probe:
             self._end(code)
 
     def close(self) -> None:
-        """Give up, without an answer."""
+        """Cancel the attempt without calling `refused`."""
         if self._deadline is not None:
             self._deadline.cancel()
         if self._socket is not None:
@@ -82,17 +86,17 @@ class Probe:
 
 
 class Evidence:
-    """Probes the address at which a peer was connected.
+    """Detects a peer's crash by probing the address of the connection that was just lost.
 
-    `gone` is called once per lost connection if the peer's process has died. The peer's other addresses prove nothing:
-    they may belong to another machine.
+    `gone` is called once per lost connection if the peer's process has died. The peer's other addresses prove nothing,
+    because they may belong to another machine.
     """
 
     def __init__(self, address: str, port: int, gone: Callable[[], None]) -> None:
         self.silent = True
-        """Set to False whenever a message from the peer arrives."""
+        """The owner sets this to False whenever a message from the peer arrives."""
         self.place = address, port
-        """Where the last connection led."""
+        """The address and port of the most recent connection."""
         self._gone = gone
         self._probe: Probe | None = None
         self._timer: asyncio.TimerHandle | None = None
@@ -102,7 +106,7 @@ class Evidence:
         self._began = 0.0
 
     def connection(self, up: bool) -> None:
-        """Report that our connection to the peer is up or lost. A loss starts the probes."""
+        """Record that the connection to the peer is up or lost. A loss starts the probes."""
         busy = self._probe is not None or self._timer is not None
         if up:
             self.close()
@@ -122,7 +126,7 @@ class Evidence:
         self._timer = asyncio.get_running_loop().call_later(max(0.0, seconds), what)
 
     def _book(self) -> None:
-        """Schedule the next try."""
+        """Schedule the next round of probes."""
         self._tries -= 1
         self._after(max(SETTLE_SECONDS, self._began + TRY_SECONDS - asyncio.get_running_loop().time()), self._try)
 

@@ -1,7 +1,7 @@
 """Announces this agent's gate by mDNS and discovers the gates of other agents.
 
-An announcement is only an address to try. Anybody on the network can announce anything, and a killed agent stays
-announced for over an hour. So mDNS does not tell who is a member or who is alive.
+An announcement is only an address to try. Any host on the network can announce anything, and a killed agent stays
+announced for over an hour. So mDNS says nothing about membership or liveness.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ SERVICE = "_meshcron._tcp.local."
 PROTOCOL = "1"
 
 INSTANCE_ID_LETTERS = 24
-"""Letters of the node id in an instance name: a label has 63 bytes at most, and 96 bits are unique."""
+"""Characters of the node ID in an mDNS instance name. A label has at most 63 bytes, and 96 bits are unique enough."""
 
 INSTANCES_MAX = 1000
-"""Announcements remembered: a stranger may invent any number. A new one takes the place of the oldest."""
+"""Maximum number of remembered announcements, since any host can forge them. A new one evicts the oldest."""
 
 ADDRESSES_MAX = 8
-"""Addresses of one announcement: more than a machine has network cards."""
+"""Maximum number of addresses used from one announcement."""
 
 NODE_ID = re.compile(rb"[0-9a-z]{1,64}")
 FINGERPRINT = re.compile(rb"[0-9a-f]{16}")
@@ -34,12 +34,13 @@ log = structlog.get_logger("meshcron.net")
 
 
 class Discovery:
-    """Announces our gate, and calls `found(node id, host, gate port)` for other agents with our `fingerprint`.
+    """Announces this agent by mDNS, and calls `found(node_id, host, gate_port)` for agents with the same key
+    `fingerprint`.
 
-    `addresses` are this machine's addresses on the interfaces to use (`interface_addresses`). `incarnation` separates
-    this start from earlier ones, which may still be announced. `found` is called once for each announced address, and
-    again on each `report_again`. It is also called for an agent with another fingerprint if `is_known(node id)`: the
-    cluster key may have been rotated.
+    `addresses` are this machine's addresses on the interfaces to use (`interface_addresses`). `incarnation`
+    distinguishes this start from earlier ones, which may still be announced. `found` is called once for each announced
+    address, and again on each `report_again`. It is also called for an agent with another fingerprint if
+    `is_known(node_id)`, because the cluster key may have been rotated.
     """
 
     def __init__(
@@ -63,28 +64,32 @@ class Discovery:
         self._starting = asyncio.Lock()
         self._heard: dict[str, frozenset[tuple[str, str, int]]] = {}
         self._strangers: dict[str, str] = {}
-        """The addresses of agents with other keys, by the name of their announcement."""
+        """The addresses of agents with another cluster key, by mDNS instance name."""
         self._zeroconf: AsyncZeroconf | None = None
         self._service: AsyncServiceInfo | None = None
         self._failed = False
 
     async def start(self) -> None:
-        """Listen and announce; takes half a second, others hear of us at once. Where mDNS does not work (no interface,
-        no multicast) one warning is logged and nothing is found until a `move` starts it. A port of 0 is not
-        announced."""
+        """Start browsing and announcing. This takes half a second, but other agents see the announcement at once.
+
+        If mDNS is unavailable (no interface, no multicast), one warning is logged and nothing is discovered until
+        `move` restarts it. A gate port of 0 is not announced.
+        """
         async with self._starting:
             await self.close()
             await self._try_to_start()
 
     async def _try_to_start(self) -> None:
         if not self._addresses:
-            log.warning("no mDNS: no network interface has an address; other agents are found by --join only")
+            log.warning("mDNS is unavailable: no network interface has an address; use --join to find other machines")
             return
         try:
             await self._start()
         except (OSError, Error, RuntimeError) as error:  # RuntimeError: this machine lacks that IPv6 address
             if not self._failed:
-                log.warning("no mDNS: other agents are found by --join only", why=str(error), addresses=self._addresses)
+                log.warning(
+                    "mDNS is unavailable: use --join to find other machines", why=str(error), addresses=self._addresses
+                )
             await self.close()
             self._failed = True
         else:
@@ -106,7 +111,7 @@ class Discovery:
 
     @property
     def strangers(self) -> list[str]:
-        """Addresses of agents with another cluster's key that are on this network."""
+        """The addresses of agents on this network that have a different cluster key."""
         return sorted(set(self._strangers.values()))
 
     def report_again(self) -> None:
@@ -130,17 +135,18 @@ class Discovery:
             finally:
                 await zeroconf.async_close()
         except (OSError, Error) as error:
-            log.warning("mDNS ended without a goodbye", why=str(error))
+            log.warning("cannot withdraw the mDNS announcement", why=str(error))
 
     async def _start(self) -> None:
-        # A socket for both versions fails where the kernel has no IPv6.
+        # A dual-stack socket fails if the kernel has no IPv6.
         versions = IPVersion.All if any(":" in one for one in self._addresses) else IPVersion.V4Only
         self._zeroconf = AsyncZeroconf(interfaces=self._addresses, ip_version=versions)
         await self._zeroconf.zeroconf.async_wait_for_start()
         AsyncServiceBrowser(self._zeroconf.zeroconf, SERVICE, handlers=[self._changed])
         if self._gate_port:
             service = self._announcement()
-            # Without "cooperating" zeroconf first asks for 1.2 s whether the name is taken; ours is unique by itself.
+            # Without cooperating_responders, zeroconf first probes for 1.2 s whether the name is taken. Ours is always
+            # unique.
             announced = await self._zeroconf.async_register_service(service, cooperating_responders=True)
             self._service = service
             await announced
@@ -157,7 +163,7 @@ class Discovery:
         )
 
     def _changed(self, zeroconf: Zeroconf, service_type: str, name: str, state_change: ServiceStateChange) -> None:
-        """Called by the browser: an announcement came, changed or was taken back."""
+        """Handle a zeroconf callback for an announcement that was added, updated or removed."""
         before = self._heard.get(name, frozenset())
         if state_change is ServiceStateChange.Removed:
             self._heard.pop(name, None)
@@ -172,10 +178,10 @@ class Discovery:
             self._found(*place)
 
     def _read(self, zeroconf: Zeroconf, service_type: str, name: str) -> frozenset[tuple[str, str, int]]:
-        """The (node id, host, port) triples of an announcement.
+        """Return the (node ID, host, port) triples of an announcement.
 
-        Empty if it is incomplete, invalid, our own, or has another key. An agent's announcement comes in one packet;
-        later parts are reported as a change.
+        The result is empty if the announcement is incomplete, invalid, this agent's own, or for another key. An agent
+        announces itself in one packet; records that arrive later are reported as an update.
         """
         try:
             service = AsyncServiceInfo(service_type, name)
@@ -193,7 +199,10 @@ class Discovery:
         return frozenset((node_id, host, service.port) for host in hosts if node_id)
 
     def _note_stranger(self, name: str, properties: Mapping[bytes, bytes | None], host: str) -> None:
-        """Remember an agent of another cluster. This agent itself may still be announced under an earlier key."""
+        """Record an agent of another cluster.
+
+        Skips this agent itself, which may still be announced with an earlier key.
+        """
         is_agent = FINGERPRINT.fullmatch(properties.get(b"fp") or b"") and NODE_ID.fullmatch(
             properties.get(b"id") or b""
         )
@@ -201,7 +210,7 @@ class Discovery:
             self._strangers[name] = host
 
     def _other(self, properties: Mapping[bytes, bytes | None]) -> str:
-        """The node id of another agent, else ""."""
+        """Return the node ID in an announcement, or "" if it is invalid or this agent's own."""
         node_id = properties.get(b"id") or b""
         return node_id.decode() if node_id != self._node_id.encode() and NODE_ID.fullmatch(node_id) else ""
 

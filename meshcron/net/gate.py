@@ -1,8 +1,8 @@
-"""The gate: the port where new agents ask to be admitted ("knock"). Also knocks at other agents' gates.
+"""The gate: the port that receives join requests from new agents. Also sends join requests to other agents' gates.
 
-The gate has its own zmq context, so a flood does not reach the thread or the ZAP handler of the mesh. The key pairs of
-the gate and of its clients are both derived from the cluster key. Members may use their own pair instead. The
-pair of an invitation can only redeem that invitation.
+The gate has its own ZeroMQ context, so a flood does not affect the I/O thread or the ZAP handler of the mesh. The key
+pairs of the gate and of its clients are both derived from the cluster key. Members may use their own key pair instead.
+The key pair of an invitation can only redeem that invitation.
 """
 
 from __future__ import annotations
@@ -28,52 +28,53 @@ from meshcron.net.sockets.zap import Zap
 from meshcron.net.throttled_log import ThrottledLog
 
 UNREAD_KNOCKS_MAX = 16
-"""The most unread knocks from one client. A client needs only one."""
+"""Maximum number of queued join requests from one client. A client needs only one."""
 
 CONNECTIONS_MAX = 1000
-"""The most open connections.
+"""Maximum number of open connections to the gate.
 
-Above this limit the gate drops them all and closes for a moment, so that the agent keeps descriptors to start jobs.
+Above this limit the gate drops them all and closes briefly, so that the agent keeps file descriptors to start jobs.
 """
 
 SHUT_SECONDS = 1.0
 
 REFUSALS_SURE = 3
-"""This many refusals in a row mean that a gate has another key. A single one may come from a stopping agent."""
+"""This many consecutive failed handshakes mean that a gate has another key. A stopping agent may cause a single one."""
 
-ANOTHER_KEY = "the gate at {}:{} does not accept this key; it may belong to another cluster"
+ANOTHER_KEY = "the agent at {}:{} does not accept this cluster key; it may belong to another cluster"
 
-NO_ADDRESS = "no address is found for this name: correct --join, or add the name to DNS or /etc/hosts"
+NO_ADDRESS = "cannot resolve this host name: correct --join, or add the name to DNS or /etc/hosts"
 
 WATCHED = HANDSHAKE_FAILED | zmq.EVENT_ACCEPTED | zmq.EVENT_DISCONNECTED
 
 
 class GateCounters(Struct):
-    """Counts of the problems at the gate since the start."""
+    """Error counters of the gate since the agent started."""
 
     refused: int = 0
-    """Handshakes that failed: another key, none at all, or broken off."""
+    """Handshakes that failed because of a wrong key, a missing key or a broken connection."""
     malformed: int = 0
     uninvited: int = 0
-    """Knocks that use a member's key for another agent, or that come from a former member."""
+    """Join requests that use a member's key for another agent, or that come from a former member."""
     shut: int = 0
-    """Times the gate shut because of too many connections."""
+    """How often the gate closed because of too many connections."""
     another_key: int = 0
-    """Our own knocks at gates that do not know our key."""
+    """Outgoing join requests that a gate rejected because it has another key."""
 
 
 class Invitations(Protocol):
-    """Answers the holders of invitations. `credential` is the public key (Z85) of a connection."""
+    """Handles requests to redeem an invitation. `credential` is the public key (Z85) of the client's connection."""
 
     def knows(self, credential: str) -> bool: ...
     def answer(self, credential: str, request: Redeem, address: str) -> RedeemResponse: ...
 
 
 class Gate:
-    """Answers `Hello` with what `knocked` says (None = no answer), and knocks at other gates.
+    """Receives join requests (`Hello`) from other agents, and sends join requests to their gates.
 
-    Without a key nobody can knock here and `start` opens nothing; `gate_key` is then the public key of the cluster's
-    gates (Z85), and we show them our own pair. Everything is called on the loop.
+    `knocked` returns the response to a request, or None for no response. Without a cluster `key`, `start` opens no
+    port. `gate_key` is then the public key (Z85) of the cluster's gates, and this agent authenticates there with its
+    own `pair`. All methods must be called on the event loop.
     """
 
     def __init__(
@@ -103,7 +104,7 @@ class Gate:
         self._listener = Listener(bind, port, "gate-port", self._complaints)
         self._open: set[int] = set()
         self._refusals: dict[tuple[str, int], int] = {}
-        """How often in a row our knock was refused, by place."""
+        """The number of consecutive rejected join requests, by (host, port)."""
         self._context: zmq.Context[zmq.Socket[bytes]]
         self._router: zmq.Socket[bytes]
         self._zap: Zap
@@ -112,11 +113,11 @@ class Gate:
 
     @property
     def port(self) -> int:
-        """Where newcomers knock: the true port after `start`, 0 without a key."""
+        """The port that receives join requests: the actual port after `start`, or 0 without a cluster key."""
         return self._listener.port if self._server else 0
 
     def start(self) -> None:
-        """Open the gate. Raises StartRefused with the port and the remedy."""
+        """Start listening. Raises StartRefused with the port and the remedy."""
         self._context = zmq.Context()
         if self._server is None:
             return
@@ -124,7 +125,7 @@ class Gate:
         self._zap.start()
         self._router = self._context.socket(zmq.ROUTER)
         harden(self._router, self._server, patience=self._patience)
-        # Make a send to a disconnected client fail instead of vanishing. It costs the same and reveals mistakes.
+        # Make a send to a disconnected client fail instead of being dropped silently. This is free and reveals bugs.
         self._router.setsockopt(zmq.ROUTER_MANDATORY, 1)
         self._router.setsockopt(zmq.RCVHWM, UNREAD_KNOCKS_MAX)
         self._monitor = Monitor(self._context, self._router, WATCHED, self._happened)
@@ -139,7 +140,7 @@ class Gate:
 
     @property
     def client_keys(self) -> tuple[CurvePair, bytes]:
-        """The pair that this agent shows at other gates, and their public key."""
+        """The key pair with which this agent authenticates at other gates, and the public key of those gates."""
         return self._client, self._gate_key
 
     def change_key(self, key: ClusterKey) -> None:
@@ -151,21 +152,28 @@ class Gate:
         self._listener.rebind()  # libzmq reads the keys when it binds
 
     def set_members(self, public_keys: Iterable[str]) -> None:
-        """The node keys (Z85) that may enter besides the gate-client key: members that forgot the cluster key."""
+        """Set the members' public keys (Z85).
+
+        They are accepted in addition to the client key derived from the cluster key, for members that no longer have
+        the cluster key.
+        """
         self._members = frozenset(public_keys)
 
     def refused_at(self, host: str, port: int) -> bool:
-        """Whether the gate there does not accept our key."""
+        """Whether the gate at this address has rejected our key often enough to conclude that it has another key."""
         return self._refusals.get((host, port), 0) >= REFUSALS_SURE
 
     def was_refused(self, host: str, port: int) -> bool:
-        """Whether the last knock there was refused."""
+        """Whether the gate at this address rejected our most recent join request."""
         return (host, port) in self._refusals
 
     async def request_join_at_member(
         self, host: str, mesh_port: int, public_key: str, hello: Hello
     ) -> GateMessage | None:
-        """Knock at a member's mesh port. Both sides show their own keys, so the cluster key does not matter."""
+        """Send a join request to a member's mesh port.
+
+        Both sides use their own key pairs, so the cluster key is not needed.
+        """
         knock = JoinConnection(self._context, self._pair, public_key.encode(), self._patience)
         try:
             async with asyncio.timeout(self._patience.handshake_ms / 1000):
@@ -174,8 +182,11 @@ class Gate:
             return None
 
     async def knock(self, host: str, port: int, hello: Hello) -> GateMessage | None:
-        """Knock at another gate. None when there is no such host or gate, it does not answer in time, or
-        it does not know our key (`counters.another_key`)."""
+        """Send a join request to another agent's gate, and return the response.
+
+        Returns None if the host or gate does not exist, the request times out, or the gate rejects our key
+        (`counters.another_key`).
+        """
         if not self._gate_key:
             return None
         gate_key = self._gate_key
@@ -184,7 +195,8 @@ class Gate:
             async with asyncio.timeout(self._patience.handshake_ms / 1000):
                 address = await resolve(host)
                 answer = await knock.ask(address, port, hello)
-                return answer if gate_key == self._gate_key else None  # a replaced key proves nothing
+                # A response under a replaced key is not trustworthy.
+                return answer if gate_key == self._gate_key else None
         except (OSError, UnicodeError, zmq.ZMQError) as why:  # TimeoutError is an OSError, a bad name a UnicodeError
             if not address and not is_address(host):
                 self._complaints.say(NO_ADDRESS, host, str(why))
@@ -199,7 +211,7 @@ class Gate:
                 self._refusals.pop((host, port), None)
 
     async def close(self) -> None:
-        """Close the gate. Our pending knocks end without an answer."""
+        """Close the gate. Pending outgoing join requests end without a response."""
         self._close()
 
     def _close(self) -> None:
@@ -232,7 +244,10 @@ class Gate:
             self._listener.rebind(SHUT_SECONDS)
 
     def _take(self, parts: list[zmq.Frame]) -> None:
-        """A knock: routing id, then the frames. The answer goes back over the same connection."""
+        """Handle an incoming request: a routing ID followed by the message frames.
+
+        The response uses the same connection.
+        """
         key = str(parts[1].get(b"User-Id"))
         who, *frames = [part.bytes for part in parts]
         address = peer_address(parts[1])
@@ -273,4 +288,4 @@ class Gate:
         try:
             self._router.send_multipart([who, *encode_answer(answer)], zmq.NOBLOCK)
         except zmq.ZMQError:
-            return  # the client has hung up, or does not read its answers: it will knock again
+            return  # the client has disconnected or does not read its responses; it will retry

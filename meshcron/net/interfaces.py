@@ -14,10 +14,10 @@ from msgspec import Struct
 from meshcron.net.address import is_address
 
 IPV6_FLAGS_FLEETING = 0x01 | 0x08 | 0x20 | 0x40
-"""Linux, if_addr.h: temporary (privacy extensions), duplicate, deprecated, tentative."""
+"""Flags of unusable IPv6 addresses (Linux if_addr.h): temporary, duplicate, deprecated and tentative."""
 
 VIRTUAL = re.compile(r"docker|podman|veth|virbr|lxcbr|lxdbr|vmnet|vboxnet|cni|flannel|cali|br-[0-9a-f]{12}$")
-"""Name prefixes of the interfaces of containers and virtual machines. Many machines have the same addresses there."""
+"""Matches the names of container and VM interfaces, whose addresses are the same on many machines."""
 
 IPV6_ADDRESSES = Path("/proc/net/if_inet6")
 IPV4_ROUTES = Path("/proc/net/route")
@@ -25,24 +25,23 @@ IPV4_ROUTES = Path("/proc/net/route")
 RTMGRP_LINK = 0x1
 RTMGRP_IPV4_IFADDR = 0x10
 RTMGRP_IPV6_IFADDR = 0x100
-"""Linux, rtnetlink(7)."""
+"""Netlink multicast groups for interface and address changes; see rtnetlink(7)."""
 
 _NOTICE_BYTES_MAX = 65536
 
 
 class OwnAddress(Struct, frozen=True):
-    """An address of this machine."""
+    """An IP address of this machine, and the network interface that has it."""
 
     host: str
     card: int = 0
-    """The kernel's number of the network card: a card that is plugged in again has another one. 0 = no card has this
-    address."""
+    """The kernel's interface index, or 0 if no interface has this address. A re-plugged interface gets a new index."""
 
 
 class AddressNotices:
-    """Receives the kernel's netlink notices about changed interfaces and addresses.
+    """Receives the kernel's netlink notifications about changed interfaces and addresses.
 
-    Checking for notices costs a microsecond; listing the addresses costs a millisecond.
+    Checking for notifications costs a microsecond; listing the addresses costs a millisecond.
     """
 
     def __init__(self) -> None:
@@ -54,14 +53,14 @@ class AddressNotices:
             self.close()
 
     def came(self) -> bool:
-        """Whether something may have changed since the last call."""
+        """Whether an interface or address may have changed since the last call."""
         came = self._socket is None
         while self._socket is not None:
             try:
                 self._socket.recv(_NOTICE_BYTES_MAX)
             except BlockingIOError:
                 break
-            except OSError:  # more notices than the socket holds
+            except OSError:  # the socket's buffer has overflowed
                 pass
             came = True
         return came
@@ -74,10 +73,10 @@ class AddressNotices:
 
 
 def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
-    """The addresses at which others may reach this machine, the likeliest first.
+    """Return the addresses at which other machines may reach this one, the most likely first.
 
-    If interface names or addresses are given, only those count, in that order. A given address is kept even if no
-    interface has it yet. Raises OSError if the kernel cannot be asked, e.g. without a free descriptor.
+    If interface names or addresses are given, only those are used, in that order. A given address is kept even if no
+    interface has it yet. Raises OSError if the kernel query fails, for example without a free file descriptor.
     """
     cards = _addresses_by_card()
     if not names_or_addresses:
@@ -87,7 +86,7 @@ def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
         usable.sort(key=lambda name: ("running" not in flags[name], name not in routed))
         found = [one for name in usable for one in cards[name]]
         virtual = {one for name in cards if VIRTUAL.match(name) for one in cards[name]}
-        # An agent of the first release dials the first address only, and listens on IPv4 alone.
+        # An agent of the first release connects only to the first address, and listens only on IPv4.
         return sorted(found, key=lambda one: (one in virtual, ":" in one.host))
     by_host = {one.host: one for some in cards.values() for one in some}
     chosen: list[OwnAddress] = []
@@ -100,12 +99,13 @@ def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
 
 
 def interface_addresses(names_or_addresses: Sequence[str]) -> list[str]:
-    """The hosts of `own_addresses`."""
+    """Like `own_addresses`, but return only the IP addresses, without duplicates."""
     return list(dict.fromkeys(one.host for one in own_addresses(names_or_addresses)))
 
 
 def _addresses_by_card() -> dict[str, list[OwnAddress]]:
-    """The lasting addresses of each network card. A link-local IPv6 address means nothing on another machine."""
+    """Return the stable addresses of each interface, excluding link-local IPv6 addresses, which other machines cannot
+    use."""
     numbers = {name: number for number, name in socket.if_nameindex()}
     useless = _fleeting()
     return {
@@ -119,7 +119,7 @@ def _addresses_by_card() -> dict[str, list[OwnAddress]]:
 
 
 def _fleeting() -> frozenset[str]:
-    """The IPv6 addresses that are gone soon, or cannot be used."""
+    """Return the IPv6 addresses that are temporary or unusable."""
     lines = [line.split() for line in _lines(IPV6_ADDRESSES)]
     return frozenset(
         str(IPv6Address(int(address, 16)))

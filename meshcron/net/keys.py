@@ -16,25 +16,25 @@ from meshcron.errors import StartRefused, WrongConfiguration
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 
 PREFIX = "mk1-"
-"""Version of the text form; a later one gets another prefix, so that an old agent refuses it by name."""
+"""The prefix of a key's text form. A future format gets another prefix, so that old agents reject it clearly."""
 
 SECRET_BYTES = 32
-"""256 bits: as strong as the Curve25519 keys derived from it."""
+"""Key length: 256 bits, as strong as the Curve25519 keys derived from it."""
 
 CHECKSUM_BYTES = 3
-"""One mistyped key in 2^24 passes the check. The 35 bytes are exactly 56 base32 letters, without padding."""
+"""With this checksum, one mistyped key in 2^24 goes undetected. Key and checksum fill exactly 56 base32 characters."""
 
 TEXT_LETTERS = (SECRET_BYTES + CHECKSUM_BYTES) * 8 // 5
-"""Length of a key's text behind the prefix."""
+"""Length of a key's text form, without the prefix."""
 
 FINGERPRINT_BYTES = 8
-"""The length of a key's public name in mDNS: too short to be worth attacking, too long to collide by chance."""
+"""Length of a key's public identifier in mDNS: too short to be worth attacking, too long to collide by chance."""
 
 DISTINCT_BYTES_MIN = 12
-"""A key with fewer distinct bytes follows a pattern. The chance that 21 of 32 random bytes repeat is below 1e-14."""
+"""A key with fewer distinct bytes is rejected as not random. For a random key, the probability is below 1e-14."""
 
 SALT = b"meshcron cluster key 1"
-"""HKDF salt: keeps what we derive apart from whatever else may be derived from the same 256 bits."""
+"""The HKDF salt. It separates our derived keys from any other use of the same secret."""
 
 GATE = "gate"
 GATE_CLIENT = "gate-client"
@@ -43,22 +43,27 @@ FINGERPRINT = "fingerprint"
 VARIABLE = "MESHCRON_KEY"
 SYSTEM_FILE = Path("/etc/meshcron/cluster.key")
 FILE_NAME = "cluster.key"
-"""In the data directory: the key made at a first start without one, or the one that MESHCRON_KEY gave."""
+"""The key file in the data directory.
+
+It contains the key generated at the first start, or the one from MESHCRON_KEY.
+"""
 
 OLD_KEYS = "old-keys"
-"""In the data directory: the keys that rotations replaced, one file for each."""
+"""The subdirectory of the data directory with the keys that rotations have retired, one file per key."""
 
 ROTATED_FILE = "rotated.key"
-"""In the data directory: the current key, while the configured source still has a replaced one."""
+"""The file in the data directory with the current key, used while the configured source still has a retired key."""
 
 FILE_BYTES_MAX = 4096
 """How much of a key file is read: enough for a key and blank lines. The path may name a device or image by mistake."""
 
-REMEDY = 'copy it again from "meshcron key show --secret" on a machine that has it, or make one with "meshcron key new"'
+REMEDY = (
+    'copy it again from "meshcron key show --secret" on a machine that has it, or create one with "meshcron key new"'
+)
 
 
 class CurvePair(NamedTuple):
-    """A CURVE key pair as libzmq takes it: Z85 text, 40 letters each."""
+    """A CURVE key pair in the form that libzmq accepts: Z85 text, 40 characters each."""
 
     public: bytes
     secret: bytes
@@ -70,18 +75,18 @@ class ClusterKey:
     __slots__ = ("_secret",)
 
     def __init__(self, secret: bytes) -> None:
-        """Take 256 random bits. Raises StartRefused where they are too few or follow a pattern."""
+        """Wrap a secret of 256 random bits. Raises StartRefused if it has another length or follows a pattern."""
         _refuse_weak(secret)
         self._secret = secret
 
     @property
     def text(self) -> str:
-        """The text form of the key: `mk1-` and 56 letters. It is secret."""
+        """The text form of the key: `mk1-` and 56 characters. It is secret."""
         return PREFIX + base64.b32encode(self._secret + _checksum(self._secret)).decode().lower()
 
     @property
     def fingerprint(self) -> str:
-        """Public name of the key, 16 hex digits; says nothing about the key itself."""
+        """The key's public identifier: 16 hex digits that reveal nothing about the key."""
         return self.derive(FINGERPRINT, FINGERPRINT_BYTES).hex()
 
     def derive(self, label: str, length: int = SECRET_BYTES) -> bytes:
@@ -89,7 +94,10 @@ class ClusterKey:
         return hkdf(self._secret, SALT, label.encode(), length)
 
     def curve_pair(self, label: str) -> CurvePair:
-        """The CURVE pair of one purpose (`GATE`, `GATE_CLIENT`): the same on every agent that holds the key."""
+        """Derive the CURVE key pair for one purpose (`GATE`, `GATE_CLIENT`).
+
+        All agents with this key derive the same pair.
+        """
         return curve_pair_of(self.derive(label))
 
     def __eq__(self, other: object) -> bool:
@@ -103,7 +111,10 @@ class ClusterKey:
 
 
 def parse_key(text: str) -> ClusterKey:
-    """Read a key's text; case, blanks and dashes do not matter. Raises StartRefused, never showing the text."""
+    """Parse a key's text form, ignoring case, white space and dashes.
+
+    Raises StartRefused, whose message never contains the key.
+    """
     letters = "".join(text.split()).lower()
     if not letters:
         raise StartRefused(f"the cluster key is empty; {REMEDY}")
@@ -111,31 +122,33 @@ def parse_key(text: str) -> ClusterKey:
         raise StartRefused(f'the cluster key does not begin with "{PREFIX}"; {REMEDY}')
     body = letters.removeprefix(PREFIX).replace("-", "")
     if len(body) != TEXT_LETTERS:
-        raise StartRefused(f'the cluster key has {len(body)} letters after "{PREFIX}", not {TEXT_LETTERS}; {REMEDY}')
+        raise StartRefused(f'the cluster key has {len(body)} characters after "{PREFIX}", not {TEXT_LETTERS}; {REMEDY}')
     try:
         raw = base64.b32decode(body, casefold=True)
     except ValueError:
         raise StartRefused(f"the cluster key has a character other than a-z and 2-7; {REMEDY}") from None
     secret, checksum = raw[:SECRET_BYTES], raw[SECRET_BYTES:]
     if not hmac.compare_digest(checksum, _checksum(secret)):
-        raise StartRefused(f"the cluster key is mistyped (its check sum does not match); {REMEDY}")
+        raise StartRefused(f"the cluster key is mistyped (its checksum does not match); {REMEDY}")
     return ClusterKey(secret)
 
 
 class FoundKey(NamedTuple):
-    """A key and the place it was read from: a variable's name or a path."""
+    """A cluster key and its source: the name of an environment variable, or a path."""
 
     key: ClusterKey
     source: str
     outdated: str = ""
-    """The configured source, if it has a replaced key and `source` is ROTATED_FILE."""
+    """The configured source, if it still contains a retired key. `source` is then ROTATED_FILE."""
 
 
 def find_key(key_file: Path | None, data_dir: Path, environment: Mapping[str, str]) -> FoundKey | None:
-    """Find this machine's key in MESHCRON_KEY, `key_file`, the system's file or the data directory; else None.
+    """Look for the cluster key in MESHCRON_KEY, `key_file`, SYSTEM_FILE and the data directory. Returns None if there
+    is none.
 
-    The first source that exists decides, so a wrong key is never skipped. Raises StartRefused if the key is invalid, a
-    named file is missing, or a file is unreadable. A key that a rotation replaced gives way to ROTATED_FILE.
+    The first source that exists is used, so an invalid key is never skipped. If a rotation has retired that key, the
+    key in ROTATED_FILE is returned instead. Raises StartRefused if the key is invalid, a named file is missing, or a
+    file is unreadable.
     """
     found, rotated = _configured_key(key_file, data_dir, environment), data_dir / ROTATED_FILE
     # os.path.exists, because a user who may read the key may still be locked out of the data directory
@@ -145,7 +158,7 @@ def find_key(key_file: Path | None, data_dir: Path, environment: Mapping[str, st
 
 
 def old_key_file(data_dir: Path, key: ClusterKey) -> Path:
-    """Where a key is saved once a rotation has replaced it."""
+    """Return the path where a key is saved after a rotation has retired it."""
     return data_dir / OLD_KEYS / f"{key.fingerprint}.key"
 
 
@@ -179,7 +192,7 @@ def _parsed(text: str, source: str) -> ClusterKey:
 
 
 def curve_pair_of(secret: bytes) -> CurvePair:
-    """The CURVE pair with this secret key of 32 bytes."""
+    """Build the CURVE key pair for a secret key of 32 bytes."""
     import zmq  # noqa: PLC0415 - here, because the command line reads keys and must start without libzmq
     from zmq.utils import z85  # noqa: PLC0415
 
@@ -188,7 +201,7 @@ def curve_pair_of(secret: bytes) -> CurvePair:
 
 
 def raw_key(text: str) -> bytes:
-    """The bytes of a CURVE key in Z85. Raises ValueError."""
+    """Decode a CURVE key from Z85. Raises ValueError."""
     from zmq.utils import z85  # noqa: PLC0415 - as in `curve_pair_of`
 
     try:
@@ -222,8 +235,8 @@ def _checksum(secret: bytes) -> bytes:
 
 def _refuse_weak(secret: bytes) -> None:
     if len(secret) != SECRET_BYTES:
-        raise StartRefused(f"the cluster key holds {len(secret) * 8} bits, not {SECRET_BYTES * 8}; {REMEDY}")
+        raise StartRefused(f"the cluster key has {len(secret) * 8} bits, not {SECRET_BYTES * 8}; {REMEDY}")
     counting = len({(after - before) % 256 for before, after in pairwise(secret)}) == 1
     repeated = any(secret[period:] == secret[:-period] for period in range(1, SECRET_BYTES // 2 + 1))
     if counting or repeated or len(set(secret)) < DISTINCT_BYTES_MIN:
-        raise StartRefused('the cluster key follows a pattern anyone may guess; make one with "meshcron key new"')
+        raise StartRefused('the cluster key follows a guessable pattern; create one with "meshcron key new"')

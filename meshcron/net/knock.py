@@ -1,4 +1,4 @@
-"""Sends one request to another agent's gate and reads the answer."""
+"""Sends one request to another agent's gate and reads the response."""
 
 from __future__ import annotations
 
@@ -17,24 +17,28 @@ from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
 from meshcron.net.sockets.reader import Reader
 
 IPV4_IN_IPV6 = "::ffff:"
-"""How a socket that listens on both versions writes an IPv4 address."""
+"""The prefix of an IPv4-mapped address, as reported by a dual-stack socket."""
 
 
 def peer_address(frame: zmq.Frame) -> str:
-    """The address from which a knock came."""
+    """Return the IP address of the client that sent a frame."""
     return str(frame.get(b"Peer-Address")).removeprefix(IPV4_IN_IPV6)
 
 
 class JoinConnection:
-    """A connection for one knock. It authenticates with `client` at the gate that holds `gate_key`."""
+    """A connection for one join request.
+
+    It authenticates with the key pair `client` at a gate whose public key is `gate_key`.
+    """
 
     def __init__(
         self, context: zmq.Context[zmq.Socket[bytes]], client: CurvePair, gate_key: bytes, patience: SocketTimeouts
     ) -> None:
         self.refused = 0
-        """1 when something listens there and the handshake failed: a gate of another key, or no gate."""
+        """1 if the port accepted the connection but the handshake failed: the gate has another key, or it is not a
+        gate."""
         self.malformed = 0
-        """1 if the answer could not be decoded."""
+        """1 if the response could not be decoded."""
         self._context = context
         self._client = client
         self._gate_key = gate_key
@@ -42,7 +46,7 @@ class JoinConnection:
         self._answer: asyncio.Future[Message | None]
 
     async def ask(self, address: str, port: int, hello: Hello) -> GateMessage | None:
-        """Send a Hello. Otherwise like `exchange`."""
+        """Send a Hello and return the gate's response. See `exchange` for timeouts and errors."""
         answer = await self.exchange(address, port, Header(hello.cluster, hello.generation), hello, GATE_ANSWERS)
         assert answer is None or isinstance(answer, GateMessage)
         return answer
@@ -50,9 +54,9 @@ class JoinConnection:
     async def exchange(
         self, address: str, port: int, header: Header, request: Message, answers: Mapping[str, Kind]
     ) -> Message | None:
-        """Send a request and return the gate's answer, or None if the gate refused us.
+        """Send a request and return the gate's response, or None if the gate rejected the handshake.
 
-        The caller must set a timeout, because an absent host never answers. Raises ZMQError for an invalid address.
+        The caller must set a timeout, because an offline host never responds. Raises ZMQError for an invalid address.
         """
         self._answer = asyncio.get_running_loop().create_future()
         with ExitStack() as opened:

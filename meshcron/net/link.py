@@ -16,31 +16,31 @@ from meshcron.net.sockets.dial import Dial, Place
 from meshcron.net.sockets.reader import Reader, attend
 
 WAITING_MESSAGES_MAX = 256
-"""The most messages queued for one peer.
+"""Maximum number of messages queued for one peer.
 
-Further messages are dropped; those that still matter are repeated later. A stopped peer's queue lives 3 s (the ZMTP
-heartbeat). At 512 KiB a message it holds at most 128 MiB.
+Further messages are dropped; the protocol resends those that still matter. The queue of a stopped peer is discarded
+after 3 s (the ZMTP heartbeat). At 512 KiB per message it holds at most 128 MiB.
 """
 
 PUBLISHED_MESSAGES_MAX = 1000
-"""The most unread messages from one peer: 250 s of heartbeats, or the orders of some 100,000 ticks."""
+"""Maximum number of unread broadcasts from one peer: 250 s of heartbeats, or the orders of about 100,000 ticks."""
 
 _SEND_MORE = zmq.NOBLOCK | zmq.SNDMORE
-"""Joined once, because `|` of two enum flags is slow."""
+"""Precomputed, because `|` on enum flags is slow."""
 
 
 class Peer(Struct, frozen=True):
-    """An agent that may talk to us.
+    """An agent that is allowed to exchange messages with this one.
 
-    It is accepted but not dialled if a port is 0 (unknown) or all its `hosts` are invalid. The peer itself reports
-    them.
+    The peer reports its own addresses and ports. If a port is 0 (unknown) or all `hosts` are invalid, its connections
+    are accepted, but this agent does not connect to it.
     """
 
     node_id: str
     public_key: str
-    """CURVE, Z85."""
+    """The peer's CURVE public key in Z85."""
     hosts: tuple[str, ...] = ()
-    """Its addresses, the best first. Names are looked up elsewhere (runtime/peers/host_names.py)."""
+    """The peer's addresses, the best first. Host names are resolved in runtime/peers/host_names.py."""
     mesh_port: int = 0
     pub_port: int = 0
 
@@ -51,10 +51,10 @@ class Peer(Struct, frozen=True):
 
 
 class Link:
-    """The connections to `peer`, which reconnect by themselves.
+    """The outgoing connections to one peer. They reconnect automatically.
 
-    `published` gets the messages of the peer's PUB, without the topic. The server key is pinned, so they really come
-    from the peer. `gone` is called when there is evidence that the peer's process has died.
+    `published` is called with each message from the peer's PUB socket, without the topic. The server key is pinned, so
+    these messages are authentic. `gone` is called when the peer's process is known to have died.
     """
 
     def __init__(
@@ -89,13 +89,16 @@ class Link:
         return self._hear.connected is not None
 
     def start(self, topics: frozenset[bytes]) -> None:
-        """Dial both ports of the peer; called on the loop. Raises ZMQError where the process has no descriptors left;
-        `close` undoes what was done."""
+        """Connect to both ports of the peer.
+
+        Must be called on the event loop. Raises ZMQError if the process has no file descriptors left; call `close` to
+        clean up.
+        """
         self._opened.callback(self.evidence.close)
         self._dealer = self._socket(zmq.DEALER)
         self._dealer.setsockopt(zmq.IMMEDIATE, 1)
         self._dealer.setsockopt(zmq.SNDHWM, WAITING_MESSAGES_MAX)
-        # Peers never answer on this connection. If one does, at most one message is queued.
+        # Peers never send on this connection. If one does, at most one message is queued.
         self._dealer.setsockopt(zmq.RCVHWM, 1)
         self._opened.callback(attend(self._dealer))
         self._sub = self._socket(zmq.SUB)
@@ -131,7 +134,10 @@ class Link:
             self._sub.setsockopt(zmq.UNSUBSCRIBE, topic)
 
     def send(self, frames: Sequence[bytes]) -> bool:
-        """Send to the peer's mesh port. False = nothing was sent: no connection, a full queue, or a ZeroMQ error."""
+        """Send a message to the peer's mesh port.
+
+        Returns False if there is no connection, the queue is full, or ZeroMQ fails.
+        """
         *head, last = frames
         try:
             for frame in head:
@@ -142,7 +148,7 @@ class Link:
         return True
 
     def close(self) -> None:
-        """Hang up; what was not sent yet is dropped."""
+        """Close both connections, and drop any unsent messages."""
         self._opened.close()
 
     def _socket(self, kind: int) -> zmq.Socket[bytes]:

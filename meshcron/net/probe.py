@@ -18,10 +18,13 @@ from meshcron.net.sockets.curve import SLOW, harden
 from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
 
 HANDSHAKE_SECONDS = 4.0
-"""Shorter than the socket's own timeout, which libzmq would report like a wrong key."""
+"""Timeout of the probe's handshake.
+
+It is shorter than the socket's own timeout, which libzmq reports like a wrong key.
+"""
 
 CONNECT_SECONDS = 2.0
-"""Long enough for the kernel to repeat a lost SYN once."""
+"""Timeout of the TCP connect: long enough for the kernel to retransmit a lost SYN once."""
 
 WATCHED = HANDSHAKE_FAILED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CONNECT_RETRIED
 
@@ -29,7 +32,10 @@ WATCHED = HANDSHAKE_FAILED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_CONNECT_R
 async def probe(
     hosts: Iterable[str], port: int, pair: CurvePair, server_key: bytes, *, publishes: bool = False
 ) -> PortState:
-    """The best result among the addresses of one machine. `publishes`: the port belongs to a PUB socket."""
+    """Probe a port at all addresses of one machine, and return the best result.
+
+    Set `publishes` for the port of a PUB socket.
+    """
     kind = zmq.SUB if publishes else zmq.DEALER
     with zmq.Context[zmq.Socket[bytes]]() as context:
         states = await asyncio.gather(*(_probe(context, kind, host, port, pair, server_key) for host in hosts))
@@ -62,7 +68,7 @@ async def _probe(
 
 
 async def _cause(address: str, port: int) -> PortState:
-    """Why no handshake took place. libzmq does not report that, so a plain connection is tried."""
+    """Find out why no handshake took place. libzmq does not report the cause, so this tries a plain TCP connection."""
     try:
         async with asyncio.timeout(CONNECT_SECONDS):
             _reader, writer = await asyncio.open_connection(address, port)

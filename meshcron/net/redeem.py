@@ -20,7 +20,7 @@ Place = tuple[str, int]
 
 
 class InvitedClient:
-    """Talks only to gates that have the code's gate key."""
+    """A client that redeems an invitation. It talks only to gates that have the gate key in the invitation code."""
 
     def __init__(self, credential: CurvePair, gate_key: bytes) -> None:
         self._credential = credential
@@ -34,11 +34,12 @@ class InvitedClient:
 
     @property
     def rejecting(self) -> set[Place]:
-        """The gates that do not know the credential, or that have another key."""
+        """The addresses of the gates that do not know the credential, or that have another key."""
         return {place for place, count in self._rejections.items() if count >= REFUSALS_SURE}
 
     async def ask(self, place: Place, request: Redeem) -> Message | None:
-        """The gate's answer; None if it is unreachable or rejects the connection."""
+        """Send a request to a gate and return its response, or None if the gate is unreachable or rejects the
+        connection."""
         connection = JoinConnection(self._context, self._credential, self._gate_key, SLOW)
         answer = None
         try:
@@ -51,5 +52,5 @@ class InvitedClient:
         return answer
 
     def close(self) -> None:
-        """Call this when no request is open any more."""
+        """Release the ZeroMQ context. No request may be pending."""
         self._context.destroy(linger=0)

@@ -1,4 +1,5 @@
-"""Limits warnings that peers cause to one a minute per kind and sender, so that no peer can fill our disk."""
+"""Rate-limits warnings caused by peers to one per minute for each message and sender, so that no peer can fill the
+disk."""
 
 from __future__ import annotations
 
@@ -9,20 +10,18 @@ import structlog
 SILENCE_SECONDS = 60.0
 
 REMEMBERED_MAX = 1000
-"""The most senders remembered. Further senders share one log line, because anybody can send to a gate."""
+"""Maximum number of senders tracked. Further senders share one log line, because any host can send to a gate."""
 
 OFTEN = 20
 """The threshold of `say_if_often`, per minute.
 
-A few refusals are normal: two members refuse each other until each knows that the other is a member.
+A few rejected handshakes are normal: two members reject each other until each learns that the other is a member.
 """
 
 log = structlog.get_logger("meshcron.net")
 
 
 class ThrottledLog:
-    """Logs warnings about senders at a limited rate."""
-
     def __init__(self, clock: Callable[[], float]) -> None:
         self._clock = clock
         self._silent_until: dict[tuple[str, str], float] = {}

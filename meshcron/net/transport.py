@@ -30,47 +30,50 @@ from meshcron.net.throttled_log import ThrottledLog
 __all__ = ["Counters", "Peer", "Transport"]
 
 MESH_MESSAGES_MAX = 128
-"""The most unread messages from one peer.
+"""Maximum number of unread messages from one peer.
 
-At this limit reading stops, and TCP slows the peer down. At 512 KiB a message, a peer that floods us fills 64 MiB.
+At this limit reading stops, and TCP slows the peer down. At 512 KiB per message, a flooding peer can fill 64 MiB.
 """
 
 SOCKETS_MAX = 16384
 """The socket limit of one context; libzmq's default is 1023. A peer needs two sockets, plus four for their monitors."""
 
 DIALS_A_TURN = 8
-"""A link takes about a millisecond to set up, a turn of the loop at most 20."""
+"""Maximum number of links set up in one event loop iteration.
+
+Each takes about 1 ms, and an iteration may take 20 ms.
+"""
 
 DIAL_AGAIN_SECONDS = 1.0
-"""The delay after a local failure, such as a lack of free descriptors."""
+"""The delay before connecting again after a local failure, such as a lack of file descriptors."""
 
 TOPIC_END = b"\0"
-"""A subscription is a prefix: without an end "role=web" would also hear "role=webmaster"."""
+"""Terminates a topic. Subscriptions match by prefix, so without it "role=web" would also receive "role=webmaster"."""
 
 WATCHED = HANDSHAKE_FAILED | zmq.EVENT_LISTENING
 
 
 class Counters(Struct):
-    """Counts of refused handshakes and dropped messages since the start."""
+    """Counters of rejected handshakes and dropped messages since the agent started."""
 
     refused: int = 0
-    """Handshakes that failed: another key, none at all, or broken off."""
+    """Handshakes that failed because of a wrong key, a missing key or a broken connection."""
     malformed: int = 0
     foreign: int = 0
-    """Messages of another cluster. Before `enter`, all messages count as foreign."""
+    """Messages from another cluster. Before `enter` is called, all messages count as foreign."""
     uninvited: int = 0
-    """Messages of a former peer that is still connected."""
+    """Messages from a former peer that is still connected."""
     dropped: int = 0
-    """Sends to a peer that is not connected or reads too slowly."""
+    """Outgoing messages dropped because the peer is not connected or reads too slowly."""
 
 
 class Transport:
-    """Sends and receives the messages of peers. All calls happen on the event loop, and none blocks.
+    """Sends messages to peers and receives theirs. All methods run on the event loop, and none blocks.
 
-    `heard(node id, generation, message)` is called for each message of a peer in our cluster. The peer's key proves the
-    node id; the rest is unverified. `gone(node id)` is called when there is evidence that a peer's process has died.
-    `clock` gives seconds, to throttle log lines. `knocked(hello, address)` answers a peer that knocks at the mesh port
-    because the gate refuses its cluster key.
+    `heard(node_id, generation, message)` is called for each message from a peer in this cluster. The peer's key
+    authenticates the node ID; the rest is unverified. `gone(node_id)` is called when a peer's process is known to have
+    died. `clock` returns seconds, for rate-limiting log lines. `knocked(hello, address)` responds to a peer that sends
+    its join request to the mesh port, because the gate rejects its cluster key.
     """
 
     def __init__(
@@ -112,16 +115,19 @@ class Transport:
 
     @property
     def mesh_port(self) -> int:
-        """The port on which we receive messages. After `start` it is the real port."""
+        """The port that receives messages. If 0 was configured, this is the actual port after `start`."""
         return self._mesh.port
 
     @property
     def pub_port(self) -> int:
-        """Where we publish: the true port after `start`."""
+        """The port of the PUB socket. If 0 was configured, this is the actual port after `start`."""
         return self._published.port
 
     def start(self) -> None:
-        """Listen; nobody gets in before `set_peers`. Raises StartRefused with the port and the remedy."""
+        """Start listening. All clients are rejected until `set_peers` is called.
+
+        Raises StartRefused with the port and the remedy.
+        """
         self._context = zmq.Context()
         self._context.set(zmq.MAX_SOCKETS, SOCKETS_MAX)
         self._zap = Zap(self._context, lambda key: key in self._by_key)
@@ -144,14 +150,17 @@ class Transport:
             raise
 
     def enter(self, cluster: str, generation: int) -> None:
-        """Set the cluster and generation of our messages. Messages of other clusters are dropped."""
+        """Set the cluster ID and generation for outgoing messages.
+
+        Incoming messages from other clusters are dropped.
+        """
         self._header = Header(cluster, generation)
 
     def set_peers(self, peers: Iterable[Peer]) -> None:
-        """Set the agents that may talk to us, and their addresses.
+        """Set the agents that may exchange messages with this one, and their addresses.
 
-        Idempotent. An entry with our own key is skipped. A working connection is kept even if the peer's addresses
-        change. A removed peer is ignored at once and disconnected from our PUB.
+        Idempotent. An entry with this agent's own key is skipped. A working connection is kept even if the peer's
+        addresses change. A removed peer is ignored at once and disconnected from the PUB socket.
         """
         wanted = {peer.node_id: peer for peer in peers if peer.public_key.encode() != self._pair.public}
         if wanted != self._peers:
@@ -181,8 +190,8 @@ class Transport:
     def send(self, to: str, message: Message) -> bool:
         """Send a message to one peer. Raises Malformed if it is too large.
 
-        False = dropped: the peer is unknown, not connected or too slow, or there is no cluster yet. The protocol
-        repeats dropped messages.
+        Returns False if the message was dropped: the peer is unknown, not connected or too slow, or this agent has no
+        cluster yet. The protocol resends dropped messages.
         """
         link = self._links.get(to)
         if self._header and link and link.connected and link.send(encode(self._header, message)):
@@ -206,15 +215,15 @@ class Transport:
             self._complaints.say("cannot publish", why=str(error))
 
     def connected(self, node_id: str) -> bool:
-        """True while that peer's mesh port holds a connection of ours."""
+        """Whether this agent is connected to the peer's mesh port."""
         return node_id in self._links and self._links[node_id].connected
 
     def subscribed(self, node_id: str) -> bool:
-        """True while that peer's publish port holds a connection of ours."""
+        """Whether this agent is connected to the peer's publish port."""
         return node_id in self._links and self._links[node_id].subscribed
 
     async def close(self) -> None:
-        """Hang up and stop listening; what was not sent yet is dropped."""
+        """Close all connections and stop listening. Unsent messages are dropped."""
         self._close()
 
     def _close(self) -> None:
@@ -239,7 +248,7 @@ class Transport:
         return socket
 
     def _dial(self) -> None:
-        """Connect to the peers that have no link yet, a few in each turn of the loop."""
+        """Connect to the peers that have no link yet, a few per event loop iteration."""
         if self._dialling is not None:
             self._dialling.cancel()
             self._dialling = None
@@ -249,7 +258,7 @@ class Transport:
             for peer in missing[:DIALS_A_TURN]:
                 self._links[peer.node_id] = self._dialled(peer)
         except zmq.ZMQError as error:
-            self._complaints.say("cannot dial", why=str(error))
+            self._complaints.say("cannot connect to a peer", why=str(error))
             self._dialling = loop.call_later(DIAL_AGAIN_SECONDS, self._dial)
         else:
             if len(missing) > DIALS_A_TURN:
@@ -273,7 +282,7 @@ class Transport:
         self._complaints.say_if_often("handshakes failed: the key was wrong or missing, or the connection broke")
 
     def _take(self, parts: list[zmq.Frame]) -> None:
-        """A message at the ROUTER: libzmq's routing id, then our frames."""
+        """Handle a message from the ROUTER socket: libzmq's routing ID followed by the message frames."""
         peer = self._by_key.get(str(parts[1].get(b"User-Id")))
         if peer is None:
             self.counters.uninvited += 1
@@ -288,7 +297,10 @@ class Transport:
         self._take_from(peer, frames, PUBLISHED)
 
     def _take_from(self, peer: Peer, frames: Sequence[bytes], known: dict[str, Kind]) -> Hello | None:
-        """Pass a message on. A Hello is returned instead: its sender may not know its cluster."""
+        """Decode a peer's message and pass it to `heard`.
+
+        A Hello is returned instead, because its sender may have no cluster ID.
+        """
         if link := self._links.get(peer.node_id):
             link.evidence.silent = False
         try:
@@ -301,7 +313,7 @@ class Transport:
             return message
         if self._header is None or header.cluster != self._header.cluster:
             self.counters.foreign += 1
-            self._complaints.say("message of another cluster", peer.node_id)
+            self._complaints.say("ignored a message from another cluster", peer.node_id)
         else:
             self._heard(peer.node_id, header.generation, message)
         return None

@@ -126,7 +126,7 @@ def one_cluster_that_survives_its_leader(lan: Lan, setup: Callable[[Lan], None],
     setup(lan)
     wait_until_together(lan, stalls)
     lan.wait_until_whole(voters=3)
-    assert "no mDNS" not in lan.logs()
+    assert "mDNS is unavailable" not in lan.logs()
     leader = lan.leader()
     rest = lan.others(leader)
     leader.kill()

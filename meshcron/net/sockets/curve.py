@@ -8,29 +8,29 @@ from msgspec import Struct
 from meshcron.net.keys import CurvePair
 
 DOMAIN = b"meshcron"
-"""The ZAP domain. If it is empty, libzmq does not ask the ZAP handler."""
+"""The ZAP domain. With an empty domain, libzmq would not call the ZAP handler."""
 
 MESSAGE_PART_BYTES_MAX = 1024 * 1024
-"""libzmq closes a connection that brings a larger frame; twice what a message may have in all."""
+"""libzmq closes a connection that sends a larger frame. This is twice the size limit of a whole message."""
 
 
 class SocketTimeouts(Struct, frozen=True):
-    """The timeouts of a connection."""
-
     connect_ms: int = 500
-    """A connection attempt ends before the kernel repeats its SYN (1 s, then doubling).
+    """Timeout of a connection attempt.
 
-    So an agent notices quickly that a network partition has ended.
+    It expires before the kernel retransmits the SYN (after 1 s, then doubling), so an agent notices quickly that a
+    network partition has ended.
     """
     handshake_ms: int = 2000
-    """The timeout of a handshake, and of a knock. On a LAN a gate answers within milliseconds."""
+    """Timeout of a handshake, and of a join request. On a LAN a gate responds within milliseconds."""
     ping_ms: int = 1500
     """The interval between the client's pings.
 
-    Pings are most of the traffic of a large cluster. So only the client pings, and it tells the server when to give up.
+    Pings are most of the traffic of a large cluster. So only the client pings, and each ping tells the server its
+    timeout.
     """
     silence_ms: int = 2500
-    """If a ping has no answer for this long, the connection is closed and its queue is dropped.
+    """If a ping gets no response for this long, the connection is closed and its queue is dropped.
 
     Otherwise old messages would arrive up to 13 s late after a network partition.
     """
@@ -38,22 +38,29 @@ class SocketTimeouts(Struct, frozen=True):
 
 LAN = SocketTimeouts()
 SLOW = SocketTimeouts(connect_ms=2000, handshake_ms=8000, ping_ms=6000, silence_ms=10_000)
-"""Four times the LAN values, like all of `timing = slow` (core/timing.py). A handshake crosses the link six times."""
+"""Timeouts for `timing = slow`: four times the LAN values, as in core/timing.py.
+
+A handshake takes three round trips.
+"""
 
 RECONNECT_MS = 50
 RECONNECT_MAX_MS = 1000
-"""The reconnect delay doubles up to this limit. A restarted agent is back at once; a dead one costs a SYN a second."""
+"""The reconnect delay doubles up to this limit.
+
+A restarted agent is reached quickly; a dead one costs one SYN per second.
+"""
 
 BACKLOG = 512
-"""Connections the kernel holds until they are accepted: a whole cluster may come back in one instant."""
+"""The listen backlog. It is large because all members of a cluster may reconnect at the same moment."""
 
 
 def harden(socket: zmq.Socket[bytes], pair: CurvePair, server_key: bytes = b"", patience: SocketTimeouts = LAN) -> None:
-    """Give a socket its keys and limits, before it is bound or connected: libzmq ignores what comes later.
+    """Set the CURVE keys, timeouts and limits of a socket. Call this before bind or connect; libzmq ignores later
+    changes.
 
-    With `server_key` (Z85) it is a client that talks to the holder of that key only; without it is a server.
+    With `server_key` (Z85) the socket is a client that accepts only that server. Without it, the socket is a server.
     """
-    # "Enforce" makes a missing ZAP handler refuse; without it everybody is let in until there is one.
+    # With ZAP_ENFORCE_DOMAIN, all clients are rejected while there is no ZAP handler. Otherwise all would be accepted.
     socket.setsockopt(zmq.ZAP_DOMAIN, DOMAIN)
     socket.setsockopt(zmq.ZAP_ENFORCE_DOMAIN, 1)
     socket.setsockopt(zmq.CURVE_PUBLICKEY, pair.public)

@@ -15,12 +15,12 @@ from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
 
 TCP_THIN_LINEAR_TIMEOUTS = 16
 TCP_RTO_MIN_US = 45
-"""Two options of Linux that Python does not name. The second one needs Linux 6.16."""
+"""Linux TCP options for which Python has no constants. TCP_RTO_MIN_US needs Linux 6.16."""
 
 RTO_MIN_US = 50_000
-"""The shortest TCP retransmission timeout; the kernel's default is 200 ms.
+"""The minimum TCP retransmission timeout. The kernel's default is 200 ms.
 
-With the default, three losses in a row cause 600 ms of silence, a leader's whole lease.
+With the default, three consecutive losses stall a connection for 600 ms, which is a leader's whole lease.
 """
 
 RESEND_OPTIONS: tuple[tuple[int, int | bytes], ...] = (
@@ -28,28 +28,28 @@ RESEND_OPTIONS: tuple[tuple[int, int | bytes], ...] = (
     (TCP_THIN_LINEAR_TIMEOUTS, 1),
     (socket.TCP_CONGESTION, b"reno"),
 )
-"""The TCP options that keep a connection moving while packets are lost.
+"""TCP options that keep a connection responsive under packet loss.
 
-TCP doubles its timeout after each loss, so a few losses in a row silence a connection for seconds. With linear timeouts
-it first tries six times at the same pace, if fewer than four packets are on their way. Linux does that only after the
-first slow start has ended. With Reno a loss ends it; with BBR a connection as quiet as ours stays in it. Every kernel
-has Reno, and lets every user choose it.
+TCP doubles its timeout after each loss, so a few consecutive losses stall a connection for seconds. With linear
+timeouts it first retries six times at the same interval, if fewer than four packets are in flight. Linux does that only
+after the initial slow start has ended. With Reno a loss ends slow start; with BBR a connection with as little traffic
+as ours stays in it. Every kernel has Reno, and lets every user select it.
 """
 
 REDIAL_SECONDS = 0.1
 REDIAL_SECONDS_MAX = 1.0
-"""The delay after a refused handshake doubles up to this limit. The peer may learn our key at any moment."""
+"""The retry delay after a rejected handshake doubles up to this limit. The peer may learn our key at any moment."""
 
 ELSEWHERE_SECONDS_MAX = 5.0
-"""The longest delay if a server with another key answers and there are other places to try.
+"""The maximum retry delay for an address whose server has another key, if there are other addresses to try.
 
 The address probably belongs to another machine, and each attempt costs that machine a handshake.
 """
 
 NEXT_SECONDS = 0.25
-"""The delay before the next place is tried.
+"""The delay before the peer's next address is tried.
 
-On a LAN a working place answers within milliseconds, so the places after it are never contacted.
+On a LAN a working address responds within milliseconds, so the later addresses are never contacted.
 """
 
 WATCHED = zmq.EVENT_CONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED | zmq.EVENT_DISCONNECTED | HANDSHAKE_FAILED
@@ -59,13 +59,14 @@ Place = tuple[str, int]
 
 
 class Dial:
-    """Keeps `socket` connected to one place. Calls `changed(place)` on connecting and `changed(None)` on a loss.
+    """Keeps a client socket connected to one of a peer's addresses.
 
-    A place works if the holder of the socket's server key answers there. All places are tried until one works. The
-    others are not contacted while it works.
+    Calls `changed(place)` when a connection is established, and `changed(None)` when it is lost. An address works if
+    the server there has the expected key. Addresses are tried until one works; the others are not contacted while it
+    does.
 
-    libzmq restores lost connections by itself. But it never retries a refused handshake, and it retries an unfinished
-    one without a pause. In both cases this class disconnects and connects again.
+    libzmq restores lost connections by itself. But it never retries a rejected handshake, and it retries an unfinished
+    one without a delay. In both cases this class disconnects and connects again.
     """
 
     def __init__(
@@ -75,15 +76,15 @@ class Dial:
         changed: Callable[[Place | None], None],
     ) -> None:
         self.connected: Place | None = None
-        """Where the connection leads, from the end of the handshake until it is lost."""
+        """The address of the established connection, or None before the handshake and after a loss."""
         self._socket = socket
         self._changed = changed
         self._monitor = Monitor(context, socket, WATCHED, self._happened)
         self._places: tuple[Place, ...] = ()
         self._tried: dict[str, Place] = {}
-        """The places that libzmq connects to, by their endpoints."""
+        """The addresses that libzmq is connecting to, by ZeroMQ endpoint."""
         self._redials: dict[Place, asyncio.TimerHandle] = {}
-        """Places that have refused the handshake, until they are tried again."""
+        """The retry timers of the addresses that rejected the handshake."""
         self._delays: dict[Place, float] = {}
         self._next: asyncio.TimerHandle | None = None
 
@@ -92,8 +93,10 @@ class Dial:
         self._monitor.start()
 
     def dial(self, places: Sequence[Place]) -> None:
-        """Connect to one of these places, the first that works, in the background and for ever. A connection that works
-        is kept, wherever it leads."""
+        """Set the addresses to try, and keep connecting in the background until one works.
+
+        An established connection is kept, even if its address is no longer listed.
+        """
         self._places = tuple(places)
         if self.connected is None:
             for place in set(self._tried.values()) - set(places):
@@ -115,7 +118,7 @@ class Dial:
             self._next = None
 
     def _try_next(self) -> None:
-        """Try one more place, and another one a moment later."""
+        """Connect to the next untried address, and schedule the attempt after it."""
         if self._next is not None:
             self._next.cancel()
             self._next = None
@@ -162,7 +165,8 @@ class Dial:
             self._changed(place)
 
     def _lost(self, place: Place) -> None:
-        """Handle a lost connection. libzmq reconnects to `place`; the other places are tried if that takes long."""
+        """Handle a lost connection. libzmq reconnects to `place`; the other addresses are tried if that takes too
+        long."""
         self.connected = None
         if place in self._places:
             self._next = asyncio.get_running_loop().call_later(NEXT_SECONDS, self._try_next)
@@ -184,9 +188,9 @@ class Dial:
 
 
 def resend_soon(descriptor: int) -> None:
-    """Make a TCP connection repeat lost packets soon, or all connections that a listening socket will accept.
+    """Enable fast TCP retransmission on a connection, or on all connections that a listening socket will accept.
 
-    Skips the options that the kernel lacks. Does nothing if the connection is already closed.
+    Skips options that the kernel lacks. Does nothing if the connection is already closed.
     """
     try:
         ours = os.dup(descriptor)

@@ -1,4 +1,4 @@
-"""A server socket on its TCP port, which can drop all its clients without giving up the port."""
+"""Binds a server socket to its TCP port, and can disconnect all clients by rebinding."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from meshcron.net.address import endpoint
 from meshcron.net.throttled_log import ThrottledLog
 
 EVERYWHERE = "::"
-"""All addresses, IPv4 and IPv6."""
+"""The bind address for all IPv4 and IPv6 addresses."""
 
 REBIND_SECONDS = 0.002
 """The delay between attempts to bind again. libzmq releases a port only a moment after `unbind` has returned."""
@@ -39,15 +39,15 @@ class Listener:
 
     @property
     def listening(self) -> bool:
-        """False during a `rebind`."""
+        """Whether the port is bound. False while a `rebind` is in progress."""
         return self._rebinding is None
 
     def start(self, socket: zmq.Socket[bytes]) -> None:
-        """Listen with this socket. Raises StartRefused with the port and the remedy."""
+        """Bind the socket to the port. Raises StartRefused with the port and the remedy."""
         self._socket = socket
         self._socket.setsockopt(zmq.IPV6, int(":" in self._address))
         try:
-            # libzmq understands the star also where the kernel has no IPv6.
+            # libzmq accepts "*" even if the kernel has no IPv6.
             self._socket.bind(endpoint("*" if self._address == EVERYWHERE else self._address, self.port))
         except zmq.ZMQError as error:
             raise (PortInUse if error.errno == zmq.EADDRINUSE else StartRefused)(self._refusal(error)) from None
@@ -63,7 +63,7 @@ class Listener:
             self._rebinding = loop.call_later(after_seconds, self._bind_again)
 
     def close(self) -> None:
-        """Stop trying to listen. The owner of the socket closes it."""
+        """Cancel a pending rebind. The owner of the socket closes the socket itself."""
         if self._rebinding is not None:
             self._rebinding.cancel()
 
@@ -74,17 +74,17 @@ class Listener:
         except zmq.ZMQError as error:
             loop = asyncio.get_running_loop()
             if loop.time() > self._patient_until:
-                self._complaints.say("waiting for our own port", self._endpoint, str(error))
+                self._complaints.say("cannot bind the port again yet; retrying", self._endpoint, str(error))
             self._rebinding = loop.call_later(REBIND_SECONDS, self._bind_again)
 
     def _refusal(self, error: zmq.ZMQError) -> str:
         where = f"{self._flag} {self.port} on {self._address}"
         match error.errno:
             case errno.EADDRINUSE:
-                return f"{where}: another process has this port; end it, or give --{self._flag} another number"
+                return f"{where}: another process uses this port; stop it, or set --{self._flag} to another port"
             case errno.EADDRNOTAVAIL | errno.ENODEV:
                 return f"{where}: this machine has no such address; correct --bind"
             case errno.EACCES:
-                return f"{where}: not allowed to listen there; give --{self._flag} a number above 1023"
+                return f"{where}: permission denied; set --{self._flag} to a port above 1023"
             case _:
                 return f"{where}: {error.strerror}; correct --bind or --{self._flag}"

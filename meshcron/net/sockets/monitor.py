@@ -13,10 +13,10 @@ from meshcron.net.sockets.reader import Reader
 HANDSHAKE_FAILED = (
     zmq.EVENT_HANDSHAKE_FAILED_AUTH | zmq.EVENT_HANDSHAKE_FAILED_PROTOCOL | zmq.EVENT_HANDSHAKE_FAILED_NO_DETAIL
 )
-"""The three ways in which a handshake fails.
+"""The three events that report a failed handshake.
 
-The peer rejects us, uses another protocol or key, or hangs up or stays silent. Which event we see depends on which side
-notices first.
+The peer rejects us, uses another protocol or key, or disconnects or times out. Which event arrives depends on which
+side notices first.
 """
 
 _EVENT = struct.Struct("=HI")
@@ -24,8 +24,8 @@ _numbers = itertools.count()
 
 
 class Monitor:
-    """Calls `happened(event, value, endpoint)` for the wanted events of one socket, from `start` to `close`. `endpoint`
-    is the one that the socket was bound or connected to."""
+    """Calls `happened(event, value, endpoint)` for the `wanted` connection events of one socket, from `start` to
+    `close`. `endpoint` is the address that the socket was bound or connected to."""
 
     def __init__(
         self,
@@ -42,7 +42,7 @@ class Monitor:
         self._reader: Reader
 
     def start(self) -> None:
-        """Begin, before the socket is bound or connected, so that nothing is missed."""
+        """Start monitoring. Call this before the socket is bound or connected, so that no event is missed."""
         address = f"inproc://monitor-{next(_numbers)}"
         self._watched.monitor(address, self._wanted)
         self._socket = self._context.socket(zmq.PAIR)
@@ -54,7 +54,7 @@ class Monitor:
         self._reader.start()
 
     def close(self) -> None:
-        """End, before the watched socket is closed."""
+        """Stop monitoring. Call this before the monitored socket is closed."""
         if self._socket is not None:
             self._reader.close()
             self._watched.disable_monitor()

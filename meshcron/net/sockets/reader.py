@@ -8,20 +8,21 @@ from collections.abc import Callable
 import zmq
 
 TURN_MESSAGES = 200
-"""Messages taken in one turn of the loop, at a few tens of microseconds each."""
+"""Maximum number of messages read in one event loop iteration. Each takes a few tens of microseconds."""
 
 TURN_SECONDS = 0.005
-"""The time limit for reading in one turn. It is a quarter of what a turn may take, to leave time for other work."""
+"""Time limit for reading in one event loop iteration: a quarter of an iteration's budget, to leave time for other
+work."""
 
 PARTS_MAX = 4100
-"""Parts of a message that are kept: more than any message of ours has, its routing id or topic included."""
+"""Maximum number of frames kept of one message. No valid message has as many, including its routing ID or topic."""
 
 
 def attend(socket: zmq.Socket[bytes]) -> Callable[[], object]:
-    """Make libzmq process the pending commands of a socket that nobody reads.
+    """Make libzmq process the internal commands of a socket that is never read.
 
-    Otherwise they wait until the socket is next used: a connection ended by `unbind` stays open, and each lost
-    connection keeps 14 kB. Call this on the loop. Call the returned function before closing the socket.
+    Otherwise the commands wait until the socket is next used: a connection ended by `unbind` stays open, and each lost
+    connection keeps 14 kB. Call this on the event loop. Call the returned function before closing the socket.
     """
     loop, news = asyncio.get_running_loop(), int(socket.getsockopt(zmq.FD))
     loop.add_reader(news, socket.getsockopt, zmq.EVENTS)
@@ -33,10 +34,11 @@ _READABLE = int(zmq.POLLIN)
 
 
 class Reader:
-    """Calls `take` with the parts of each message of `socket`, from `start` to `close`.
+    """Calls `take` with the frames of each message that arrives at `socket`, from `start` to `close`.
 
-    zmq's descriptor is edge-triggered: it does not signal messages that were left unread. So each turn either empties
-    the socket or schedules the next turn, even if `take` raises. `take` may close the reader and its socket.
+    ZeroMQ's file descriptor is edge-triggered: it does not signal messages that were left unread. So each read pass
+    either empties the socket or schedules another pass, even if `take` raises. `take` may close the reader and its
+    socket.
     """
 
     def __init__(self, socket: zmq.Socket[bytes], take: Callable[[list[zmq.Frame]], None]) -> None:
@@ -48,14 +50,17 @@ class Reader:
         self._open = False
 
     def start(self) -> None:
-        """Begin to read; called on the loop."""
+        """Start reading. Must be called on the event loop."""
         self._open = True
         self._descriptor = int(self._socket.getsockopt(zmq.FD))
         asyncio.get_running_loop().add_reader(self._descriptor, self._ready)
         self.look()
 
     def look(self) -> None:
-        """Read in the next turn. Call this after a send on the same socket, which may consume the read signal."""
+        """Schedule a read in the next event loop iteration.
+
+        Call this after a send on the same socket, which may consume the read signal.
+        """
         if self._open and self._booked is None:
             self._booked = asyncio.get_running_loop().call_soon(self._booked_turn)
 
@@ -85,11 +90,12 @@ class Reader:
                 self.look()
 
     def _drain(self) -> bool:
-        """Take what is there, within the limits of a turn. True when the socket is empty."""
+        """Read messages, up to the limits for one event loop iteration. Returns True if the socket is empty."""
         clock = asyncio.get_running_loop().time
         until = clock() + TURN_SECONDS
         for _ in range(TURN_MESSAGES):
-            # Check first: most turns bring one message, and the exception of an empty socket costs more than the check.
+            # Check first: usually only one message is waiting, and the exception for an empty socket costs more than
+            # the check.
             if not int(self._socket.getsockopt(zmq.EVENTS)) & _READABLE:
                 return True
             try:
@@ -103,7 +109,10 @@ class Reader:
         return False
 
     def _receive(self) -> list[zmq.Frame]:
-        """Receive the next message. An overlong one gives its first PARTS_MAX parts, then empty lists for the rest."""
+        """Receive the next message.
+
+        For a message with too many frames, return the first PARTS_MAX, then empty lists for the rest.
+        """
         receive = self._socket.recv
         part = receive(zmq.NOBLOCK, copy=False)
         parts = [part]

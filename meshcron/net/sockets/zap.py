@@ -12,13 +12,13 @@ from meshcron.net.sockets.reader import Reader
 
 ADDRESS = "inproc://zeromq.zap.01"
 REQUEST_PARTS = 7
-"""Version, request id, domain, address, routing id, mechanism, and CURVE's one credential."""
+"""The number of frames in a ZAP request: version, request ID, domain, address, routing ID, mechanism and CURVE key."""
 
 
 class Zap:
-    """Answers every handshake in one context. `allowed` gets the client's public key (Z85) and decides.
+    """Authenticates every handshake in one ZeroMQ context. `allowed` is called with the client's public key (Z85).
 
-    Start it before the first bind. An accepted key becomes the `User-Id` of all messages on the connection.
+    Start this handler before the first bind. An accepted key becomes the `User-Id` of all messages on the connection.
     """
 
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], allowed: Callable[[str], bool]) -> None:
@@ -28,7 +28,7 @@ class Zap:
         self._reader: Reader
 
     def start(self) -> None:
-        """From here on handshakes are answered."""
+        """Start handling authentication requests."""
         self._socket = self._context.socket(zmq.REP)
         self._reader = Reader(self._socket, self._take)
         self._socket.setsockopt(zmq.LINGER, 0)
@@ -36,7 +36,7 @@ class Zap:
         self._reader.start()
 
     def close(self) -> None:
-        """From here on every handshake is refused."""
+        """Stop the handler. All later handshakes are rejected."""
         self._reader.close()
         self._socket.close()
 
@@ -48,7 +48,7 @@ class Zap:
         self._reader.look()
 
     def _user(self, question: list[bytes]) -> str:
-        """The client's key where it may enter, else ""."""
+        """Return the client's public key if it is allowed to connect, otherwise ""."""
         domain, _address, _routing_id, mechanism, credential = question
         if domain != DOMAIN or mechanism != b"CURVE":
             return ""

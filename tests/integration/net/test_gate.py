@@ -202,7 +202,7 @@ async def test_another_key_is_said_once_in_words() -> None:
             assert await client.knock(HOST, second.port, hello()) is None
         said = [line["event"] for line in lines if "does not accept" in line["event"]]
         assert said == [
-            f"the gate at {HOST}:{port} does not accept this key; it may belong to another cluster"
+            f"the agent at {HOST}:{port} does not accept this cluster key; it may belong to another cluster"
             for port in (server.port, second.port)
         ]
         assert client.counters.another_key == 6
