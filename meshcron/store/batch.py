@@ -1,6 +1,7 @@
-"""Batches: groups of rows reduced to the last row of each key and the final change of the log.
+"""Reduces a sequence of row changes to batches, which keep only the last row for each key and the net change of the
+log.
 
-A batch takes a handful of SQL statements, and the tables are then the same as after writing its rows one by one.
+A batch needs only a few SQL statements, and has the same effect as writing its rows one by one.
 """
 
 from __future__ import annotations
@@ -12,20 +13,21 @@ from meshcron.store.shapes import SHAPES, Key
 
 
 class LogChange:
-    """A change of the log: remove its end from `truncate_from` on, add `rows`, then remove everything up to `cut`."""
+    """The net change of the Raft log: remove the entries from `truncate_from` on, add `rows`, then remove those up to
+    `cut`."""
 
     __slots__ = ("cut", "erase", "rows", "truncate_from")
 
     def __init__(self) -> None:
         self.truncate_from: int | None = None
-        """The lowest index written. Older rows from there on are void."""
+        """The lowest index written. Existing entries from this index on are discarded."""
         self.rows: list[LogRow] = []
         self.cut: int | None = None
         self.erase = False
-        """As in LogCut."""
+        """Whether removed entries must also be erased from the WAL file; see LogCut."""
 
     def append(self, row: LogRow) -> None:
-        """Add a row. It replaces every row from its own index on: a follower learns that these were never committed."""
+        """Add a log entry, discarding all entries with the same or a higher index: the leader never committed those."""
         while self.rows and self.rows[-1].index >= row.index:
             self.rows.pop()
         self.rows.append(row)
@@ -34,18 +36,18 @@ class LogChange:
 
 
 class Batch:
-    """Rows that are written together. `puts` has the row to write for each table and key, or None to remove it."""
+    """Rows that are written together. `puts` maps each table and key to the row to write, or to None for a deletion."""
 
     __slots__ = ("history", "log", "puts")
 
     def __init__(self) -> None:
         self.puts: dict[str, dict[Key, KeyedRow | None]] = {}
         self.history: dict[int, DropHistory] = {}
-        """For each job the old executions to remove, after all rows are written."""
+        """The old executions to delete for each job, after all rows are written."""
         self.log = LogChange()
 
     def add(self, row: Row) -> bool:
-        """Add a row. False: it must wait for the next batch."""
+        """Add a row to the batch. Returns False if ordering requires it to go into the next batch."""
         match row:
             case LogRow():
                 return self._append(row)
@@ -80,7 +82,7 @@ class Batch:
 
     def _drop(self, drop: Drop) -> bool:
         if drop.table == "executions" and self.history:
-            return False  # one of them may count among the newest
+            return False  # this deletion could change which executions are the newest
         self.puts.setdefault(drop.table, {}).update(dict.fromkeys(drop.keys))
         return True
 
@@ -92,7 +94,10 @@ class Batch:
 
 
 def fold(rows: Iterable[Row]) -> Iterator[Batch]:
-    """The batches that have the same effect as the rows in their order. Nearly always there is one."""
+    """Group rows into batches that have the same effect as writing the rows in order.
+
+    There is nearly always one batch.
+    """
     batch = Batch()
     for row in rows:
         if not batch.add(row):

@@ -1,8 +1,8 @@
-"""The two connections to one agent's database: the one that writes and checkpoints, and one that reads.
+"""The two SQLite connections of an agent: one for writes and checkpoints, and one for reads.
 
-Only one connection writes and makes checkpoints, and no other program may open the database of a running agent: SQLite
-3.7.0 to 3.51.2 can then lose the `-wal`. SQLite never makes a checkpoint by itself, not even when it closes the
-database, because the page sums must be written first.
+Only one connection writes and checkpoints, and no other program may open the database of a running agent: SQLite 3.7.0
+to 3.51.2 can then lose the WAL. Automatic checkpoints are disabled, even on close, because the page checksums must be
+written first.
 """
 
 from __future__ import annotations
@@ -30,19 +30,20 @@ SHM = "database-shm"
 SUMS = "database.sums"
 
 PAGE_BYTES = 4096
-"""The size of a page: a block of nearly every file system."""
+"""The database page size, equal to the block size of nearly every file system."""
 
 STATEMENTS_CACHED = 128
-"""How many prepared statements are kept: those for some ten tables, in a few sizes each."""
+"""Size of the prepared statement cache: enough for about ten tables, with a few batch sizes each."""
 
 WRITER_CACHE_KIB = 8192
-"""The page cache of the writing connection. The largest transaction fits into it."""
+"""Page cache size of the writing connection. The largest transaction fits into it."""
 
 
 class Database:
-    """The database of one folder, between `open` and `close`.
+    """The SQLite database in a data directory, usable between `open` and `close`.
 
-    `writer` belongs to the thread of writer.py, `reader` to the loop's thread, for short indexed queries.
+    The `writer` connection belongs to the thread in writer.py. `reader` belongs to the event loop's thread, for short
+    indexed queries.
     """
 
     def __init__(self, folder: Path) -> None:
@@ -55,19 +56,21 @@ class Database:
         self.reader: sqlite3.Connection
 
     def create(self) -> None:
-        """Make an empty database of the present version, whole or not at all. Raises OSError, sqlite3.Error."""
+        """Atomically create an empty database with the current schema. Raises OSError, sqlite3.Error."""
         beside = self.path.with_name(DATABASE + ".new")
         create_empty(beside, self.sums)
         beside.replace(self.path)
         sync_directory(self.path.parent)
 
     def open(self) -> None:
-        """Connect, and migrate an older version. The files were inspected (inspection.py). Raises DamagedStore,
-        StartRefused."""
+        """Open both connections, and migrate an older schema.
+
+        The caller must have checked the files first (inspection.py). Raises DamagedStore, StartRefused.
+        """
         with translated(self.path):
             self.sums.open()
-            # The reader comes first and goes last, on every way out, also an exception through main: the last
-            # connection to close would checkpoint behind the back of the page sums, and a reader cannot.
+            # The reader is opened first and always closed last, even after an exception. The last connection to close
+            # would checkpoint without updating the page checksums, but a read-only connection cannot.
             self.reader = read_only(self.path)
             self.reader.execute("SELECT count(*) FROM sqlite_master").fetchone()
             self.writer = _writing(self.path)
@@ -76,14 +79,14 @@ class Database:
             migrate(self.writer)
 
     def reach(self) -> WalReach:
-        """How far the `-wal` is committed; for the writing thread. Raises ValueError."""
+        """Return the position of the last commit in the WAL. Only for the writer thread. Raises ValueError."""
         return self.index.reach()
 
     def checkpoint(self) -> bool:
-        """Write the page sums, then copy the committed pages from the `-wal` into the database file.
+        """Save the page checksums, then copy the committed pages from the WAL into the database file.
 
-        True: all are copied, and the next write begins the `-wal` anew. False: a reader was in the way. Raises
-        OSError, sqlite3.Error.
+        Returns True if all pages were copied, so that the next write restarts the WAL, and False if a reader blocked
+        the checkpoint. Raises OSError, sqlite3.Error.
         """
         reach = self.reach()
         self.sums.record(images(self._wal, reach.frames), reach)
@@ -92,9 +95,9 @@ class Database:
         return not busy and frames == copied
 
     def truncate_wal(self) -> bool:
-        """Drop the old frames of the `-wal`. Call this after a complete checkpoint. False: a reader was in the way.
+        """Drop the old frames of the WAL. Call this after a complete checkpoint. Returns False if a reader blocked it.
 
-        The next write restarts the `-wal` as after any checkpoint, and the size limit then cuts off what follows it.
+        A write restarts the WAL, as after any checkpoint, and the size limit then truncates the rest of the file.
         Raises sqlite3.Error, ValueError.
         """
         self.writer.execute("PRAGMA journal_size_limit = 0")
@@ -105,14 +108,16 @@ class Database:
         return self.reach().frames == 1
 
     def close(self) -> None:
-        """Close everything, leaving the `-wal` as it is. May be called twice."""
+        """Close both connections without a checkpoint. Idempotent."""
         if self._close is not None:
             self._close()
 
 
 def create_empty(path: Path, sums: PageSums) -> None:
-    """Make an empty database file of the present version, at rest and synced, and save its page sums. Raises OSError,
-    sqlite3.Error."""
+    """Create an empty, synced database file with the current schema, and save its page checksums.
+
+    Raises OSError, sqlite3.Error.
+    """
     for leftover in (path, path.with_name(path.name + "-wal"), path.with_name(path.name + "-shm")):
         leftover.unlink(missing_ok=True)
     write_new(path, b"")
@@ -123,18 +128,18 @@ def create_empty(path: Path, sums: PageSums) -> None:
         connection.execute("PRAGMA synchronous = FULL")
         connection.executescript(f"BEGIN; {schema()} PRAGMA user_version = {VERSION}; COMMIT;")
     finally:
-        connection.close()  # the only one, so SQLite checkpoints and removes its `-wal`
+        connection.close()  # the only connection, so SQLite checkpoints and removes the WAL
     settle(path, sums)
 
 
 def settle(path: Path, sums: PageSums) -> None:
-    """Write down the page sums of a database that nobody has open. Raises OSError."""
+    """Compute and save the page checksums of a database that is not open. Raises OSError."""
     sums.record(pages_of(path, PAGE_BYTES), WalReach())
     sums.save()
 
 
 def read_only(path: Path) -> sqlite3.Connection:
-    """A connection that can neither write nor checkpoint."""
+    """Open a connection that can neither write nor checkpoint."""
     connection = sqlite3.connect(
         f"{path.absolute().as_uri()}?mode=ro", uri=True, isolation_level=None, check_same_thread=False
     )
@@ -144,7 +149,7 @@ def read_only(path: Path) -> sqlite3.Connection:
 
 @contextmanager
 def translated(path: Path) -> Iterator[None]:
-    """Turn errors of SQLite and of the system at a start into DamagedStore or StartRefused."""
+    """Convert SQLite and OS errors during startup into DamagedStore or StartRefused."""
     try:
         yield
     except sqlite3.OperationalError as error:

@@ -1,8 +1,8 @@
-"""Checks of a database before an agent trusts it. They change nothing.
+"""Read-only integrity checks of the database files at startup.
 
-Before SQLite opens the files, every page must match its checksum or stand in the durable part of the `-wal`. This part
-must reach as far as `hard_state` says. One loss stays unseen: the last transaction of an agent that was killed within a
-second after it. It looks like a write that the crash interrupted.
+Before SQLite opens the files, every page must match its checksum or be in the durable part of the WAL. That part must
+be at least as long as `hard_state` records. One loss cannot be detected: the last transaction of an agent that was
+killed within a second after it, which looks like a write that the crash interrupted.
 """
 
 from __future__ import annotations
@@ -25,13 +25,13 @@ _HALF_WAY = 1 << 31
 
 
 def inspect(folder: Path, proof: HardState) -> WalScan:
-    """Check the files and return what the `-wal` durably holds.
+    """Check the database files against their checksums and the hard state, and return the durable content of the WAL.
 
-    Raises DamagedStore, and StartRefused when a newer version wrote the database.
+    Raises DamagedStore, and StartRefused if a newer version wrote the database.
     """
     database, wal = folder / DATABASE, folder / WAL
     if not database.exists():
-        raise damaged(database, "missing, though the agent has started before")
+        raise damaged(database, "missing, although the agent has started before")
     found = scan(wal)
     if found.damage:
         raise damaged(wal, found.damage)
@@ -41,46 +41,49 @@ def inspect(folder: Path, proof: HardState) -> WalScan:
     sums = PageSums(folder / SUMS)
     sums.open()
     if wrong := sums.wrong_pages(database, found.pages):
-        raise damaged(database, f"{_pages(wrong)} not as written")
+        raise damaged(database, f"{_pages(wrong)} corrupt (checksum mismatch)")
     return found
 
 
 def behind(found: WalScan, proof: HardState) -> str:
-    """Why the `-wal` holds less than `hard_state` says; empty = it does not.
+    """Describe how the WAL is behind the position recorded in `hard_state`. Returns "" if it is not.
 
-    SQLite begins the file anew only when the database file has all of it. Each time it adds one to the first salt.
+    SQLite restarts the WAL only after a complete checkpoint, and increments the first salt each time.
     """
     if not proof.wal_frames:
         return ""
     if not found.salts:
-        return "" if proof.settled else f"missing or empty; it held at least {proof.wal_frames} durable frames"
+        return "" if proof.settled else f"missing or empty; it had at least {proof.wal_frames} durable frames"
     proven = bytes.fromhex(proof.wal_salts)
     if found.salts == proven:
         short = found.frames < proof.wal_frames
         return f"ends after {found.frames} of at least {proof.wal_frames} durable frames" if short else ""
     ahead = (_first_salt(found.salts) - _first_salt(proven)) % (2 * _HALF_WAY)
-    return "" if 0 < ahead < _HALF_WAY else "older than what hard_state says: the folder was rolled back"
+    return "" if 0 < ahead < _HALF_WAY else "older than hard_state records: the directory was rolled back"
 
 
 def rolled_back(proof: HardState, ballot: BallotRow, last_index: int) -> str:
-    """Why the database holds less than this agent has promised to others; empty = it does not.
+    """Describe how the database is behind the term, vote or log index in `hard_state`. Returns "" if it is not.
 
-    `hard_state` is written after the database, so after a crash the database may be ahead by any number of changes.
-    It is never behind: terms only rise, and an agent votes once in a term.
+    `hard_state` is written after the database, so after a crash the database may be ahead by any number of changes. It
+    is never behind: terms only increase, and an agent votes once per term.
     """
     if ballot.term < proof.term:
         did = "voted in" if proof.voted_for else "entered"
-        return f"rolled back: it holds term {ballot.term}, this agent has {did} term {proof.term}"
+        return f"rolled back: it has term {ballot.term}, but this agent has {did} term {proof.term}"
     if ballot.term == proof.term and proof.voted_for and ballot.voted_for != proof.voted_for:
         what = "another vote" if ballot.voted_for else "no vote"
-        return f"rolled back: it holds {what} in term {ballot.term}, in which this agent has voted"
+        return f"rolled back: it has {what} in term {ballot.term}, in which this agent has voted"
     if last_index < proof.last_index:
-        return f"rolled back: its log ends with entry {last_index}, this agent has acknowledged {proof.last_index}"
+        return f"rolled back: its log ends with entry {last_index}, but this agent has acknowledged {proof.last_index}"
     return ""
 
 
 def refuse_newer(database: Path, wal: Path, found: WalScan) -> None:
-    """Read the version from the first page, without SQLite. Raises StartRefused when a newer meshcron wrote it."""
+    """Raise StartRefused if a newer meshcron wrote the database.
+
+    Reads the version from the first page, without SQLite.
+    """
     head = _first_page(database, wal, found)
     version = int.from_bytes(head[_VERSION_AT], "big")
     if head.startswith(_SQLITE) and version > VERSION:

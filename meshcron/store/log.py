@@ -1,4 +1,7 @@
-"""The table `log`. Its entries form an unbroken chain, which begins after the last entry that was removed."""
+"""The `log` table, which stores the Raft log.
+
+Each entry's checksum includes that of the previous entry, forming a chain.
+"""
 
 from __future__ import annotations
 
@@ -17,9 +20,10 @@ _COLUMNS = 4
 
 
 class LogBase(Struct, frozen=True, array_like=True):
-    """The entry that the next one follows: the last entry of the log, or the last one removed from its front.
+    """The index, term and checksum of the entry that precedes others: the log's last entry, or the last compacted
+    entry.
 
-    `crc` None = unknown, so the checksum of the next entry is not checked.
+    If `crc` is None (unknown), the checksum of the next entry is not verified.
     """
 
     index: int = 0
@@ -28,18 +32,21 @@ class LogBase(Struct, frozen=True, array_like=True):
 
 
 def read_base(connection: sqlite3.Connection) -> LogBase:
-    """The last entry removed from the front of the log; index 0 = none. Raises sqlite3.Error."""
+    """Return the last entry that compaction removed from the log; its index is 0 if there is none.
+
+    Raises sqlite3.Error.
+    """
     found = connection.execute(_SQL["log_base"]).fetchone()
     return LogBase(*found) if found else LogBase()
 
 
 def write_base(connection: sqlite3.Connection, base: LogBase) -> None:
-    """Let the log begin after `base`. Raises sqlite3.Error."""
+    """Record that the log begins after the entry `base`. Raises sqlite3.Error."""
     connection.execute("INSERT OR REPLACE INTO log_base VALUES (1, ?, ?, ?)", (base.index, base.term, base.crc))
 
 
 def read_log(connection: sqlite3.Connection) -> list[LogRow]:
-    """Every entry kept, in order. Raises ValueError where the chain is broken, and sqlite3.Error."""
+    """Read all stored log entries in order. Raises ValueError if the checksum chain is broken, and sqlite3.Error."""
     rows = [LogRow(*found) for found in connection.execute(_SQL["log"])]
     intact = intact_rows(read_base(connection), rows)
     if intact < len(rows):
@@ -48,7 +55,7 @@ def read_log(connection: sqlite3.Connection) -> list[LogRow]:
 
 
 def intact_rows(base: LogBase, rows: Iterable[LogRow]) -> int:
-    """How many rows from the first on follow `base` in an unbroken chain."""
+    """Count the leading rows that continue the checksum chain from `base`."""
     count = 0
     for row in rows:
         if not _follows(base, row):
@@ -64,9 +71,9 @@ def log_end(base: LogBase, rows: list[LogRow]) -> LogBase:
 
 
 def write_log(connection: sqlite3.Connection, end: LogBase, change: LogChange) -> LogBase:
-    """Write a change to a log that ends with `end`, and return its new end.
+    """Apply a change to the log, whose last entry is `end`, and return the new last entry.
 
-    Raises sqlite3.Error, and ValueError for rows that do not continue the log. Then the agent must stop.
+    Raises sqlite3.Error, and ValueError for rows that do not continue the log. The agent must then stop.
     """
     if change.rows:
         end = _append(connection, end, change.rows)
@@ -76,7 +83,7 @@ def write_log(connection: sqlite3.Connection, end: LogBase, change: LogChange) -
 
 
 def write_entries(connection: sqlite3.Connection, rows: list[LogRow]) -> None:
-    """Insert rows of a chain that the caller has checked. Raises sqlite3.Error."""
+    """Insert log entries whose checksum chain the caller has verified. Raises sqlite3.Error."""
     insert(connection, "log", _COLUMNS, [(row.index, row.term, row.crc, row.body) for row in rows])
 
 
@@ -97,12 +104,15 @@ def _append(connection: sqlite3.Connection, end: LogBase, rows: list[LogRow]) ->
 def _before(connection: sqlite3.Connection, first: int) -> LogBase:
     found = connection.execute(_SQL["previous_crc"], {"index": first - 1}).fetchone()
     if found is None and first > 1:
-        raise ValueError(f"entry {first} is older than what is kept of the log")
+        raise ValueError(f"entry {first} is older than the oldest stored entry")
     return LogBase(first - 1, 0, found[0] if found else CHAIN_START)
 
 
 def _cut(connection: sqlite3.Connection, end: LogBase, cut: int) -> LogBase:
-    """Remove the entries up to `cut`. Where `cut` is beyond the end of the log, only its number is kept."""
+    """Remove the entries up to index `cut`.
+
+    If that is beyond the end of the log, the new base has no term or checksum.
+    """
     if cut > end.index:
         end = LogBase(cut, 0, None)
         write_base(connection, end)

@@ -1,4 +1,4 @@
-"""Steps from each older version of the database to the next. A step is one transaction; a newer version is refused."""
+"""Schema migrations. Each step upgrades the database by one version, in one transaction."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ VERSION = 6
 
 
 def _log_base(connection: sqlite3.Connection) -> None:
-    """1 -> 2: what was cut off the log last is written down, so that the chain can be checked from there."""
+    """Version 1 to 2: store the last compacted entry, so that the checksum chain can be verified from there."""
     connection.execute(
         "CREATE TABLE log_base (id INTEGER PRIMARY KEY, idx INTEGER NOT NULL, term INTEGER NOT NULL, crc INTEGER)"
     )
@@ -20,7 +20,7 @@ def _log_base(connection: sqlite3.Connection) -> None:
 
 
 def _member_keys(connection: sqlite3.Connection) -> None:
-    """2 -> 3: a member has a public key, and may be one that never votes."""
+    """Version 2 to 3: add each member's public key, and whether it may vote."""
     old = connection.execute("SELECT node_id, name, number, '', priority, 1, voter, 0 FROM members").fetchall()
     connection.execute("DROP TABLE members")
     connection.execute(
@@ -32,7 +32,7 @@ def _member_keys(connection: sqlite3.Connection) -> None:
 
 
 def _calls(connection: sqlite3.Connection) -> None:
-    """3 -> 4: answers to calls that may be repeated are kept."""
+    """Version 3 to 4: add the table of responses to idempotent requests."""
     connection.execute(
         "CREATE TABLE calls ( key TEXT PRIMARY KEY, entry_index INTEGER NOT NULL, cluster_us INTEGER NOT NULL, "
         "kind TEXT NOT NULL, answer TEXT NOT NULL )"
@@ -40,7 +40,7 @@ def _calls(connection: sqlite3.Connection) -> None:
 
 
 def _mark_cluster(connection: sqlite3.Connection) -> None:
-    """4 -> 5: a mark names the cluster that it is of."""
+    """Version 4 to 5: add the cluster ID to the `mark` table."""
     old = connection.execute("SELECT id, cluster_us, generation, term FROM mark").fetchall()
     connection.execute("DROP TABLE mark")
     connection.execute(
@@ -51,7 +51,7 @@ def _mark_cluster(connection: sqlite3.Connection) -> None:
 
 
 def _member_starts(connection: sqlite3.Connection) -> None:
-    """5 -> 6: the last start of a member that is known."""
+    """Version 5 to 6: add each member's latest known start number."""
     old = connection.execute("SELECT *, 0 FROM members").fetchall()
     connection.execute("DROP TABLE members")
     connection.execute(
@@ -72,8 +72,10 @@ STEPS: dict[int, Callable[[sqlite3.Connection], None]] = {
 
 
 def migrate(connection: sqlite3.Connection) -> None:
-    """The database is of the present version when this returns; a crash leaves it at a step. Raises sqlite3.Error,
-    ValueError for a version that never was."""
+    """Upgrade the database to the current schema version.
+
+    A crash leaves it at an intermediate version. Raises sqlite3.Error, and ValueError for an unknown version.
+    """
     while (version := connection.execute("PRAGMA user_version").fetchone()[0]) < VERSION:
         if version not in STEPS:
             raise ValueError(f"version {version} is not a database version of meshcron")

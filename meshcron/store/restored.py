@@ -21,13 +21,13 @@ FILES = (DATABASE, SUMS, HARD_STATE)
 """The files that `build` creates."""
 
 ERRORS = (OSError, sqlite3.Error)
-"""What `build` raises."""
+"""The exceptions that `build` raises."""
 
 
 def build(folder: Path, groups: Iterable[Iterable[Row]], applied: LogBase) -> None:
-    """Write the catalog's rows into a new database whose log begins after `applied`. It is durable when this returns.
+    """Durably write the catalog's rows into a new database whose log begins after the entry `applied`.
 
-    There is no journal, so the files are useless after an error. Raises ERRORS.
+    There is no journal, so the files are unusable after an error. Raises ERRORS.
     """
     path = folder / DATABASE
     create_empty(path, PageSums(folder / SUMS))

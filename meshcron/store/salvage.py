@@ -1,4 +1,4 @@
-"""Salvage of a damaged database: the rows before and behind a bad page, and an unbroken part of the log."""
+"""Salvages a damaged database: keeps the rows before and after a bad page, and a contiguous part of the log."""
 
 from __future__ import annotations
 
@@ -36,8 +36,10 @@ LOG_COLUMNS = ("idx", "term", "crc", "body")
 
 
 def copy_rows(source: sqlite3.Connection, target: sqlite3.Connection, shape: Shape) -> bool:
-    """Copy the rows of a table that can be read and have valid values. True: no row is missing. Raises sqlite3.Error
-    when the target cannot be written."""
+    """Copy the readable, valid rows of a table.
+
+    Returns True if no row was lost. Raises sqlite3.Error if the target cannot be written.
+    """
     complete = True
     for order in ("ASC", "DESC"):
         found = Reading(source, shape.table, shape.columns, order)
@@ -52,7 +54,7 @@ def copy_rows(source: sqlite3.Connection, target: sqlite3.Connection, shape: Sha
 
 
 def readable_log(source: sqlite3.Connection) -> list[LogRow]:
-    """The entries that can be read, in order. Their chain is not checked."""
+    """Return the readable log entries in order, without verifying their checksum chain."""
     entries: dict[int, LogRow] = {}
     for order in ("ASC", "DESC"):
         found = Reading(source, "log", LOG_COLUMNS, order)
@@ -65,7 +67,10 @@ def readable_log(source: sqlite3.Connection) -> list[LogRow]:
 
 
 class Reading:
-    """The rows of a table in order of their rowid, up to the first bad page. `whole` says whether all were read."""
+    """Iterates over a table in rowid order until the first bad page.
+
+    Afterwards, `whole` is True if all rows were read.
+    """
 
     def __init__(self, source: sqlite3.Connection, table: str, columns: Sequence[str], order: str) -> None:
         self.whole = False
@@ -80,10 +85,11 @@ class Reading:
 
 
 def chain_through(applied: LogBase, base: LogBase, log: Sequence[LogRow]) -> tuple[LogBase, list[LogRow]]:
-    """The unbroken part of the log that includes the applied entry, and the entry before this part.
+    """Find the contiguous part of the log that includes the applied entry. Returns the entry before that part, and the
+    part.
 
-    The catalog holds the effect of all entries up to `applied`. So entries before `applied` may be missing, but none
-    after it. Where no part includes `applied`, the new log is empty and begins after it.
+    The catalog contains the effects of all entries up to `applied`. So earlier entries may be missing, but no later
+    ones. If no part includes `applied`, the new log is empty and begins after it.
     """
     rest = list(log)
     while True:
@@ -114,28 +120,26 @@ def _valid(shape: Shape, found: list[tuple[Any, ...]]) -> list[tuple[SqlValue, .
 
 
 WORK_FOLDER = "salvage.work"
-"""The folder for the new database while it is made. The next salvage removes what a crash left there."""
+"""The working directory in which the new database is built. The next salvage removes any leftovers of a crash."""
 
 
 class SalvageReport(Struct, frozen=True, kw_only=True):
-    """The result of a salvage."""
-
     set_aside: tuple[str, ...]
     """The new names of the damaged files, in the data directory."""
     last: LogBase
-    """The last entry kept."""
+    """The last log entry that was kept."""
     entries_lost_max: int
-    """How many entries are known to have followed `last`. A database that was rolled back may have had more."""
+    """The number of lost entries known to have followed `last`. A rolled-back database may have lost more."""
     incomplete: tuple[str, ...]
     """The tables that lost rows."""
     verified: bool
-    """False: the page checksums are lost too, so a row may contain a flipped bit."""
+    """False if the page checksums were lost too, so that rows may contain undetected corruption."""
     meta: dict[str, str]
-    """The catalog's scalars in the new database."""
+    """The `meta` table of the new database."""
 
 
 class _Source(Struct, frozen=True):
-    """The part of the old files that can be trusted."""
+    """Describes which parts of the damaged files can be trusted."""
 
     wal_bytes: int
     bad_pages: list[int]
@@ -144,7 +148,7 @@ class _Source(Struct, frozen=True):
 
 
 class _Kept(Struct, frozen=True):
-    """The content of the new database."""
+    """The content that was rescued into the new database."""
 
     base: LogBase
     log: list[LogRow]
@@ -155,13 +159,14 @@ class _Kept(Struct, frozen=True):
 
 
 def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBase]) -> SalvageReport:
-    """Set the database of a stopped agent aside and put what is intact in its place. The caller holds the lock.
+    """Quarantine the database of a stopped agent, and replace it with its intact content. The caller must hold the
+    lock.
 
-    `label` becomes a part of the damaged files' new names. `applied` finds the last applied entry among the catalog's
-    scalars, and raises KeyError or ValueError where it is missing.
+    `label` becomes part of the damaged files' new names. `applied` extracts the last applied entry from the `meta`
+    table, and raises KeyError or ValueError if it is missing.
 
-    Raises StartRefused when too little is left, or when a newer version wrote the database. Then nothing has changed.
-    After a crash in between, all old files are still there, and a start refuses the directory as damaged.
+    Raises StartRefused, without changing anything, if too little is left or a newer version wrote the database. After a
+    crash during the salvage, all old files still exist, and the next start rejects the directory as damaged.
     """
     proof = _proof(folder / HARD_STATE)
     work = folder / WORK_FOLDER
@@ -188,7 +193,7 @@ def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBas
 
 
 def _proof(path: Path) -> HardState:
-    """What hard_state still says; an empty state where both of its copies are damaged."""
+    """Read `hard_state`, or return an empty state if both of its slots are damaged."""
     file = HardStateFile(path)
     try:
         file.open()
@@ -200,7 +205,10 @@ def _proof(path: Path) -> HardState:
 
 
 def _copy(folder: Path, work: Path) -> _Source:
-    """Copy the part that can be trusted, with zeros for the bad pages: SQLite reports them when it reads them."""
+    """Copy the trusted parts of the database into `work`.
+
+    Bad pages are zeroed, so that SQLite reports an error for them.
+    """
     database, wal = folder / DATABASE, folder / WAL
     if not database.exists():
         raise StartRefused(
@@ -223,7 +231,10 @@ def _copy(folder: Path, work: Path) -> _Source:
 
 
 def _source(folder: Path, found: WalScan) -> _Source:
-    """Choose what to trust. After a checkpoint the database file may be newer than the good part of the `-wal`."""
+    """Decide which pages and WAL frames to trust.
+
+    After a checkpoint, the database file may be newer than the intact part of the WAL.
+    """
     sums = PageSums(folder / SUMS)
     try:
         sums.open()
@@ -272,7 +283,8 @@ def _base(source: sqlite3.Connection, log: list[LogRow]) -> LogBase:
 
 
 def _peek(folder: Path, work: Path) -> int:
-    """The index of the newest entry in the `-wal`, also behind the damage; 0 where it cannot be read."""
+    """Return the index of the newest log entry in the WAL, including frames after the damage, or 0 if it is
+    unreadable."""
     if not (folder / WAL).exists():
         return 0
     peep = work / "peek"
@@ -286,8 +298,10 @@ def _peek(folder: Path, work: Path) -> int:
 
 
 def _exchange(folder: Path, work: Path, label: str) -> tuple[str, ...]:
-    """Give the old files new names and put the new files in their place. The old `-wal` goes first: SQLite would
-    otherwise read it into the new database."""
+    """Rename the damaged files, and move the new files into place.
+
+    The old WAL is removed first, because SQLite would otherwise apply it to the new database.
+    """
     names = [name for name in (DATABASE, WAL, SUMS, HARD_STATE) if (folder / name).exists()]
     aside = tuple(f"{name}.damaged-{label}" for name in names)
     for name, kept in zip(names, aside, strict=True):

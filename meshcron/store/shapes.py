@@ -1,4 +1,4 @@
-"""The tables for the rows of meshcron/formats/rows.py: their names, keys and columns, and the conversion of rows."""
+"""Maps the row types of meshcron/formats/rows.py to SQL tables: names, keys, columns and conversions."""
 
 from __future__ import annotations
 
@@ -30,37 +30,37 @@ SqlValue: TypeAlias = int | float | str | bytes | None
 Key: TypeAlias = str | int | tuple[int, int]
 
 ONLY = 1
-"""The key of a table that holds one row."""
+"""The primary key value in a single-row table."""
 
 
 class Shape(Struct, frozen=True):
-    """One table. `columns` begin with the `keys` columns of its key."""
+    """The definition of one table and its row conversions. The first `keys` of the `columns` form the primary key."""
 
     table: str
     columns: tuple[str, ...]
     keys: int
     key: Callable[[Any], Key]
     values: Callable[[Any], tuple[SqlValue, ...]]
-    """Turns a row into the values of its columns."""
+    """Converts a row object into column values."""
     rows: Callable[[Iterable[Sequence[Any]]], list[Any]]
-    """Turns values of columns into rows. Raises msgspec.ValidationError."""
+    """Converts column values into row objects. Raises msgspec.ValidationError."""
 
     @property
     def key_columns(self) -> tuple[str, ...]:
-        """The columns that name a row."""
+        """The columns of the primary key."""
         return self.columns[: self.keys]
 
 
 def execution_values(execution: Execution) -> tuple[SqlValue, ...]:
-    """The values of an execution's columns."""
+    """Convert an execution into column values."""
     values = list(astuple(execution))
-    values[_STATUS] = execution.status.value  # a str itself: sqlite3 would look for an adapter first
+    values[_STATUS] = execution.status.value  # a plain str, to skip sqlite3's adapter lookup
     values[_ENV] = None if execution.env is None else msgspec.json.encode(execution.env).decode()
     return tuple(values)
 
 
 def executions_from(found: Iterable[Sequence[Any]]) -> list[Execution]:
-    """Executions from their columns. Raises msgspec.ValidationError, msgspec.DecodeError."""
+    """Convert column values into executions. Raises msgspec.ValidationError, msgspec.DecodeError."""
     fields = Execution.__struct_fields__
     named = [dict(zip(fields, values, strict=True)) for values in found]
     for one in named:
@@ -75,7 +75,7 @@ _ENV = _EXECUTION_COLUMNS.index("env")
 
 
 def _flat(table: str, kind: type[msgspec.Struct], keys: int) -> Shape:
-    """A table whose row is an array-like Struct: its fields are the columns."""
+    """Define a table whose columns are the fields of an array-like Struct."""
     first, second = (*kind.__struct_fields__, "")[:2]
 
     def key(row: Any) -> Key:
@@ -89,7 +89,7 @@ def _flat(table: str, kind: type[msgspec.Struct], keys: int) -> Shape:
 
 
 def _only(table: str, kind: type[msgspec.Struct]) -> Shape:
-    """A table of one row."""
+    """Define a table that has a single row."""
 
     def rows(found: Iterable[Sequence[Any]]) -> list[Any]:
         named = [dict(zip(kind.__struct_fields__, values[1:], strict=True)) for values in found]
@@ -152,7 +152,7 @@ SHAPES: dict[type[KeyedRow], Shape] = {
 BY_TABLE: dict[str, Shape] = {shape.table: shape for shape in SHAPES.values()}
 
 CATALOG: tuple[str, ...] = ("meta", "jobs", "job_states", "executions", "owed", "members", "tokens", "calls")
-"""The tables that follow from the log, in the order in which a snapshot holds them."""
+"""The tables of the catalog (the state derived from the log), in snapshot order."""
 
 
 def catalog_columns() -> dict[str, tuple[str, ...]]:

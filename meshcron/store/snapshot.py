@@ -1,4 +1,4 @@
-"""The catalog as chunks of rows, in the order of their keys, for another agent or a backup."""
+"""Snapshots of the catalog: its rows in chunks, for another agent or for a backup."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from meshcron.store.database import read_only
 from meshcron.store.shapes import BY_TABLE, CATALOG, Shape
 
 CHUNK_BYTES = 256 * 1024
-"""The largest chunk, unless a single row is larger. A message can have 512 KiB."""
+"""Size limit of a chunk, unless a single row is larger. A message can have 512 KiB."""
 
 READ_ERRORS = (sqlite3.Error,)
 """The errors that reading a snapshot may raise besides OSError."""
@@ -26,37 +26,37 @@ _ROWS_FETCHED = 64
 
 
 class Chunk(Struct, frozen=True, kw_only=True):
-    """Some rows of one table, numbered from 0 without a gap. The same catalog gives the same chunks everywhere."""
+    """A group of rows from one table. Chunks are numbered consecutively from 0. Equal catalogs produce equal chunks."""
 
     number: int
     table: str
     rows: bytes
-    """JSON: an array of arrays, the columns in the order of shapes.py."""
+    """A JSON array of rows, each an array of column values in the order of shapes.py."""
     sha256: str
     last: bool = False
-    """The last chunk holds no rows."""
+    """True for the final chunk, which has no rows."""
 
 
 class Snapshot:
-    """The catalog as it was at `start`, until `close`. The writer goes on meanwhile.
+    """A consistent read-only view of the catalog, from `start` until `close`. It does not block the writer.
 
-    Read one chunk in each turn of the event loop. While a snapshot is open, the `-wal` file grows.
+    Read one chunk per event loop iteration. The WAL grows while a snapshot is open.
     """
 
     def __init__(self, database: Path) -> None:
         self._path = database
         self._connection: sqlite3.Connection | None = None
         self.meta: dict[str, str] = {}
-        """The catalog's scalars at `start`, with the index, term and CRC of the last applied entry."""
+        """The `meta` table at `start`, including the index, term and CRC of the last applied entry."""
 
     def start(self) -> None:
-        """Begin to read the catalog as it is at this moment. Raises sqlite3.Error."""
+        """Open the read transaction that fixes the snapshot's content. Raises sqlite3.Error."""
         self._connection = read_only(self._path)
         self._connection.execute("BEGIN")
         self.meta = dict(self._connection.execute("SELECT key, value FROM meta"))
 
     def chunks(self) -> Iterator[Chunk]:
-        """All chunks in order. Each step reads about CHUNK_BYTES. Raises sqlite3.Error."""
+        """Yield all chunks in key order. Each step reads about CHUNK_BYTES. Raises sqlite3.Error."""
         number = 0
         for table in CATALOG:
             for rows in self._parts(BY_TABLE[table], ", ".join(BY_TABLE[table].key_columns)):
@@ -65,14 +65,16 @@ class Snapshot:
         yield _chunk(number, "", b"[]", last=True)
 
     def as_stored(self) -> Iterator[tuple[str, bytes]]:
-        """The table and the rows of each chunk, in the order of the database file. That saves a seek for each row, but
-        differs between agents. Raises sqlite3.Error."""
+        """Yield (table, rows) for each chunk in rowid order.
+
+        This saves a seek per row, but the order differs between agents. Raises sqlite3.Error.
+        """
         for table in CATALOG:
             for rows in self._parts(BY_TABLE[table], "rowid"):
                 yield table, rows
 
     def close(self) -> None:
-        """End the snapshot. May be called twice."""
+        """End the read transaction. Idempotent."""
         if self._connection is not None:
             self._connection.close()
             self._connection = None
@@ -97,11 +99,14 @@ class Snapshot:
 
 
 def open_chunk(chunk: Chunk) -> list[KeyedRow]:
-    """The rows of a chunk. Raises ValueError when the SHA-256 does not match or the rows are not valid."""
+    """Verify and decode the rows of a chunk.
+
+    Raises ValueError if the SHA-256 does not match or the rows are invalid.
+    """
     if not is_sound(chunk):
         raise ValueError(f"chunk {chunk.number} of the snapshot does not match its SHA-256")
     if chunk.table not in CATALOG and not chunk.last:
-        raise ValueError(f"chunk {chunk.number} of the snapshot holds rows of {chunk.table!r}")
+        raise ValueError(f"chunk {chunk.number} of the snapshot has rows of the unknown table {chunk.table!r}")
     if chunk.last:
         return []
     try:
@@ -111,7 +116,7 @@ def open_chunk(chunk: Chunk) -> list[KeyedRow]:
 
 
 def rows_of(table: str, rows: bytes) -> list[KeyedRow]:
-    """Decode some rows of a table of the catalog. Raises ValueError."""
+    """Decode JSON rows of a catalog table. Raises ValueError."""
     if table not in CATALOG:
         raise ValueError(f"the catalog has no table {table!r}")
     try:
@@ -131,7 +136,7 @@ def _chunk(number: int, table: str, rows: bytes, *, last: bool = False) -> Chunk
 
 
 def is_sound(chunk: Chunk) -> bool:
-    """Whether the SHA-256 of a chunk matches the rest of it."""
+    """Whether a chunk's SHA-256 matches its content."""
     return chunk.sha256 == _digest(chunk.number, chunk.table, chunk.rows, last=chunk.last)
 
 

@@ -1,9 +1,9 @@
-"""The SQL of the store: what schema.sql and queries.sql hold, and the statements that write a batch.
+"""The store's SQL: loads schema.sql and queries.sql, and builds the statements that write a batch.
 
-A statement writes many rows, so that a batch costs a handful of steps.
-Each step of SQLite lets go of the interpreter lock, and a busy loop gives it back up to half a millisecond later: 500
-rows one by one took 72 ms beside a busy loop, in one statement 8 ms (measured). The rows are bound as parameters of one
-multi-row VALUES; a bound JSON array read by json_each is as fast but cuts a text at a NUL, which output may hold.
+One statement writes many rows, so that a batch needs only a few SQLite steps. Each step releases the GIL, and a busy
+event loop returns it up to 0.5 ms later: beside a busy loop, 500 rows took 72 ms one by one and 8 ms in one statement.
+The rows are bound as parameters of one multi-row VALUES. A bound JSON array read by json_each is as fast, but truncates
+a string at a NUL, which job output may contain.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from meshcron.store.batch import Batch
 from meshcron.store.shapes import BY_TABLE, Shape, SqlValue
 
 PARAMETERS_MAX = 2048
-"""Variables of one statement: well under SQLite's 32,766, and a prepared statement of that size is 0.3 MB."""
+"""Maximum number of parameters in one statement, well below SQLite's 32,766. Such a prepared statement takes 0.3 MB."""
 
 _NAME = "-- name: "
 _DROP_COLUMNS = 3
@@ -27,7 +27,7 @@ _OPEN = ", ".join(f"'{status.value}'" for status in sorted(OPEN_STATUSES))
 
 
 def schema() -> str:
-    """The statements that make an empty database of the present version."""
+    """Return the SQL that creates an empty database with the current schema."""
     return _text("schema.sql")
 
 
@@ -46,7 +46,7 @@ def _text(name: str) -> str:
 
 
 def write_rows(connection: sqlite3.Connection, batch: Batch) -> None:
-    """Write all of a batch but its log, inside the caller's transaction. Raises sqlite3.Error."""
+    """Write a batch, except for its log entries, inside the caller's transaction. Raises sqlite3.Error."""
     for table, puts in batch.puts.items():
         shape = BY_TABLE[table]
         gone = [key if isinstance(key, tuple) else (key,) for key, row in puts.items() if row is None]
@@ -57,13 +57,13 @@ def write_rows(connection: sqlite3.Connection, batch: Batch) -> None:
 
 
 def upsert(connection: sqlite3.Connection, shape: Shape, rows: Sequence[tuple[SqlValue, ...]]) -> None:
-    """Insert rows, or overwrite those of the same keys. Raises sqlite3.Error."""
+    """Insert rows, overwriting existing rows with the same keys. Raises sqlite3.Error."""
     for some in _cut(rows, len(shape.columns)):
         connection.execute(_upsert_sql(shape.table, len(some)), _flat(some))
 
 
 def insert(connection: sqlite3.Connection, table: str, columns: int, rows: Sequence[tuple[SqlValue, ...]]) -> None:
-    """Insert rows of keys that are not there, all columns in the order of the schema. Raises sqlite3.Error."""
+    """Insert rows with new keys. Each row has all columns in schema order. Raises sqlite3.Error."""
     for some in _cut(rows, columns):
         connection.execute(_insert_sql(table, columns, len(some)), _flat(some))
 
@@ -75,7 +75,8 @@ def _drop_history(connection: sqlite3.Connection, drops: Iterable[DropHistory]) 
 
 
 def _cut(rows: Sequence[tuple[SqlValue, ...]], width: int) -> Iterator[Sequence[tuple[SqlValue, ...]]]:
-    """Powers of two, the largest first: few different texts, so that each is prepared once."""
+    """Split rows into groups whose sizes are descending powers of two, so that few distinct statements need
+    preparing."""
     start, size = 0, 1 << (PARAMETERS_MAX // width).bit_length() - 1
     while start < len(rows):
         while size > len(rows) - start:
@@ -99,7 +100,7 @@ def _insert_sql(table: str, columns: int, rows: int) -> str:
 
 @cache
 def _upsert_sql(table: str, rows: int) -> str:
-    """Not INSERT OR REPLACE, which would touch every index: an update touches those whose columns change."""
+    """Build an upsert statement. Unlike INSERT OR REPLACE, it updates only the indexes whose columns change."""
     shape = BY_TABLE[table]
     columns, keys = ", ".join(shape.columns), ", ".join(shape.key_columns)
     changes = ", ".join(f"{name} = excluded.{name}" for name in shape.columns[shape.keys :])
@@ -115,7 +116,10 @@ def _delete_sql(table: str, rows: int) -> str:
 
 @cache
 def _drop_history_sql(rows: int) -> str:
-    """Newest is the higher index, then the higher id: every voter drops the same ones."""
+    """Build the statement that deletes old executions.
+
+    They are ordered by log index and ID, so every replica deletes the same rows.
+    """
     return (
         "DELETE FROM executions WHERE rowid IN (SELECT place FROM (SELECT executions.rowid AS place, "
         "row_number() OVER (PARTITION BY uid ORDER BY idx DESC, id DESC) > past.column2 AS surplus, "

@@ -1,4 +1,4 @@
-"""Everything that one agent keeps on its disk. Each file is checked before the agent relies on it."""
+"""All persistent state of one agent. Each file is verified before the agent relies on it."""
 
 from __future__ import annotations
 
@@ -23,7 +23,7 @@ RESERVE = "reserve"
 
 
 class Store:
-    """The data directory between `open` and `close`. `open` reads everything; writer.py writes."""
+    """The files in the data directory, between `open` and `close`. `open` loads them; writer.py performs all writes."""
 
     def __init__(self, path: Path, machine_id: str) -> None:
         self.directory = DataDirectory(path, machine_id)
@@ -32,29 +32,30 @@ class Store:
         self.reserve = Reserve(path / RESERVE)
         self.identity: Identity
         self.tables: Tables
-        """The queries, for the thread of the event loop."""
+        """The read queries, for use on the event loop's thread."""
         self.log_base = LogBase()
-        """The last entry that was removed from the front of the log: the one before `Loaded.log`."""
+        """The last compacted log entry, which precedes `Loaded.log`."""
         self.log_end = LogBase()
         """The last entry of the log; writer.py keeps it up to date."""
 
     @property
     def start(self) -> int:
-        """The number of this start, one more than that of the last start. It is durable since `open`."""
+        """The number of this start, one more than the previous one. `open` saves it durably."""
         return self.hard_state.state.start
 
     def open(self, make: Callable[[], Identity], *, adopt: bool = False) -> Loaded:
-        """Lock the folder, check its files and read them. `make` makes an identity at a first start, or with `adopt`
-        for a directory that was copied or moved here.
+        """Lock the data directory, verify its files and load them.
 
-        Raises DamagedStore when the files are damaged or rolled back, and StartRefused when the folder is in use, not
-        a data directory, of a newer version, copied or not accessible. Then everything is closed again, and only the
-        lock file has changed.
+        `make` creates an identity at the first start, or, with `adopt`, for a directory that was copied or moved here.
+
+        Raises DamagedStore if the files are damaged or rolled back. Raises StartRefused if the directory is in use, not
+        a data directory, from a newer version, copied or not accessible. After an error everything is closed, and only
+        the lock file has changed.
         """
         return self._open(lambda: self.directory.adopt(make) if adopt else self.directory.identity(make))
 
     def open_copy(self) -> Loaded:
-        """Like `open`, to read a directory that was copied or moved here. It keeps its identity and stays a copy."""
+        """Like `open`, but for reading a directory that was copied or moved here. Its identity is not changed."""
         return self._open(self.directory.original_identity)
 
     def _open(self, identity: Callable[[], Identity]) -> Loaded:
@@ -78,16 +79,17 @@ class Store:
         return loaded
 
     def close(self) -> None:
-        """Close everything and unlock the folder. Stop the writer before. May be called twice."""
+        """Close all files and unlock the directory. Stop the writer first. Idempotent."""
         self.database.close()
         self.hard_state.close()
         self.directory.close()
 
     def _create_missing(self) -> None:
-        """Make the files at a first start, or after a first start that died.
+        """Create the files at the first start, or after an interrupted first start.
 
-        The order is: hard_state, the database, the first start number, the mark in node.json. After that a missing file
-        is damage, even if only node.json is left: a voter that begins anew could vote twice in a term.
+        The order is: hard_state, the database, the first start number, the `started` flag in node.json. After that a
+        missing file counts as damage, even if only node.json is left: a voter that starts from scratch could vote twice
+        in a term.
         """
         path = self.directory.path
         begun = self.directory.has_started() or (path / HARD_STATE).exists() or (path / DATABASE).exists()
@@ -100,7 +102,7 @@ class Store:
     def _load(self, found: WalScan) -> Loaded:
         path = self.directory.path
         if self.database.reach() != WalReach(found.salts, found.frames) and found.frames:
-            raise damaged(path / WAL, f"SQLite does not read the {found.frames} durable frames it holds")
+            raise damaged(path / WAL, f"SQLite does not read the {found.frames} durable frames in this file")
         self.tables = Tables(self.database.reader)
         loaded = self.tables.load()
         self.log_base = read_base(self.database.reader)
@@ -111,9 +113,9 @@ class Store:
         return loaded
 
     def _begin(self, ballot: BallotRow) -> None:
-        """Write the next start number and the state of the database into hard_state.
+        """Write the next start number and the database's current position to hard_state.
 
-        This includes a vote that only the database has, after a crash: the agent will repeat it to others.
+        This includes a vote that only the database has after a crash, because the agent will send that vote again.
         """
         reach = self.database.reach()
         proof = replace(

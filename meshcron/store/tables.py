@@ -1,4 +1,4 @@
-"""Reading rows: all that an agent needs at a start, and pages of executions for the API."""
+"""Read queries: the state that an agent loads at startup, and pages of executions for the API."""
 
 from __future__ import annotations
 
@@ -20,13 +20,16 @@ _SQL = queries()
 _COLUMNS = ", ".join(BY_TABLE["executions"].columns)
 _LAST_WALL_US = (1 << 63) - 1
 _INDEX_DIGITS = 9
-"""Digits of a public id: the execution's index modulo 10**9 (model.Execution.public_id)."""
+"""How many trailing digits of a public ID are the execution's log index (see model.Execution.public_id)."""
 _PUBLIC_DIGITS_MAX = 21
-"""Seconds up to the year 33658, then the index: in microseconds they fit SQLite's integer."""
+"""Maximum digits of a public ID: seconds up to the year 33658, then the index.
+
+In microseconds they fit SQLite's integer.
+"""
 
 
 class _HistoryFilter(Struct, frozen=True, forbid_unknown_fields=True):
-    """The filters of `history`. A default filters nothing."""
+    """The filters of `history`. A field with its default value matches everything."""
 
     uid: int | None = None
     agent: str = ""
@@ -36,16 +39,19 @@ class _HistoryFilter(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Tables:
-    """The committed rows. Every query uses an index. Only one thread at a time may use the connection."""
+    """Read queries on the committed rows.
+
+    Every query uses an index. Only one thread at a time may use the connection.
+    """
 
     def __init__(self, connection: sqlite3.Connection) -> None:
         self._connection = connection
 
     def load(self) -> Loaded:
-        """Everything an agent reads at a start, in key order.
+        """Load all rows that an agent needs at startup, in key order.
 
-        Raises ValueError for a broken chain of the log, msgspec.MsgspecError for a row with wrong values, and
-        sqlite3.Error. The caller reports them as damage.
+        Raises ValueError for a broken checksum chain in the log, msgspec.MsgspecError for a row with invalid values,
+        and sqlite3.Error. The caller reports them as damage.
         """
         mark = self._all("mark")
         return Loaded(
@@ -65,59 +71,60 @@ class Tables:
         )
 
     def ballot(self) -> BallotRow:
-        """The term and vote this agent has promised."""
+        """Return this agent's stored Raft term and vote."""
         found = self._all("ballot")
         return found[0] if found else BallotRow(0, "")
 
     def meta(self) -> dict[str, str]:
-        """The catalog's scalars by name."""
+        """Return the `meta` table: the catalog's key-value pairs."""
         return {row.key: row.value for row in self._all("meta")}
 
     def applied_index(self) -> int:
-        """The index of the last entry that the rows show."""
+        """Return the index of the last log entry that has been applied to the tables."""
         return self._number("applied_index")
 
     def audit(self, before_index: int, limit: int) -> list[Record]:
-        """Records of changes before an entry, newest first."""
+        """Return the audit records before the log index `before_index`, newest first."""
         values = {"first": key_of(0), "before": key_of(before_index), "limit": limit}
         return [msgspec.json.decode(text, type=Record) for (text,) in self._connection.execute(_SQL["audit"], values)]
 
     def executions(
         self, uid: int, *, newest_first: bool, offset: int, limit: int, only: Selection | None = None
     ) -> list[Execution]:
-        """A page of one job's executions in order of the log, open ones included."""
+        """Return a page of one job's executions in log order, including unfinished ones."""
         name = "executions_newest_first" if newest_first else "executions_oldest_first"
         return self._executions(name, uid=uid, offset=offset, limit=limit, **_selected(only))
 
     def skipped(self, uid: int) -> tuple[str, int] | None:
-        """Why a job's newest run started on no agent, and the time of its tick; None where it started."""
+        """Return the reason and tick time if a job's latest run started on no agent, otherwise None."""
         found: tuple[str, int] | None = self._connection.execute(_SQL["skipped_executions"], {"uid": uid}).fetchone()
         return found
 
     def execution_count(self, uid: int, only: Selection | None = None) -> int:
-        """How many executions of a job are kept, open ones included."""
+        """Count the stored executions of a job, including unfinished ones."""
         if only is not None:
             return self._number("listed_count", uid=uid, **_selected(only))
         return self._number("execution_count", uid=uid)
 
     def has_pruned_successes(self, uid: int) -> bool:
-        """Whether a job has counted more successes than its history holds."""
+        """Whether some of a job's successful executions have been pruned from its history."""
         return self._number("pruned_successes", uid=uid) > 0
 
     def count_due(self, since_wall_us: int, until_wall_us: int) -> int:
-        """How many executions of all jobs were due from one instant until just before another."""
+        """Count the executions of all jobs that were due from `since_wall_us` (inclusive) to `until_wall_us`
+        (exclusive)."""
         return self._number("count_due", since_wall_us=since_wall_us, until_wall_us=until_wall_us)
 
     def failed_executions(
         self, status: Status, since_wall_us: int, until_wall_us: int, offset: int, limit: int
     ) -> list[tuple[int, int]]:
-        """A page of the executions that were due in this time and ended with this status, which is not success. Each is
-        the uid of its job and the time of its end."""
+        """Return a page of the executions that were due in this period and ended with `status`, which must not be
+        success. Each item is the job's UID and the execution's end time."""
         values = {"since_wall_us": since_wall_us, "until_wall_us": until_wall_us, "offset": offset, "limit": limit}
         return self._connection.execute(_SQL["failed_executions"], {"status": status.value, **values}).fetchall()
 
     def execution(self, uid: int, public_id: str) -> Execution | None:
-        """One execution of a job by the id people see."""
+        """Look up an execution of a job by its public ID."""
         digits, _, agent = public_id.partition("-")
         if not (digits.isascii() and digits.isdigit() and _INDEX_DIGITS < len(digits) <= _PUBLIC_DIGITS_MAX):
             return None
@@ -129,7 +136,7 @@ class Tables:
         return None
 
     def execution_by_id(self, execution_id: str) -> Execution | None:
-        """One execution by the cluster's own id."""
+        """Look up an execution by its internal ID."""
         found = self._executions("execution_by_id", id=execution_id)
         return found[0] if found else None
 
@@ -138,8 +145,12 @@ class Tables:
         return self._executions("run_executions", run_id=run_id)
 
     def history(self, *, filters: Mapping[str, object], offset: int, limit: int) -> list[Execution]:
-        """Executions of all jobs, newest tick first (of one job: newest in the log first). `filters`: uid, agent,
-        status, since_wall_us, until_wall_us (both included). Raises msgspec.ValidationError for others."""
+        """Return a page of executions of all jobs, newest tick first. With a `uid` filter, they are in reverse log
+        order.
+
+        `filters` may contain uid, agent, status, since_wall_us and until_wall_us (both inclusive). Raises
+        msgspec.ValidationError for any other key.
+        """
         source, order, values = _history(filters)
         sql = f"SELECT {_COLUMNS} {source} ORDER BY {order} LIMIT :limit OFFSET :offset"
         return executions_from(self._connection.execute(sql, {**values, "limit": limit, "offset": offset}))
@@ -164,7 +175,7 @@ def _selected(only: Selection | None) -> dict[str, object]:
 
 
 def _history(filters: Mapping[str, object]) -> tuple[str, str, dict[str, object]]:
-    """Source, order and values of a history query: the index that leaves the fewest rows to look at."""
+    """Return the FROM clause, order and parameters of a history query, using the most selective index."""
     chosen = msgspec.convert(dict(filters), _HistoryFilter)
     values: dict[str, object] = {
         "uid": chosen.uid,

@@ -1,7 +1,7 @@
-"""The thread that writes. All rows that wait become one transaction. Then the core hears that they are durable.
+"""The writer thread. It commits all queued rows in one transaction, then notifies the core that they are durable.
 
-Set `sys.setswitchinterval(0.0005)` where it runs beside a busy loop: at the default a commit of 0.2 ms takes 20-40 ms
-(measured).
+Set `sys.setswitchinterval(0.0005)` if it runs beside a busy event loop: at the default, a commit of 0.2 ms takes 20-40
+ms.
 """
 
 from __future__ import annotations
@@ -25,39 +25,39 @@ from meshcron.store.statements import write_rows
 from meshcron.store.store import Store
 
 GROUP_COST_MAX = 5000
-"""Rows of one transaction, about 5 us each: a commit stays under 50 ms."""
+"""Maximum cost of one transaction, in rows. At about 5 us per row, a commit stays under 50 ms."""
 
 EXECUTION_COST = 10
-"""An execution stands in six indexes, of which three are scattered over the jobs."""
+"""The cost of an execution, in rows. It appears in six indexes, three of which are written at scattered positions."""
 
 COST_BYTES = 512
-"""Each further half kilobyte of a body or definition costs about as much as a row."""
+"""This many bytes of a log entry, job definition or output cost about as much as one row."""
 
 FLOOR_SECONDS = 1.0
-"""The shortest time between two writes of hard_state, unless the agent votes or enters a new term."""
+"""The minimum time between two writes of hard_state, unless the agent votes or enters a new term."""
 
 CHECKPOINT_FRAMES = 1000
-"""4 MiB, which a start reads in 0.1 s."""
+"""The WAL growth that triggers a checkpoint: 4 MiB, which a start scans in 0.1 s."""
 
 IDLE_CHECKPOINT_FRAMES = 250
-"""The limit after FLOOR_SECONDS without a write, when a checkpoint disturbs nobody."""
+"""The lower checkpoint threshold that applies after FLOOR_SECONDS without a write, when a checkpoint delays nothing."""
 
 
 class Hop(Protocol):
-    """Has `callback(*arguments)` called soon in the loop's thread: `loop.call_soon_threadsafe`."""
+    """Schedules `callback(*arguments)` on the event loop's thread, like `loop.call_soon_threadsafe`."""
 
     def __call__(self, callback: Callable[..., object], /, *arguments: object) -> object: ...
 
 
 class _Rows(Struct, frozen=True):
-    """The rows of one `Persist`."""
+    """A queued write: the rows of one `Persist` effect, and its sequence number."""
 
     n: int
     rows: tuple[Row, ...]
 
 
 class _Install(Struct, frozen=True):
-    """A snapshot in place of the catalog and the log."""
+    """A queued snapshot, which replaces the catalog and the log."""
 
     n: int
     base: LogBase
@@ -65,12 +65,12 @@ class _Install(Struct, frozen=True):
 
 
 class Writer:
-    """The writing thread, between `start` and `close`.
+    """The thread that performs all database writes, between `start` and `close`.
 
-    `on_persisted(n)`: all groups up to n are durable. `on_failure(error)`: a write or fsync failed; called once, after
-    which nothing is written and nothing retried: the process must exit. `on_low_disk()`: the disk was
-    full, the reserve was given back and the write done after all. All three come by way of `hop`. `clock`
-    is any monotonic one, in seconds.
+    `on_persisted(n)` reports that all writes up to number n are durable. `on_failure(error)` is called once if a write
+    or fsync fails; nothing is written or retried after that, and the process must exit. `on_low_disk()` reports that
+    the disk was full, and the reserve was released to complete the write. All three are called through `hop`. `clock`
+    is a monotonic clock in seconds.
     """
 
     def __init__(
@@ -97,29 +97,30 @@ class Writer:
         self._proof_due = False
         self._tried_frames = 0
         self._erase_at: float | None = None
-        """When to try to empty the `-wal`; None = nobody asked for that."""
+        """When to try to truncate the WAL, or None if that has not been requested."""
 
     def start(self) -> None:
-        """Begin to write what is submitted."""
+        """Start the writer thread."""
         self._proved_at = self._clock()
         self._thread.start()
 
     def submit(self, n: int, rows: tuple[Row, ...]) -> None:
-        """Queue these rows. They are written in this order, all or none. Never blocks.
+        """Queue rows to be written atomically and in order. Never blocks.
 
-        `on_persisted` then reports `n` or a higher number. Several groups may share a transaction, in their order.
+        `on_persisted` then reports `n` or a higher number. Several submissions may share one transaction.
         """
         self._queue.put(_Rows(n, rows))
 
     def install(self, n: int, base: LogBase, chunks: Sequence[Chunk]) -> None:
-        """Queue a snapshot. It replaces catalog and log, both or neither. The log goes on after `base`. Never blocks.
+        """Queue a snapshot that atomically replaces the catalog and the log. The log continues after `base`. Never
+        blocks.
 
-        The caller has checked the chunks with `is_whole` and `open_chunk`.
+        The caller must have verified the chunks with `is_whole` and `open_chunk`.
         """
         self._queue.put(_Install(n, base, chunks))
 
     def close(self) -> None:
-        """Write what is queued, make a checkpoint, and wait for the end of the thread."""
+        """Write all queued rows, run a checkpoint, and wait for the thread to exit."""
         self._queue.put(None)
         self._thread.join()
 
@@ -129,11 +130,14 @@ class Writer:
                 self._checkpoint_at(CHECKPOINT_FRAMES)
                 self._erase()
             self._settle()
-        except BaseException as error:  # noqa: BLE001 whatever it is, nothing more is durable: the agent must exit
+        except BaseException as error:  # noqa: BLE001 - after any error nothing more is durable, so the agent must exit
             self._hop(self._on_failure, error)
 
     def _work(self) -> bool:
-        """Do the next piece of work. False: there is no more. The memory of a snapshot is free before the next wait."""
+        """Process the next queued item.
+
+        Returns False at shutdown. A snapshot's memory is freed before the next wait.
+        """
         work = self._next()
         match work:
             case None:
@@ -145,7 +149,7 @@ class Writer:
         return True
 
     def _next(self) -> _Rows | _Install | None:
-        """Wait for work. After a second without any, bring hard_state up to date and make a checkpoint."""
+        """Wait for the next queued item. After an idle second, update hard_state and run a checkpoint if one is due."""
         while not self._held:
             try:
                 return self._queue.get(timeout=FLOOR_SECONDS if self._proof_due or self._erase_at is not None else None)
@@ -156,7 +160,10 @@ class Writer:
         return self._held.pop()
 
     def _group(self, first: _Rows) -> list[_Rows]:
-        """The groups for one transaction: as many as wait and fit. A group that does not fit is held for the next."""
+        """Collect as many queued writes as fit into one transaction.
+
+        An item that does not fit is held for the next one.
+        """
         group, cost = [first], _cost(first.rows)
         while cost < GROUP_COST_MAX:
             try:
@@ -183,7 +190,7 @@ class Writer:
     def _commit_snapshot(self, work: _Install) -> None:
         self._transact(lambda: self._write_snapshot(work))
         self._proof_due = True
-        self._erase_at = self._clock()  # the replaced rows may have held credentials
+        self._erase_at = self._clock()  # the replaced rows may have contained credentials
         self._after(work.n, None)
 
     def _write(self, batches: list[Batch]) -> LogBase:
@@ -204,8 +211,8 @@ class Writer:
         return work.base
 
     def _transact(self, write: Callable[[], LogBase]) -> None:
-        """Run one transaction. Try again only after a full disk: SQLite has rolled the transaction back, and the
-        reserve gives it space."""
+        """Run one transaction. Retry only if the disk was full: SQLite has rolled back, and releasing the reserve frees
+        space."""
         try:
             self._attempt(write)
         except sqlite3.OperationalError as error:
@@ -219,7 +226,8 @@ class Writer:
         try:
             end = write()
             if end.index < self._store.hard_state.state.last_index:
-                # A follower's log becomes shorter. Lower `last_index` first, or a crash looks like a lost entry.
+                # A follower's log is being truncated. Lower `last_index` first, or a crash would look like a lost
+                # entry.
                 self._store.hard_state.write(replace(self._store.hard_state.state, last_index=end.index))
             connection.execute("COMMIT")
         except BaseException:
@@ -229,7 +237,10 @@ class Writer:
         self._store.log_end = end
 
     def _after(self, n: int, ballot: BallotRow | None) -> None:
-        """Report that the rows are durable. A vote is written to hard_state before that, everything else after it."""
+        """Report that the rows are durable.
+
+        A vote is written to hard_state before the report, everything else after it.
+        """
         if ballot is not None:
             self._prove(ballot)
         self._hop(self._on_persisted, n)
@@ -237,7 +248,7 @@ class Writer:
             self._prove()
 
     def _prove(self, ballot: BallotRow | None = None, *, settled: bool = False) -> None:
-        """Write to hard_state how far the database has come."""
+        """Record the database's current log index and WAL position, and any new vote, in hard_state."""
         before, reach = self._store.hard_state.state, self._database.reach()
         state = replace(
             before,
@@ -253,16 +264,19 @@ class Writer:
         self._proof_due = False
 
     def _checkpoint_at(self, frames: int) -> None:
-        """Make a checkpoint if the `-wal` has grown by this many frames since the last try."""
+        """Run a checkpoint if the WAL has grown by this many frames since the last attempt."""
         now = self._database.reach().frames
         if now < self._tried_frames:
-            self._tried_frames = 0  # it began anew
+            self._tried_frames = 0  # the WAL was restarted
         if now - self._tried_frames >= frames:
             self._tried_frames = now
             self._checkpoint()
 
     def _checkpoint(self) -> bool:
-        """Make a checkpoint. A full disk or too many open files only delay it: everything is durable in the `-wal`."""
+        """Run a checkpoint, and return whether it completed.
+
+        A full disk or too many open files only delay it, because everything is durable in the WAL.
+        """
         try:
             return self._database.checkpoint()
         except (sqlite3.OperationalError, OSError) as error:
@@ -273,7 +287,7 @@ class Writer:
             return False
 
     def _erase(self) -> None:
-        """Empty the `-wal` if that is due. If a reader or a full disk is in the way, try again a second later."""
+        """Truncate the WAL if that is due. If a reader or a full disk blocks it, retry a second later."""
         if self._erase_at is None or self._clock() < self._erase_at:
             return
         self._erase_at = self._clock() + FLOOR_SECONDS

@@ -1,7 +1,7 @@
-"""The data directory. It belongs to one agent, only one process uses it, and it stays where it was made.
+"""The data directory. It belongs to one agent, is locked by one process, and must not be copied or moved.
 
-`node.json` names the agent. An identity is never overwritten: an adopted directory keeps the old file. `node.json` also
-says whether the agent has ever started completely. From then on a missing file is damage.
+`node.json` contains the agent's identity. An identity is never overwritten: adopting a directory keeps the old file.
+`node.json` also records whether the agent has ever completed a start. From then on, a missing file counts as damage.
 """
 
 from __future__ import annotations
@@ -21,21 +21,21 @@ from meshcron.files import PRIVATE_DIRECTORY_MODE, PRIVATE_FILE_MODE, replace_wh
 from meshcron.store.errors import words
 
 FORMAT = 1
-"""The format of node.json; a newer one is refused."""
+"""The format version of node.json. A newer version is rejected."""
 
 NODE_FILE = "node.json"
 LOCK_FILE = "lock"
 COPY_FILE = "copy"
-"""The mark of a directory whose agent was told that another agent uses a copy of it."""
+"""A marker file, created when the agent learns that another agent runs on a copy of this directory."""
 RESTORE_DIRECTORY = "restore.new"
-"""Where a restore builds its files."""
+"""The subdirectory in which a restore builds its files."""
 RESTORING_FILE = "restoring"
-"""Exists while a restore moves its files into place."""
+"""A marker file that exists while a restore moves its files into place."""
 BEFORE_FIRST_START = frozenset(
     {LOCK_FILE, NODE_FILE + ".new", RESTORE_DIRECTORY, RESTORING_FILE, "lost+found", "cluster.key"}
 )
-"""The files that a new directory may hold: those of a start or restore that died early, the folder of an empty file
-system, and the cluster key that an operator put there."""
+"""The names allowed in a directory without node.json: leftovers of an interrupted first start or restore, `lost+found`,
+and a cluster key that an operator put there."""
 
 MACHINE_ID = Path("/etc/machine-id")
 MOUNTS = Path("/proc/self/mountinfo")
@@ -45,34 +45,37 @@ _Z85_KEY_LENGTH = 40
 
 
 class Identity(Struct, frozen=True, kw_only=True):
-    """The identity of an agent. The caller makes it, and it never changes."""
+    """The permanent identity of an agent, generated at its first start."""
 
     node_id: str
     """128 random bits in hex."""
     public_key: str
     secret_key: str
-    """The CURVE pair, Z85."""
+    """The agent's CURVE secret key. Both keys are in Z85."""
     created_wall_us: int
 
 
 class DirectoryPlace(Struct, frozen=True, kw_only=True):
-    """The place of a directory. A copy of the directory has another place."""
+    """The machine and inode of a data directory, recorded to detect that it was copied or moved."""
 
     machine_id: str
     st_dev: int
-    """The number of the disk. It is not compared, because the kernel may change it at each boot."""
+    """The device number. It is not compared, because the kernel may change it at each boot."""
     st_ino: int
 
 
 class _NodeFile(Struct, frozen=True, kw_only=True):
-    """The content of node.json. `check` is a CRC of everything but `started`: it finds a garbled node id."""
+    """The content of node.json. `check` is a CRC of all fields except `started`, to detect a corrupted node ID."""
 
     format: int = FORMAT
     identity: Identity
     place: DirectoryPlace
     check: str = ""
     started: bool | UnsetType = UNSET
-    """All other files were there once. `check` leaves it out, so that an earlier version can still read the file."""
+    """True once a start has created all other files.
+
+    Excluded from `check`, so that older versions can read the file.
+    """
 
 
 class _Format(Struct):
@@ -82,7 +85,7 @@ class _Format(Struct):
 
 
 class DataDirectory:
-    """One agent's folder. It is locked from `lock` to `close`, and any second agent is refused."""
+    """An agent's data directory and identity. The directory is locked against other agents from `lock` to `close`."""
 
     def __init__(self, path: Path, machine_id: str) -> None:
         self.path = path
@@ -90,9 +93,9 @@ class DataDirectory:
         self._lock = -1
 
     def lock(self) -> None:
-        """Make the folder if it is missing, and lock it for this process. May be called again while locked.
+        """Create the directory if necessary, and lock it for this process. Idempotent.
 
-        Raises StartRefused when the folder is in use, not a data directory, or not accessible.
+        Raises StartRefused if the directory is in use, is not a data directory, or is not accessible.
         """
         if self._lock >= 0:
             return
@@ -105,9 +108,9 @@ class DataDirectory:
             raise StartRefused(f"the data directory cannot be used: {words(error, self.path)}") from error
 
     def identity(self, make: Callable[[], Identity]) -> Identity:
-        """The identity of this agent. At a first start `make` makes it, and it is durable when this returns.
+        """Return this agent's identity. At the first start, create it with `make` and save it durably.
 
-        Raises StartRefused when node.json is unreadable, of a newer version, or of another place.
+        Raises StartRefused if node.json is unreadable or from a newer version, or if the directory was copied or moved.
         """
         kept = self._read()
         if kept is None:
@@ -115,15 +118,15 @@ class DataDirectory:
         moved = self._moved(kept.place)
         if moved:
             raise StartRefused(
-                f"{self.path} was copied or moved here: {moved}. Two agents with one identity break the cluster. "
-                "If the other one is gone for good, `meshcron up --adopt-data-dir` goes on here under a new node id. "
-                "If the whole cluster is gone, run `meshcron recover`."
+                f"{self.path} was copied or moved here: {moved}. Two agents with one identity break the cluster. If "
+                "the original is permanently gone, `meshcron up --adopt-data-dir` continues here with a new node "
+                "ID. If the whole cluster is gone, run `meshcron recover`."
             )
         return kept.identity
 
     def adopt(self, make: Callable[[], Identity]) -> Identity:
-        """The identity as `identity` tells it, or a new one where the directory was copied or moved. An agent that was
-        told of a copy in use gets a new one too."""
+        """Like `identity`, but create a new identity if the directory was copied or moved, or if a copy of it is in
+        use."""
         if not self.is_copy():
             return self.identity(make)
         renamed = self.rename(make())
@@ -136,7 +139,10 @@ class DataDirectory:
         return kept is not None and bool(self._moved(kept.place) or (self.path / COPY_FILE).exists())
 
     def original_identity(self) -> Identity:
-        """The identity in node.json, even in a copy. No agent may run under it. Raises StartRefused."""
+        """Return the identity in node.json, even in a copied directory.
+
+        No agent may run with it. Raises StartRefused.
+        """
         kept = self._read()
         if kept is None:
             raise StartRefused(f"{self.path}: {NODE_FILE} is missing; copy the whole data directory")
@@ -150,27 +156,35 @@ class DataDirectory:
 
     @property
     def node_id(self) -> str:
-        """The node id in node.json, also of a directory that was moved; "" = none yet. Raises StartRefused when
-        node.json is unreadable."""
+        """The node ID in node.json, even in a moved directory, or "" if there is none yet.
+
+        Raises StartRefused if node.json is unreadable.
+        """
         kept = self._read()
         return kept.identity.node_id if kept else ""
 
     def has_started(self) -> bool:
-        """Whether this agent has ever started completely, so that others may rely on its votes. Also False when only an
-        earlier version has started it. Raises StartRefused."""
+        """Whether this agent has ever completed a start, so that other agents may rely on its votes.
+
+        False if only an older version has started it. Raises StartRefused.
+        """
         kept = self._read()
         return kept is not None and kept.started is True
 
     def mark_started(self) -> None:
-        """Note that the agent has started completely: from now on a missing file is damage. The note is durable when
-        this returns. Raises OSError, StartRefused."""
+        """Durably record that the agent has completed a start.
+
+        From now on, a missing file counts as damage. Raises OSError, StartRefused.
+        """
         kept = self._read()
         if kept is not None and kept.started is not True:
             self._replace(msgspec.structs.replace(kept, started=True))
 
     def rename(self, identity: Identity) -> Identity:
-        """Take a new identity, after an adoption or a salvage. The old file stays as node.json.old-1, -2, ... Raises
-        StartRefused."""
+        """Replace the identity after an adoption or a salvage.
+
+        The old file is kept as node.json.old-N. Raises StartRefused.
+        """
         kept = next(name for n in count(1) if not (name := self.path / f"{NODE_FILE}.old-{n}").exists())
         try:
             kept.hardlink_to(self.path / NODE_FILE)
@@ -179,7 +193,7 @@ class DataDirectory:
         return self._write(identity)
 
     def close(self) -> None:
-        """Let another agent have the folder. May be called twice."""
+        """Release the lock on the directory. Idempotent."""
         if self._lock >= 0:
             os.close(self._lock)
             self._lock = -1
@@ -189,7 +203,8 @@ class DataDirectory:
         if NODE_FILE not in names and names - BEFORE_FIRST_START:
             some = min(names - BEFORE_FIRST_START)
             raise StartRefused(
-                f"{self.path} is neither empty nor a data directory of meshcron (it holds {some!r}, but no {NODE_FILE})"
+                f"{self.path} is neither empty nor a data directory of meshcron (it contains {some!r}, but no "
+                f"{NODE_FILE})"
             )
 
     def _flock(self) -> int:
@@ -217,9 +232,9 @@ class DataDirectory:
         except OSError as error:
             raise StartRefused(words(error, path)) from error
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise StartRefused(f"{path} is garbled ({error}). {_GARBLED_HINT}") from None
+            raise StartRefused(f"{path} is corrupt ({error}). {_GARBLED_HINT}") from None
         if kept.check != _check(kept) or not _is_identity(kept.identity):
-            raise StartRefused(f"{path} is garbled (its checksum does not match). {_GARBLED_HINT}")
+            raise StartRefused(f"{path} is corrupt (its checksum does not match). {_GARBLED_HINT}")
         return kept
 
     def _write(self, identity: Identity) -> Identity:
@@ -240,17 +255,17 @@ class DataDirectory:
     def _moved(self, kept: DirectoryPlace) -> str:
         here = self._place()
         if kept.machine_id and here.machine_id and kept.machine_id != here.machine_id:
-            return f"made on the machine with machine-id {kept.machine_id}, this one is {here.machine_id}"
+            return f"it was created on the machine with machine-id {kept.machine_id}, but this is {here.machine_id}"
         if kept.st_ino != here.st_ino:
-            return f"made as inode {kept.st_ino}, here {here.st_ino}"
+            return f"it was created as inode {kept.st_ino}, but is now inode {here.st_ino}"
         return ""
 
 
-_GARBLED_HINT = "Nothing was changed. Restore it from a backup, or set the directory aside and start with a new one."
+_GARBLED_HINT = "Nothing was changed. Restore it from a backup, or move the directory away and start with a new one."
 
 
 def machine_id() -> str:
-    """The machine id of systemd and D-Bus; "" where there is none that outlasts a reboot."""
+    """Return the content of /etc/machine-id, or "" if the machine has no ID that survives a reboot."""
     try:
         found = MACHINE_ID.read_text(encoding="ascii", errors="replace").strip()
         return "" if found == "uninitialized" or _is_in_memory(MACHINE_ID) else found
@@ -259,8 +274,11 @@ def machine_id() -> str:
 
 
 def _is_in_memory(file: Path) -> bool:
-    """Whether a file is gone after a reboot. Where /etc is read-only and has no machine-id, systemd makes one at each
-    boot, keeps it in /run and mounts it over /etc/machine-id."""
+    """Whether a file is on a memory file system, and so is lost at a reboot.
+
+    If /etc is read-only and has no machine-id, systemd generates one in /run at each boot and mounts it over
+    /etc/machine-id.
+    """
     device = file.stat().st_dev
     number = f"{os.major(device)}:{os.minor(device)}"
     for line in MOUNTS.read_text(encoding="utf-8", errors="replace").splitlines():

@@ -1,8 +1,8 @@
-"""The file `hard_state`: start number, term, vote, and how far the database had come.
+"""The file `hard_state`: the start number, the Raft term and vote, and how much the database is known to contain.
 
-It has two slots, each with a CRC and its own block, so an interrupted write spoils only one. It is written after the
-database. So a database that holds less was rolled back or damaged. A file that says less than the database is normal
-after a crash.
+The file has two slots, each with a CRC and in its own block, so an interrupted write corrupts only one. It is written
+after the database. So a database that is behind this file was rolled back or damaged, while a database that is ahead of
+it is normal after a crash.
 """
 
 from __future__ import annotations
@@ -21,10 +21,10 @@ from meshcron.files import replace_whole
 from meshcron.store.errors import damaged
 
 FORMAT = 1
-"""The format of the payload. A file of a newer format is refused."""
+"""The format version of the payload. A newer version is rejected."""
 
 SLOT_BYTES = 4096
-"""The size of a slot: a block of the file system, so that the slots never share a sector."""
+"""The size of a slot: one file system block, so that the slots never share a sector."""
 
 SLOTS = 2
 _MAGIC = b"mcstate\0"
@@ -32,25 +32,28 @@ _HEAD = struct.Struct(">8sQII")  # magic, sequence, CRC of the payload, its leng
 
 
 class HardState(Struct, frozen=True, kw_only=True):
-    """The content of the file. Start number and term only rise. `last_index` falls before a follower's log is cut."""
+    """The content of `hard_state`.
+
+    `start` and `term` never decrease. `last_index` is lowered before a follower truncates its log.
+    """
 
     format: int = FORMAT
     start: int = 0
-    """How often this agent has started; 0 = never."""
+    """How many times this agent has started."""
     term: int = 0
     voted_for: str = ""
     last_index: int = 0
-    """The log reached at least this index."""
+    """A lower bound of the last index in the Raft log."""
     wal_salts: str = ""
-    """The generation of the `-wal`: its salts in hex; "" = it held nothing."""
+    """The salts of the WAL in hex, which identify its generation. Empty if the WAL was empty."""
     wal_frames: int = 0
-    """That generation held at least this many committed frames."""
+    """A lower bound of the number of committed frames in that WAL generation."""
     settled: bool = False
-    """The agent was stopped, not killed, and the database file also holds everything from the `-wal`."""
+    """True if the agent shut down cleanly and checkpointed the whole WAL into the database file."""
 
 
 class HardStateFile:
-    """The file, open between `open` and `close`. `state` is its content."""
+    """Reads and writes the `hard_state` file, between `open` and `close`. `state` is its current content."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -59,18 +62,21 @@ class HardStateFile:
         self.state = HardState()
 
     def create(self, state: HardState | None = None) -> None:
-        """Make the file or replace it, and open it. Raises OSError."""
+        """Create or replace the file, and open it. Raises OSError."""
         replace_whole(self._path, _slot(1, state or HardState()) + _slot(2, state or HardState()))
         self.open()
 
     def open(self) -> None:
-        """Read the newer whole slot. Raises DamagedStore when neither is whole, StartRefused for a newer format."""
+        """Read the newest intact slot.
+
+        Raises DamagedStore if neither is intact, and StartRefused for a newer format.
+        """
         self.close()
         try:
-            # O_DSYNC: the write itself is the fsync, one turn without the interpreter lock instead of two.
+            # O_DSYNC makes the write itself durable, so the GIL is released once instead of twice.
             self._descriptor = os.open(self._path, os.O_RDWR | os.O_DSYNC)
         except FileNotFoundError:
-            raise damaged(self._path, "missing, though the agent has started before") from None
+            raise damaged(self._path, "missing, although the agent has started before") from None
         data = os.pread(self._descriptor, SLOTS * SLOT_BYTES, 0)
         whole = [found for n in range(SLOTS) if (found := _read_slot(data[n * SLOT_BYTES : (n + 1) * SLOT_BYTES]))]
         if not whole:
@@ -80,13 +86,13 @@ class HardStateFile:
         self.state = self._decode(payload)
 
     def write(self, state: HardState) -> None:
-        """Write `state`, which is durable when this returns. After a crash the file holds `state` or the one before.
+        """Write `state` durably. After a crash the file contains either `state` or the previous state.
 
-        Raises OSError. Then nobody knows what the file holds, and the agent must exit.
+        Raises OSError. The content of the file is then unknown, and the agent must exit.
         """
         sequence = self._sequence + 1
         if os.pwrite(self._descriptor, _slot(sequence, state), sequence % SLOTS * SLOT_BYTES) != SLOT_BYTES:
-            raise OSError(errno.EIO, f"{self._path}: a slot was written in part")
+            raise OSError(errno.EIO, f"{self._path}: a slot was only partially written")
         self._sequence = sequence
         self.state = state
 
@@ -96,7 +102,7 @@ class HardStateFile:
             self.write(state)
 
     def close(self) -> None:
-        """Let go of the file. May be called twice."""
+        """Close the file. Idempotent."""
         if self._descriptor >= 0:
             os.close(self._descriptor)
             self._descriptor = -1
@@ -126,7 +132,7 @@ def _slot(sequence: int, state: HardState) -> bytes:
 
 
 def _read_slot(data: bytes) -> tuple[int, bytes] | None:
-    """Sequence and payload of a slot; None when it is incomplete or damaged."""
+    """Return the sequence number and payload of a slot, or None if it is incomplete or damaged."""
     if len(data) < SLOT_BYTES:
         return None
     magic, sequence, crc, length = _HEAD.unpack_from(data)

@@ -1,8 +1,8 @@
-"""A checksum for every page of the database file, in a file beside it. SQLite has none and reads a flipped bit as data.
+"""Checksums of all database pages, kept in a separate file. SQLite has none, and would read a flipped bit as data.
 
-Before each checkpoint the sums of the pages in the `-wal` are written down and synced. So at every moment a page of the
-database has the sum in this file, or it also stands in the durable part of the `-wal`. SQLite reads such a page from
-the `-wal`, which has its own checksums.
+Before each checkpoint, the checksums of the pages in the WAL are written and synced. So every database page either
+matches its checksum or is also in the durable part of the WAL. SQLite reads such a page from the WAL, which has its own
+checksums.
 """
 
 from __future__ import annotations
@@ -18,25 +18,25 @@ from meshcron.store.errors import damaged
 from meshcron.store.files.wal import READ_BYTES, WalReach
 
 _MAGIC = b"mcsums1\0"
-_HEAD = struct.Struct(">8sII8sI")  # magic, page size, number of pages, and how far the `-wal` is in them: salts, frames
-_CRC = struct.Struct(">I")  # of the head and the sums, between the two
+_HEAD = struct.Struct(">8sII8sI")  # magic, page size, page count, WAL position (salts, frames)
+_CRC = struct.Struct(">I")  # of the header and the checksums; stored between them
 _BODY = _HEAD.size + _CRC.size
 _UNKNOWN = 0
-"""The sum of a page that was never written. SQLite leaves a hole where a page was freed before a checkpoint."""
+"""The checksum of a page that was never written. SQLite leaves a hole where a page was freed before a checkpoint."""
 
 
 class PageSums:
-    """The sums of one database, held in memory and written whole (4 bytes a page: 70 kB for a database of 70 MB)."""
+    """The page checksums of one database, kept in memory and saved as a whole (4 bytes per page: 70 kB for 70 MB)."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self._sums = array("I")
         self.page_bytes = 0
         self.reach = WalReach()
-        """How much of the `-wal` the sums include."""
+        """The WAL position up to which the checksums are current."""
 
     def open(self) -> None:
-        """Read the file. Raises DamagedStore when it is missing or not whole."""
+        """Load the checksum file. Raises DamagedStore if it is missing or corrupt."""
         try:
             data = self._path.read_bytes()
         except FileNotFoundError:
@@ -46,12 +46,15 @@ class PageSums:
             raise damaged(self._path, "its own checksum does not match")
         magic, self.page_bytes, count, salts, frames = _HEAD.unpack(head)
         if magic != _MAGIC or not self.page_bytes or len(body) != 4 * count:
-            raise damaged(self._path, "not a file of page sums")
+            raise damaged(self._path, "not a page checksum file")
         self.reach = WalReach(salts, frames) if frames else WalReach()
         self._sums = array("I", struct.unpack(f"<{count}I", body))
 
     def record(self, pages: Iterable[tuple[int, bytes]], reach: WalReach) -> None:
-        """Note the sums of these pages, each with its number from 1. The sums then include the `-wal` up to `reach`."""
+        """Update the checksums from (page number, content) pairs, which cover the WAL up to `reach`.
+
+        Page numbers start at 1.
+        """
         self.reach = reach
         for number, image in pages:
             self.page_bytes = len(image)
@@ -60,16 +63,17 @@ class PageSums:
             self._sums[number - 1] = _sum(image)
 
     def save(self) -> None:
-        """Write the file. The sums are durable when this returns. Raises OSError."""
+        """Write the checksums to their file durably. Raises OSError."""
         body = struct.pack(f"<{len(self._sums)}I", *self._sums)
         salts = self.reach.salts or bytes(8)
         head = _HEAD.pack(_MAGIC, self.page_bytes, len(self._sums), salts, self.reach.frames)
         replace_whole(self._path, head + _CRC.pack(zlib.crc32(body, zlib.crc32(head))) + body)
 
     def wrong_pages(self, database: Path, hidden: Container[int]) -> list[int]:
-        """The pages of the database that do not match their sum, without those `hidden` by the `-wal`. Raises OSError.
+        """Return the numbers of the pages that do not match their checksum, except those in `hidden`, which the WAL
+        supersedes.
 
-        2 us a page: a database of 270 MB takes 0.15 s once it is in the page cache.
+        This takes 2 us per page, or 0.15 s for a cached database of 270 MB. Raises OSError.
         """
         return [number for number in self._differing(database) if number not in hidden]
 
@@ -83,7 +87,10 @@ class PageSums:
 
 
 def pages_of(database: Path, page_bytes: int) -> Iterator[tuple[int, bytes]]:
-    """The pages of a database that nobody has open, each with its number from 1, for `record`. Raises OSError."""
+    """Yield (page number, content) for each page of a database that is not open.
+
+    Page numbers start at 1. Raises OSError.
+    """
     with database.open("rb", buffering=READ_BYTES) as file:
         yield from enumerate(iter(lambda: file.read(page_bytes), b""), start=1)
 

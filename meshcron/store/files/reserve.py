@@ -1,4 +1,4 @@
-"""Disk space that is kept free, so that an agent can still record its runs when the disk is full."""
+"""Reserves disk space, so that an agent can still record its runs when the disk is full."""
 
 from __future__ import annotations
 
@@ -9,22 +9,24 @@ from pathlib import Path
 from meshcron.files import PRIVATE_FILE_MODE
 
 RESERVE_BYTES = 8 * 1024 * 1024
-"""Enough to record some ten thousand changes of executions."""
+"""The size of the reserve: enough to record about ten thousand execution updates."""
 
 ROOM_FACTOR = 4
-"""The reserve is made only if this many times its size is free, so that it does not fill the disk itself."""
+"""The reserve is created only if this many times its size is free, so that it does not fill the disk itself."""
 
 
 class Reserve:
-    """A file of real blocks. `held` says whether it is there."""
+    """A preallocated file that is deleted when the disk is full. `held` is True while the file exists."""
 
     def __init__(self, path: Path) -> None:
         self._path = path
         self.held = False
 
     def fill(self) -> bool:
-        """Make the file if there is enough space. True: the file is there. Raises OSError for anything but a full
-        disk."""
+        """Create the file if there is enough space, and return whether it exists.
+
+        Raises OSError, except for a full disk.
+        """
         self.held = self._path.exists() and self._path.stat().st_size == RESERVE_BYTES
         if not self.held and self._room():
             descriptor = os.open(self._path, os.O_WRONLY | os.O_CREAT, PRIVATE_FILE_MODE)
@@ -40,7 +42,7 @@ class Reserve:
         return self.held
 
     def release(self) -> bool:
-        """Delete the file to free its space. False: there was no file. Raises OSError."""
+        """Delete the file to free its space. Returns False if there was no file. Raises OSError."""
         if not self.held:
             return False
         self._path.unlink()

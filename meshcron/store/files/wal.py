@@ -1,8 +1,8 @@
-"""SQLite's `-wal` file: what it durably holds after a stop, and how far it reaches while an agent writes.
+"""Parses SQLite's write-ahead log (WAL): its durable content at startup, and its commit position while the agent runs.
 
-SQLite stops at the first bad frame: one flipped bit drops every commit after it, and nothing reports it. So `scan`
-reads the file before SQLite does. Each commit is on the disk before the next one begins. So a bad frame with a later
-transaction behind it is damage. A bad frame in the last transaction is a write that a crash interrupted.
+SQLite stops at the first bad frame: one flipped bit silently drops every later commit. So `scan` reads the file before
+SQLite does. Each commit is on disk before the next one begins. So a bad frame followed by a later transaction is
+damage, while a bad frame in the last transaction is a write that a crash interrupted.
 
 Formats: https://www.sqlite.org/fileformat2.html#walformat, https://www.sqlite.org/walformat.html.
 """
@@ -22,11 +22,11 @@ from msgspec import Struct
 WAL_HEADER_BYTES = 32
 FRAME_HEADER_BYTES = 24
 PAGE_BYTES_MIN = 512
-"""The smallest page SQLite knows."""
+"""The smallest page size that SQLite supports."""
 READ_BYTES = 1 << 20
-"""How much of a file is read at a time."""
+"""The buffer size for reading files."""
 
-_MAGIC = 0x377F0682  # the lowest bit says in which byte order the checksums read their words
+_MAGIC = 0x377F0682  # the lowest bit selects the byte order of the checksums
 _VERSION = 3007000
 _HEADER = struct.Struct(">IIII8sII")  # magic, version, page size, checkpoint number, salts, checksum
 _FRAME = struct.Struct(">II8sII")  # page number, pages of the database after a commit (else 0), salts, checksum
@@ -38,27 +38,27 @@ _INDEX = struct.Struct("=I8xBxHI12x8s8x")  # of the `-shm`, twice: version, init
 
 
 class WalScan(Struct, frozen=True, kw_only=True):
-    """What a scan found. The durable part of the file ends with a commit."""
+    """The result of scanning a WAL file. Its durable part ends with the last complete commit."""
 
     salts: bytes = b""
-    """The generation: SQLite changes it whenever it begins the file anew. Empty = the file holds nothing."""
+    """The salts, which identify the WAL's generation: SQLite changes them at each restart. Empty for an empty WAL."""
     frames: int = 0
-    """How many frames are durable."""
+    """The number of durable frames."""
     size: int = 0
-    """How many bytes of the file they take, with its header."""
+    """The size of the durable part in bytes, including the header."""
     pages: frozenset[int] = frozenset()
-    """The numbers of the pages in these frames."""
+    """The numbers of the database pages in the durable frames."""
     damage: str = ""
-    """Why durable frames are missing; empty = none is."""
+    """A description of the damage if durable frames are lost, otherwise empty."""
 
 
 def scan(path: Path) -> WalScan:
-    """Read the whole file and change nothing. Raises OSError."""
+    """Verify a WAL file without modifying it, and return its durable content. Raises OSError."""
     try:
         with path.open("rb", buffering=READ_BYTES) as file:
             head = file.read(WAL_HEADER_BYTES)
             if len(head) < WAL_HEADER_BYTES:
-                return WalScan()  # a crash while SQLite made it: the header is durable before the first frame
+                return WalScan()  # a crash during creation: the header is durable before the first frame
             header = WalHeader.read(head)
             if header is not None:
                 return _scan_frames(file, header)
@@ -68,7 +68,7 @@ def scan(path: Path) -> WalScan:
 
 
 class WalHeader(Struct, frozen=True):
-    """The first 32 bytes, which say how to read the rest."""
+    """The 32-byte header of a WAL file."""
 
     page_bytes: int
     salts: bytes
@@ -78,7 +78,7 @@ class WalHeader(Struct, frozen=True):
 
     @staticmethod
     def read(head: bytes) -> WalHeader | None:
-        """The header, or None where these bytes are not a whole one."""
+        """Parse a header. Returns None if it is incomplete or invalid."""
         if len(head) < WAL_HEADER_BYTES:
             return None
         magic, version, page_bytes, _, salts, first, second = _HEADER.unpack_from(head)
@@ -94,20 +94,20 @@ class WalHeader(Struct, frozen=True):
         return FRAME_HEADER_BYTES + self.page_bytes
 
     def frames(self, file: BinaryIO) -> Iterator[bytes]:
-        """The complete frames from the place where the file is read. Raises OSError."""
+        """Yield the complete frames from the file's current position. Raises OSError."""
         while len(frame := file.read(self.frame_bytes)) == self.frame_bytes:
             yield frame
 
     def frame_checksum(self, frame: bytes, before: tuple[int, int]) -> tuple[int, int]:
-        """The checksum a frame must carry when `before` is the checksum of the frame in front of it."""
+        """Compute the expected checksum of a frame, given the checksum of the previous frame."""
         summed = frame[_SUMMED] + frame[FRAME_HEADER_BYTES:]
         return _checksum(struct.unpack(f"{self.order}{len(summed) // 4}I", summed), before)
 
 
 def images(path: Path, frames: int) -> Iterator[tuple[int, bytes]]:
-    """Page number and page of each of the first `frames` frames, which the caller knows to be committed.
+    """Yield (page number, content) for the first `frames` frames of a WAL, which must be committed.
 
-    The last frame of a page counts. Raises OSError, and ValueError when the file is shorter.
+    A later frame supersedes an earlier one for the same page. Raises OSError, and ValueError if the file is shorter.
     """
     if not frames:
         return
@@ -118,13 +118,13 @@ def images(path: Path, frames: int) -> Iterator[tuple[int, bytes]]:
             yield _FRAME.unpack_from(frame)[0], frame[FRAME_HEADER_BYTES:]
             found += 1
     if found != frames:
-        raise ValueError(f"{path}: does not hold {frames} frames")
+        raise ValueError(f"{path}: has fewer than {frames} frames")
 
 
 def copy_repaired(path: Path, target: Path) -> None:
-    """Write a copy with corrected checksums, so that SQLite also reads the frames behind a bad one.
+    """Copy a WAL with recomputed checksums, so that SQLite also reads the frames after a bad one.
 
-    It only shows how much there was: the bad frame stays bad. Raises OSError.
+    Use the copy only to estimate how much was lost: the bad frame is still corrupt. Raises OSError.
     """
     with path.open("rb") as file, target.open("wb") as copy:
         head = file.read(WAL_HEADER_BYTES)
@@ -160,9 +160,9 @@ def _scan_frames(file: BinaryIO, header: WalHeader) -> WalScan:
 
 
 def _later_transaction(rest: Iterable[bytes], header: WalHeader, bad: int) -> str:
-    """Say what is damaged when a later transaction of this generation follows that of the bad frame.
+    """Describe the damage if a later transaction of the same WAL generation follows the bad frame. Otherwise return "".
 
-    A transaction that was rolled back leaves frames of this generation too, but no commit.
+    A transaction that was rolled back also leaves frames of this generation, but no commit.
     """
     ends = False
     for number, frame in enumerate(rest, start=bad + 1):
@@ -179,7 +179,7 @@ def _holds_anything(file: BinaryIO) -> bool:
 
 
 def _checksum(words: tuple[int, ...], before: tuple[int, int]) -> tuple[int, int]:
-    """SQLite's running sum over an even number of words, continued from `before`."""
+    """Compute SQLite's WAL checksum over an even number of 32-bit words, continuing from `before`."""
     first, second = before
     each = iter(words)
     for one, other in zip(each, each, strict=True):
@@ -189,18 +189,21 @@ def _checksum(words: tuple[int, ...], before: tuple[int, int]) -> tuple[int, int
 
 
 class WalReach(Struct, frozen=True):
-    """How far the `-wal` is committed. Neither salts nor frames: it holds nothing."""
+    """The position of the last commit in the WAL: its generation (salts) and frame count.
+
+    Both are empty for an empty WAL.
+    """
 
     salts: bytes = b""
     frames: int = 0
 
 
 class WalIndex:
-    """SQLite's index of the `-wal`, the `-shm` file, which the writer reads after each commit.
+    """Reads SQLite's WAL index (the `-shm` file), which the writer checks after each commit.
 
-    The file is mapped, because a system call lets go of the interpreter lock, and a busy loop returns it up to half a
-    millisecond later. Call `close` only after every connection to the database is closed: closing any descriptor of
-    the file drops SQLite's locks on it.
+    The file is memory-mapped, because a system call releases the GIL, and a busy event loop returns it up to 0.5 ms
+    later. Call `close` only after every database connection is closed: closing any descriptor of the file drops
+    SQLite's locks on it.
     """
 
     def __init__(self, path: Path) -> None:
@@ -214,8 +217,10 @@ class WalIndex:
         self._map = mmap.mmap(self._descriptor, 2 * _INDEX.size, access=mmap.ACCESS_READ)
 
     def reach(self) -> WalReach:
-        """What is committed at this moment. Only the thread that commits may ask. Raises ValueError when the index has
-        another format."""
+        """Return the current commit position of the WAL.
+
+        Only the writer thread may call this. Raises ValueError if the index has an unknown format.
+        """
         if self._map is None:
             raise ValueError("the index is not open")
         version, initialised, _, frames, salts = _INDEX.unpack_from(self._map)
@@ -225,7 +230,7 @@ class WalIndex:
         return WalReach(salts, frames) if frames else WalReach()
 
     def close(self) -> None:
-        """Let go of the file. May be called twice."""
+        """Unmap and close the file. Idempotent."""
         if self._map is not None:
             self._map.close()
             self._map = None

@@ -10,7 +10,9 @@ from meshcron.store.errors import damaged
 
 def test_it_names_file_fault_and_remedy() -> None:
     """In one line that an operator can act on; it is a refusal to start, so main ends with 1."""
-    error = damaged(Path("/var/lib/meshcron/database"), "page 3 is not as written")
+    error = damaged(Path("/var/lib/meshcron/database"), "page 3 is corrupt (checksum mismatch)")
     assert isinstance(error, StartRefused)
-    assert str(error).startswith("/var/lib/meshcron/database: page 3 is not as written. Nothing was changed.")
+    assert str(error).startswith(
+        "/var/lib/meshcron/database: page 3 is corrupt (checksum mismatch). Nothing was changed."
+    )
     assert "`meshcron recover --salvage`" in str(error)

@@ -18,9 +18,9 @@ PLACE = Path("/data")
     ("number", "remedy"),
     [
         (errno.ENOSPC, "free some space on its disk"),
-        (errno.EROFS, "make it writable for this user, or choose another folder with --data-dir"),
-        (errno.EIO, "the disk fails: look at the system's log"),
-        (errno.ENOTDIR, "choose another folder with --data-dir"),
+        (errno.EROFS, "make it writable for this user, or choose another directory with --data-dir"),
+        (errno.EIO, "the disk is failing: check the system log"),
+        (errno.ENOTDIR, "choose another directory with --data-dir"),
     ],
 )
 def test_an_error_of_the_system(number: int, remedy: str) -> None:
@@ -32,7 +32,7 @@ def test_an_error_of_the_system(number: int, remedy: str) -> None:
 
 def test_an_error_without_a_number() -> None:
     """Raised by a library: its text."""
-    assert words(OSError("odd"), PLACE) == "/data: odd; choose another folder with --data-dir"
+    assert words(OSError("odd"), PLACE) == "/data: odd; choose another directory with --data-dir"
 
 
 def test_a_full_database(tmp_path: Path) -> None:
@@ -49,4 +49,4 @@ def test_an_extended_code_is_of_its_kind(tmp_path: Path) -> None:
     """SQLITE_CANTOPEN_ISDIR and the like."""
     with pytest.raises(sqlite3.OperationalError) as missing:
         sqlite3.connect(f"{(tmp_path / 'd').as_uri()}?mode=ro", uri=True)
-    assert words(missing.value, PLACE).endswith("choose another folder with --data-dir")
+    assert words(missing.value, PLACE).endswith("choose another directory with --data-dir")

@@ -186,7 +186,7 @@ def test_writing_to_a_database_with_another_program_is_found(agent: Any, build: 
     other.close()
     result = outcome(agent)
     assert isinstance(result, DamagedStore)
-    assert "not as written" in str(result)
+    assert "corrupt" in str(result)
     agent.begin_anew()
 
 

@@ -109,7 +109,7 @@ def test_a_new_tail_right_behind_the_cut(connection: sqlite3.Connection, build: 
         (LogRow(9, 1, 0, b""), "gap"),
         (LogRow(7, 1, 0, b""), "chain"),
         (LogRow(5, 1, 0, b""), "chain"),
-        (LogRow(2, 1, 0, b""), "older than what is kept"),
+        (LogRow(2, 1, 0, b""), "older than the oldest stored entry"),
     ],
 )
 def test_rows_that_are_no_log_are_never_written(

@@ -103,7 +103,7 @@ def test_an_identity_alone_is_damage_once_it_has_started(agent: Any, build: Any)
     kept = {path.name: path.read_bytes() for path in agent.path.iterdir()}
     for name in kept.keys() - {"node.json"}:
         (agent.path / name).unlink()
-    with pytest.raises(DamagedStore, match="hard_state: missing, though the agent has started before"):
+    with pytest.raises(DamagedStore, match="hard_state: missing, although the agent has started before"):
         agent.look()
     assert {path.name for path in agent.path.iterdir()} == {"lock", "node.json"}
     for name, data in kept.items():
@@ -126,9 +126,9 @@ def test_a_directory_of_an_earlier_version_is_marked_at_its_next_start(agent: An
 @pytest.mark.parametrize(
     ("promise", "why"),
     [
-        ({"term": 8, "voted_for": "x"}, "term 7, this agent has voted in term 8"),
+        ({"term": 8, "voted_for": "x"}, "term 7, but this agent has voted in term 8"),
         ({"term": 7, "voted_for": "y"}, "rolled back"),
-        ({"last_index": 6}, "ends with entry 5, this agent has acknowledged 6"),
+        ({"last_index": 6}, "ends with entry 5, but this agent has acknowledged 6"),
     ],
 )
 def test_a_database_behind_its_promises_is_damage(agent: Any, build: Any, promise: dict[str, Any], why: str) -> None:
@@ -181,7 +181,7 @@ def test_the_file_may_be_behind_by_any_number_of_votes_and_never_ahead(agent: An
     honest = file.state
     for later_vote, later_term in BALLOTS[database + 1 :]:
         file.write_both(replace(honest, term=later_term, voted_for=later_vote))
-        with pytest.raises(DamagedStore, match="rolled back: it holds"):
+        with pytest.raises(DamagedStore, match="rolled back: it has"):
             agent.look()
     file.write_both(honest)
     file.close()
@@ -205,7 +205,7 @@ def test_a_vote_that_a_crash_left_in_the_database_alone_is_in_both_places_after_
     file.write_both(replace(honest, wal_frames=0))  # what else would tell
     now = (agent.path / "database-wal").read_bytes()
     (agent.path / "database-wal").write_bytes(before["database-wal"])
-    with pytest.raises(DamagedStore, match="it holds no vote in term 7, in which this agent has voted"):
+    with pytest.raises(DamagedStore, match="it has no vote in term 7, in which this agent has voted"):
         agent.look()
     (agent.path / "database-wal").write_bytes(now)
     file.write_both(honest)

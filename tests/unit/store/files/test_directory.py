@@ -122,7 +122,7 @@ def test_another_machine_is_refused(data: DataDirectory) -> None:
     """The disk of one machine, put into another."""
     data.identity(who("a"))
     again = reopened(data, "machine-2")
-    with pytest.raises(StartRefused, match="machine-id machine-1, this one is machine-2"):
+    with pytest.raises(StartRefused, match="machine-id machine-1, but this is machine-2"):
         again.identity(never)
     again.close()
 
