@@ -30,8 +30,8 @@ def prepare(
 ) -> Callable[[], None]:
     """Write `agent.json` under a temporary name, and return a function that renames it into place.
 
-    The rename needs no more disk space. Both steps raise OSError. `url`, `tls_cert` and `api_names` belong to the
-    agent's API. Only the fingerprint and the source of `key` are written. `config` is `Reload.report`.
+    The rename needs no more disk space. Both steps raise OSError. `url`, `tls_cert` and `api_names` describe the
+    agent's API. Only the fingerprint and the source of `key` are written. `config` is the result of `Reload.report`.
     """
     record: dict[str, object] = {
         "pid": os.getpid(),
@@ -53,7 +53,7 @@ def prepare(
 
 
 def update_config(folder: Path, config: Mapping[str, object]) -> None:
-    """Replace the configuration in `agent.json`, once this process has written the file. Raises OSError."""
+    """Update the configuration in `agent.json`, if this process has already written the file. Raises OSError."""
     _update(folder, {"config": config})
 
 
@@ -69,7 +69,10 @@ def _text(record: Mapping[str, object]) -> str:
 
 
 def update_key(folder: Path, key: FoundKey) -> None:
-    """Record a new cluster key in `agent.json`, once this process has written the file. Raises OSError."""
+    """Record a new cluster key's fingerprint in `agent.json`, if this process has already written the file.
+
+    Raises OSError.
+    """
     _update(folder, _key_fields(key))
 
 
@@ -82,7 +85,7 @@ def _key_fields(key: FoundKey) -> dict[str, str]:
 
 
 def certificate_sha256(chain: Path) -> str:
-    """The fingerprint of the first certificate of a PEM file, which is the server's own. Raises OSError."""
+    """Return the SHA-256 fingerprint of the first certificate in a PEM chain, which is the server's. Raises OSError."""
     text = chain.read_text(encoding="utf-8", errors="replace")
     first = text[text.index(ssl.PEM_HEADER) : text.index(ssl.PEM_FOOTER) + len(ssl.PEM_FOOTER)]
     return hashlib.sha256(ssl.PEM_cert_to_DER_cert(first)).hexdigest()

@@ -1,7 +1,6 @@
 """Creates an agent's credentials: its identity, the cluster key, the admin token and the local token.
 
-The local token is for the command line on the agent's machine. This module also saves a cluster key
-that the agent was given.
+The local token is for the CLI on the agent's machine. This module also saves a cluster key that the agent was given.
 """
 
 from __future__ import annotations
@@ -30,12 +29,12 @@ log = structlog.get_logger("meshcron")
 
 
 def local_token(folder: Path, node_id: str, wall_us: int) -> Token:
-    """This agent's own token: read from its file, or made there. Valid only on this agent."""
+    """Read or create this agent's local API token, which is valid only on this agent."""
     return _token(folder / LOCAL_FILE, f"local-{node_id[:12]}", f"local {node_id[:12]}", node_id, wall_us)
 
 
 def admin_token(folder: Path, wall_us: int) -> Token:
-    """The cluster's first token, made at formation."""
+    """Read or create the admin token, the first token of a newly formed cluster."""
     return _token(folder / ADMIN_FILE, "admin", "admin", "", wall_us)
 
 
@@ -49,19 +48,20 @@ def _token(file: Path, id_: str, name: str, node_id: str, wall_us: int) -> Token
 
 
 def random_id() -> str:
-    """128 random bits in hex: a node id, a cluster id."""
+    """Return 128 random bits in hex, for use as a node ID or cluster ID."""
     return secrets.token_hex(16)
 
 
 def new_key() -> ClusterKey:
-    """A fresh cluster key."""
+    """Generate a random cluster key."""
     return ClusterKey(secrets.token_bytes(32))
 
 
 def refuse_new_key(folder: Path, *, joins: bool) -> None:
-    """Raise StartRefused if the agent must not create a key: it had one before, or it `joins` a cluster.
+    """Raise StartRefused if the agent must not generate a cluster key, because it had one before or `join` is
+    configured.
 
-    With a new key the agent would stay alone for ever, and still say "ready".
+    With a new key the agent would report "ready" but never find its cluster.
     """
     if joins:
         why = "`join` names a cluster, but the cluster key is missing"
@@ -76,9 +76,9 @@ def refuse_new_key(folder: Path, *, joins: bool) -> None:
 
 
 def _has_had_a_key(folder: Path) -> bool:
-    """Whether an earlier start had a key.
+    """Whether an earlier start in this data directory had a cluster key.
 
-    A start creates the local token once it has a key. node.json alone proves nothing: the first start may have died
+    A start creates the local token once it has a key. node.json alone proves nothing: the first start may have crashed
     before that step. Adoption, salvage and quarantine remove the token, but leave the old node.json.
     """
     return (folder / LOCAL_FILE).exists() or any(folder.glob(f"{NODE_FILE}.old-*"))
@@ -87,8 +87,8 @@ def _has_had_a_key(folder: Path) -> bool:
 def keep_key(found: FoundKey, folder: Path) -> None:
     """Save a key from MESHCRON_KEY, so that the next start works without the variable. Raises OSError.
 
-    If a different key is already saved, it stays, and a warning says which key is used. Another warning is logged if
-    all users can read the key.
+    If a different key is already saved, it is kept, and a warning says which key is used. Another warning is logged if
+    the key file is world-readable.
     """
     file = folder / FILE_NAME
     if _all_can_read(found, folder):
@@ -108,7 +108,10 @@ def keep_key(found: FoundKey, folder: Path) -> None:
 
 
 def _all_can_read(found: FoundKey, folder: Path) -> bool:
-    """Whether every user can read the key's file. A file in the data directory is safe: that folder is private."""
+    """Whether the key file is world-readable.
+
+    A file in the data directory is not, because that directory is private.
+    """
     file = Path(found.source)
     return found.source != VARIABLE and file.parent != folder and bool(file.stat().st_mode & stat.S_IROTH)
 
@@ -121,7 +124,7 @@ def _holds(file: Path, key: ClusterKey) -> bool:
 
 
 def new_identity() -> Identity:
-    """A random node id and CURVE pair."""
+    """Generate an agent identity with a random node ID and CURVE key pair."""
     pair = new_curve_pair()
     return Identity(
         node_id=random_id(),
@@ -132,7 +135,10 @@ def new_identity() -> Identity:
 
 
 def invitation(key: ClusterKey, folder: Path, *, to_terminal: bool) -> str:
-    """The command that joins a second machine. Only a terminal gets the key: a file or a journal would keep it."""
+    """Return the hint that shows how to add a second machine.
+
+    It contains the key only on a terminal, because a log would store it.
+    """
     if to_terminal:
         return f"on another machine: MESHCRON_KEY={key.text} meshcron up"
     show = f"meshcron key show --secret --data-dir {shlex.quote(str(folder))}"
@@ -140,13 +146,15 @@ def invitation(key: ClusterKey, folder: Path, *, to_terminal: bool) -> str:
 
 
 def write_private(file: Path, text: str) -> None:
-    """Replace a file as a whole, readable by its owner alone."""
+    """Atomically replace a file with one that only its owner can read. Raises OSError."""
     prepare_private(file, text)()
 
 
 def prepare_private(file: Path, text: str) -> Callable[[], None]:
-    """Write a private file in two steps. This step takes the disk space. The returned function puts the file in its
-    place. Both raise OSError."""
+    """Write a private temporary file, and return a function that renames it to `file`.
+
+    Only the first step needs disk space. Both raise OSError.
+    """
     fresh = file.with_name(file.name + ".new")
     descriptor = os.open(fresh, os.O_WRONLY | os.O_CREAT | os.O_TRUNC, 0o600)
     with os.fdopen(descriptor, "w", encoding="utf-8") as stream:
@@ -158,7 +166,7 @@ def prepare_private(file: Path, text: str) -> Callable[[], None]:
         fresh.rename(file)
         folder = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(folder)  # else a power cut may bring the old one back
+            os.fsync(folder)  # otherwise a power loss may restore the old file
         finally:
             os.close(folder)
 

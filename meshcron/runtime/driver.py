@@ -2,8 +2,8 @@
 
 Rows to persist go to the writer thread. An effect marked `after=n` waits here until write n is durable.
 
-A bug, such as a failed assertion in the core, ends the agent, because memory and disk may differ by then. The next
-start continues from the disk, as after a kill.
+A bug, such as a failed assertion in the core, stops the agent, because memory and disk may be inconsistent by then. The
+next start continues from the disk, as after a crash.
 """
 
 from __future__ import annotations
@@ -39,25 +39,33 @@ from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.messages import GateMessage, Hello, Message
 from meshcron.formats.rows import Row
 
-ENDING = "this agent is ending; ask another one"
+ENDING = "this agent is shutting down; try another one"
 
 OF_ONE_PROCESS = (effects.StartProcess, effects.AdoptProcess, effects.SignalProcess, effects.ForgetProcess)
-"""Effects that concern only one process. An OSError in them (no descriptor, a full disk) does not end the agent."""
+"""Effects that concern only one job process. An OSError in them, such as a full disk, does not stop the agent."""
 
 DurableCallback = Callable[[Sequence[Row]], None]
-"""A callback for the rows of a catalog write that has become durable. It gets no rows after a snapshot install."""
+"""A callback that receives the rows of each catalog write once it is durable.
+
+After a snapshot install it receives no rows.
+"""
 
 Deliverer = Callable[[Notification, Receiver], None]
-"""Begins to send a notification, and returns at once. It gives the driver the event Delivered when the receiver has
-answered, and also when the receiver cannot be reached."""
+"""A function that starts sending a notification and returns at once.
+
+It later passes a Delivered event to the driver, whether or not the delivery succeeded.
+"""
 
 NO_DELIVERER = "this agent cannot send notifications"
 
 CHANGES_PER_TURN = 64
-"""The most process events in one turn, about 5 ms of work. Messages that keep the leader in office go in between."""
+"""Maximum number of process events per event loop iteration, about 5 ms of work.
+
+The limit lets the messages that renew the leader's lease through.
+"""
 
 FINISH_SECONDS = 5.0
-"""How long a stopping agent waits for the disk, so that it can start the last processes."""
+"""How long a stopping agent waits for pending writes, so that it can start the processes that depend on them."""
 
 FINISH_LOOK_SECONDS = 0.002
 
@@ -65,7 +73,10 @@ log = structlog.get_logger("meshcron")
 
 
 def now() -> Instant:
-    """Both clocks of this machine: CLOCK_BOOTTIME counts suspension, unlike the loop's own clock."""
+    """Read the boot clock and the wall clock.
+
+    Unlike the event loop's clock, CLOCK_BOOTTIME keeps counting during suspend.
+    """
     return Instant(time.clock_gettime_ns(time.CLOCK_BOOTTIME) // 1000, wall_clock_us())
 
 
@@ -75,12 +86,12 @@ def wall_clock_us() -> int:
 
 
 def monotonic_seconds() -> float:
-    """A clock for intervals."""
+    """Read the monotonic clock, for measuring intervals."""
     return time.monotonic()
 
 
 class RowWriter(Protocol):
-    """Makes rows durable in the order given, and says so by `Driver.persisted`."""
+    """Writes rows durably in the order of submission, and reports progress through `Driver.persisted`."""
 
     def submit(self, n: int, rows: tuple[Row, ...]) -> None: ...
 
@@ -98,7 +109,7 @@ class Network(Protocol):
 
 
 class ProcessControl(Protocol):
-    """Runs commands."""
+    """The operations that the driver needs to start, signal and track job processes."""
 
     def launch(self, launch: Launch) -> None: ...
     def adopt(self, execution_id: str, pid: int, process_start: int, memory_bytes: int, rebooted: bool) -> None: ...
@@ -107,7 +118,7 @@ class ProcessControl(Protocol):
 
 
 class Driver:
-    """Runs one core on the event loop."""
+    """Runs the core on the event loop: passes events to it and performs its effects."""
 
     def __init__(
         self,
@@ -134,7 +145,7 @@ class Driver:
         self._setting = False
         self._inbox: deque[Event] = deque()
         self._changes: deque[ProcessEvent] = deque()
-        """What happened to processes, for the next turn of the loop."""
+        """Process events that wait for the next event loop iteration."""
         self._handling = False
         self._durable = 0
         self._showing: deque[tuple[int, int, Sequence[Row]]] = deque()
@@ -142,7 +153,7 @@ class Driver:
         self._on_shown: DurableCallback | None = None
         self._deliverer: Deliverer | None = None
         self.index_on_disk = agent.state.applied[0]
-        """The index of the last log entry that readers of the database see."""
+        """The index of the last log entry whose effects are visible to readers of the database."""
         self._held: deque[Effect] = deque()
         self._answers: dict[str, asyncio.Future[object]] = {}
         self._closed = False
@@ -151,26 +162,26 @@ class Driver:
         self._leader = ""
 
     def start(self) -> None:
-        """Begin; needs the running loop."""
+        """Start the core. Must be called on the running event loop."""
         self._loop = asyncio.get_running_loop()
         self._guarded(lambda: self._perform(self._agent.start(self._now())))
         self._drain()
 
     def close(self) -> None:
-        """Stop handling events. Open calls are answered with OutcomeUnknown."""
+        """Stop handling events. Pending proposals complete with OutcomeUnknown."""
         self._closed = True
         if self._timer:
             self._timer.cancel()
         for answer in self._answers.values():
             if not answer.done():
                 # The write may be in the log already, and other agents may commit it.
-                answer.set_result(OutcomeUnknown("this agent is ending; the write may still take effect"))
+                answer.set_result(OutcomeUnknown("this agent is shutting down; the write may still take effect"))
 
     async def finish(self) -> None:
-        """Close, and wait until the pending processes are started.
+        """Close the driver, and wait until the pending job processes have been started.
 
-        The disk already records them as starting, or will in a moment. If they were not started, the agent would report
-        them as lost after its restart.
+        The database already records them as starting, or will in a moment. If they were not started, the agent would
+        report them as lost after its restart.
         """
         if self._closed:
             return
@@ -181,7 +192,7 @@ class Driver:
 
         self._finishing = True
         until = self._loop.time() + FINISH_SECONDS
-        while self._loop.time() < until and any_start():  # noqa: ASYNC110 - an agent does this once, for a moment
+        while self._loop.time() < until and any_start():  # noqa: ASYNC110 - brief, and only at shutdown
             await asyncio.sleep(FINISH_LOOK_SECONDS)
         self._finishing = False
 
@@ -193,11 +204,13 @@ class Driver:
         """Set the function that sends notifications. Until then each attempt fails, and the core retries it."""
         self._deliverer = deliverer
 
-    # events in
+    # Incoming events
 
     def handle(self, event: Event) -> None:
-        """Give the core an event, now or right after the one it is handling. What happened to processes is gathered
-        until the next turn of the loop."""
+        """Pass an event to the core, immediately or after the event in progress.
+
+        Process events are batched until the next event loop iteration.
+        """
         if self._closed:
             return
         if isinstance(event, ProcessEvent):
@@ -216,17 +229,17 @@ class Driver:
         self.handle(ProcessesChanged(tuple(some)))
 
     def knocked(self, hello: Hello) -> GateMessage:
-        """Answer a Hello at our gate at once, and pass it to the core as an event."""
+        """Respond to a join request immediately, and also pass it to the core as an event."""
         answer = self._agent.answer(hello, self._now())
         self.handle(HelloHeard(hello))
         return answer
 
     def can_vote(self, node_id: str) -> bool:
-        """Whether this member may hold the log, so that its messages about the log are trusted."""
+        """Whether a member may be a replica, so that its messages about the log are trusted."""
         return self._agent.can_vote(node_id)
 
     def persisted(self, n: int) -> None:
-        """Called by the writer: all writes up to n are durable."""
+        """Handle the writer's report that all writes up to number `n` are durable."""
         self._durable = max(self._durable, n)
         shown = []
         while self._showing and self._showing[0][0] <= n:
@@ -240,8 +253,10 @@ class Driver:
                 self._on_shown(rows)
 
     async def propose(self, command: Command, key: str = "") -> object:
-        """Ask for a change; returns the outcome, which may be one of our errors. The same `key` within ten minutes gets
-        the first answer, whichever agent leads by then."""
+        """Propose a change, and return its outcome, which may be a MeshcronError instance.
+
+        Repeating an idempotency `key` within ten minutes returns the first outcome, even if the leader has changed.
+        """
         if self._closed:
             return NoLeader(ENDING)
         call_id = secrets.token_hex(8)
@@ -250,7 +265,7 @@ class Driver:
         self.handle(Proposed(call_id, command, key))
         return await asyncio.shield(answer)
 
-    # the loop
+    # Event processing
 
     def _drain(self) -> None:
         """Handle the events in the inbox, then update the timer."""
@@ -258,7 +273,7 @@ class Driver:
             return
         self._guarded(self._handle_all)
         if not self._setting:
-            # Set the timer only once per turn of the loop: no timer fires before the turn is over.
+            # Set the timer only once per event loop iteration: no timer can fire before the iteration ends.
             self._setting = True
             self._loop.call_soon(self._guarded, self._set_timer)
 
@@ -273,21 +288,21 @@ class Driver:
             self._network.led_by(leader)
 
     def _guarded(self, work: Callable[[], None]) -> None:
-        """Run `work`, and queue new events meanwhile. Any exception ends the agent."""
+        """Run `work`, queueing any events that arrive meanwhile. An exception stops the agent."""
         self._handling = True
         try:
             work()
-        except Exception as error:  # noqa: BLE001 whatever it is, memory and disk may differ by now
+        except Exception as error:  # noqa: BLE001 - after any error, memory and disk may be inconsistent
             self._fail(error)
         finally:
             self._handling = False
 
     def _fail(self, error: Exception) -> None:
-        """Log a bug and end the process. Nothing more is handled, written or sent."""
+        """Log an internal error and stop the agent. Nothing more is handled, written or sent."""
         what = f"{type(error).__name__}: {' '.join(str(error).split())}"
-        log.error("a defect of meshcron, please report it", exc_info=error)
+        log.error("internal error in meshcron, please report it", exc_info=error)
         self.close()
-        self._on_halt(f"a defect: {what}; the agent ends, jobs go on")
+        self._on_halt(f"internal error: {what}; the agent exits, jobs keep running")
 
     def _set_timer(self) -> None:
         self._setting = False
@@ -303,7 +318,7 @@ class Driver:
         self._timer = None
         self.handle(Woke())
 
-    # effects out
+    # Outgoing effects
 
     def _perform(self, wanted: list[Effect]) -> None:
         for effect in wanted:
@@ -314,7 +329,7 @@ class Driver:
                 self._do(effect)
 
     def _release(self) -> None:
-        """Perform the held effects whose write is durable, in order. Their `after` numbers never fall."""
+        """Perform, in order, the deferred effects whose write is now durable. Their `after` numbers never decrease."""
         while self._held and getattr(self._held[0], "after", 0) <= self._durable:
             self._do(self._held.popleft())
 
@@ -329,9 +344,9 @@ class Driver:
         except OSError:
             if not isinstance(effect, OF_ONE_PROCESS):
                 raise
-            log.exception("the system refused an action on a process", effect=type(effect).__name__)
+            log.exception("a system call for a job process failed", effect=type(effect).__name__)
 
-    def _act(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one arm a kind of effect
+    def _act(self, effect: Effect) -> None:  # noqa: C901, PLR0912 - one case per effect type
         match effect:
             case effects.Persist():
                 if effect.applied_index:

@@ -1,4 +1,4 @@
-"""Encrypts the receivers that were stored before the cluster spoke protocol 4."""
+"""Encrypts the credentials of receivers that were stored before the cluster upgraded to protocol 4."""
 
 from __future__ import annotations
 
@@ -11,13 +11,16 @@ from meshcron.runtime.tasks import next_look
 from meshcron.service.keyring import Keyring
 
 LOOK_SECONDS = 1.0
-"""How often the agent checks. The check reads only memory."""
+"""The interval between checks for unencrypted receivers. A check needs no I/O."""
 
 log = structlog.get_logger("meshcron")
 
 
 async def keep_receivers_encrypted(agent: Agent, keyring: Keyring) -> None:
-    """Runs until it is cancelled. Only the leader writes; the next leader finishes what is left."""
+    """Encrypt any plain-text receivers whenever this agent is the leader.
+
+    Runs until cancelled; a new leader finishes what is left.
+    """
     last_error = ""
     while True:
         await next_look(LOOK_SECONDS)

@@ -17,15 +17,15 @@ from meshcron import systemd
 STDOUT_FD = 1
 STDERR_FD = 2
 
-NOTICE = "this log could not be written for a while"
-"""Logged with the number of lost lines once the log is writable again."""
+NOTICE = "some log lines could not be written"
+"""The message that is logged, with the number of lost lines, once the log is writable again."""
 
 
 class LogFile:
     """A log destination that never blocks.
 
-    A line that cannot be written at once is dropped: nobody reads the pipe, the terminal is closed, or the disk is
-    full. Losing lines is better than losing leadership over a blocked log.
+    A line that cannot be written at once is dropped, for example if the pipe is full, the terminal is closed, or the
+    disk is full. Losing lines is better than losing leadership because of a blocked log.
     """
 
     def __init__(self, fd: int = STDERR_FD, notice: Callable[[int], str] | None = None) -> None:
@@ -43,7 +43,7 @@ class LogFile:
 
         Nothing is buffered, so a failure leaves no data behind that could fail again.
         """
-        with self._alone:  # or two threads would count on the same free space in a pipe
+        with self._alone:  # otherwise two threads would rely on the same free space in a pipe
             if self._lost and self._notice and self._takes_more() and self._written(self._notice(self._lost)):
                 self._lost = 0
             if not self._written(text):
@@ -51,7 +51,7 @@ class LogFile:
         return len(text)
 
     def flush(self) -> None:
-        """Nothing to do: see `write`."""
+        """Do nothing, because `write` does not buffer."""
 
     def _written(self, text: str) -> bool:
         data = left = b"\n" * self._cut + text.encode("utf-8", "backslashreplace")
@@ -71,11 +71,11 @@ class LogFile:
 def without_waiting(fd: int) -> int:
     """Reopen a terminal as non-blocking; return any other `fd` unchanged.
 
-    A terminal counts as writable with space for one character, and then blocks on the rest of the line.
+    A terminal polls as writable when it has space for one character, and would then block on the rest of the line.
     """
     try:
         return os.open(os.ttyname(fd), os.O_WRONLY | os.O_NOCTTY | os.O_NONBLOCK | os.O_CLOEXEC)
-    except OSError:  # no terminal, or another user's
+    except OSError:  # not a terminal, or another user's terminal
         return fd
 
 
@@ -122,7 +122,7 @@ def configure_logs(level: str, form: str) -> None:
         logger_factory=structlog.WriteLoggerFactory(file),
     )
     logging.lastResort = logging.StreamHandler(file)
-    logging.lastResort.setLevel(logging.WARNING)  # as Python's own, which writes to sys.stderr
+    logging.lastResort.setLevel(logging.WARNING)  # like Python's default handler, which writes to sys.stderr
     if in_journal:
         logging.lastResort.setFormatter(_JournalFormatter())
 
@@ -136,7 +136,7 @@ def _for_journal(renderer: structlog.typing.Processor) -> structlog.typing.Proce
 
 
 class _JournalFormatter(logging.Formatter):
-    """Gives the warnings and errors of libraries their priority."""
+    """Adds the journal priority prefix to the warnings and errors that libraries log."""
 
     def format(self, record: logging.LogRecord) -> str:
         return systemd.with_priority("error" if record.levelno >= logging.ERROR else "warning", super().format(record))

@@ -24,7 +24,10 @@ from meshcron.runtime.status import AgentStatus
 log = structlog.get_logger("meshcron")
 
 READY_SECONDS = 30.0
-"""The timeout for a lone agent. It is usually ready well within a second; a longer wait means that its disk hangs."""
+"""The readiness timeout of a single-agent cluster.
+
+It is usually ready within a second; a longer wait means that its disk hangs.
+"""
 
 ANNOUNCE_SECONDS = 1.0
 """After waiting this long for other agents, the agent writes `agent.json`, although it is not ready."""
@@ -33,17 +36,17 @@ WONDER_SECONDS = 5.0
 """After this time the agent logs what it waits for. The search for a cluster takes 2 s."""
 
 READY_LOOK_SECONDS = 0.002
-"""The interval between two readiness checks."""
+"""The polling interval of the readiness check."""
 
 WAITING_LOOK_SECONDS = 0.1
-"""The interval once the agent is announced. The other agents may be away for days."""
+"""The slower polling interval after `agent.json` is written. The other agents may be offline for days."""
 
 
 class Readiness:
     """Waits for one agent to become ready."""
 
     def __init__(self, folder: Path, agent: Agent, driver: Driver, status: AgentStatus, local: Token) -> None:
-        """`local`: this agent's own token."""
+        """`local` is this agent's local API token."""
         self._folder = folder
         self._agent = agent
         self._driver = driver
@@ -53,8 +56,8 @@ class Readiness:
     async def wait(self, shutdown: Shutdown, announce: Callable[[], None]) -> None:
         """Wait until the agent is ready or shuts down. Raises StartRefused.
 
-        A lone agent waits only for its disk. A member waits for the others without a timeout. Meanwhile it calls
-        `announce`, so that users can ask what it waits for.
+        The only agent of a cluster waits just for its disk. An agent with peers waits for them without a timeout.
+        Meanwhile it calls `announce`, so that users can query what it is waiting for.
         """
         agent, began = self._agent, time.monotonic()
         asked = announced = told = told_blocked = False
@@ -77,13 +80,16 @@ class Readiness:
                     self._driver.handle(Proposed("local token", PutToken(self._local)))
                     asked = True
             if waited > READY_SECONDS and agent.stands_alone:
-                raise StartRefused(f"{self._folder}: its disk did not answer within {READY_SECONDS:g} s; look at it")
+                raise StartRefused(
+                    f"{self._folder}: the disk did not respond within {READY_SECONDS:g} s; check the disk"
+                )
             await asyncio.sleep(WAITING_LOOK_SECONDS if announced else READY_LOOK_SECONDS)
         if shutdown.failure:
             raise StartRefused(shutdown.failure)
 
     def _drop_unused_token(self) -> None:
-        """Delete the admin token that a newcomer created, if the cluster that it joined does not know the token."""
+        """Delete the admin token file that a new agent created, if the cluster that it joined does not know that
+        token."""
         file = self._folder / ADMIN_FILE
         if file.exists() and self._agent.holds_log:
             digest = hashlib.sha256(file.read_text(encoding="ascii").strip().encode()).hexdigest()

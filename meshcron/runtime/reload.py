@@ -38,7 +38,7 @@ class Reload:
             self.hang_up()
 
     def report(self) -> dict[str, object]:
-        """The configuration in use, for `meshcron config` (cli/machine/running_config.py)."""
+        """Describe the configuration in use, for `meshcron config` (cli/machine/running_config.py)."""
         return {
             "file": str(self._config.config or DEFAULT_FILE),
             "settings": dict(self._config.settings),
@@ -56,11 +56,11 @@ class Reload:
         self._reloaded()
 
     def _apply(self, tell: Tell) -> str:
-        """Returns the error, or "" if the configuration is valid."""
+        """Reload the configuration and apply its tags. Returns the error, or "" if the configuration is valid."""
         try:
             config = self._reread()
         except MeshcronError as error:
-            log.warning("the configuration is wrong, the old one holds", why=str(error))
+            log.warning("the configuration is invalid; keeping the previous one", why=str(error))
             return str(error)
         tell(dict(config.tag))
         differ = (key.name for key in KEYS.values() if self._differs(config, key.attribute))
@@ -70,7 +70,7 @@ class Reload:
         self._config = dataclasses.replace(self._config, tag=config.tag, settings=settings)
         tags = ", ".join(f"{name}={value}" for name, value in sorted(config.tag.items()))
         more = {"need_a_restart": ", ".join(need_a_start)} if need_a_start else {}
-        log.info("the configuration was read again", tags=tags, **more)
+        log.info("the configuration was reloaded", tags=tags, **more)
         return ""
 
     def _differs(self, config: Config, attribute: str) -> bool:

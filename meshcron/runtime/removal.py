@@ -1,4 +1,4 @@
-"""What `meshcron uninstall` does to the data directory of a stopped agent."""
+"""The operations of `meshcron uninstall` on the data directory of a stopped agent."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from meshcron.store.files.directory import NODE_FILE, DataDirectory, machine_id
 
 
 def set_aside(path: Path) -> Path:
-    """Set the database of a removed member aside, so that the next start joins as a new one. Returns its new place.
+    """Quarantine the database of a removed member, so that the next start joins as a new member. Returns its new path.
 
     Raises StartRefused and OSError.
     """
@@ -23,10 +23,10 @@ def set_aside(path: Path) -> Path:
 
 
 def delete(path: Path) -> None:
-    """Delete a data directory. Raises StartRefused if it is in use or holds other files, and OSError."""
+    """Delete a data directory. Raises StartRefused if it is in use or is not a data directory, and OSError."""
     with closing(DataDirectory(path, machine_id())) as directory:
         directory.lock()
-        # The node file goes last: without it, an interrupted deletion would leave a foreign directory.
+        # Delete node.json last: without it, an interrupted deletion would leave an unrecognizable directory.
         for entry in sorted(path.iterdir(), key=lambda entry: entry.name == NODE_FILE):
             if entry.is_symlink() or not entry.is_dir():
                 entry.unlink()

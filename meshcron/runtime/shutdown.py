@@ -1,4 +1,4 @@
-"""Decides how an agent ends: on a signal, on a failure, or to start over as a newcomer."""
+"""Records why an agent shuts down: a signal, a failure, or a restart with a new identity."""
 
 from __future__ import annotations
 
@@ -7,23 +7,23 @@ import os
 import signal
 
 START_OVER = -1
-"""Not an exit code: begin again as a newcomer."""
+"""A pseudo exit code that makes `main.run` restart the agent with a new identity."""
 
 
 class Shutdown:
-    """Holds the reason why the agent ends. The first reason wins. Create it while the loop runs."""
+    """Coordinates the agent's shutdown. Only the first request counts. Must be created on the running event loop."""
 
     def __init__(self, loop: asyncio.AbstractEventLoop) -> None:
         self._loop = loop
         self._code: asyncio.Future[int] = loop.create_future()
         self.failure = ""
-        """The failure that ends the agent."""
+        """The description of the failure that stops the agent, or ""."""
         self.restart_reason = ""
-        """Why the agent starts over as a newcomer."""
+        """The reason why the agent restarts with a new identity, or ""."""
 
     @property
     def decided(self) -> bool:
-        """Whether the agent is ending."""
+        """Whether a shutdown has been requested."""
         return self._code.done()
 
     async def code(self) -> int:
@@ -31,18 +31,19 @@ class Shutdown:
         return await self._code
 
     def listen(self) -> None:
-        """Make SIGTERM and SIGINT shut the agent down. May be called twice."""
+        """Install the handlers that shut the agent down on SIGTERM and SIGINT. Idempotent."""
         for number in (signal.SIGTERM, signal.SIGINT):
             self._loop.add_signal_handler(number, self._asked)
 
     def halt(self, why: str) -> None:
-        """End the agent with exit code 1 because of a failure."""
+        """Stop the agent with exit code 1 because of a failure."""
         if not self._code.done():
             self.failure = why
             self._code.set_result(1)
 
     def start_over(self, why: str) -> None:
-        """End the agent, to set its database aside (recovery/quarantine.py) and start it as a newcomer."""
+        """Stop the agent, so that its database is quarantined (recovery/quarantine.py) and it restarts with a new
+        identity."""
         if not self._code.done():
             self.restart_reason = why
             self._code.set_result(START_OVER)

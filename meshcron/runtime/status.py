@@ -1,6 +1,7 @@
-"""Describes the cluster to the API as this agent sees it: itself, every member, and whether writes are taken.
+"""Provides the API with this agent's view of the cluster: the agent itself, every member, and whether writes are
+accepted.
 
-It also says why an execution waits, and checks and explains schedules.
+It also reports why an execution is waiting, and validates and explains schedules.
 """
 
 from __future__ import annotations
@@ -43,14 +44,20 @@ from meshcron.version import version
 _PAGE = re.compile(r"(?P<scheme>https?)://(?P<host>[\w.-]*|\[[0-9a-f:.]+\]):(?P<port>[0-9]{1,5})", re.ASCII)
 
 LOOKS_MAX = 1000
-"""The most ticks and quiet times examined to find a job's next ticks. That takes some tens of milliseconds."""
+"""Maximum number of ticks and excluded periods examined to find a job's upcoming runs.
+
+That takes tens of milliseconds.
+"""
 
 WAITING_US = SECOND_US
-"""An execution counts as waiting only when it is this late. Before that, its start may be on its way to the disk."""
+"""An execution counts as waiting only when it is this late. Before that, its start may just not be written yet."""
 
 
 class AgentInfo(Struct, frozen=True, kw_only=True):
-    """What does not change while the agent runs, except for a rotation of the cluster key."""
+    """Static information about this agent.
+
+    Only `fingerprint` changes while it runs, when the cluster key is rotated.
+    """
 
     node_id: str
     name: str
@@ -64,7 +71,10 @@ class AgentInfo(Struct, frozen=True, kw_only=True):
 
 
 def _url(profile: Profile) -> str:
-    """The URL of an agent's web page; "" if others cannot reach it. A member may send any text, so it is checked."""
+    """Return the URL of an agent's web UI, or "" if other machines cannot reach it.
+
+    The profile is untrusted, so the URL is validated.
+    """
     found = _PAGE.fullmatch(profile.page)
     if found is None:
         return ""
@@ -77,11 +87,12 @@ def _ports(endpoint: Endpoint, *, mesh: bool, pub: bool) -> str:
 
 
 def host_attributes(host: str, run_as: Sequence[str] = ()) -> dict[str, str]:
-    """The machine facts that jobs can select besides tags.
+    """Return the built-in tags (`meshcron.*`) by which jobs can select this machine.
 
-    `run_as`: the users that jobs may run as, besides the agent's own.
+    `run_as` lists the users that jobs may run as, besides the agent's own.
     """
-    users = ",".join(name for name in run_as if "," not in name)  # no user has a comma, and it would read as two
+    # A name with a comma is invalid, and would read as two.
+    users = ",".join(name for name in run_as if "," not in name)
     return {
         "meshcron.user": user_name(os.geteuid()),
         **({"meshcron.run_as": users} if users else {}),
@@ -92,7 +103,7 @@ def host_attributes(host: str, run_as: Sequence[str] = ()) -> dict[str, str]:
 
 
 def user_name(uid: int) -> str:
-    """The name of a user, or the number of one that has none."""
+    """Return the user name for a UID, or the number if it has no name."""
     try:
         return pwd.getpwuid(uid).pw_name
     except KeyError:
@@ -100,7 +111,7 @@ def user_name(uid: int) -> str:
 
 
 def condition(slots: int, started_wall_us: int) -> Condition:
-    """How this agent and its machine are doing now."""
+    """Return this agent's capacity and the machine's current load."""
     try:
         load = round(os.getloadavg()[0], 2)
     except OSError:
@@ -109,11 +120,11 @@ def condition(slots: int, started_wall_us: int) -> Condition:
 
 
 def unreached(deliveries: Iterable[Delivery]) -> Iterator[str]:
-    """A warning for each receiver of notifications that did not take its last message."""
+    """Yield a warning for each receiver that did not accept its last notification."""
     failed = {one.receiver: one for one in deliveries if one.said}
     for name, one in failed.items():
         is_over = one.given_up and not one.waiting
-        what = f"the last notification to {name!r} failed" if is_over else f"nothing reaches the receiver {name!r}"
+        what = f"the last notification to {name!r} failed" if is_over else f"cannot deliver notifications to {name!r}"
         yield f"{what}: {one.said}. Try: meshcron notify test {name}"
 
 
@@ -125,7 +136,7 @@ class Disk(Protocol):
 
 
 class AgentStatus:
-    """Answers the API's status queries from the core's committed state. It changes nothing."""
+    """Serves the API's status queries from the core's committed state. It is read-only."""
 
     def __init__(
         self,
@@ -137,10 +148,10 @@ class AgentStatus:
         other_clusters: Callable[[], str] = str,
         unreached_seconds: Callable[[str], float] = lambda _: 0.0,
     ) -> None:
-        """`refused` gives the counts of refusals by (where, why).
+        """`refused` returns the counts of rejected connections and messages by (port, reason).
 
-        `disk` is the disk of the data directory. `other_clusters` gives a warning about another cluster on this
-        network, or "". `unreached_seconds` gives how long a member's mesh port has been without a connection.
+        `disk` is the disk of the data directory. `other_clusters` returns a warning about another cluster on this
+        network, or "". `unreached_seconds` returns how long a member's mesh port has been disconnected.
         """
         self._agent = agent
         self._facts = facts
@@ -152,15 +163,15 @@ class AgentStatus:
         self._calendars = CalendarReader()
 
     def change_key(self, fingerprint: str) -> None:
-        """Show the fingerprint of a new cluster key."""
+        """Update the reported fingerprint after a rotation of the cluster key."""
         self._facts = replace(self._facts, fingerprint=fingerprint)
 
     def agent_view(self) -> AgentView:
-        """This agent and its place in the cluster."""
+        """Describe this agent and its role in the cluster."""
         agent, facts = self._agent, self._facts
         names = {one.node_id: one.name for one in agent.roster()}
         beat = agent.ring.beat_of(agent.leader)
-        state = agent.state if agent.holds_log else None  # without the log, any remaining state is stale
+        state = agent.state if agent.holds_log else None  # on a non-replica, any remaining state is stale
         return AgentView(
             name=names.get(facts.node_id, facts.name),
             version=version(),
@@ -188,7 +199,7 @@ class AgentStatus:
         return tuple(AgentWarning(subject, text) for subject, texts in self._warnings() for text in texts if text)
 
     def _warnings(self) -> Iterator[tuple[Subject, Iterable[str]]]:
-        """Some texts may be ""."""
+        """Yield each subject with its warning texts, some of which may be empty."""
         yield "configuration", self._facts.warnings
         if self._disk is not None:
             yield "disk", [self._disk.warning()]
@@ -208,7 +219,7 @@ class AgentStatus:
         )
 
     def _calendars_running_out(self) -> Iterator[str]:
-        """A warning, or "", for each calendar that an enabled job uses."""
+        """For each calendar that an enabled job uses, yield a warning if its dates are running out, otherwise ""."""
         state, wall_us = self._agent.state, self._now().wall_us
         if not any(kind == "calendar" for kind, _ in state.resources):
             return
@@ -218,25 +229,26 @@ class AgentStatus:
                 yield running_out(name, calendar.body, wall_us)
 
     def page_url(self) -> str:
-        """The address of this agent's web page, without a slash at its end; "" = only its own machine reaches it."""
+        """Return the URL of this agent's web UI without a trailing slash, or "" if only its own machine can reach
+        it."""
         return _url(self._agent.known.profile())
 
     def member_views(self) -> Sequence[MemberView]:
-        """Every member, by name, as committed and as last heard here."""
+        """Describe every member, sorted by name, from the committed state and the latest heartbeats."""
         agent, now = self._agent, self._now()
         missing = None if agent.is_led(now) else agent.known.missing(now)
         return [self._member_view(one, missing, now) for one in sorted(agent.roster(), key=lambda one: one.name)]
 
     def _member_view(self, member: MemberInfo, missing: frozenset[str] | None, now: Instant) -> MemberView:
-        """`missing`: if there is no leader, the members that this agent considers failed."""
+        """Describe one member. If there is no leader, `missing` are the members that this agent considers offline."""
         agent, facts = self._agent, self._facts
         own = member.node_id == facts.node_id
         beat = agent.ring.beat_of(member.node_id)
         profile = agent.known.profile() if own else beat.profile if beat else None
         endpoint = member.endpoint
-        unheard = beat is None and agent.holds_log  # agents without the log hear few members and trust the leader
+        unheard = beat is None and agent.holds_log  # non-replicas receive few heartbeats and trust the leader
         failed = member.node_id in agent.ring.failed or unheard
-        if missing is not None:  # the last leader's verdict may be stale
+        if missing is not None:  # the last leader's view may be stale
             failed = member.node_id in missing or (failed and not agent.is_heard(member.node_id, now))
         return MemberView(
             node_id=member.node_id,
@@ -264,13 +276,13 @@ class AgentStatus:
         return (wall_us + self._agent.ring.silent_us(node_id, now.boot_us) - now.wall_us) // 1000
 
     def why_not_ready(self) -> str | None:
-        """None while this agent takes writes and can keep the outputs of jobs."""
+        """Return why this agent is not ready, or None if it accepts writes and has disk space for job output."""
         if self._disk and self._disk.is_full():
             return self._disk.warning()
         return self.why_no_writes()
 
     def why_no_writes(self) -> str | None:
-        """None while writes are taken: here, or by a leader that is connected to this agent."""
+        """Return why writes are not accepted, or None if this agent is the leader or is connected to one."""
         agent, now = self._agent, self._now()
         if agent.refused:
             return agent.refused
@@ -281,7 +293,7 @@ class AgentStatus:
         if agent.is_led(now):
             return None if agent.ring.was_reached else "this agent is connecting to the leader"
         if agent.remembers:
-            gone = "if that is gone for good, start with an empty data directory"
+            gone = "if that cluster is permanently gone, start with an empty data directory"
             return f"this agent is looking for the cluster that it was a member of; {gone}"
         if not agent.cluster:
             at = f" at {' and '.join(self._facts.join)}" if self._facts.join else ""
@@ -289,7 +301,10 @@ class AgentStatus:
         return self._without_majority(now) or "no leader at the moment"
 
     def _blocked_connection(self, now: Instant) -> str:
-        """Which connection between this agent and a live leader is missing; "" = none, or there is no such leader."""
+        """Describe a missing connection between this agent and a live leader.
+
+        Returns "" if there is none, or no such leader.
+        """
         agent, ring, own = self._agent, self._agent.ring, self._facts.node_id
         leader = self._live_leader(now)
         if leader is None:
@@ -305,7 +320,7 @@ class AgentStatus:
         return f"this machine cannot connect to the leader ({leader.name}) on {ports}"
 
     def _live_leader(self, now: Instant) -> MemberInfo | None:
-        """The member whose log entries or heartbeats show that it leads now."""
+        """Return the member whose log entries or heartbeats show that it is the current leader, if any."""
         agent = self._agent
         if agent.is_led(now):
             return agent.known.member(agent.leader)
@@ -313,7 +328,7 @@ class AgentStatus:
         return next((one for one, beat in beats if beat and beat.leader == one.node_id and one.can_vote), None)
 
     def _without_majority(self, now: Instant) -> str:
-        """A text that names the missing voters and the remedy; "" if a majority of the voters is heard."""
+        """Describe the offline voters and the remedy, or return "" if a majority of the voters is online."""
         agent, gone = self._agent, self._agent.known.missing(now)
         voters = [one for one in agent.roster() if one.voter]
         missing = [one for one in voters if one.node_id in gone]
@@ -321,23 +336,26 @@ class AgentStatus:
             return ""
         names = ", ".join(sorted(one.name for one in missing))
         silent_us = min(agent.ring.silent_us(one.node_id, now.boot_us) for one in missing)
-        remedy = "meshcron recover" if agent.holds_log else "meshcron recover on an agent that holds the log"
+        remedy = "meshcron recover" if agent.holds_log else "meshcron recover on a replica"
         return (
-            f"no majority of the voters: {names} not heard for {silent_us // SECOND_US} s; "
-            f"if they are gone for good: {remedy}"
+            f"no majority of the voters: no contact with {names} for {silent_us // SECOND_US} s; if they are "
+            f"permanently gone: {remedy}"
         )
 
     def run_counts(self, uid: int) -> RunCounts:
-        """How the runs of a job have ended since this agent started."""
+        """Return the counts of a job's run results since this agent started."""
         return self._agent.run_counts.get(uid) or RunCounts()
 
     def cluster_wall_us(self) -> int:
-        """The wall time by which ticks are due. Until a leader is heard, it is the time of this machine."""
+        """Return the cluster's wall-clock time, by which runs are due.
+
+        Until a leader is known, this is the local time.
+        """
         clock, now = self._agent.clock, self._now()
         return clock.cluster_us(now) + self._agent.state.clock[2] if clock.running else now.wall_us
 
     def why_waiting(self, execution: Execution) -> str:
-        """Why a due execution has not started; "" if it does not wait, or belongs to another agent."""
+        """Return why a due execution has not started, or "" if it is not waiting or belongs to another agent."""
         agent, slots = self._agent, self._facts.slots
         if execution.status is not Status.ARMED or execution.stop or execution.node_id != self._facts.node_id:
             return ""
@@ -347,7 +365,7 @@ class AgentStatus:
         return f"all {slots} slots of {execution.agent} are in use"
 
     def check_job(self, command: PutJob) -> None:
-        """Refuse a schedule that is wrong or never fires. Raises InvalidSchedule."""
+        """Raise InvalidSchedule if a job's schedule is invalid or never fires."""
         job, now = command.job, self._now()
         schedule = grammar.parse(
             job.schedule,
@@ -368,12 +386,12 @@ class AgentStatus:
             grammar.check_fires(schedule, now.wall_us - (job.start_deadline_us if schedule.kind == "at" else 0))
 
     def coming(self, name: str, count: int) -> tuple[int, ...]:
-        """The next ticks at which a job really runs: outside of its blackouts, calendars and pauses."""
+        """Return the times of a job's upcoming runs, excluding its blackouts, calendars and pauses."""
         state = self._agent.state.named(name)
         return self._outside_quiet_times(state, count) if state else ()
 
     def coming_of(self, job: Job, count: int) -> tuple[int, ...]:
-        """The next ticks at which a job would really run if it were stored now. Raises InvalidSchedule."""
+        """Return the times at which a job would run if it were saved now. Raises InvalidSchedule."""
         wall_us, stored = self._now().wall_us, self._agent.state.named(job.name)
         created_us = stored.created_wall_us if stored else wall_us
         tick = next_tick(job_schedule(job, created_us), job, wall_us)
@@ -395,11 +413,11 @@ class AgentStatus:
         return tuple(found)
 
     async def read_calendar(self, text: str) -> tuple[str, tuple[str, ...]]:
-        """The stored form of a calendar file, and warnings about it. Raises InvalidRequest."""
+        """Convert a calendar file into its stored form, and return that with any warnings. Raises InvalidRequest."""
         return await self._calendars.read(text, self._now().wall_us)
 
     def explain(self, schedule: str, timezone: str, name: str, count: int, *, crontab_days: bool = False) -> Explained:
-        """A schedule in words and its next ticks. Raises InvalidSchedule."""
+        """Describe a schedule in words, and list its next ticks. Raises InvalidSchedule."""
         now = self._now()
         parsed = grammar.parse(schedule, timezone=timezone, name=name, anchor_us=now.wall_us, crontab_days=crontab_days)
         found = grammar.explain(parsed, now.wall_us, count)

@@ -12,11 +12,14 @@ import structlog
 log = structlog.get_logger("meshcron")
 
 _BEGAN_SECONDS = time.monotonic()
-"""Differs for each agent, so that the agents on one machine do not all wake at once."""
+"""The phase of periodic checks.
+
+It differs for each process, so that the agents on one machine do not all wake at once.
+"""
 
 
 def seconds_to_look(every_seconds: float, now_seconds: float) -> float:
-    """The time until the next periodic check. `now_seconds` is the loop's time.
+    """Return the time until the next periodic check. `now_seconds` is the event loop's time.
 
     Checks with the same interval are aligned, so an idle agent wakes once for all of them.
     """
@@ -29,7 +32,7 @@ async def next_look(every_seconds: float) -> None:
 
 
 class Tasks:
-    """The background tasks of one owner. Use it only on the loop's thread."""
+    """A group of background tasks that are cancelled together. Use it only on the event loop's thread."""
 
     def __init__(self) -> None:
         self._running: set[asyncio.Task[None]] = set()
@@ -46,7 +49,7 @@ class Tasks:
             log.error("a background task failed", task=task.get_name(), exc_info=error)
 
     async def close(self) -> None:
-        """Cancel what still runs, and wait for its end."""
+        """Cancel the remaining tasks, and wait until they have finished."""
         running = list(self._running)
         for task in running:
             task.cancel()

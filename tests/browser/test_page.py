@@ -208,7 +208,7 @@ def test_add_a_receiver_and_test_it(page: Page, with_script: bool) -> None:
     page.get_by_label("Mail address or URL").fill("me@example.org")
     page.get_by_role("button", name="Add").click()
     page.get_by_role("button", name=f"Send a test to {name}").click()
-    expect(page.locator("tbody")).to_contain_text("no mail server answers at 127.0.0.1:9")
+    expect(page.locator("tbody")).to_contain_text("no mail server is listening at 127.0.0.1:9")
     page.get_by_role("link", name="Settings", exact=True).first.click()
     page.get_by_role("button", name=f"Remove {name}").click()
     page.get_by_role("button", name="Remove").click()

@@ -3188,9 +3188,10 @@ def test_who_has_no_leader_says_who_is_missing() -> None:
     world.run_for(1.5)
     assert failed_at(left) == failed_at(worker) == names
     world.run_for(15)
-    said = f"no majority of the voters: {', '.join(sorted(names))} not heard for 25 s; if they are gone for good: "
+    lost = ", ".join(sorted(names))
+    said = f"no majority of the voters: no contact with {lost} for 25 s; if they are permanently gone: "
     assert standing(left).why_not_ready() == said + "meshcron recover"
-    assert standing(worker).why_not_ready() == said + "meshcron recover on an agent that holds the log"
+    assert standing(worker).why_not_ready() == said + "meshcron recover on a replica"
     world.heal()
     world.run_for(8)
     assert failed_at(left) == failed_at(worker) == set()

@@ -52,7 +52,7 @@ def test_one_alert_for_each_failure_and_one_for_each_return(machines):
         witness = next(one for one in three if one is not victim)
         logged = len(witness.journal())
         victim.power_off()
-        assert next_message()["title"] == f"{victim.name} is down"
+        assert next_message()["title"] == f"{victim.name} is offline"
         assert re.findall(r"machine is offline +machine=(\w+)", witness.journal()[logged:]) == [victim.name]
         victim.boot()
         assert next_message()["title"] == f"{victim.name} is back online"

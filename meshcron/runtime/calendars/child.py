@@ -1,4 +1,4 @@
-"""The child process that converts a calendar file. It reads a request on standard input, and prints a Reply."""
+"""The child process that parses a calendar file. It reads a Request from standard input and prints a Reply."""
 
 from __future__ import annotations
 
@@ -13,11 +13,11 @@ from meshcron.errors import InvalidRequest
 from meshcron.runtime.calendars.reader import Reply, Request
 
 BODY_BYTES_MAX = RESOURCE_BYTES_MAX - 1024
-"""Leaves room for the name and the other fields of the stored calendar."""
+"""Size limit of a calendar's stored dates. It leaves room for the name and the other fields of the resource."""
 
 
 def convert(text: str, first_year: int) -> Reply:
-    """The stored form of a list of dates or of an iCalendar file."""
+    """Convert a list of dates or an iCalendar file into the stored form of a calendar."""
     try:
         return _convert_ics(text, first_year) if is_icalendar(text) else Reply(calendar_body(text))
     except InvalidRequest as error:
@@ -38,7 +38,7 @@ def _convert_ics(text: str, first_year: int) -> Reply:
 
 
 def _last_year_that_fits(days: list[Days], at_least: int) -> int:
-    """The last year up to which the days fit into a calendar."""
+    """Return the last year up to which the days fit within BODY_BYTES_MAX, but no earlier than `at_least`."""
     by_year: dict[int, list[Days]] = {}
     for one in days:
         by_year.setdefault(one[0].year, []).append(one)
@@ -52,14 +52,14 @@ def _last_year_that_fits(days: list[Days], at_least: int) -> int:
 
 
 def _limit(kind: int, value: int) -> None:
-    """Lower a resource limit. A lower one that was inherited stays."""
+    """Lower a resource limit of this process, unless the inherited limit is already lower."""
     inherited, _ = resource.getrlimit(kind)
     lowest = value if inherited == resource.RLIM_INFINITY else min(value, inherited)
     resource.setrlimit(kind, (lowest, lowest))
 
 
 def main() -> None:
-    """Exits without a reply if it exceeds a limit."""
+    """Handle one request. The process exits without a reply if it exceeds a resource limit."""
     request = msgspec.json.decode(sys.stdin.buffer.read(), type=Request)
     _limit(resource.RLIMIT_CORE, 0)
     _limit(resource.RLIMIT_CPU, request.cpu_seconds)

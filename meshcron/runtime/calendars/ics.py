@@ -1,6 +1,7 @@
-"""Finds the days of an iCalendar file (RFC 5545) with the libraries icalendar and recurring-ical-events.
+"""Extracts the days covered by the events of an iCalendar file (RFC 5545), using icalendar and recurring-ical-events.
 
-Only the child process imports this module (child.py): a short recurrence rule can need any amount of time and memory.
+Only the child process (child.py) imports this module, because a short recurrence rule can need any amount of time and
+memory.
 """
 
 from __future__ import annotations
@@ -24,10 +25,11 @@ LAST_YEAR = 2060
 DAY = timedelta(days=1)
 
 SLACK = timedelta(hours=1, minutes=1)
-"""How much an all-day event may differ from whole days: the clocks may change, and some events end at 23:59."""
+"""How much an all-day event may differ from whole days, because of DST changes and events that end at 23:59."""
 
 AMBIGUOUS_FROM, AMBIGUOUS_TO = time(10), time(12)
-"""These UTC times are midnight on both sides of the date line: 10:00 in Hawaii, and a day later in Kiribati."""
+"""The range of UTC times that are midnight on both sides of the date line, so that the intended date is ambiguous.
+10:00 UTC is midnight in Hawaii, and midnight of the next day in Kiribati."""
 
 DATE_PROPERTIES = ("DTSTART", "DTEND", "DURATION", "RRULE", "RDATE", "EXDATE", "RECURRENCE-ID")
 UTC_NAMES = frozenset({"UTC", "GMT", "ETC/UTC", "ETC/GMT"})
@@ -46,7 +48,7 @@ Event = Any
 
 
 def read_ics(text: str, first_year: int) -> tuple[list[Days], list[str]]:
-    """The days that events touch in `first_year` or later, and warnings. Raises InvalidRequest."""
+    """Return the days covered by events in `first_year` or later, and any warnings. Raises InvalidRequest."""
     days: set[Days] = set()
     warnings: dict[str, str] = {}
     for calendar in _parse(text):
@@ -70,7 +72,7 @@ def _parse(text: str) -> list[Any]:
     cleaned = _TRAILING_BLANKS.sub("", text[: ends[-1].end()].lstrip())
     cleaned = _END_OF_DAY.sub(r"\1T235959", _EMPTY_LIST.sub("", cleaned))
     try:
-        # Bytes, because the library may take a str for the name of a file.
+        # Pass bytes, because the library may interpret a str as a file name.
         calendars: list[Any] = icalendar.Calendar.from_ical(cleaned.encode(), multiple=True)
     except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError) as error:
         raise InvalidRequest("text", f"is not valid iCalendar: {_short(error)}", remedy) from None
@@ -81,7 +83,7 @@ def _parse(text: str) -> list[Any]:
 
 @contextmanager
 def _naming(event: Event) -> Iterator[None]:
-    """Turns the errors that the libraries raise for bad input into one that names the event."""
+    """Convert the errors that the libraries raise for bad input into an InvalidRequest that names the event."""
     try:
         yield
     except (ValueError, TypeError, LookupError, AttributeError, ArithmeticError) as error:
@@ -89,7 +91,7 @@ def _naming(event: Event) -> Iterator[None]:
 
 
 def _check(event: Event) -> None:
-    """Raises ValueError for a fault that the libraries would ignore, or not name."""
+    """Raise ValueError for defects in an event that the libraries would ignore or report unclearly."""
     for name, message in event.errors:
         if name in DATE_PROPERTIES:
             raise ValueError(f"{name} is invalid: {message}")
@@ -107,13 +109,13 @@ def _check(event: Event) -> None:
 
 
 def _repair(event: Event, warnings: dict[str, str]) -> None:
-    """Corrects common deviations from the standard that the libraries would refuse, or turn into wrong days."""
+    """Fix common violations of the standard that the libraries would reject or turn into wrong days."""
     if not isinstance(event.get("SEQUENCE", 0), int):
         del event["SEQUENCE"]
-    if "DTSTART" not in event:  # it is cancelled
+    if "DTSTART" not in event:  # only a cancelled event may lack it
         event["DTSTART"] = event.get("RECURRENCE-ID", icalendar.vDDDTypes(date(1970, 1, 1)))
     start = event["DTSTART"].dt
-    if _ends_before_start(event):  # the library would swap the two
+    if _ends_before_start(event):  # the library would swap start and end
         event.pop("DTEND", None)
         event.pop("DURATION", None)
         warnings.setdefault("end", f"{_label(event)} ends before it starts, so only its first day counts")
@@ -145,7 +147,7 @@ def _lacks_month(rule: Any) -> bool:
 
 
 def _zone(calendar: Any) -> str:
-    """The time zone in which UTC times are read; "" if the file names none, or only UTC."""
+    """Return the calendar's time zone for interpreting UTC times, or "" if the file names none or only UTC."""
     name = str(next(iter(_all(calendar, "X-WR-TIMEZONE")), "")).strip()
     try:
         return "" if name.upper() in UTC_NAMES else ZoneInfo(name).key
@@ -154,7 +156,7 @@ def _zone(calendar: Any) -> str:
 
 
 def _series(events: list[Event]) -> Iterator[list[Event]]:
-    """Each event that is not cancelled, followed by the changes to its single occurrences (RECURRENCE-ID).
+    """Yield each event that is not cancelled, together with the overrides of its single occurrences (RECURRENCE-ID).
 
     The library keeps one event for each UID, but some files give several holidays the same UID. So an event replaces
     another only if it also has the same name, and a higher SEQUENCE.
@@ -193,7 +195,7 @@ def _expand(series: list[Event], zone: str, first_year: int, warnings: dict[str,
 
 
 def _touched(start: date, end: date) -> tuple[date, date]:
-    """The first and the last day of an occurrence. Its end is not part of it."""
+    """Return the first and the last day that an occurrence covers. `end` is exclusive."""
     if not isinstance(start, datetime) or not isinstance(end, datetime):
         return _date(start), max(_date(start), _date(end) - DAY)
     if _is_utc(start) and (length := _whole_days(end - start)):  # from midnight to midnight in an unknown time zone
@@ -208,7 +210,10 @@ def _touched(start: date, end: date) -> tuple[date, date]:
 
 
 def _starts_at_utc_midnight(event: Event) -> bool:
-    """Whether an all-day event is written as 00:00 UTC to 00:00 UTC. It means that date in every time zone."""
+    """Whether an all-day event is written as 00:00 UTC to 00:00 UTC.
+
+    Such an event means that date in every time zone.
+    """
     start = event["DTSTART"].dt
     if not _is_utc(start) or start.time() != time():
         return False
@@ -218,13 +223,13 @@ def _starts_at_utc_midnight(event: Event) -> bool:
 
 
 def _whole_days(length: timedelta) -> int:
-    """The length in days; 0 if it is not about a whole number of days."""
+    """Convert a duration to days, or return 0 if it is not close to a whole number of days."""
     days = round(length / DAY)
     return days if abs(length - DAY * days) <= SLACK else 0
 
 
 def _joined(days: set[Days]) -> list[Days]:
-    """Joins adjacent days of the same name, so that daily and weekly events need less space."""
+    """Merge adjacent days with the same name into ranges, so that daily and weekly events need less space."""
     joined: list[Days] = []
     for first, last, name in sorted(days, key=lambda one: (one[2], one[0])):
         if joined and joined[-1][2] == name and first - joined[-1][1] <= DAY:
@@ -243,7 +248,7 @@ def _date(moment: date) -> date:
 
 
 def _all(component: Any, name: str) -> list[Any]:
-    """The values of a property, which may occur several times."""
+    """Return all values of a property, which may occur several times."""
     found = component.get(name, [])
     return found if isinstance(found, list) else [found]
 

@@ -1,4 +1,4 @@
-"""Converts calendar files without blocking the event loop: in a child process with a time and a memory limit."""
+"""Parses calendar files in a child process with time and memory limits, so that the event loop is not blocked."""
 
 from __future__ import annotations
 
@@ -14,25 +14,25 @@ from meshcron.domain.model import HOUR_US
 from meshcron.errors import InvalidRequest
 
 CPU_SECONDS_MAX = 4
-"""Less than the 6 s that an agent waits for a request that it has forwarded to the leader."""
+"""CPU time limit of the child process. It is below the 6 s timeout of a request that was forwarded to the leader."""
 
 WALL_SECONDS_MAX = 25.0
-"""Includes the wait for other files. Less than the 30 s that the command line waits for a response."""
+"""Timeout of a conversion, including the wait for other files. It is below the CLI's request timeout of 30 s."""
 
 MEMORY_BYTES_MAX = 256 * 1024 * 1024
-"""The address space of the child process."""
+"""The address space limit of the child process."""
 
 SHORT_LIST_CHARS = 4096
-"""A list of dates up to this length is read in the agent, in a few milliseconds."""
+"""A list of dates up to this length is parsed in the agent itself, which takes a few milliseconds."""
 
 RECENT_US = 31 * 24 * HOUR_US
-"""The previous year is kept for this long, because its last runs may still be caught up."""
+"""How long into a new year the previous year's dates are kept, because its last runs may still be caught up."""
 
 SIMPLIFY = "remove past years and events that repeat very often, or use a list with one date on each line"
 
 
 class Request(msgspec.Struct, frozen=True):
-    """What the child process gets."""
+    """The input of the child process: a calendar file and the resource limits."""
 
     text: str
     first_year: int
@@ -41,7 +41,7 @@ class Request(msgspec.Struct, frozen=True):
 
 
 class Reply(msgspec.Struct, frozen=True):
-    """The stored form of a calendar, or why the file is refused."""
+    """The output of the child process: the stored form of a calendar, or an error (`why` and `hint`)."""
 
     body: str = ""
     warnings: tuple[str, ...] = ()
@@ -50,13 +50,14 @@ class Reply(msgspec.Struct, frozen=True):
 
 
 class CalendarReader:
-    """Runs one child process at a time, so that many requests need no more memory than one."""
+    """Parses calendar files in one child process at a time, so that concurrent requests do not multiply the memory
+    use."""
 
     def __init__(self) -> None:
         self._turn = asyncio.Lock()
 
     async def read(self, text: str, now_wall_us: int) -> tuple[str, tuple[str, ...]]:
-        """The stored form of a calendar file, and warnings about it. Raises InvalidRequest."""
+        """Convert a calendar file into its stored form, and return that with any warnings. Raises InvalidRequest."""
         if len(text) <= SHORT_LIST_CHARS and not is_icalendar(text):
             return calendar_body(text), ()
         request = Request(text, day_of(now_wall_us - RECENT_US).year, CPU_SECONDS_MAX, MEMORY_BYTES_MAX)
@@ -64,7 +65,7 @@ class CalendarReader:
             async with asyncio.timeout(WALL_SECONDS_MAX), self._turn:
                 reply = await _ask_child(request)
         except TimeoutError:
-            why = f"was not read within {WALL_SECONDS_MAX:g} s"
+            why = f"parsing timed out after {WALL_SECONDS_MAX:g} s"
             raise InvalidRequest("text", why, "the machine is busy: try again later") from None
         except OSError as error:
             why = f"cannot start the process that reads calendars: {error.strerror}"

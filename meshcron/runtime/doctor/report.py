@@ -1,4 +1,4 @@
-"""The agent's part of `meshcron doctor`: it probes the other members, and asks them to probe it."""
+"""The agent's part of `meshcron doctor`: it probes the ports of the other members, and asks them to probe its own."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ Results = tuple[PortResult, ...]
 
 
 class Reporter:
-    """Builds the diagnosis of one agent."""
+    """Builds this agent's diagnosis for `meshcron doctor`."""
 
     def __init__(
         self, agent: Agent, status: AgentStatus, mesh: Mesh, settings: MeshSettings, now: Callable[[], Instant]
@@ -40,10 +40,10 @@ class Reporter:
         self._now = now
         self._own = agent.known.profile().node_id
         self._probing = asyncio.Semaphore(MEMBERS_AT_ONCE)
-        self._answering = asyncio.Semaphore(MEMBERS_AT_ONCE)  # separate, or two agents could wait for each other
+        self._answering = asyncio.Semaphore(MEMBERS_AT_ONCE)  # separate, or two agents could deadlock
 
     async def diagnose(self) -> Diagnosis:
-        """Probe all connections, then describe the present state. Blocked ports make this take some seconds."""
+        """Probe all connections, then describe the current state. Blocked ports make this take several seconds."""
         others = [one for one in self._agent.roster() if one.node_id != self._own]
         results = await asyncio.gather(*map(self._both_directions, others))
         probed = {one.node_id: result for one, result in zip(others, results, strict=True)}
@@ -63,14 +63,14 @@ class Reporter:
         )
 
     async def answer(self, sender: str, _call: Call) -> Answered:
-        """Probe the member that asks. The call cannot name another target."""
+        """Handle a PROBE call by probing the caller's ports. The call cannot name another target."""
         member = self._agent.known.member(sender)
         async with self._answering:
             results = await self._mesh.probe(member) if member else ()
         return Answered(HTTPStatus.OK, {}, msgspec.json.encode(results), 0)
 
     def _machines(self, probed: dict[str, tuple[Results, Results]]) -> tuple[tuple[MachineReport, ...], bool]:
-        """The members, and whether the voters' clocks agree."""
+        """Return a report on each member, and whether the voters' clocks agree."""
         agent, views, now = self._agent, self._status.member_views(), self._now()
         ahead_us = {one.node_id: one.clock_skew_ms * 1000 for one in views if agent.is_heard(one.node_id, now)}
         voters = [one.node_id for one in views if one.voter]
@@ -105,7 +105,10 @@ class Reporter:
         return outbound, inbound or self._from_heartbeat(member.node_id)
 
     async def _ask(self, node_id: str) -> Results:
-        """Have a member probe this agent. Empty if the call or its answer cannot pass, or the member is too old."""
+        """Ask a member to probe this agent's ports.
+
+        Returns nothing if the call cannot get through, or the member's version is too old.
+        """
         beat = self._agent.ring.beat_of(node_id)
         if not self._mesh.is_connected(node_id) or (beat is not None and self._own in beat.unreached):
             return ()
@@ -120,7 +123,7 @@ class Reporter:
             return ()
 
     def _from_heartbeat(self, node_id: str) -> Results:
-        """The ports that a member's heartbeats have been reporting as unreachable."""
+        """Return the ports of this agent that a member's heartbeats report as unreachable."""
         ring, ours = self._agent.ring, self._agent.endpoint
         beat = ring.beat_of(node_id)
         if beat is None or not (self._agent.is_heard(node_id, self._now()) and ring.cannot_reach_us(node_id)):

@@ -1,4 +1,4 @@
-"""What `meshcron doctor` observes on this machine without the agent: the network, the ports and the disk."""
+"""The checks of `meshcron doctor` that do not need a running agent: the network, the ports and the disk."""
 
 from __future__ import annotations
 
@@ -22,14 +22,14 @@ from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS
 
 GATES_MAX = 100
-"""How many announced agents are probed. Anybody on the network can announce any number."""
+"""Maximum number of announced agents to probe, since any host on the network can forge announcements."""
 
 
 class Neighbor(Struct, frozen=True):
-    """The gate of an agent that `join` names, or that announces our key by mDNS."""
+    """The gate of another agent, found through `join` or through an mDNS announcement with our cluster key."""
 
     id: str
-    """The node id; "" = it comes from `join`."""
+    """The agent's node ID, or "" if the address comes from `join`."""
     hosts: tuple[str, ...]
     port: int
     state: PortState
@@ -40,15 +40,18 @@ class Survey(Struct, frozen=True, kw_only=True):
 
     neighbors: tuple[Neighbor, ...] = ()
     strangers: tuple[str, ...] = ()
-    """The addresses of agents that announce another key."""
+    """The addresses of agents that announce another cluster key."""
     hears_itself: bool = False
-    """Whether this machine's own agent answered by mDNS."""
+    """Whether this machine's own agent was discovered by mDNS."""
     has_interface: bool = True
 
 
 def survey(key: ClusterKey, own_id: str, join: Sequence[tuple[str, int]], interfaces: Sequence[str] | None) -> Survey:
-    """Ask by mDNS, and probe each gate. `interfaces`: those configured for mDNS; None = mDNS is disabled."""
-    configure_logs("error", "text")  # the findings say what the warnings would
+    """Discover agents by mDNS, and probe each gate.
+
+    `interfaces` are the mDNS interfaces, or None if mDNS is disabled.
+    """
+    configure_logs("error", "text")  # the findings already cover the warnings
     return asyncio.run(_survey(key, own_id, join, interfaces))
 
 
@@ -70,7 +73,10 @@ async def _survey(
 
 
 async def _browse(key: ClusterKey, addresses: list[str]) -> tuple[dict[tuple[str, int], list[str]], list[str]]:
-    """The hosts of each (node id, gate port) with our key, and the hosts with other keys. Only live agents answer."""
+    """Return the hosts of each (node ID, gate port) with our key, and the hosts with other keys.
+
+    Only running agents respond.
+    """
     from meshcron.net.discovery import Discovery  # noqa: PLC0415 - zeroconf takes 5 MiB
 
     announced: dict[tuple[str, int], list[str]] = {}
@@ -98,7 +104,7 @@ class PortConflict(Struct, frozen=True):
 
 
 def port_conflicts(config: Config) -> Iterator[PortConflict]:
-    """Try to bind each port of the agent, which must be stopped."""
+    """Try to bind each of the agent's ports, and yield the failures. The agent must be stopped."""
     ports = {"gate_port": config.gate_port, "mesh_port": config.mesh_port, "pub_port": config.pub_port}
     places = {name: (config.bind, port) for name, port in ports.items()}
     for name, (host, port) in (places | {"http": (config.http.host, config.http.port)}).items():
@@ -127,7 +133,7 @@ def _listener(port: int) -> str:
 
 
 def disk_warning(data_dir: Path) -> str:
-    """The agent's own warning about the disk of a data directory, which need not exist yet; "" = none."""
+    """Return the disk space warning for a data directory, which need not exist yet, or "" if there is enough space."""
     folder = data_dir.absolute()
     with suppress(OSError):
         folder = next(one for one in (folder, *folder.parents) if one.exists())

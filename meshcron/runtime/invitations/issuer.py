@@ -1,4 +1,7 @@
-"""Answers invited machines at the gate. The leader commits the use of an invitation, and then sends the cluster key."""
+"""The cluster's side of redeeming an invitation.
+
+The leader commits the use of the invitation, and then sends the cluster key.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +24,11 @@ log = structlog.get_logger("meshcron")
 
 
 class Issuer:
-    """Every answer is immediate and follows from the committed state. The newcomer repeats its request until then."""
+    """Responds to requests to redeem an invitation.
+
+    Each response is immediate and based on the committed state, so the new machine polls until its use of the
+    invitation is committed.
+    """
 
     def __init__(
         self,
@@ -38,14 +45,17 @@ class Issuer:
         self._wall_clock_us = wall_clock_us
         self._tasks = tasks
         self._committing: set[str] = set()
-        """The invitations with a use on its way through the log: one at a time for each."""
+        """The IDs of the invitations whose use is being committed. Each has at most one commit in progress."""
 
     def knows(self, credential: str) -> bool:
-        """Whether this public key (Z85) belongs to an invitation. The holder of a used or expired one is told why."""
+        """Whether a public key (Z85) belongs to an invitation.
+
+        Used and expired invitations count, so that the client gets a clear error.
+        """
         return self._find(credential) is not None
 
     def answer(self, credential: str, request: Redeem, address: str) -> RedeemResponse:
-        """The answer to a request that came from `address` with this credential."""
+        """Return the response to a redeem request that came from `address` with this credential."""
         agent, invitation = self._agent, self._find(credential)
         if invitation is None:
             return Refused("the invitation was revoked")
@@ -69,7 +79,10 @@ class Issuer:
         return found if found and (found.credential, found.fingerprint) == (wanted, self._key().fingerprint) else None
 
     def _invalid(self, request: Redeem) -> str:
-        """Why a request cannot succeed with any invitation; "" if it can. Such a request does not count as a use."""
+        """Return why a request is invalid regardless of the invitation, or "".
+
+        An invalid request does not use up the invitation.
+        """
         try:
             self._sealed_key(request)
             if not request.name or agent_name("name", request.name) != request.name:
@@ -90,7 +103,10 @@ class Issuer:
         return tuple((host, leader.endpoint.gate_port) for host in hosts_of(leader))
 
     async def _commit(self, command: UseInvitation) -> None:
-        """A failure needs no handling: the newcomer's next request is refused, or starts another attempt."""
+        """Commit the use of an invitation.
+
+        A failure is ignored: the client's next request is rejected or triggers a retry.
+        """
         try:
             if not isinstance(await self._propose(command), Exception):
                 log.info("an invitation was used", invitation=command.id, machine=command.use.name)

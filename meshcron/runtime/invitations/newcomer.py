@@ -1,4 +1,4 @@
-"""Prepares this machine for the cluster of an invitation: gets the cluster key, and notes where the cluster is."""
+"""Prepares this machine to join a cluster by invitation: fetches the cluster key, and saves the cluster's addresses."""
 
 from __future__ import annotations
 
@@ -30,10 +30,10 @@ IN_USE = (
 
 
 def accept(config: Config, environment: Mapping[str, str], code: InvitationCode) -> None:
-    """Make the next start of the agent join the code's cluster. The agent must be stopped.
+    """Configure the stopped agent to join the invitation's cluster at its next start.
 
-    An unused cluster of this machine is set aside, but only after the new key has arrived. After an interruption, the
-    call can be repeated. Raises StartRefused.
+    If this machine has an unused cluster of its own, its database is quarantined, but only after the new key has
+    arrived. The call can be repeated after an interruption. Raises StartRefused.
     """
     folder = config.data_dir
     store = Store(folder, machine_id())
@@ -72,7 +72,7 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
 
 
 def _own_key(config: Config, environment: Mapping[str, str]) -> FoundKey | None:
-    """The key that the agent would use. A `key_file` that does not exist yet is no error here."""
+    """Return the cluster key that the agent would use, if any. A missing `key_file` is not an error here."""
     if config.key_file is not None and not config.key_file.exists() and not environment.get(VARIABLE, "").strip():
         return None
     return find_key(config.key_file, config.data_dir, environment)
@@ -83,7 +83,7 @@ def _is_key_of(key: ClusterKey, code: InvitationCode) -> bool:
 
 
 def _use_of(loaded: Loaded) -> str:
-    """What shows that the stored cluster is in use; "" if it is unused or there is none."""
+    """Describe why the stored cluster counts as in use. Returns "" if it is unused or there is none."""
     if len(loaded.members) > 1 or ("cluster" not in loaded.meta and loaded.mark.cluster):
         return "it has other machines"
     if loaded.jobs:
@@ -92,14 +92,17 @@ def _use_of(loaded: Loaded) -> str:
 
 
 def _key_file(config: Config, found: FoundKey | None) -> Path:
-    """Where the agent will look for its key. A symbolic link is kept."""
+    """Return the path from which the agent will read its key.
+
+    A symbolic link is resolved, so that writing preserves it.
+    """
     return (Path(found.source) if found else config.key_file or config.data_dir / FILE_NAME).resolve()
 
 
 def _refuse_fixed(file: Path, found: FoundKey | None) -> None:
     """Raise StartRefused if the new key could not be stored. The invitation is still unused at this point."""
     if found and found.source == VARIABLE:
-        raise StartRefused(f"{VARIABLE} holds the key of another cluster; unset it, and run this command again")
+        raise StartRefused(f"{VARIABLE} contains the key of another cluster; unset it, and run this command again")
     if not os.access(file.parent, os.W_OK):
         raise StartRefused(f"cannot write the cluster key to {file}; create its directory, or run this command as root")
 
@@ -110,7 +113,10 @@ def _refuse_other_owner(folder: Path) -> None:
 
 
 def _redeem(config: Config, code: InvitationCode, identity: Identity) -> tuple[ClusterKey, tuple[tuple[str, int], ...]]:
-    """The cluster key, and the addresses of the cluster. The identity is on disk, so the request can be repeated."""
+    """Redeem the invitation, and return the cluster key and the cluster's addresses.
+
+    The request can be repeated, because the identity is already on disk.
+    """
     redemption = Redemption.of(code, Redeem(config.name, identity.public_key, PROTOCOL))
     granted = asyncio.run(redemption.run(code.gates))
     try:

@@ -1,4 +1,4 @@
-"""Exchanges an invitation for the cluster key: the newcomer's side."""
+"""The new machine's side of exchanging an invitation for the cluster key."""
 
 from __future__ import annotations
 
@@ -15,10 +15,13 @@ from meshcron.runtime.tasks import Tasks
 from meshcron.text.values import Address
 
 TIMEOUT_SECONDS = 20.0
-"""Longer than an election, and than two handshakes on a slow link."""
+"""The overall timeout. It is longer than a leader election, and than two handshakes on a slow link."""
 
 REJECTED_SECONDS = 3.0
-"""The timeout if gates reject the credential, and none accepts it. An agent may be a little behind the leader."""
+"""The shorter timeout that applies while gates only reject the credential.
+
+It allows for an agent that lags behind the leader.
+"""
 
 RETRY_SECONDS = 0.2
 """The delay between two requests to one gate. A commit takes milliseconds."""
@@ -26,11 +29,12 @@ RETRY_SECONDS = 0.2
 LOOK_SECONDS = 0.02
 
 GATES_MAX = 3 * ADDRESSES_MAX
-"""The addresses of the code, and those of two leaders."""
+"""Maximum number of gates to contact: the addresses in the invitation code, plus those of two leaders."""
 
 
 class Redemption:
-    """Asks some gates at once, and the gates of the leader that they name."""
+    """Redeems an invitation by polling several gates in parallel, including the leader's gates that their responses
+    name."""
 
     def __init__(self, client: InvitedClient, request: Redeem) -> None:
         self.gates: list[Place] = []
@@ -40,14 +44,14 @@ class Redemption:
         self._tasks = Tasks()
         self._answer: Granted | Refused | None = None
         self._leader: set[Place] | None = None
-        """The leader's gates as last named; None until a gate has accepted the credential."""
+        """The leader's gates according to the latest response. None until a gate has accepted the credential."""
 
     @staticmethod
     def of(code: InvitationCode, request: Redeem) -> Redemption:
         return Redemption(InvitedClient.of(code), request)
 
     async def run(self, gates: Iterable[Place]) -> Granted:
-        """Raises StartRefused with the cause and the remedy."""
+        """Poll the gates until the cluster grants the request. Raises StartRefused with the cause and the remedy."""
         began = time.monotonic()
         with closing(self._client):
             try:
@@ -90,7 +94,7 @@ class Redemption:
             )
         if self._leader is None:
             where = _listed(self.gates)
-            return f"no agent answers at {where}; check that it is running and no firewall blocks the port, {again}"
+            return f"no agent responds at {where}; check that it is running and no firewall blocks the port, {again}"
         if self._leader:
             where = _listed(self._leader)
             return f'the leader at {where} did not confirm the invitation; run "meshcron doctor" there, {again}'

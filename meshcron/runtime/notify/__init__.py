@@ -1,4 +1,4 @@
-"""Sends notifications."""
+"""Sends notifications. This module defines the delivery error and classifies failures as temporary or permanent."""
 
 from datetime import UTC
 from email.utils import parsedate_to_datetime
@@ -7,11 +7,11 @@ from meshcron.domain.model import SECOND_US
 from meshcron.domain.notices import SendResult
 
 RETRY_AFTER_SECONDS_MAX = 24 * 60 * 60
-"""A message expires after a day, so no receiver can ask for a longer pause."""
+"""Upper limit for a receiver's Retry-After: one day, after which a message expires anyway."""
 
 
 class Undelivered(Exception):
-    """The receiver did not accept the message. The text says why, on one line and without secrets."""
+    """A receiver did not accept a notification. The message gives the reason, on one line and without secrets."""
 
     def __init__(
         self,
@@ -22,8 +22,10 @@ class Undelivered(Exception):
         is_partial: bool = False,
         retry_after_us: int = 0,
     ) -> None:
-        """`is_refused`: the receiver will never accept this message, but it may accept a shorter one. The others are as
-        in SendResult."""
+        """`is_refused` means that the receiver will never accept this message, but may accept a shorter one.
+
+        For the other arguments see SendResult.
+        """
         super().__init__(error)
         self.is_refused = is_refused
         self.result = SendResult(
@@ -32,7 +34,7 @@ class Undelivered(Exception):
 
 
 def is_permanent_http(status: int) -> bool:
-    """Whether the same request would fail again: a client error, except for a timeout and a rate limit."""
+    """Whether an HTTP status is a permanent error: any 4xx except timeout (408) and rate limit (429)."""
     return status // 100 == 4 and status not in {408, 429}
 
 
@@ -42,7 +44,7 @@ def is_permanent_smtp(code: int) -> bool:
 
 
 def retry_after_us(header: str, wall_us: int) -> int:
-    """The pause that the header `Retry-After` asks for, in seconds or as a date. 0 if the header is invalid."""
+    """Parse a `Retry-After` header, given as seconds or as a date, into a delay. Returns 0 if the header is invalid."""
     try:
         if header.replace(".", "", 1).isdecimal():
             seconds = float(header)

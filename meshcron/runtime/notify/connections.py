@@ -1,7 +1,7 @@
-"""Connects to the web server of a user's URL, directly or through the agent's proxy, if this agent may reach it.
+"""Opens HTTP connections for webhooks, directly or through a proxy, and blocks forbidden addresses.
 
-For a direct connection the name is resolved once, and the connection goes to one of the checked addresses. So a later
-change of the name (DNS rebinding) has no effect. A proxy resolves the name again, by its own rules.
+For a direct connection the name is resolved once, and the connection goes to one of the checked addresses. So DNS
+rebinding has no effect. A proxy resolves the name again, by its own rules.
 """
 
 from __future__ import annotations
@@ -33,11 +33,11 @@ LOOKUP_SECONDS = 3.0
 HEADER_BYTES_MAX = 64 * 1024
 
 FAILURES = (OSError, HTTPInputError, UnsatisfiableReadError, UnicodeError)
-"""What a request raises if the network or the server fails."""
+"""The exceptions that a request raises if the network or the server fails."""
 
 
 class _Forbidden(OSError):
-    """This agent may not connect to the address."""
+    """The address is one that webhooks are not allowed to connect to."""
 
     def __init__(self, address: str) -> None:
         super().__init__(f"{address} is a loopback or link-local address; allow it with notify_local")
@@ -47,13 +47,13 @@ class CheckedResolver(Resolver):
     """A resolver that drops loopback, link-local, unspecified and multicast addresses."""
 
     def initialize(self, listed: Collection[str]) -> None:
-        """`listed`: networks that are allowed all the same."""
+        """`listed` are networks that are allowed nevertheless."""
         self._listed = [ip_network(each) for each in listed]
 
     async def resolve(
         self, host: str, port: int, family: socket.AddressFamily = socket.AF_UNSPEC
     ) -> list[tuple[int, Any]]:
-        """The allowed addresses of a host. Raises OSError where there is none."""
+        """Resolve a host to its allowed addresses. Raises OSError if there are none."""
         loop = asyncio.get_running_loop()
         found = await loop.getaddrinfo(host, port, family=family, type=socket.SOCK_STREAM)
         allowed = [(int(kind), address) for kind, _, _, _, address in found if self._may_reach(str(address[0]))]
@@ -62,7 +62,7 @@ class CheckedResolver(Resolver):
         return allowed
 
     async def check_all(self, host: str) -> None:
-        """Raise OSError if any known address of a host is not allowed: a proxy may choose any of them."""
+        """Raise OSError if any known address of a host is forbidden, because a proxy may choose any of them."""
         with suppress(socket.gaierror, TimeoutError):
             async with asyncio.timeout(LOOKUP_SECONDS):
                 found = await asyncio.get_running_loop().getaddrinfo(host, None, type=socket.SOCK_STREAM)
@@ -79,7 +79,7 @@ class CheckedResolver(Resolver):
 
 
 def proxy_for(url: SplitResult) -> SplitResult | None:
-    """The proxy that the agent's environment sets for a URL. Raises Undelivered."""
+    """Return the proxy that the agent's environment variables configure for a URL, if any. Raises Undelivered."""
     proxies = getproxies_environment()
     text = proxies.get(url.scheme, "")
     if not text or proxy_bypass_environment(place(url), proxies) or _in_networks(url, proxies.get("no", "")):
@@ -93,7 +93,8 @@ def proxy_for(url: SplitResult) -> SplitResult | None:
 
 
 def _in_networks(url: SplitResult, no_proxy: str) -> bool:
-    """Whether the host is an address in a network such as `10.0.0.0/8`. urllib compares only names."""
+    """Whether the URL's host is in one of the networks in `no_proxy`, such as `10.0.0.0/8`. urllib compares only
+    names."""
     for entry in no_proxy.split(","):
         with suppress(ValueError):
             if ip_address(url.hostname or "") in ip_network(entry.strip(), strict=False):
@@ -102,7 +103,7 @@ def _in_networks(url: SplitResult, no_proxy: str) -> bool:
 
 
 async def connect(url: SplitResult, proxy: SplitResult | None, resolver: CheckedResolver, ca: str) -> IOStream:
-    """A connection for a request to this URL. Raises Undelivered, or one of FAILURES."""
+    """Open a connection to a URL's server, with TLS for https. Raises Undelivered, or one of FAILURES."""
     host, port = url.hostname or "", url.port or WEB_PORTS[url.scheme]
     context = await asyncio.to_thread(tls.context, ca) if url.scheme == "https" else None
     if proxy is None:
@@ -115,7 +116,7 @@ async def connect(url: SplitResult, proxy: SplitResult | None, resolver: Checked
             raise Undelivered(explained(error, proxy, "the proxy ")) from None
     if context is None:
         return stream
-    with stream.socket.dup() as handle:  # during the handshake, Tornado offers no other way to end the connection
+    with stream.socket.dup() as handle:  # during the handshake, Tornado offers no other way to abort
         try:
             if proxy is not None:
                 await _open_tunnel(stream, f"[{host}]:{port}" if ":" in host else f"{host}:{port}", proxy)
@@ -139,13 +140,13 @@ async def _open_tunnel(stream: IOStream, target: str, proxy: SplitResult) -> Non
 
 
 def proxy_refusal(proxy: SplitResult, status: int, target: str) -> Undelivered:
-    """The error for a proxy that does not pass a request on. It says nothing about the message, which is retried."""
+    """Build the error for a request that the proxy rejected. The message itself is not at fault, so it is retried."""
     remedy = "check the proxy's login and rules, or set no_proxy"
-    return Undelivered(f"the proxy {place(proxy)} answered {status} for {target}; {remedy}")
+    return Undelivered(f"the proxy {place(proxy)} returned {status} for {target}; {remedy}")
 
 
 def credentials(url: SplitResult, header: str) -> dict[str, str]:
-    """The login in a URL as a header."""
+    """Convert the user and password in a URL into a Basic authentication header with the given name."""
     if url.username is None:
         return {}
     pair = f"{unquote(url.username)}:{unquote(url.password or '')}"
@@ -153,12 +154,12 @@ def credentials(url: SplitResult, header: str) -> dict[str, str]:
 
 
 def place(url: SplitResult) -> str:
-    """Host and port of a URL: its other parts may be secret."""
+    """Return a URL's host and port, for error messages. Its other parts may be secret."""
     return url.netloc.rpartition("@")[2]
 
 
 def explained(error: BaseException, url: SplitResult, prefix: str = "") -> str:
-    """Why the connection to a server failed. `prefix` goes before the server's name."""
+    """Describe why the connection to a server failed. `prefix` is put before the server's name."""
     server = prefix + place(url)
     if isinstance(error, StreamClosedError) and error.real_error:
         error = error.real_error
@@ -166,7 +167,7 @@ def explained(error: BaseException, url: SplitResult, prefix: str = "") -> str:
         case _Forbidden():
             return f"{server}: {error}"
         case socket.gaierror():
-            return f"the name {url.hostname} cannot be looked up: {error.strerror}"
+            return f"cannot resolve {url.hostname}: {error.strerror}"
         case ConnectionRefusedError():
             return f"{server} refuses connections"
         case ssl.SSLError():
@@ -174,4 +175,4 @@ def explained(error: BaseException, url: SplitResult, prefix: str = "") -> str:
         case OSError() if error.strerror:
             return f"{server} cannot be reached: {error.strerror}"
         case _:
-            return f"{server} broke off the connection"
+            return f"{server} closed the connection unexpectedly"

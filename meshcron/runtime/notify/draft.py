@@ -1,4 +1,4 @@
-"""A message before it is formatted. Each channel formats it for the size that its receiver accepts."""
+"""A notification before it is formatted. Each channel formats it for the size that its receiver accepts."""
 
 from __future__ import annotations
 
@@ -10,21 +10,21 @@ from meshcron.domain.notices import Message, Notice
 from meshcron.runtime.notify.text import Letter, Words, shortened
 
 TITLE_BYTES_MAX = 200
-"""The size of a title that replaces a refused message."""
+"""Size limit of the title that is sent alone after a receiver has rejected the full message."""
 
 
 class Draft(Struct, frozen=True):
-    """A message, and all that is needed to format it."""
+    """A notification message together with the settings needed to format it."""
 
     message: Message
     page: str
-    """The URL of the web page; "" = none."""
+    """The URL of the web UI, or "" if there is none to link to."""
     timezone: str
     is_title_only: bool = False
-    """The receiver has refused the whole message."""
+    """Set after the receiver has rejected the full message, to send only the title."""
 
     def letter(self, bytes_max: int | None = None) -> Letter:
-        """The title and the text. The text has at most `bytes_max` bytes in UTF-8; None = no limit."""
+        """Format the title and the body. The body has at most `bytes_max` bytes of UTF-8, unless that is None."""
         letter = Words(lambda: self.page).letter(self.message, self.timezone, bytes_max)
         if not self.is_title_only:
             return letter
@@ -32,11 +32,11 @@ class Draft(Struct, frozen=True):
         return Letter(title, f"{title}\n")
 
     def url(self, notice: Notice) -> str:
-        """The link to a notice's run, job or machine; "" = none."""
+        """Return the link to a notice's run, job or machine, or "" if there is none."""
         return Words(lambda: self.page).url(notice)
 
     def severity(self) -> Literal["failure", "warning", "success", "info"]:
-        """How serious the worst event of the message is, in the terms of Apprise."""
+        """Return the Apprise notification type for the most serious event in the message."""
         events = {notice.occasion for notice in self.message.notices}
         if events & {"failure", "missed", "machine_down", "no_quorum"}:
             return "failure"

@@ -21,10 +21,10 @@ from meshcron.text.receivers import check_web_url
 from meshcron.version import RELEASE
 
 SECONDS_MAX = 10.0
-"""The timeout of the whole request, redirects included."""
+"""The timeout of the whole request, including redirects."""
 
 RESPONSE_BYTES_MAX = 1024 * 1024
-"""The most bytes read of an answer."""
+"""Maximum number of bytes read from a response."""
 
 REDIRECTS_MAX = 3
 
@@ -32,11 +32,11 @@ REDIRECTS = frozenset({301, 302, 303, 307, 308})
 
 
 class _Response(HTTPMessageDelegate):
-    """The part of the server's response that has arrived."""
+    """Collects an HTTP response as it arrives."""
 
     def __init__(self) -> None:
         self.status = 0
-        """0 = no status has arrived."""
+        """The HTTP status, or 0 until the headers have arrived."""
         self.reason = ""
         self.headers = HTTPHeaders()
         self.body = b""
@@ -50,7 +50,7 @@ class _Response(HTTPMessageDelegate):
 
 
 class HttpClient:
-    """Sends requests. `listed`: loopback and link-local networks that it may reach."""
+    """The HTTP client for notifications. `listed` are the loopback and link-local networks that it may connect to."""
 
     def __init__(self, listed: Collection[str], wall_clock_us: Callable[[], int]) -> None:
         self._resolver = connections.CheckedResolver(listed=listed)
@@ -65,7 +65,7 @@ class HttpClient:
         except TimeoutError:
             proxy = connections.proxy_for(parts)
             route = f" through the proxy {place(proxy)}" if proxy else ""
-            raise Undelivered(f"{place(parts)} did not answer within {SECONDS_MAX:g} s{route}") from None
+            raise Undelivered(f"the request to {place(parts)}{route} timed out after {SECONDS_MAX:g} s") from None
 
     async def _post(self, receiver: Receiver, url: SplitResult, headers: Mapping[str, str], body: bytes) -> bytes:
         secrets, first = secrets_of(receiver), url
@@ -82,7 +82,7 @@ class HttpClient:
         if not HTTPStatus.OK <= response.status < HTTPStatus.MULTIPLE_CHOICES:
             quote = quoted(f"{response.reason}: {response.body.decode('utf-8', 'replace')}", secrets)
             raise Undelivered(
-                f"{place(url)} answered {response.status} {quote}".rstrip(": "),
+                f"{place(url)} returned {response.status} {quote}".rstrip(": "),
                 is_refused=is_permanent_http(response.status),
                 retry_after_us=retry_after_us(response.headers.get("Retry-After", ""), self._wall_clock_us()),
             )
@@ -104,7 +104,7 @@ class HttpClient:
             if not response.status:
                 raise Undelivered(connections.explained(error, url)) from None
         if not response.status:
-            raise Undelivered(f"{place(url)} broke off the connection")
+            raise Undelivered(f"{place(url)} closed the connection unexpectedly")
         if proxy and response.status == HTTPStatus.PROXY_AUTHENTICATION_REQUIRED:
             raise connections.proxy_refusal(proxy, response.status, place(url))
         return response
@@ -119,12 +119,16 @@ async def _exchange(stream: IOStream, target: str, headers: HTTPHeaders, body: b
 
 
 def _is_same_server(first: SplitResult, url: SplitResult) -> bool:
-    """Whether a receiver's headers may follow a redirect. A change from http to https on the default ports is fine."""
+    """Whether a redirect stays on the same server, so that the receiver's headers may be sent again.
+
+    A change from http to https on the default ports counts as the same server.
+    """
     return (first.hostname, first.port) == (url.hostname, url.port)
 
 
 def _redirected(url: SplitResult, response: _Response) -> SplitResult:
-    """Where to send the body next. Raises Undelivered.
+    """Return the redirect target to which the body is sent next. Raises Undelivered if the redirect must not be
+    followed.
 
     Only 307 and 308 ask for the body again. After 301 and 302 it is sent again if only the server has changed.
     """
@@ -135,12 +139,12 @@ def _redirected(url: SplitResult, response: _Response) -> SplitResult:
         raise Undelivered(f"{place(url)} redirects to something that is not a web server") from None
     target = urlsplit(text)
     if url.scheme == "https" and target.scheme != "https":
-        raise Undelivered(f"{place(url)} redirects to http, where everybody could read the message")
+        raise Undelivered(f"{place(url)} redirects to http, which would send the message unencrypted")
     has_moved = response.status != HTTPStatus.SEE_OTHER and target.path.rstrip("/") == url.path.rstrip("/")
     if not has_moved and response.status not in {HTTPStatus.TEMPORARY_REDIRECT, HTTPStatus.PERMANENT_REDIRECT}:
         raise Undelivered(
-            f"{place(url)} answered {response.status} with a redirect to another page, such as a sign-in page; "
-            "use a URL that accepts the message directly",
+            f"{place(url)} returned {response.status} with a redirect to another page, such as a sign-in page; use a "
+            "URL that accepts the message directly",
             is_final=True,
         )
     return target

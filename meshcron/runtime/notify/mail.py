@@ -1,4 +1,4 @@
-"""Writes mail, and sends it once to each recipient."""
+"""Composes notification mail, and sends it once to each recipient."""
 
 from __future__ import annotations
 
@@ -25,13 +25,13 @@ from meshcron.runtime.notify.mail_addresses import default_sender, with_domain
 from meshcron.text.receivers import Recipient, mail_server, recipients
 
 SECONDS_MAX = 480.0
-"""The timeout for sending one mail. The leader tries again after 10 minutes without a result."""
+"""The timeout for sending one mail. The leader retries after 10 minutes without a result."""
 
 UNFINISHED_MAX = 200
-"""How many mails are remembered for their deferred recipients."""
+"""Maximum number of partially delivered mails that are tracked for a retry."""
 
 UNFINISHED_US = 24 * HOUR_US
-"""How long such a mail is remembered."""
+"""How long a partially delivered mail is tracked."""
 
 T = TypeVar("T")
 
@@ -39,27 +39,27 @@ log = structlog.get_logger("meshcron")
 
 
 class _Progress(Struct):
-    """Which recipients of a mail are done."""
+    """The delivery state of one mail: which recipients have been accepted or permanently rejected."""
 
     draft: Draft
     wall_us: int
     accepted: set[str] = set()
     rejected: smtp.Refusals = {}
-    """The recipients with a permanent error."""
+    """The server's replies for the permanently rejected recipients."""
 
 
 class Mailer:
-    """Sends the mail of this agent.
+    """Sends this agent's notification mail.
 
     If a server defers only some recipients, the mailer remembers the others, so that a retry does not reach them twice.
-    That memory ends with the agent: after a change of leader, they get the mail again with the same `Message-ID`.
+    That state is only in memory: after a leader change, they get the mail again with the same `Message-ID`.
     """
 
     def __init__(self, agent: str, wall_clock_us: Callable[[], int]) -> None:
         self._agent = agent
         self._wall_clock_us = wall_clock_us
         self._unfinished: dict[str, _Progress] = {}
-        """The mails that only some recipients have, by message id, oldest first."""
+        """The partially delivered mails by message ID, oldest first."""
 
     async def send(self, receiver: Receiver, draft: Draft) -> None:
         """Send a message as mail, and return when it is accepted for every recipient. Raises Undelivered."""
@@ -74,12 +74,12 @@ class Mailer:
                 await self._send(receiver, progress)
         except TimeoutError:
             server = smtp.place(mail_server(receiver.server))
-            raise Undelivered(f"{server} did not take the mail within {SECONDS_MAX:g} s") from None
+            raise Undelivered(f"sending the mail to {server} timed out after {SECONDS_MAX:g} s") from None
 
     async def _catch_up(self, receiver: Receiver, message: Message) -> None:
-        """Retry the earlier mails to the same address, until one is deferred again."""
+        """Retry the partially delivered earlier mails to the same address, until one is deferred again."""
         if message.notices[0].occasion == "test":
-            return  # it may run at the same time as a retry
+            return  # a test may run at the same time as a retry
         for progress in list(self._unfinished.values()):
             old = progress.draft.message
             if old.id == message.id or (old.receiver, old.to) != (message.receiver, message.to):
@@ -111,7 +111,10 @@ class Mailer:
             raise Undelivered(f"{error}; the other recipients got it", is_final=not is_deferred, is_partial=is_deferred)
 
     def _hand_over(self, receiver: Receiver, progress: _Progress, done: set[str]) -> tuple[list[str], smtp.Refusals]:
-        """Give the mail to the server, or else to sendmail. Returns the addresses that were tried, and the refusals."""
+        """Submit the mail by SMTP, falling back to sendmail.
+
+        Returns the addresses that were tried, and the rejections.
+        """
         message, server = progress.draft.message, mail_server(receiver.server)
         try:
             given = recipients(message.to or receiver.to)
@@ -134,7 +137,7 @@ class Mailer:
 
 
 def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent: str) -> EmailMessage:
-    """The mail. A repeated try has the same `Message-ID`, whichever agent makes it."""
+    """Compose the mail. A retry has the same `Message-ID`, whichever agent sends it."""
     message, letter, user = progress.draft.message, progress.draft.letter(), mail_server(receiver.server).user
     known = receiver.sender or (user if "@" in user else "")
     mail = EmailMessage()
@@ -149,7 +152,7 @@ def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent
 
 
 async def _in_thread(work: Callable[[], T]) -> T:
-    """Run blocking work in a daemon thread, so that a stopping agent does not wait for a silent mail server."""
+    """Run blocking work in a daemon thread, so that a stopping agent does not wait for an unresponsive mail server."""
     done: Future[T] = Future()
 
     def run() -> None:

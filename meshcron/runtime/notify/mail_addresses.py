@@ -1,4 +1,4 @@
-"""Completes the addresses of a mail. Many servers refuse an address without a fully qualified domain."""
+"""Completes sender and recipient addresses. Many mail servers reject an address without a fully qualified domain."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from pathlib import Path
 from meshcron.text.receivers import Recipient
 
 MAILNAME = Path("/etc/mailname")
-"""Where Debian keeps the domain of a machine's mail."""
+"""The file in which Debian stores a machine's mail domain."""
 
 _QUALIFIED = re.compile(r"([a-z0-9-]+\.)+(?!(local|localdomain|arpa)$)[a-z][a-z0-9-]*", re.IGNORECASE)
 
 
 def machine_domain() -> str:
-    """The fully qualified mail domain of this machine; "" = it has none. May block on DNS."""
+    """Return this machine's fully qualified mail domain, or "" if it has none. May block on DNS."""
     with suppress(OSError, ValueError):
         if _QUALIFIED.fullmatch(name := MAILNAME.read_text(encoding="ascii").strip()):
             return name
@@ -26,7 +26,7 @@ def machine_domain() -> str:
 
 
 def default_sender(user: str, recipients: Sequence[str], agent: str) -> str:
-    """The sender for a receiver that names none. `user`: the login at the mail server. May block on DNS."""
+    """Choose the From address for a receiver that configures none. `user` is the SMTP login. May block on DNS."""
     parts = [one.rpartition("@") for one in recipients]
     qualified = [(name, domain) for name, _, domain in parts if name and _QUALIFIED.fullmatch(domain)]
     for name, domain in qualified:
@@ -36,7 +36,7 @@ def default_sender(user: str, recipients: Sequence[str], agent: str) -> str:
 
 
 def with_domain(recipient: Recipient, *, is_local_server: bool) -> Recipient:
-    """A recipient as SMTP needs it: a user such as `root` gets a domain. May block on DNS."""
+    """Add a domain to a recipient that is a bare user name, such as `root`, as SMTP requires. May block on DNS."""
     if "@" in recipient.address:
         return recipient
     domain = "" if is_local_server else machine_domain()

@@ -1,4 +1,5 @@
-"""Quotes a receiver's error response without the receiver's secrets: every viewer can read the quote."""
+"""Removes a receiver's secrets from its error responses, because every user with the viewer role can read those
+errors."""
 
 from __future__ import annotations
 
@@ -15,13 +16,16 @@ QUOTE_CHARS = 200
 """How much of an error response is quoted. Many services explain the error there."""
 
 RESPONSE_BYTES = 16 * 1024
-"""How much of a response is searched. Secrets are removed before the quote is cut, so the cut never splits one."""
+"""How much of a response is searched for secrets.
+
+They are removed before the quote is cut, so the cut never splits one.
+"""
 
 SECRET_CHARS_MIN = 3
 """Shorter parts of a URL, such as `v1`, are not treated as secrets."""
 
 TOKEN_CHARS_MIN = 8
-"""A string of this length is removed wherever it occurs, and so is a fragment of this length."""
+"""A secret of at least this length is removed even inside a word, and so is any fragment of a secret of this length."""
 
 _WORD = re.compile(rf"[\w-]{{{TOKEN_CHARS_MIN},}}")
 _JSON_ESCAPE = re.compile(r"\\u([0-9a-fA-F]{4})|\\(/)")
@@ -29,13 +33,16 @@ _TEMPLATE_TOKEN = re.compile(rf'"([^\s"{{}},]{{{TOKEN_CHARS_MIN},}})"(?!\s*:)')
 
 
 def secrets_of(receiver: Receiver) -> list[str]:
-    """The values of a receiver that the API does not show."""
+    """Return a receiver's secret values, which the API does not show."""
     tokens = [word for _, value in receiver.headers for word in value.split()]
     return [*url_secrets(receiver.to), receiver.password, *tokens, *_TEMPLATE_TOKEN.findall(receiver.template)]
 
 
 def url_secrets(url: str) -> Iterator[str]:
-    """The login, path and query values of a URL. In a URL of Apprise, the host may be a token too."""
+    """Yield the parts of a URL that may be secret: login, path and query values.
+
+    In an Apprise URL, the host may be a token too.
+    """
     scheme, _, rest = url.partition("://")
     place, _, query = rest.partition("?")
     authority, slash, path = place.partition("/")
@@ -46,7 +53,7 @@ def url_secrets(url: str) -> Iterator[str]:
 
 
 def quoted(response: str, secrets: Iterable[str]) -> str:
-    """The start of a response on one line, without these secrets in any common encoding."""
+    """Return the start of a response as one line, with the secrets redacted in any common encoding."""
     text = _decoded(response[:RESPONSE_BYTES])
     known = {plain for one in secrets if len(plain := _decoded(one).lower()) >= SECRET_CHARS_MIN}
     for secret in sorted(known, key=len, reverse=True):
@@ -58,6 +65,6 @@ def quoted(response: str, secrets: Iterable[str]) -> str:
 
 
 def _decoded(text: str) -> str:
-    """A text without the escapes of JSON, HTML and URLs. A URL within a URL is escaped twice."""
+    """Undo JSON, HTML and URL escaping. URL escaping is undone twice, for a URL inside a URL."""
     text = _JSON_ESCAPE.sub(lambda found: found[2] or chr(int(found[1], 16)), text)
     return unquote(unquote(html.unescape(text)))

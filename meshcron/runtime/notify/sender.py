@@ -1,4 +1,4 @@
-"""Sends one message to one receiver of any kind."""
+"""Sends a notification through the channel that matches the receiver's type."""
 
 from __future__ import annotations
 
@@ -18,7 +18,10 @@ from meshcron.runtime.notify.webhook import send_ping, send_webhook
 from meshcron.runtime.tasks import Tasks
 
 Decrypt = Callable[[str, Receiver], Receiver]
-"""Takes the name and the stored form of a receiver, and adds its credentials. Raises Conflict."""
+"""A function that takes a receiver's name and stored form, and returns it with decrypted credentials.
+
+Raises Conflict.
+"""
 
 log = structlog.get_logger("meshcron")
 
@@ -36,10 +39,10 @@ class Sender:
         tasks: Tasks,
         decrypt: Decrypt = lambda _, receiver: receiver,
     ) -> None:
-        """`agent`: this agent's name.
+        """`agent` is this agent's name.
 
-        `page`: the public URL of its web page, "" = none. `listed`: loopback and link-local networks that webhooks may
-        reach.
+        `page` returns the public URL of the web UI, or "". `listed` are the loopback and link-local networks that
+        webhooks may connect to.
         """
         self._agent = agent
         self._page = page
@@ -58,7 +61,7 @@ class Sender:
         self._tasks.start(f"notification to {message.receiver}", deliver())
 
     async def deliver(self, message: Message, receiver: Receiver) -> SendResult:
-        """Send a message. If the receiver refuses it permanently, send only its title, once."""
+        """Send a message. If the receiver rejects it permanently, try once more with only the title."""
         draft = Draft(message, self._page(), receiver.timezone)
         failure = await self._attempt(draft, receiver)
         if failure is None:
@@ -68,7 +71,10 @@ class Sender:
         return failure.result
 
     async def send(self, message: Message, receiver: Receiver) -> str:
-        """Send a message once, as a test does. Returns the error; "" = the receiver accepted the message."""
+        """Send a message once, without a fallback, as for a test.
+
+        Returns the error, or "" if the receiver accepted it.
+        """
         return str(await self._attempt(Draft(message, self._page(), receiver.timezone), receiver) or "")
 
     async def _attempt(self, draft: Draft, receiver: Receiver) -> Undelivered | None:

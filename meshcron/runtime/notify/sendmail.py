@@ -1,4 +1,4 @@
-"""Hands mail to the machine's `sendmail` program, as cron does. Every function here blocks."""
+"""Submits mail to the machine's `sendmail` program, as cron does. All functions in this module block."""
 
 from __future__ import annotations
 
@@ -13,25 +13,25 @@ from meshcron.runtime.notify import Undelivered
 from meshcron.runtime.notify.redaction import RESPONSE_BYTES, quoted
 
 DIRECTORIES = ("/usr/sbin", "/usr/lib")
-"""Where the program usually is. A user's PATH often lacks these."""
+"""The usual locations of sendmail, which a user's PATH often lacks."""
 
 SECONDS_MAX = 300.0
-"""Programs without a queue, such as msmtp, wait for the relay's reply."""
+"""The timeout for sendmail. It is long because programs without a queue, such as msmtp, wait for the relay's reply."""
 
 PERMANENT = frozenset({os.EX_DATAERR, os.EX_NOUSER})
-"""The exit codes for a refused mail or recipient (sysexits.h)."""
+"""The exit codes for a permanently rejected mail or recipient (sysexits.h)."""
 
 
 def find() -> str | None:
-    """The path of the program."""
+    """Return the path of the sendmail program, or None if it is not installed."""
     return shutil.which("sendmail", path=os.pathsep.join([*os.get_exec_path(), *DIRECTORIES]))
 
 
 def hand_over(program: str, mail: EmailMessage, recipients: Sequence[str], sender: str) -> None:
-    """Send a mail. Without `sender`, the program chooses the envelope's sender. Raises Undelivered."""
+    """Send a mail through sendmail. If `sender` is empty, sendmail chooses the envelope sender. Raises Undelivered."""
     command = [program, "-i", *(["-f", sender] if sender else []), "--", *recipients]
     try:
-        with tempfile.TemporaryFile() as output:  # not a pipe, which a delivery in the background would keep open
+        with tempfile.TemporaryFile() as output:  # not a pipe, which a background delivery would keep open
             code = subprocess.run(
                 command, input=mail.as_bytes(), stdout=output, stderr=output, timeout=SECONDS_MAX, check=False
             ).returncode

@@ -19,7 +19,7 @@ from meshcron.domain.notices import Receiver
 from meshcron.runtime.notify.text import Letter
 
 GOTIFY_PRIORITY = 5
-"""With the default of 0, Gotify's app shows no notification."""
+"""The priority of messages to Gotify. With the default of 0, its app shows no notification."""
 
 ZERO_WIDTH_SPACE = "\u200b"
 
@@ -28,13 +28,13 @@ class Service(Struct, frozen=True):
     """A service that accepts messages by webhook."""
 
     url: str
-    """A regular expression for its webhooks, as `HOST/PATH?QUERY`."""
+    """A regular expression that matches the service's webhook URLs, in the form `HOST/PATH?QUERY`."""
     bytes_max: int
-    """The longest text that it accepts, with room for the escapes that `body` adds."""
+    """The longest text that the service accepts, less room for the escapes that `body` adds."""
     body: Callable[[Letter], object] | None
-    """Makes the JSON body. None = the body is the plain text, and the title is the query parameter `title`."""
+    """Builds the JSON body. If None, the body is plain text and the title goes into the query parameter `title`."""
     key: str = ""
-    """A key of its JSON body that identifies a template for this service."""
+    """A JSON key whose presence in a user's template identifies this service."""
 
 
 def _discord(letter: Letter) -> object:
@@ -75,7 +75,8 @@ SERVICES: Mapping[str, Service] = MappingProxyType(
         "discord": Service(r"[^/]+/api(/v\d+)?/webhooks/\d+/[\w-]+/?\?.*", 2000, _discord, "content"),
         "gotify": Service(r"[^?]+/message\?(.*&)?token=.*", 16_000, _gotify),
         "mattermost": Service(r"[^?]+/hooks/[a-z0-9]{26}\?.*", 8000, _mattermost),
-        "ntfy": Service(r"ntfy\.[^/]+/[\w-]{1,64}\?.*", 4095, None, "topic"),  # 4,096 bytes are an attachment
+        # Ntfy turns 4,096 bytes into an attachment.
+        "ntfy": Service(r"ntfy\.[^/]+/[\w-]{1,64}\?.*", 4095, None, "topic"),
         "slack": Service(r"hooks\.slack\.com/services/.*", 8000, _slack),
         "teams": Service(r"[^/]+\.(webhook\.office|logic\.azure|api\.powerplatform)\.com/.*", 4000, _teams),
         "telegram": Service(r"[^/]+/bot\d+:[\w-]+/sendMessage\?.*", 4096, _telegram, "chat_id"),
@@ -84,7 +85,10 @@ SERVICES: Mapping[str, Service] = MappingProxyType(
 
 
 def confirming_url(to: str) -> str:
-    """The URL to post to. Without `wait=true`, Discord reports success even if it does not save the message."""
+    """Add `wait=true` to a Discord webhook URL.
+
+    Without it, Discord reports success even if it does not save the message.
+    """
     url = urlsplit(to)
     if not _has_url(SERVICES["discord"], url) or "wait" in parse_qs(url.query):
         return to
@@ -96,7 +100,7 @@ def _has_url(service: Service, url: SplitResult) -> bool:
 
 
 def service_of(receiver: Receiver) -> Service | None:
-    """The service that a webhook's format, URL or template belongs to."""
+    """Identify a webhook's service from its format, URL or template. Returns None for an unknown service."""
     if receiver.format:
         return SERVICES.get(receiver.format)
     url = urlsplit(receiver.to)

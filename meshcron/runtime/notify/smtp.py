@@ -1,4 +1,4 @@
-"""Hands mail to a mail server by SMTP. Every function here blocks."""
+"""Submits mail to a server by SMTP. All functions in this module block."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from meshcron.text.receivers import MailServer, mail_server
 from meshcron.text.values import is_loopback
 
 GREETING_SECONDS = 15.0
-"""The timeout for the connection and the greeting. Some servers delay the greeting to keep spam away."""
+"""The timeout for the connection and the greeting. Some servers delay the greeting to deter spam."""
 
 REPLY_SECONDS = 300.0
 """The timeout for each later reply. A server may filter a mail before it replies, and a retry would duplicate it."""
@@ -29,33 +29,37 @@ QUIT_SECONDS = 2.0
 AUTH_REQUIRED = 530
 
 NOT_LISTENING = frozenset({errno.ECONNREFUSED, errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT, errno.ENETUNREACH})
-"""The errors of a connection to `localhost` without a server. The last address tried may be IPv6, which may be off."""
+"""The errors of a connection to `localhost` that mean no server is running.
+
+The last address tried may be IPv6, which may be disabled.
+"""
 
 AUTH_CONTINUE = 334
 AUTH_ACCEPTED = 235
-"""The reply codes of AUTH: the server wants the next answer, or has signed the user in."""
+"""The reply codes of AUTH: the server expects the next response, or has accepted the login."""
 
 CLOSING = 421
-"""After this reply to one recipient, nobody gets the mail."""
+"""The reply code with which a server closes the connection. If one recipient gets it, no recipient gets the mail."""
 
 SENDER_REMEDY = "; set another sender with --from"
 
 _ABOUT_SENDER = re.compile(r"sender|from address", re.IGNORECASE)
-"""Servers also refuse a sender after RCPT or DATA, and then only their text shows it."""
+"""Matches a reply that rejects the sender. Servers may do that after RCPT or DATA, where only the text shows it."""
 
 NOT_ABOUT_SENDER = frozenset({CLOSING, 452, AUTH_REQUIRED, 552})
-"""Replies to MAIL with another cause: the server is closing or full, wants a login, or finds the mail too large."""
+"""Replies to MAIL that are not about the sender: the server is closing or full, needs a login, or finds the mail too
+large."""
 
 Refusals = dict[str, tuple[int, bytes]]
 """The server's reply for each recipient that it did not accept."""
 
 
 class NoServer(Undelivered):
-    """Nothing listens at the server's address."""
+    """No server is listening at the mail server's address."""
 
 
 def hand_over(mail: EmailMessage, recipients: Sequence[str], receiver: Receiver) -> Refusals:
-    """Send a mail, and return the recipients that were refused. Raises Undelivered for any other error."""
+    """Send a mail, and return the recipients that the server rejected. Raises Undelivered for any other error."""
     server = mail_server(receiver.server)
     try:
         with closing(_connected(server, receiver)) as connection:
@@ -77,7 +81,7 @@ def hand_over(mail: EmailMessage, recipients: Sequence[str], receiver: Receiver)
 
 
 def explained(refusals: Refusals, server: MailServer) -> str:
-    """The error for refused recipients. The addresses with the same reply are named together."""
+    """Build the error message for rejected recipients, grouping the addresses that got the same reply."""
     by_reply: dict[str, list[str]] = {}
     for address, reply in refusals.items():
         by_reply.setdefault(_said(*reply), []).append(address)
@@ -92,7 +96,10 @@ def is_local(server: MailServer) -> bool:
 
 
 def _connected(server: MailServer, receiver: Receiver) -> smtplib.SMTP:
-    """A connection with TLS where the server has it. Within this machine TLS is optional, unless a CA is named."""
+    """Connect to the server, using TLS if it is offered.
+
+    For a local server TLS is optional, unless a CA is configured.
+    """
     is_optional = is_local(server) and not server.begins_with_tls
     is_required = bool(receiver.ca or (receiver.password and not is_optional))
     context = tls.context(receiver.ca) if is_required else _unchecked()
@@ -104,7 +111,7 @@ def _connected(server: MailServer, receiver: Receiver) -> smtplib.SMTP:
             return connection
         connection.close()
         secret = "password" if receiver.password else "mail"
-        raise Undelivered(f"{place(server)} offers no TLS, so others could read the {secret} on its way")
+        raise Undelivered(f"{place(server)} offers no TLS, so the {secret} would be sent unencrypted")
     try:
         connection.starttls(context=context)
     except OSError:
@@ -135,7 +142,8 @@ def _set_timeout(connection: smtplib.SMTP, seconds: float) -> None:
 
 
 def _sign_in(connection: smtplib.SMTP, user: str, password: str) -> None:
-    """Sign in. smtplib sends only ASCII, so this function sends other users and passwords itself, in UTF-8."""
+    """Authenticate at the server. smtplib supports only ASCII credentials, so this function sends others itself, in
+    UTF-8."""
     if user.isascii() and password.isascii():
         connection.login(user, password)
         return
@@ -154,7 +162,10 @@ def _sign_in(connection: smtplib.SMTP, user: str, password: str) -> None:
 
 
 def _unchecked() -> ssl.SSLContext:
-    """A TLS context for mail without a password or a CA. Mail servers do not check each other's certificates either."""
+    """Return a TLS context without certificate verification, for mail without a password or CA.
+
+    Mail servers do not verify each other's certificates either.
+    """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
     context.check_hostname = False
     context.verify_mode = ssl.CERT_NONE
@@ -162,12 +173,12 @@ def _unchecked() -> ssl.SSLContext:
 
 
 def place(server: MailServer) -> str:
-    """The host and port of a server."""
+    """Format a server as `host:port`."""
     return f"{server.host}:{server.port}"
 
 
 def _remedy(error: Exception) -> str:
-    """What to do about an error."""
+    """Return the remedy to append to an SMTP error message, or ""."""
     if isinstance(error, smtplib.SMTPResponseException) and error.smtp_code == AUTH_REQUIRED:
         return "; give a user in --server, and a password with --password-file"
     is_sender = isinstance(error, smtplib.SMTPSenderRefused) and error.smtp_code not in NOT_ABOUT_SENDER
@@ -188,17 +199,17 @@ def _why(error: Exception, server: MailServer) -> str:
         case smtplib.SMTPNotSupportedError():
             return f"{name} cannot do what this mail needs: {one_line(str(error))}"
         case socket.gaierror():
-            return f"the name {server.host} cannot be looked up: {error.strerror}"
+            return f"cannot resolve {server.host}: {error.strerror}"
         case ConnectionRefusedError():
-            return f"no mail server answers at {name}"
+            return f"no mail server is listening at {name}"
         case _ if isinstance(error, TimeoutError) or isinstance(error.__context__, TimeoutError):
-            return f"{name} did not answer in time; check the port, and whether it needs smtps://"
+            return f"the connection to {name} timed out; check the port, and whether it needs smtps://"
         case ssl.SSLError():
             return tls.explained(error, name)
         case OSError() if error.strerror:
             return f"{name} cannot be reached: {error.strerror}"
         case _:
-            return f"{name} broke off the connection"
+            return f"{name} closed the connection unexpectedly"
 
 
 def _said(code: int, text: bytes | str) -> str:

@@ -1,4 +1,4 @@
-"""Formats notifications as text that fits a phone: what ran where, why it failed, and where to read more."""
+"""Formats notifications as short plain text: what ran where, why it failed, and a link to the details."""
 
 from __future__ import annotations
 
@@ -21,75 +21,81 @@ from meshcron.text.durations import short
 SAID_OF_ONE: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "{job} failed",
-        "recovery": "{job} runs well again",
+        "recovery": "{job} recovered",
         "missed": "{job} did not run",
         "late": "{job} is late",
-        "long": "{job} takes longer than usual",
-        "success": "{job} went well",
-        "output": "{job} wrote something",
+        "long": "{job} is taking longer than usual",
+        "success": "{job} succeeded",
+        "output": "{job} produced output",
         "digest": "{job} in the summary",
         "test": "Test",
-        "machine_down": "{machine} is down",
+        "machine_down": "{machine} is offline",
         "machine_up": "{machine} is back online",
         "no_quorum": "The cluster has no leader",
     }
 )
-"""The headlines for one job or machine."""
+"""The headline template for each event type, for one job or machine."""
 
 SAID_OF_MANY: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "jobs failed",
-        "recovery": "jobs run well again",
+        "recovery": "jobs recovered",
         "missed": "jobs did not run",
         "late": "jobs are late",
-        "long": "jobs take longer than usual",
-        "success": "jobs went well",
-        "output": "jobs wrote something",
+        "long": "jobs are taking longer than usual",
+        "success": "jobs succeeded",
+        "output": "jobs produced output",
         "digest": "lines of the summary",
         "test": "tests",
-        "machine_down": "machines are down",
+        "machine_down": "machines are offline",
         "machine_up": "machines are back online",
         "no_quorum": "outages",
     }
 )
-"""The headlines for several jobs or machines. Their number comes before them."""
+"""The headline for each event type, for several jobs or machines. It is preceded by their number."""
 
 ENDED: Mapping[str, str] = MappingProxyType(
-    {"timeout": "{job} ran into its timeout", "lost": "{job} was lost", "killed": "{job} was killed"}
+    {"timeout": "{job} timed out", "lost": "{job} was lost", "killed": "{job} was killed"}
 )
-"""The headlines for failures that have their own status."""
+"""The headline templates for failures that have their own status."""
 
 CONTROL = re.compile(r"\x1b(\[[0-?]*[ -/]*[@-~]|\][^\x07\x1b]*(\x07|\x1b\\)?|[@-_])")
-"""What programs send to a terminal: colours, moves of the cursor, a title."""
+"""Matches terminal escape sequences, such as colors, cursor movements and window titles."""
 
 LINES_OF_MANY = 3
 """How many lines of output are shown per job in a message about several jobs."""
 
 OUTPUT_BYTES_MIN = 40
-"""A shortened message leaves out a job's output if there is less room for it."""
+"""A shortened message omits a job's output if fewer bytes than this are available for it."""
 
 ELLIPSIS = "…"
 
 INDENT = "  "
-"""Before each line that a job wrote, so that none looks like a line of ours."""
+"""The prefix of each line of job output, so that output cannot be mistaken for the notification's own text."""
 
 
 class Letter(Struct, frozen=True):
-    """A message as text."""
+    """A formatted notification: its title and its body."""
 
     title: str
-    """One line."""
+    """Always a single line."""
     text: str
 
 
 class Words:
-    """Turns messages into text. `page()` is the address of the web page, "" = only its own machine reaches it."""
+    """Formats notification messages as text.
+
+    `page()` returns the URL of the web UI, or "" if only its own machine can reach it.
+    """
 
     def __init__(self, page: Callable[[], str]) -> None:
         self._page = page
 
     def letter(self, message: Message, timezone: str = "", bytes_max: int | None = None) -> Letter:
-        """The message, with its times in this zone; "" = UTC. The text is shortened to `bytes_max` bytes of UTF-8."""
+        """Format a message, with times in `timezone` (default: UTC).
+
+        The body is shortened to `bytes_max` bytes of UTF-8.
+        """
         zone = ZoneInfo(timezone) if timezone else UTC
         whole = self._whole(message, zone)
         if bytes_max is None or size(whole.text) <= bytes_max:
@@ -100,7 +106,10 @@ class Words:
         return Letter(whole.title, shortened(text, bytes_max))
 
     def _brief(self, message: Message, zone: tzinfo, bytes_max: int) -> str:
-        """The text with less output. If that is not enough, several jobs become a list of headlines."""
+        """Format the body with less job output, to fit `bytes_max`.
+
+        If that is not enough, list only the headlines of several jobs.
+        """
         notices = message.notices
         output_max = bytes_max // len(notices)
         while output_max >= OUTPUT_BYTES_MIN:
@@ -124,15 +133,15 @@ class Words:
         return Letter(title(notices), self._details(message, zone))
 
     def _details(self, message: Message, zone: tzinfo, output_max: int | None = None) -> str:
-        """A block for each notice, with the last `output_max` bytes of its output; None = all."""
+        """Format one block per notice, with the last `output_max` bytes of its output, or all of it for None."""
         notices = message.notices
         blocks = ["\n".join(self._block(notice, zone, output_max, is_alone=len(notices) == 1)) for notice in notices]
         if message.omitted:
-            blocks.append(f"{message.omitted} older notices are left out, because too many waited.")
+            blocks.append(f"{message.omitted} older notifications were dropped because the queue was full.")
         return "\n\n".join(blocks) + "\n"
 
     def url(self, notice: Notice) -> str:
-        """The page of the run, the job or the machines; "" where nobody could open it."""
+        """Return the URL of the notice's run, job or machines page, or "" if the web UI is not reachable."""
         page = self._page()
         if page and notice.occasion in MACHINE_EVENTS:
             return f"{page}/ui/agents"
@@ -144,7 +153,7 @@ class Words:
         return f"{page}/ui/runs/{quote(notice.run_id, safe='')}{execution}"
 
     def _summary(self, notices: tuple[Notice, ...], zone: tzinfo) -> Letter:
-        """What happened since the last summary: all runs, then the jobs that did not always go well."""
+        """Format a summary: the number of runs since the last summary, then the jobs that failed or were skipped."""
         whole, jobs = notices[0], notices[1:]
         failed = [one for one in jobs if one.status != "skipped"]
         skipped = [one for one in jobs if one.status == "skipped"]
@@ -162,7 +171,7 @@ class Words:
         elif skipped:
             said = f"{counted(len(skipped), 'job')} skipped"
         else:
-            said = "all went well" if whole.count else "nothing failed"
+            said = "all succeeded" if whole.count else "nothing failed"
         return Letter(f"Summary: {runs}, {said}", "\n".join(lines) + "\n")
 
     def _block(self, notice: Notice, zone: tzinfo, output_max: int | None, *, is_alone: bool) -> Iterator[str]:
@@ -173,9 +182,9 @@ class Words:
             yield f"Read more: {self.url(notice) or 'meshcron status'}"
             return
         if notice.reason:
-            yield f"Why: {one_line(explained(notice.reason))}"
+            yield f"Reason: {one_line(explained(notice.reason))}"
         elif notice.exit_code:
-            yield f"Why: exit code {notice.exit_code}"
+            yield f"Reason: exit code {notice.exit_code}"
         if notice.occasion == "failure" and (error := excerpt_of(notice.output_tail).error):
             yield f"Error: {one_line(error)}"
         if notice.started_wall_us and notice.finished_wall_us:
@@ -203,7 +212,7 @@ class Words:
 
 
 def title(notices: tuple[Notice, ...]) -> str:
-    """One line about all notices: `backup failed on db1`, `3 jobs failed, 1 job runs well again`."""
+    """Build a one-line title for all notices, such as `backup failed on db1` or `3 jobs failed, 2 jobs recovered`."""
     if len(notices) == 1:
         return headline(notices[0])
     counted = Counter(notice.occasion for notice in notices)
@@ -215,7 +224,7 @@ def title(notices: tuple[Notice, ...]) -> str:
 
 
 def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
-    """What follows the headline of a machine event."""
+    """Yield the detail lines of a machine event."""
     when, offline = stamp(notice.at_wall_us, zone), one_line(", ".join(notice.offline))
     if notice.occasion == "machine_down":
         yield f"No contact since: {when}"
@@ -229,14 +238,18 @@ def _machine_lines(notice: Notice, zone: tzinfo) -> Iterator[str]:
     else:
         sender = one_line(notice.agent)
         yield f"Since: {when}"
-        yield f"{sender} cannot reach {offline}." if offline else f"{sender} reaches all machines, but none can lead."
+        yield (
+            f"{sender} cannot reach {offline}."
+            if offline
+            else f"{sender} can reach all machines, but none can become the leader."
+        )
         yield f"No new runs start, unless only {sender} is cut off from the others."
     more = notice.job_count - len(notice.jobs)
     yield f"Affected jobs: {one_line(', '.join(notice.jobs)) or 'none'}{f' and {more} more' if more else ''}"
 
 
 def _last_success(notice: Notice, zone: tzinfo) -> str:
-    """`Last success on db1: never.`; "" = there is nothing to say."""
+    """Format a line such as `Last success on db1: never.`, or return "" if it does not apply."""
     where = f" on {one_line(notice.last_success_agent)}" if notice.last_success_agent else ""
     has_succeeded = notice.status == Status.SUCCESS
     if notice.last_success_wall_us:
@@ -247,18 +260,18 @@ def _last_success(notice: Notice, zone: tzinfo) -> str:
 
 
 def counted(count: int, noun: str) -> str:
-    """`1 job`, `2 jobs`."""
+    """Format a count with its noun: `1 job`, `2 jobs`."""
     return f"{count} {noun}{'' if count == 1 else 's'}"
 
 
 def _counted_job(notice: Notice) -> str:
-    """`backup, 3 times: exit code 1`."""
+    """Format a job's line in a summary, such as `backup, 3 times: exit code 1`."""
     times = f", {notice.count} times" if notice.count > 1 else ""
     return one_line(f"{notice.job}{times}{f': {explained(notice.reason)}' if notice.reason else ''}")
 
 
 def headline(notice: Notice) -> str:
-    """What happened, to which job, and where."""
+    """Format a notice's headline, such as `backup failed on db1`."""
     said = SAID_OF_ONE[notice.occasion]
     if notice.occasion in MACHINE_EVENTS:
         return one_line(said.replace("{machine}", notice.agent))
@@ -274,14 +287,14 @@ def size(text: str) -> int:
 
 
 def shortened(text: str, bytes_max: int) -> str:
-    """The start of a text, in at most `bytes_max` bytes."""
+    """Truncate a text to at most `bytes_max` bytes of UTF-8, keeping its start."""
     if size(text) <= bytes_max:
         return text
     return text.encode("utf-8", "replace")[: max(0, bytes_max - size(ELLIPSIS))].decode("utf-8", "ignore") + ELLIPSIS
 
 
 def last_part(text: str, bytes_max: int) -> str:
-    """The end of a text, in at most `bytes_max` bytes."""
+    """Truncate a text to at most `bytes_max` bytes of UTF-8, keeping its end."""
     if size(text) <= bytes_max:
         return text
     room = bytes_max - size(ELLIPSIS)
@@ -289,23 +302,23 @@ def last_part(text: str, bytes_max: int) -> str:
 
 
 def one_line(text: str) -> str:
-    """Replace line ends and other control characters with spaces."""
+    """Replace line breaks and other control characters with spaces."""
     return "".join(char if char.isprintable() else " " for char in " ".join(text.split()))
 
 
 def plain(line: str) -> str:
-    """A line of output without colours and other control sequences."""
+    """Remove colors and other control sequences from a line of output."""
     shown = CONTROL.sub("", line).expandtabs()
     return "".join(char if char.isprintable() else " " if char.isspace() else "" for char in shown).rstrip()
 
 
 def stamp(wall_us: int, zone: tzinfo) -> str:
-    """`Fri 18 Dec, 02:00 CET`."""
+    """Format a time such as `Fri 18 Dec, 02:00 CET`."""
     local = datetime.fromtimestamp(wall_us // SECOND_US, UTC).astimezone(zone)
     return f"{local:%a} {local.day} {local:%b, %H:%M} {local.tzname()}"
 
 
 def ordinal(count: int) -> str:
-    """`2nd`, `3rd`, `11th`."""
+    """Format an ordinal number such as `2nd`, `3rd` or `11th`."""
     teens = 10 < count % 100 < 20
     return f"{count}{'th' if teens else {1: 'st', 2: 'nd', 3: 'rd'}.get(count % 10, 'th')}"

@@ -1,7 +1,7 @@
-"""Sends messages to every service that the library Apprise knows.
+"""Sends notifications to any service that the Apprise library supports.
 
-Apprise runs in a process of its own, with this file as its program: Apprise blocks, needs 40 MiB, and can be ended
-there when a service is silent. The URL, which holds passwords, goes to that process by standard input.
+Apprise runs in a child process, with this file as its program, because it blocks, needs 40 MiB, and must be killable
+when a service does not respond. The URL contains passwords, so it is passed on standard input.
 """
 
 from __future__ import annotations
@@ -29,18 +29,21 @@ SECONDS_MAX = 30.0
 """The timeout for starting the process and sending the message."""
 
 NTFY_JSON_BYTES_MAX = 7500
-"""The room for title and text in Apprise's JSON for ntfy. Apprise sends a body of over 8,000 bytes as an attachment,
-which a server refuses by default. Its escapes make text outside ASCII up to three times as long."""
+"""Size limit of title and text in Apprise's JSON for ntfy.
+
+Apprise sends a body of over 8,000 bytes as an attachment, which a server rejects by default. JSON escapes make
+non-ASCII text up to three times as long.
+"""
 
 UNKNOWN_URL = "Apprise does not know this kind of URL"
 
 
 SEPARATOR_BYTES = 8
-"""Room for what Apprise puts between the title and the text."""
+"""Bytes reserved for the separator that Apprise puts between the title and the text."""
 
 
 class _Result(msgspec.Struct):
-    """What the Apprise process reports."""
+    """The result that the Apprise child process reports."""
 
     error: str = ""
     is_refused: bool = False
@@ -60,12 +63,12 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
         async with asyncio.timeout(SECONDS_MAX):
             answer, _ = await process.communicate(asked)
     except TimeoutError:
-        raise Undelivered(f"the service did not answer within {SECONDS_MAX:g} s") from None
+        raise Undelivered(f"the request to the service timed out after {SECONDS_MAX:g} s") from None
     finally:
         with suppress(ProcessLookupError):
             process.kill()
     if process.returncode:
-        raise Undelivered("Apprise broke off")
+        raise Undelivered("Apprise exited unexpectedly")
     result = msgspec.json.decode(answer, type=_Result)
     if result.error:
         is_ours = result.error in {NO_APPRISE, UNKNOWN_URL}
@@ -77,7 +80,7 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
 
 
 def _send(url: str, draft: Draft) -> _Result:
-    """Send a message from this process."""
+    """Send a message through Apprise. This runs in the child process."""
     try:
         apprise = importlib.import_module("apprise")
     except ModuleNotFoundError:
@@ -90,12 +93,13 @@ def _send(url: str, draft: Draft) -> _Result:
     with apprise.LogCapture(level=apprise.logging.WARNING, fmt="%(message)s") as warnings:
         if sender.notify(title=letter.title, body=letter.text, body_format="text", notify_type=draft.severity()):
             return _Result()
-        result.error = warnings.getvalue().strip() or "the service did not take the message"
+        result.error = warnings.getvalue().strip() or "the service did not accept the message"
     return result
 
 
 def _fitting(draft: Draft, service: Any) -> Letter:
-    """The message within the service's limit. A URL with `overflow=split` asks Apprise for several messages instead."""
+    """Format the message within the service's size limit, unless the URL has `overflow=split`, which makes Apprise
+    split it."""
     whole = draft.letter()
     if service.overflow_mode == "split":
         return whole
@@ -112,9 +116,9 @@ def _fitting(draft: Draft, service: Any) -> Letter:
 
 
 def _watch_replies(result: _Result) -> None:
-    """Record in `result` whether the last error was permanent, and the pause that it asks for.
+    """Record in `result` whether the last error was permanent, and the retry delay that the server requested.
 
-    Apprise reports only success or failure, so this wraps the two libraries that it sends with.
+    Apprise reports only success or failure, so this patches the two libraries that it sends with.
     """
     session = importlib.import_module("requests").Session
     send, getreply = session.send, smtplib.SMTP.getreply

@@ -6,16 +6,19 @@ import ssl
 
 
 def context(ca: str) -> ssl.SSLContext:
-    """A context that trusts these certificates (PEM), or else the system's. Blocks while it reads them."""
+    """Create a TLS context that trusts the PEM certificates in `ca`, or the system's if it is empty.
+
+    Blocks while loading them.
+    """
     made = ssl.create_default_context(cadata=ca or None)
     if ca:
-        # A private CA often lacks the extensions that Python 3.13 requires, or is an intermediate one.
+        # A private CA often lacks the extensions that Python 3.13 requires, or is an intermediate CA.
         made.verify_flags = made.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     return made
 
 
 def explained(error: ssl.SSLError, server: str) -> str:
-    """Why the handshake with a server failed."""
+    """Describe why the TLS handshake with a server failed."""
     if not isinstance(error, ssl.SSLCertVerificationError):
         return f"{server} does not speak TLS: {error.reason}"
     is_unknown = any(word in error.verify_message for word in ("self-signed", "self signed", "issuer"))

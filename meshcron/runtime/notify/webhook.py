@@ -1,4 +1,4 @@
-"""Messages over HTTP: webhooks with a JSON body, and pings as Healthchecks takes them."""
+"""Sends notifications over HTTP: webhooks with a JSON body, and Healthchecks-style pings."""
 
 from __future__ import annotations
 
@@ -23,12 +23,12 @@ from meshcron.runtime.notify.text import last_part, shortened, size
 from meshcron.text.receivers import fill
 
 VALUE_BYTES_MIN = 100
-"""The values in a template are not shortened further than this."""
+"""Template values are never shortened below this size."""
 
 PLAIN_TEXT = "text/plain; charset=utf-8"
 
 KEY_PREFIX = "whsec_"
-"""Begins a key that is written in base64 (Standard Webhooks)."""
+"""The prefix of a base64-encoded signing key, as defined by Standard Webhooks."""
 
 
 async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_us: int) -> None:
@@ -43,7 +43,7 @@ async def send_webhook(http: HttpClient, receiver: Receiver, draft: Draft, wall_
 
 
 def _request(receiver: Receiver, draft: Draft) -> tuple[str, str, str]:
-    """The URL, content type and body of a webhook."""
+    """Build the URL, content type and body of a webhook request."""
     service = service_of(receiver)
     if receiver.template:
         content = _filled(receiver.template, draft, service.bytes_max if service else None)
@@ -59,7 +59,8 @@ def _request(receiver: Receiver, draft: Draft) -> tuple[str, str, str]:
 
 
 def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
-    """The header `webhook-signature`: HMAC-SHA256 of `ID.TIMESTAMP.BODY`, as Standard Webhooks has it."""
+    """Compute the `webhook-signature` header: the HMAC-SHA256 of `ID.TIMESTAMP.BODY`, as defined by Standard
+    Webhooks."""
     secret = key.encode()
     if key.startswith(KEY_PREFIX):
         with suppress(binascii.Error):  # a plain key may have the same prefix
@@ -69,7 +70,7 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
 
 
 async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
-    """POST the text to the URL of a check, or to its `/fail` or `/log`. Raises Undelivered."""
+    """POST the text to a check's ping URL, or to its `/fail` or `/log` endpoint. Raises Undelivered."""
     url, body = urlsplit(receiver.to), draft.letter().text.encode("utf-8", "replace")
     if endpoint := _endpoint(draft.message.notices[-1]):
         url = url._replace(path=f"{url.path.rstrip('/')}/{endpoint}")
@@ -81,7 +82,8 @@ async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
 
 
 def _endpoint(notice: Notice) -> str:
-    """The endpoint of Healthchecks for a notice; "" = success. `log` leaves the status of the check as it is."""
+    """Choose the Healthchecks endpoint for a notice: "" for success, `fail`, or `log`, which leaves the check's status
+    unchanged."""
     if notice.occasion == "test":
         return "log"
     if notice.occasion == "machine_up":
@@ -91,7 +93,7 @@ def _endpoint(notice: Notice) -> str:
 
 
 def _filled(template: str, draft: Draft, bytes_max: int | None) -> object:
-    """A template with its values, which are shortened until no string is longer than `bytes_max`."""
+    """Fill in a template, shortening the values until no string is longer than `bytes_max`."""
     content = fill(template, _values(draft, bytes_max))
     if bytes_max is not None:
         room = bytes_max
@@ -120,7 +122,7 @@ def _body(draft: Draft) -> dict[str, object]:
 
 
 def _time(wall_us: int) -> str | None:
-    """RFC 3339; None for an instant that is not known."""
+    """Format an instant as RFC 3339, or return None for 0 (unknown)."""
     return f"{datetime.fromtimestamp(wall_us // SECOND_US, UTC):%Y-%m-%dT%H:%M:%SZ}" if wall_us else None
 
 

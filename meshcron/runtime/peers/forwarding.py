@@ -1,7 +1,7 @@
-"""Forwards API requests to other agents, and answers the requests that they forward.
+"""Forwards API requests to other agents, and serves the requests that they forward.
 
-A request travels unchanged, with its token, and goes through the other agent's own API. So rights are checked in only
-one place.
+A request is forwarded unchanged, with its token, and goes through the other agent's own API. So permissions are checked
+in only one place.
 """
 
 from __future__ import annotations
@@ -25,22 +25,25 @@ from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedRespons
 from meshcron.service.sources import OutputChunk
 
 SHOWN_SECONDS = 5.0
-"""How long to wait until a forwarded write is visible here: as long as for a local commit."""
+"""How long to wait until a forwarded write is visible on this agent. It equals the timeout of a local commit."""
 
 LOOK_SECONDS = 0.002
-"""The polling interval during that wait."""
+"""The polling interval while waiting for a forwarded write to become visible."""
 
 OUTPUT_BYTES_MAX = 256 * 1024
-"""Bytes of output in one call."""
+"""Maximum bytes of job output in one RPC response."""
 
 ASKS_MAX = 5
-"""The most attempts for a request whose leader was replaced. The new leader may not be ready yet."""
+"""Maximum number of attempts for a request after a leader change. The new leader may not be ready yet."""
 
 BEGIN_SECONDS = 0.2
-"""The delay between those attempts. A new leader is ready once an entry of its own is committed."""
+"""The delay before a request to a new leader is retried.
+
+A leader is ready once it has committed an entry of its own.
+"""
 
 REQUEST_SECONDS = 6.0
-"""A little longer than the API itself waits for a commit."""
+"""Timeout for serving a forwarded request: slightly longer than the API itself waits for a commit."""
 
 _PAUSE_KEYS = dict.fromkeys(("tag", "jobs", "until", "for"), 3)
 
@@ -49,23 +52,26 @@ LATER_FIELDS: Mapping[str, Mapping[str, int]] = {
     "/v1/pause": _PAUSE_KEYS,
     "/v1/unpause": _PAUSE_KEYS,
 }
-"""Keys that later protocols added to request bodies: path prefix -> key -> protocol."""
+"""Request body fields that newer protocol versions added, as path prefix -> field -> protocol version."""
 
 HOP_HEADERS = frozenset({"date", "server", "content-length", "connection", "transfer-encoding", "vary"})
 """Response headers that are not forwarded, because each agent sets its own."""
 
 ReadOutput = Callable[[str, int, int], OutputChunk]
-"""(execution id, offset, most bytes) -> a piece of output that lies on this machine."""
+"""Reads a chunk of output stored on this machine, given the execution ID, the offset and the maximum size."""
 
 OwnApi = Callable[[str, str, Mapping[str, str], bytes], Awaitable[ForwardedResponse | None]]
-"""(method, uri, headers, body) -> the answer of this agent's API. None = it broke off, or is too large for a call."""
+"""Calls this agent's own API with (method, URI, headers, body).
+
+Returns None if the response is aborted or too large for an RPC.
+"""
 
 
 log = structlog.get_logger("meshcron")
 
 
 class MeshForwarder:
-    """The calling side: implements the API's Forwarder."""
+    """Forwards API requests to other agents over the mesh. Implements the API's Forwarder."""
 
     def __init__(
         self,
@@ -77,9 +83,9 @@ class MeshForwarder:
         auth_on: bool,
         index_on_disk: Callable[[], int],
     ) -> None:
-        """`own_token` is this agent's local token, sent for callers that need none here (auth off).
+        """`own_token` is this agent's local token. It is sent on behalf of callers if authentication is off.
 
-        `index_on_disk` gives the last log entry that local readers see.
+        `index_on_disk` returns the index of the last log entry that is visible to local readers.
         """
         self._agent = agent
         self._index_on_disk = index_on_disk
@@ -89,7 +95,7 @@ class MeshForwarder:
         self._auth_on = auth_on
 
     def knows_tokens(self) -> bool:
-        """Whether this agent holds the log, and with it the tokens."""
+        """Whether this agent is a replica, and so can verify tokens itself."""
         return self._agent.holds_log
 
     def is_own_token(self, secret: str) -> bool:
@@ -97,7 +103,7 @@ class MeshForwarder:
         return hmac.compare_digest(secret.encode("utf-8", "replace"), self._own_token.encode())
 
     def where(self) -> str:
-        """Node id of the leader, "" = this agent. Raises NoLeader, RefusedByMembers."""
+        """Return the leader's node ID, or "" if this agent is the leader. Raises NoLeader, RefusedByMembers."""
         if self._agent.leading:
             return ""
         if self._agent.refused:
@@ -110,12 +116,12 @@ class MeshForwarder:
     async def ask(
         self, to: str, method: str, uri: str, headers: dict[str, str], body: bytes
     ) -> ForwardedResponse | None:
-        """Forward a request to the leader. If the leader changes, repeat it at the new one where that is safe.
+        """Forward a request to the leader. If the leader changes, retry at the new leader if that is safe.
 
-        On return this agent has applied the write. None means that this agent has become the leader and may answer
-        itself. Raises NoLeader, OutcomeUnknown, TooLarge.
+        When this returns, this agent has applied the write. None means that this agent has become the leader and should
+        handle the request itself. Raises NoLeader, OutcomeUnknown, TooLarge.
         """
-        # A worker's own token has almost no rights (role `local`), so a worker prefers the caller's token.
+        # A worker's own token has almost no permissions (role `local`), so a worker prefers the caller's token.
         if not self._auth_on and (self._agent.can_vote(self._node_id) or "Authorization" not in headers):
             headers = {**headers, "Authorization": f"Bearer {self._own_token}"}
         if USER_HEADER in headers:
@@ -135,7 +141,7 @@ class MeshForwarder:
             to = self._new_leader(method)
             if not to:
                 return None
-        raise self._unanswered(method, "the leader was replaced, and the new one takes nothing yet")
+        raise self._unanswered(method, "the leader has changed, and the new leader is not ready yet")
 
     def _refuse_lost_fields(self, leader: str, body: bytes, later: Mapping[str, int]) -> None:
         """Raise Conflict for a body with fields that an older leader would silently drop."""
@@ -144,17 +150,17 @@ class MeshForwarder:
             return
         try:
             given = ujson.loads(body)
-        except ValueError:  # the leader says what is wrong with it
+        except ValueError:  # the leader will report the error
             return
         if not isinstance(given, dict):
             return
-        if given.get("executor") == "shell":  # every version knows this one
+        if given.get("executor") == "shell":  # every version supports this executor
             del given["executor"]
         known = beat.profile.protocol
         lost = [name for name, since in later.items() if since > known and given.get(name)]
         if lost:
             name = beat.profile.name
-            why = f"{name} leads, and its version of meshcron does not know this field"
+            why = f"the leader ({name}) runs a version of meshcron that does not support this field"
             raise Conflict(lost[0], why, f"upgrade {name} and start it again; nothing was changed")
 
     async def _told(self, method: str, answer: Answered) -> ForwardedResponse:
@@ -164,7 +170,8 @@ class MeshForwarder:
         return ForwardedResponse(answer.status, answer.headers, answer.body)
 
     def _new_leader(self, method: str) -> str:
-        """Like `where`, but a write raises OutcomeUnknown, because the previous leader may have done it."""
+        """Like `where`, but raise OutcomeUnknown instead of NoLeader for a write, which the previous leader may have
+        committed."""
         try:
             return self.where()
         except NoLeader as error:
@@ -172,10 +179,10 @@ class MeshForwarder:
 
     @staticmethod
     def _unanswered(method: str, why: str) -> NoLeader | OutcomeUnknown:
-        return NoLeader(why) if method in READS else OutcomeUnknown(f"{why}; the write may have been done")
+        return NoLeader(why) if method in READS else OutcomeUnknown(f"{why}; the write may have been applied")
 
     async def _is_shown(self, index: int) -> bool:
-        """Wait until a client can read its write here: jobs in memory, executions on the disk."""
+        """Wait until the log entry `index` is visible to readers on this agent. Returns False after a timeout."""
         waited = 0.0
         while self._index_on_disk() < index:
             if waited >= SHOWN_SECONDS:
@@ -187,13 +194,16 @@ class MeshForwarder:
     def ran_here(self, execution: Execution) -> bool:
         """Whether this agent serves the output of an execution.
 
-        It does if it ran the execution, or if no other agent can be asked: the execution ran nowhere, or its agent is
-        not a member. An adopted data directory holds the outputs of its former node id.
+        It does if it ran the execution, or if no other agent can be asked: the execution never started, or its agent is
+        not a member. An adopted data directory contains the output of its former node ID.
         """
         return execution.node_id in {"", self._node_id} or self._agent.state.member_of(execution.node_id) is None
 
     async def output(self, execution: Execution, offset: int, most: int) -> OutputChunk:
-        """A piece of output from the agent that ran it; the recorded tail where that agent is gone."""
+        """Fetch a chunk of output from the agent that ran the execution.
+
+        Falls back to the recorded tail if that agent is unreachable.
+        """
         headers = {"offset": str(offset), "most": str(most)}
         try:
             answer = await self._piece(execution, headers)
@@ -208,15 +218,15 @@ class MeshForwarder:
         return OutputChunk(answer.body, int(answer.headers["next"]), answer.headers["ended"] == "1")
 
     async def _piece(self, execution: Execution, headers: dict[str, str]) -> Answered:
-        """Ask the execution's agent for a chunk of output. Raises NoLeader if it does not deliver one."""
+        """Request a chunk of output from the execution's agent. Raises NoLeader if it does not deliver one."""
         answer = await self._calls.ask(execution.node_id, OUTPUT, execution.id, headers)
         if answer is None or answer.status != HTTPStatus.OK:
-            raise NoLeader("the agent that ran it cannot show its output at the moment; try again")
+            raise NoLeader("the machine of this run cannot serve its output at the moment; try again")
         return answer
 
 
 class Answering:
-    """Answers the requests that other agents forward."""
+    """Serves the requests that other agents forward to this one."""
 
     def __init__(self, agent: Agent, read_output: ReadOutput, own_api: OwnApi, secret: str) -> None:
         """`secret` proves to the API that a request was forwarded (VIA_HEADER)."""
@@ -226,7 +236,7 @@ class Answering:
         self._secret = secret
 
     async def __call__(self, sender: str, call: Call) -> Answered:
-        """Answer a call of `sender`: its own request, or one that it forwards from its API."""
+        """Handle an RPC from `sender`: a request for output, or a forwarded API request."""
         if call.method == OUTPUT:
             return self._output(sender, call)
         given = {name: value for name, value in call.headers.items() if name.lower() != VIA_HEADER.lower()}
@@ -235,23 +245,24 @@ class Answering:
             async with asyncio.timeout(REQUEST_SECONDS):
                 told = await self._own_api(call.method, call.path, headers, b"".join(call.payload))
         except TimeoutError:
-            return self._without_answer(call, f"did not answer within {REQUEST_SECONDS:g} s")
+            return self._without_answer(call, f"timed out after {REQUEST_SECONDS:g} s")
         if told is None:
-            return self._without_answer(call, "broke off its answer, or has more than fits into a call")
+            return self._without_answer(call, "aborted its response, or the response is too large to forward")
         own = {name: value for name, value in told.headers.items() if name.lower() not in HOP_HEADERS}
         return Answered(told.status, own, told.body, self._agent.state.applied[0])
 
     @staticmethod
     def _without_answer(call: Call, why: str) -> Answered:
-        log.warning("the own API has no answer to a call", method=call.method, path=call.path, why=why)
+        log.warning("cannot serve a forwarded request", method=call.method, path=call.path, why=why)
         if call.method in READS:
-            return unavailable(NoLeader(f"the API of the agent that was asked {why}"))
-        return unavailable(OutcomeUnknown(f"the leader's API {why}; the write may have been done"))
+            return unavailable(NoLeader(f"the API of the other agent {why}"))
+        return unavailable(OutcomeUnknown(f"the leader's API {why}; the write may have been applied"))
 
     def _output(self, sender: str, call: Call) -> Answered:
-        """Serve output, but only to an agent that may hold the log: no other agent can check the reader's token."""
+        """Serve job output, but only to an agent that may be a replica, because no other agent can verify the reader's
+        token."""
         if not self._agent.can_vote(sender):
-            return unavailable(NoLeader("only an agent that holds the log may ask for output"))
+            return unavailable(NoLeader("only a replica may request output"))
         offset, most = _whole(call.headers, "offset"), min(_whole(call.headers, "most"), OUTPUT_BYTES_MAX)
         chunk = self._read_output(call.path, offset, most)
         headers = {"next": str(chunk.next_offset), "ended": str(int(chunk.ended))}

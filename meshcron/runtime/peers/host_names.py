@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from meshcron.net.address import is_address, is_name, resolve_all
 
 LOOK_UP_SECONDS = 5.0
-"""How often the name of a member that is not connected is looked up again: its address may have changed."""
+"""How often the host name of a disconnected member is resolved again, in case its address has changed."""
 
 
 class Names:
@@ -19,7 +19,7 @@ class Names:
         self._new = asyncio.Event()
 
     def addresses(self, hosts: Iterable[str]) -> tuple[str, ...]:
-        """The addresses of these hosts, as far as they are known. Names that are new are looked up soon."""
+        """Return the cached addresses of these hosts, and trigger a lookup for any new name."""
         found: list[str] = []
         for host in hosts:
             if is_address(host):
@@ -48,7 +48,7 @@ class Names:
 
 
 async def _look_up(name: str) -> tuple[str, ...]:
-    """The addresses of a name; none where it is unknown."""
+    """Resolve a host name. Returns an empty tuple if the lookup fails."""
     try:
         return tuple(await resolve_all(name))
     except (OSError, UnicodeError):

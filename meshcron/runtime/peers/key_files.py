@@ -1,4 +1,4 @@
-"""Stores the cluster key that a rotation brings, and saves the key that it replaces."""
+"""Stores the new cluster key after a rotation, and archives the key that it replaces."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ log = structlog.get_logger("meshcron")
 
 
 class KeyFiles:
-    """The cluster key of this agent on disk. The methods block."""
+    """Manages this agent's cluster key files. All methods block."""
 
     def __init__(self, found: FoundKey, folder: Path) -> None:
         """`folder` is the data directory."""
@@ -28,14 +28,14 @@ class KeyFiles:
         self._folder = folder
         self._source = found.outdated or found.source
         self._failure = ""
-        """Why the last key could not be stored in `_source`."""
+        """The reason why the last key could not be written to `_source`, or ""."""
 
     def old_keys(self) -> list[ClusterKey]:
-        """The saved keys. An order from before a rotation still needs one for its secrets."""
+        """Read the retired keys. A run that was dispatched before a rotation still needs one to decrypt its secrets."""
         return [key for key in map(_key_in, sorted((self._folder / OLD_KEYS).glob("*.key"))) if key]
 
     def replace(self, new: ClusterKey) -> None:
-        """Store a new key. After a crash at any point the agent starts with either key, and has the old one."""
+        """Store a new key. After a crash at any point, the agent starts with either key and still has the old one."""
         rotated = self._folder / ROTATED_FILE
         try:
             self._save_old()
@@ -53,11 +53,11 @@ class KeyFiles:
             warn_of_old_key(self.found)
         else:
             self.found = FoundKey(new, self._source)
-            with suppress(OSError):  # it is unused while the source has the new key
+            with suppress(OSError):  # it is not used while the source has the new key
                 rotated.unlink()
 
     def report(self) -> KeyReport:
-        """The key in use, and whether its source can be rewritten."""
+        """Report the key in use, and whether its source can be rewritten."""
         problem = self._failure or self._why_read_only()
         return KeyReport(self.found.key.fingerprint, self._source, problem, str((self._folder / OLD_KEYS).absolute()))
 
@@ -79,7 +79,10 @@ class KeyFiles:
         return "" if os.access(file.parent, os.W_OK) else "its directory is read-only"
 
     def _rewrite(self, file: Path, new: ClusterKey) -> str:
-        """Replace a saved old key in a file. Returns why that failed, or "". Any other content would be lost."""
+        """Write the new key to a key file, but only if the file contains an archived key, so that nothing is lost.
+
+        Returns the reason for a failure, or "".
+        """
         held = _key_in(file)
         if held == new:
             return ""  # several agents share the file
@@ -93,7 +96,7 @@ class KeyFiles:
 
 
 def warn_of_old_key(found: FoundKey) -> None:
-    """Log a warning if the configured source still has a replaced key."""
+    """Log a warning if the configured key source still contains a retired key."""
     if found.outdated:
         log.warning(
             "the configured cluster key was rotated, so the agent uses the new key from its data directory",
@@ -110,7 +113,11 @@ def _key_in(file: Path) -> ClusterKey | None:
 
 
 def _replace_text(file: Path, text: str) -> None:
-    """Replace a file atomically, and keep its owner and mode. Other agents may do the same at the same time."""
+    """Replace a file atomically, keeping its owner and mode.
+
+    Several agents may share the file and replace it concurrently. So the temporary name is unique, unlike in
+    `files.replace_whole`.
+    """
     before = file.stat()
     descriptor, fresh = tempfile.mkstemp(prefix=f"{file.name}.", dir=file.parent)
     try:

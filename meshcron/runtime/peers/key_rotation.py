@@ -29,19 +29,25 @@ from meshcron.store.files.directory import Identity
 from meshcron.vault import LABEL, Vault, open_sealed, seal_for
 
 LOOK_SECONDS = 1.0
-"""How often the leader looks for members that lack the key. The check reads only memory."""
+"""How often the leader checks for members that lack the current key. A check needs no I/O."""
 
 SEALED_MAX = 200
-"""How many members find the key in the log. It takes 182 bytes for each, and a resource has 64 KiB."""
+"""Maximum number of members whose encrypted copy of the key goes into the log.
+
+Each takes 182 of a resource's 64 KiB.
+"""
 
 RETIRED_MAX = 256
-"""How many replaced keys are remembered, at 38 bytes each. A member that missed more rotations needs the key again."""
+"""Maximum number of retired keys that are remembered, at 38 bytes each.
+
+A member that missed more rotations must be given the key manually.
+"""
 
 log = structlog.get_logger("meshcron")
 
 
 class KeyRotation:
-    """Switches this agent to a new cluster key. On the leader it also creates that key and hands it out."""
+    """Switches this agent to a new cluster key. On the leader it also generates that key and distributes it."""
 
     def __init__(
         self,
@@ -55,7 +61,7 @@ class KeyRotation:
         tasks: Tasks,
         use: Callable[[ClusterKey], None],
     ) -> None:
-        """`use` gives a new key to the parts of the agent that derive something from it, except the vault."""
+        """`use` passes a new key to the components that derive keys from it, except for the vault."""
         self._agent = agent
         self._identity = identity
         self._files = files
@@ -69,30 +75,35 @@ class KeyRotation:
         self._saving = asyncio.Lock()
         self._rotating = asyncio.Lock()
         self._delivered: dict[str, tuple[int, str]] = {}
-        """Node id -> the member's start and the fingerprint of the last delivery that succeeded or is in progress."""
+        """For each node ID, the member's start number and the key fingerprint of the last successful or pending
+        delivery."""
         self._rotated = asyncio.Event()
 
     @property
     def _rotation(self) -> Rotation:
         return rotation_of(self._agent.state.resources)
 
-    # every agent
+    # On every agent
 
     def read_log(self) -> None:
-        """Switch to the key in the log, if it replaces ours. The vault can use that key when this returns."""
+        """Switch to the key in the log, if it replaces the current key.
+
+        The vault can use the new key when this returns.
+        """
         if self._accept(self._rotation):
             self._tasks.start("new cluster key", self._save())
 
     async def answer(self, sender: str, call: Call) -> Answered:
-        """Switch to the key in the call, if there is one, and report on our key."""
+        """Handle a KEY call: switch to the key that it carries, if any, and report which key this agent uses."""
         if not self._agent.can_vote(sender):
-            return unavailable(NoLeader("only a member that may hold the log may ask about the cluster key"))
+            return unavailable(NoLeader("only a replica may request the status of the cluster key"))
         if call.payload:
             self._accept(msgspec.json.decode(b"".join(call.payload), type=Rotation))
         return Answered(HTTPStatus.OK, {}, msgspec.json.encode(await self._report()), 0)
 
     def _accept(self, rotation: Rotation) -> bool:
-        """Only a key that replaces ours is accepted, so a late message cannot bring an old key back."""
+        """Adopt a rotation's key only if it retires the current key, so that a late message cannot restore an old
+        key."""
         sealed = rotation.sealed.get(self._identity.node_id)
         if sealed is None or self._newest.fingerprint not in rotation.retired:
             return False
@@ -114,7 +125,7 @@ class KeyRotation:
         await self._save()
         return await asyncio.to_thread(self._files.report)
 
-    # for the API
+    # For the API
 
     async def machines(self) -> list[MachineKey]:
         """Ask every online member which key it uses."""
@@ -126,7 +137,10 @@ class KeyRotation:
         return MachineKey(member.name, await self._ask(member.node_id) if member.status != FAILED else None)
 
     async def _ask(self, node_id: str, body: bytes = b"") -> KeyReport | None:
-        """None if the member does not answer. The report is empty if it refuses, as older versions do."""
+        """Send a KEY call to a member.
+
+        Returns None if it does not respond, and an empty report if it rejects the call, as older versions do.
+        """
         try:
             answer = await self._calls.ask(node_id, KEY, "", {}, body)
         except (NoLeader, OutcomeUnknown):
@@ -139,7 +153,7 @@ class KeyRotation:
     async def rotate(self, fingerprint: str, actor: str, request: str = "") -> str:
         """Replace the key with this fingerprint, and return the new fingerprint. Only the leader can do this.
 
-        A repetition with the same idempotency key `request` gets the same result. Raises Conflict, NoLeader,
+        A retry with the same idempotency key (`request`) returns the same result. Raises Conflict, NoLeader,
         OutcomeUnknown.
         """
         async with self._rotating:
@@ -149,11 +163,11 @@ class KeyRotation:
             old, new = self._newest, new_key()
             self._check(old, fingerprint)
             if (KIND, NAME) not in self._agent.state.resources:
-                # This raises the protocol, or names the machines to upgrade, before anything else changes.
+                # This raises the protocol version, or names the machines to upgrade, before anything else changes.
                 await self._service.put_resource(PutResource(Rotation().as_resource()))
             before = self._agent.state.resources[KIND, NAME]
             await self._keyring.prepare_rotation(Vault(new.derive(LABEL)))
-            self._check_no_removal()  # again, because one may have begun meanwhile
+            self._check_no_removal()  # again, because a removal may have begun meanwhile
             rotation = replace(self._next_rotation(old, new), request=request)
             try:
                 await self._service.put_resource(PutResource(rotation.as_resource(), actor, replaces=before))
@@ -166,7 +180,7 @@ class KeyRotation:
     def _check(self, ours: ClusterKey, fingerprint: str) -> None:
         if ours.fingerprint in self._rotation.retired:
             why = "the leader has not received the current key"
-            raise Conflict("fingerprint", why, "restart its agent, so that another machine leads")
+            raise Conflict("fingerprint", why, "restart its agent, so that another machine becomes the leader")
         if fingerprint != ours.fingerprint:
             why = f"the cluster key is {ours.fingerprint}, not {fingerprint}"
             raise Conflict("fingerprint", why, "it may have been rotated meanwhile; nothing was changed")
@@ -174,7 +188,7 @@ class KeyRotation:
 
     def _check_no_removal(self) -> None:
         if names := ", ".join(sorted(one.name for one in self._agent.state.members.values() if one.leaving)):
-            why = f"the removal of {names} is not complete, so the new key could still get there"
+            why = f"the removal of {names} is not complete, so it could still receive the new key"
             raise Conflict("members", why, 'wait until "meshcron members" no longer lists it; nothing was changed')
 
     def _next_rotation(self, old: ClusterKey, new: ClusterKey) -> Rotation:
@@ -184,17 +198,17 @@ class KeyRotation:
         sealed = {one.node_id: _sealed_for(one, new) for one in members[:SEALED_MAX]}
         return Rotation(new.fingerprint, dict(list(retired.items())[-RETIRED_MAX:]), sealed)
 
-    # the leader
+    # On the leader
 
     async def watch(self) -> None:
-        """Complete the last rotation whenever this agent leads. Runs until it is cancelled."""
+        """Complete the last rotation whenever this agent is the leader. Runs until cancelled."""
         while True:
             self.read_log()
             rotation = self._rotation
             if self._agent.leading and rotation.fingerprint == self._files.found.key.fingerprint:
                 self._hand_out(rotation)
                 if not self._rotating.locked():
-                    with suppress(MeshcronError):  # the next round or the next leader does it
+                    with suppress(MeshcronError):  # the next iteration or the next leader retries
                         await self._keyring.finish_rotation(set(rotation.retired.values()))
             with suppress(TimeoutError):
                 async with asyncio.timeout(seconds_to_look(LOOK_SECONDS, asyncio.get_running_loop().time())):
@@ -202,7 +216,7 @@ class KeyRotation:
             self._rotated.clear()
 
     def _hand_out(self, rotation: Rotation) -> None:
-        """Send the key once to each start of each member."""
+        """Send the current key to each online member, once per start of that member."""
         for member in self._agent.state.members.values():
             beat = self._agent.ring.beat_of(member.node_id)
             if beat is None or member.leaving or member.node_id in self._agent.ring.failed:

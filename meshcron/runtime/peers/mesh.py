@@ -62,10 +62,16 @@ from meshcron.store.snapshot import Chunk
 from meshcron.text.values import Address
 
 KNOCKS_MAX = 8
-"""The most knocks at once. Each needs three descriptors, and a dead address takes two seconds."""
+"""Maximum number of concurrent join requests.
+
+Each needs three file descriptors, and takes two seconds for a dead address.
+"""
 
 REMIND_SECONDS = 900.0
-"""How often the core is reminded of announced addresses. It forgets an address that is silent for an hour."""
+"""How often the mDNS addresses are reported to the core again.
+
+The core forgets an address after an hour without a report.
+"""
 
 if TYPE_CHECKING:
     from meshcron.net.discovery import Discovery
@@ -88,7 +94,7 @@ class MeshSettings(Struct, frozen=True, kw_only=True):
 
 
 class Core(Protocol):
-    """What the network needs of the driver."""
+    """The driver's methods that the mesh calls."""
 
     def handle(self, event: Event) -> None: ...
     def knocked(self, hello: Hello) -> GateMessage: ...
@@ -100,7 +106,7 @@ Install = Callable[[int, LogBase, Sequence[Chunk]], None]
 
 
 class Mesh:
-    """The adapter between the core and the sockets. It runs on the loop's thread."""
+    """The adapter between the core and the network sockets. It runs on the event loop's thread."""
 
     def __init__(
         self,
@@ -126,9 +132,9 @@ class Mesh:
         self._core: Core
         self._knocking: set[tuple[str, int]] = set()
         self._to_knock: dict[tuple[str, int], SendJoinRequest] = {}
-        """Waiting knocks. The newest goes first, because the core repeats the knocks that it still needs."""
+        """Queued join requests. The newest is sent first, because the core repeats the requests that it still needs."""
         self._own_gates: set[tuple[str, int]] = set()
-        """Places where this agent itself has answered: `join` may be the same list on every machine."""
+        """The addresses that turned out to be this agent's own gate. `join` may be the same list on every machine."""
         self._addresses = OwnAddresses(
             bind=place.bind, advertise=place.advertise, mdns_interfaces=place.mdns_interfaces
         )
@@ -159,27 +165,28 @@ class Mesh:
         self._tags: dict[str, str] = {}
         self._connected: Connect | None = None
         self._unreached_since: dict[str, float] = {}
-        """When each member's mesh port was first found without a connection, on the monotonic clock."""
+        """The monotonic time at which each member's mesh port was first found to be disconnected."""
         self._names = Names()
         self._snapshots = Snapshots(database, self.send, time.monotonic)
-        self.calls = RemoteCalls(self.send, serve, self._tasks, incarnation=incarnation)
+        self.calls = RemoteCalls(self.send, serve, self._tasks, incarnation=incarnation, name_of=self._name_of)
 
-    # start and close
+    # Startup and shutdown
 
     def open(self) -> Endpoint:
-        """Bind the three ports; nobody is let in yet. Raises StartRefused naming the port."""
+        """Bind the three ports, without accepting any peer yet. Raises StartRefused, which names the port."""
         self._transport.start()
         self._gate.start()
         return self._endpoint()
 
     def _endpoint(self) -> Endpoint:
-        """This agent's endpoint, with an IP address if possible: agents of the first release cannot dial names."""
+        """Return this agent's endpoint, with an IP address if possible: agents of the first release cannot resolve
+        names."""
         addresses = (one for one in (*self._addresses.hosts, *self._addresses.announced) if is_address(one))
         host = next(addresses, self._addresses.hosts[0])
         return Endpoint(host, self._gate.port, self._transport.mesh_port, self._transport.pub_port)
 
     def start(self, core: Core, tags: dict[str, str]) -> None:
-        """Start to pass events to the core and to look for other agents."""
+        """Start passing events to the core and discovering other agents."""
         self._core = core
         self._snapshots.start(core.handle)
         self.listen_to(tags)
@@ -205,13 +212,13 @@ class Mesh:
         self._tasks.start("addresses", self._addresses.watch(self._moved, self._discovery))
 
     async def _remind(self, discovery: Discovery) -> None:
-        """Periodically remind the core of all announced addresses."""
+        """Periodically report all mDNS addresses to the core again."""
         while True:
             await asyncio.sleep(REMIND_SECONDS)
             discovery.report_again()
 
     def _moved(self) -> None:
-        """Tell the core where others reach this agent."""
+        """Report this agent's current endpoint and addresses to the core."""
         self._core.handle(EndpointChanged(self._endpoint(), self._addresses.hosts))
 
     async def close(self) -> None:
@@ -225,7 +232,7 @@ class Mesh:
         await self._transport.close()
 
     def accept_invitations(self, invitations: Invitations) -> None:
-        """From now on the gate also answers invited machines."""
+        """Make the gate also handle requests to redeem invitations."""
         self._gate.invitations = invitations
 
     def change_key(self, key: ClusterKey) -> None:
@@ -236,7 +243,7 @@ class Mesh:
             self._tasks.start("discovery", self._discovery.change_fingerprint(key.fingerprint))
 
     def remember(self, contacts: Sequence[Contact]) -> None:
-        """Set the voters to ask if a gate refuses our cluster key."""
+        """Set the voters to contact if a gate rejects this agent's cluster key."""
         self._contacts = contacts
 
     def listen_to(self, tags: dict[str, str]) -> None:
@@ -248,7 +255,10 @@ class Mesh:
         self._transport.subscribe(frozenset(topics))
 
     def refused(self) -> dict[tuple[str, str], int]:
-        """Counts of refusals since the start, including those of our own knocks: (where, why) -> count."""
+        """Return the counts of rejected connections and messages since the start, by (port, reason).
+
+        Includes this agent's own rejected join requests.
+        """
         gate, mesh = self._gate.counters, self._transport.counters
         return {
             ("gate", "handshake"): gate.refused,
@@ -263,20 +273,20 @@ class Mesh:
         }
 
     def strangers(self) -> list[str]:
-        """Where agents of other clusters are on this network, as mDNS tells."""
+        """Return the addresses of agents of other clusters that mDNS has discovered."""
         return self._discovery.strangers if self._discovery is not None else []
 
     def key_is_refused(self) -> bool:
-        """Whether all other agents in `join` refuse this agent's key."""
+        """Whether all other agents in `join` reject this agent's cluster key."""
         others = {(one.host, one.port) for one in self._place.join} - self._own_gates
         return bool(others) and all(self._gate.refused_at(*place) for place in others)
 
     def hosts(self, member: MemberInfo) -> tuple[str, ...]:
-        """The addresses at which this agent dials a member."""
+        """Return the addresses at which this agent connects to a member."""
         return self._peer(member, dialled=True).hosts
 
     async def probe(self, member: MemberInfo) -> tuple[PortResult, ...]:
-        """Try a new connection to each port of a member. Empty if its address is not known."""
+        """Test a new connection to each port of a member. Returns nothing if the member's address is unknown."""
         ports, hosts, key = member.endpoint, self.hosts(member), member.public_key.encode()
         if ports is None or not hosts:
             return ()
@@ -296,7 +306,7 @@ class Mesh:
         return self._transport.connected(node_id)
 
     def unreached_seconds(self, node_id: str) -> float:
-        """How long this agent has had no connection to a member's mesh port; 0 = it has one."""
+        """Return how long this agent has been disconnected from a member's mesh port, or 0 if it is connected."""
         since = self._unreached_since.get(node_id)
         return 0.0 if since is None or self._transport.connected(node_id) else time.monotonic() - since
 
@@ -308,7 +318,7 @@ class Mesh:
         unsubscribed = tuple(one for one in dialled if not self._transport.subscribed(one))
         return replace(beat, condition=self._condition(), unreached=unreached, unsubscribed=unsubscribed)
 
-    # effects out
+    # Outgoing effects
 
     def connect(self, effect: Connect) -> None:
         """Update the list of members, and connect to those that the effect names."""
@@ -319,12 +329,16 @@ class Mesh:
         self._dial()
         self._gate.set_members(one.public_key for one in effect.members)
 
+    def _name_of(self, node_id: str) -> str:
+        members = self._connected.members if self._connected else ()
+        return next((one.name for one in members if one.node_id == node_id), node_id)
+
     def _dial(self) -> None:
         if (effect := self._connected) is not None:
             self._transport.set_peers(self._peer(one, dialled=one.node_id in effect.dial) for one in effect.members)
 
     def _hosts_sought(self) -> list[str]:
-        """The hosts of members that are to be dialled and are not connected."""
+        """Return the hosts of the members that this agent should be connected to but is not."""
         if (effect := self._connected) is None:
             return []
         sought = [one for one in effect.members if one.node_id in effect.dial]
@@ -341,18 +355,21 @@ class Mesh:
         return Peer(member.node_id, member.public_key, hosts, endpoint.mesh_port, endpoint.pub_port)
 
     def led_by(self, node_id: str) -> None:
-        """Tell the pending calls that the leader has changed."""
+        """Notify the pending RPCs that the leader has changed."""
         self.calls.led_by(node_id)
 
     def send(self, to: str, message: Message) -> None:
-        """Send to one member. Without a connection the message is dropped; the protocol repeats it."""
+        """Send a message to one member. Without a connection the message is dropped; the protocol resends it."""
         try:
             self._transport.send(to, message)
         except Malformed:
             log.exception("a message cannot be sent", kind=type(message).__name__)
 
     def publish(self, topic: str, message: Message) -> None:
-        """Send to all subscribers. A heartbeat also gets the machine's condition and the missing connections."""
+        """Send a message to all subscribers.
+
+        A heartbeat is first extended with the machine's load and its missing connections.
+        """
         if isinstance(message, Heartbeat):
             message = self._completed(message)
         try:
@@ -361,7 +378,7 @@ class Mesh:
             log.exception("a message cannot be published", kind=type(message).__name__)
 
     def send_snapshot(self, effect: SendSnapshot) -> None:
-        """Send a snapshot of the catalog on our disk."""
+        """Send a snapshot of this agent's catalog to another member."""
         self._snapshots.send(effect.to, effect.term)
 
     def install_snapshot(self, effect: InstallSnapshot) -> None:
@@ -369,7 +386,7 @@ class Mesh:
         self._install(effect.n, LogBase(effect.index, effect.term, effect.crc), self._snapshots.take())
 
     def knock(self, effect: SendJoinRequest) -> None:
-        """Send a Hello to a gate, unless a knock at that gate is already in progress."""
+        """Queue a join request to a gate, unless one to that gate is already in progress."""
         where = effect.host, effect.port
         if where not in self._knocking:
             self._to_knock.pop(where, None)
@@ -380,7 +397,7 @@ class Mesh:
         while self._to_knock and len(self._knocking) < KNOCKS_MAX:
             where, effect = self._to_knock.popitem()
             self._knocking.add(where)
-            self._tasks.start(f"knock at {effect.host}:{effect.port}", self._knock(effect))
+            self._tasks.start(f"join request to {effect.host}:{effect.port}", self._knock(effect))
 
     async def _knock(self, effect: SendJoinRequest) -> None:
         try:
@@ -396,9 +413,10 @@ class Mesh:
             self._core.handle(JoinResponded(effect.host, effect.port, answer))
 
     async def _knock_at_voter(self, effect: SendJoinRequest) -> GateMessage | None:
-        """Knock at the mesh port of a machine whose gate has another key: one of us may have missed a rotation.
+        """Send a join request to the mesh port of a machine whose gate has another key, in case either side missed a
+        rotation.
 
-        The address may have passed to another machine, so every voter with this gate port is tried.
+        The address may now belong to another machine, so every voter with this gate port is tried.
         """
         voters = [one for one in self._contacts if one.endpoint.gate_port == effect.port]
         for one in sorted(voters, key=lambda one: one.endpoint.host != effect.host):
@@ -409,7 +427,7 @@ class Mesh:
                 return answer
         return None
 
-    # messages in
+    # Incoming messages
 
     def _gone(self, node_id: str) -> None:
         self.calls.gone(node_id)
@@ -422,7 +440,7 @@ class Mesh:
         if generation != self._generation:
             if generation > self._generation:
                 self._core.handle(HigherGeneration(sender, generation))
-            return  # an older generation is stale, and we are not part of a newer one
+            return  # an older generation is stale, and this agent is not part of a newer one
         match message:
             case Call():
                 self.calls.asked(sender, message)
@@ -434,7 +452,7 @@ class Mesh:
             case SnapshotWanted():
                 self._snapshots.wanted(sender, message)
             case Run() if self._fingerprint in message.retired_keys:
-                pass  # we could not decrypt its secrets. The leader sends the new key, and repeats the order
+                pass  # its secrets need the new key; the leader sends that, and resends the order
             case _:
                 if isinstance(message, Heartbeat):
                     self.calls.met(sender, message.profile.incarnation)

@@ -1,4 +1,4 @@
-"""Warns when a lone agent sees another cluster on its network. Most likely its key is missing or wrong."""
+"""Warns when a single-agent cluster sees another cluster on its network. Most likely its key is missing or wrong."""
 
 from __future__ import annotations
 
@@ -19,25 +19,25 @@ log = structlog.get_logger("meshcron")
 
 
 class Strangers(Protocol):
-    """What the mesh knows of agents that are not of this cluster."""
+    """The mesh's information about agents that belong to other clusters."""
 
     def strangers(self) -> Sequence[str]: ...
     def key_is_refused(self) -> bool: ...
 
 
 class OtherClusters:
-    """Tells the operator about other clusters on the network."""
+    """Warns the operator about other clusters on the network."""
 
     def __init__(self, agent: Agent, network: Strangers, key_from: str) -> None:
-        """`key_from` is the file or the variable from which this agent has its key."""
+        """`key_from` is the file or environment variable from which this agent's cluster key was read."""
         self._agent = agent
         self._network = network
         self._key_from = key_from
 
     def warning(self) -> str:
-        """A warning that explains how to join the other cluster; "" if there is no other cluster.
+        """Return a warning that explains how to join the other cluster, or "" if there is no other cluster.
 
-        It is also "" if this agent is not alone: then two clusters are intended.
+        The result is also "" if this agent's cluster has other members, because two clusters are then intended.
         """
         is_alone = bool(self._agent.cluster) and len(self._agent.roster()) == 1
         strangers = self._network.strangers() if is_alone else ()
@@ -50,14 +50,17 @@ class OtherClusters:
         )
 
     def _is_newcomer(self) -> bool:
-        """Whether this agent was never in a cluster.
+        """Whether this agent has never been in a cluster.
 
-        For a member a refusal may be temporary, because the members change the cluster key one after the other.
+        For a member, a rejection may be temporary, because members switch to a new cluster key one after the other.
         """
         return not (self._agent.cluster or self._agent.remembers)
 
     async def watch(self, halt: Callable[[str], None]) -> None:
-        """Log the warning once. Halt a newcomer if the agents in `join` refuse its key."""
+        """Log the warning once.
+
+        Stop an agent that has never been in a cluster if the agents in `join` reject its key.
+        """
         while True:
             if self._is_newcomer() and self._network.key_is_refused():
                 halt(f"--join: the agent there does not accept the key from {self._key_from}; {SHOW_KEY}")

@@ -1,4 +1,4 @@
-"""Tracks the addresses at which others reach this machine, and keeps the mDNS announcement up to date."""
+"""Tracks the addresses at which other machines reach this one, and keeps the mDNS announcement up to date."""
 
 from __future__ import annotations
 
@@ -18,22 +18,21 @@ EVERYWHERE = "::"
 LOOPBACK = "127.0.0.1"
 
 LOOK_SECONDS = 1.0
-"""How often the agent checks for the kernel's notices of a change. A check takes a microsecond."""
+"""How often the agent checks for netlink notifications of an address change. A check takes a microsecond."""
 
 log = structlog.get_logger("meshcron")
 
 
 class Announcer(Protocol):
-    """What is needed of mDNS."""
+    """The part of mDNS discovery that is restarted when the addresses change."""
 
     async def move(self, addresses: Sequence[str], *, anew: bool = False) -> None: ...
 
 
 class OwnAddresses:
-    """The addresses of this machine on which the agent listens."""
+    """Tracks the IP addresses of this machine on which the agent listens."""
 
     def __init__(self, *, bind: str, advertise: str, mdns_interfaces: Sequence[str]) -> None:
-        """The arguments come from the configuration."""
         bound = () if bind in {IPV4, EVERYWHERE} else (bind,)
         self._ipv4_only = bind == IPV4
         self._wanted = tuple(mdns_interfaces) or bound
@@ -45,12 +44,12 @@ class OwnAddresses:
 
     @property
     def announced(self) -> list[str]:
-        """The addresses that mDNS announces. It also uses their interfaces."""
+        """The addresses to announce by mDNS. They also select the interfaces that mDNS uses."""
         return list(dict.fromkeys(one.host for one in self._found))
 
     @property
     def hosts(self) -> tuple[str, ...]:
-        """Where other agents may dial this one, the likeliest address first."""
+        """The addresses at which other agents can connect to this one, the most likely first."""
         return self._told or tuple(self.announced[:ADDRESSES_MAX]) or (LOOPBACK,)
 
     async def watch(self, moved: Callable[[], None], announcer: Announcer | None) -> None:
@@ -61,27 +60,27 @@ class OwnAddresses:
             if self._notices.came() or self._stale:
                 self._look()
             if self.hosts != hosts:
-                log.info("this machine has other addresses", before=hosts, now=self.hosts)
+                log.info("the addresses of this machine have changed", before=hosts, now=self.hosts)
                 moved()
             if announcer is not None and self._found:
-                # A card that was plugged in again has its old address, and mDNS must join its group there again.
+                # A re-plugged interface has its old address, but mDNS must rejoin its multicast group.
                 await announcer.move(self.announced, anew=self._found != before)
 
     def _look(self) -> None:
-        """Read the addresses again. The first one may appear only after the agent's start.
+        """Refresh the addresses. The first one may appear only after the agent has started.
 
-        If there is none, keep the last ones: the cable is out, so no peer could be told anyway.
+        If there are none, keep the previous ones: the network is down, so no peer could be notified anyway.
         """
         try:
             found = own_addresses(self._wanted)
-        except OSError as error:  # no descriptor is left to ask with
+        except OSError as error:  # out of file descriptors
             if not self._stale:
-                log.warning("cannot ask for the addresses of this machine", why=str(error))
+                log.warning("cannot list the addresses of this machine", why=str(error))
             self._stale = True
             return
         self._stale = False
         self._found = [one for one in found if not (self._ipv4_only and ":" in one.host)] or self._found
 
     def close(self) -> None:
-        """Stop watching."""
+        """Close the netlink socket."""
         self._notices.close()

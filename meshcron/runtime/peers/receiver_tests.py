@@ -1,4 +1,4 @@
-"""Sends a test notification from every agent that may lead, because each may be behind a different firewall."""
+"""Sends a test notification from every possible leader, because each may be behind a different firewall."""
 
 from __future__ import annotations
 
@@ -16,17 +16,17 @@ from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers.rpc import TEST_RECEIVER, Answered, RemoteCalls, unavailable
 
 SECONDS_MAX = 20.0
-"""The timeout of one attempt. The calling agent waits a little longer, and the command line waits 30 s."""
+"""The timeout of one test. The calling agent waits slightly longer, and the CLI waits 30 s."""
 
 Send = Callable[[Message, Receiver], Awaitable[str]]
-"""Sends a message once. Returns why the receiver did not take it; "" = it took it."""
+"""A function that sends a message once, and returns the error, or "" if the receiver accepted it."""
 
 _asked = msgspec.json.Decoder(tuple[Message, Receiver])
 _answer = msgspec.json.Decoder(ReceiverTestResult)
 
 
 class ReceiverTests:
-    """Asks the other voters to send a test message, and sends one when they ask."""
+    """Asks every voter to send a test notification, and serves the same request from other agents."""
 
     def __init__(self, agent: Agent, node_id: str, calls: RemoteCalls, send: Send) -> None:
         self._agent = agent
@@ -35,14 +35,17 @@ class ReceiverTests:
         self._send = send
 
     async def __call__(self, message: Message, receiver: Receiver) -> list[ReceiverTestResult]:
-        """Have every voter send the message, each with its own id, and return the results."""
+        """Have every voter send the message, each with its own message ID, and return the results."""
         voters = sorted((one for one in self._agent.roster() if one.voter), key=lambda one: one.name)
         return list(await asyncio.gather(*(self._trial(voter, message, receiver) for voter in voters)))
 
     async def answer(self, sender: str, call: Call) -> Answered:
-        """Send a test message for another agent. Only agents that may hold the log know the receivers and may ask."""
+        """Send a test notification on behalf of another agent.
+
+        Only replicas know the receivers, so only they may request this.
+        """
         if not self._agent.can_vote(sender):
-            return unavailable(NoLeader("only an agent that holds the log may ask for a notification"))
+            return unavailable(NoLeader("only a replica may request a notification"))
         message, receiver = _asked.decode(b"".join(call.payload))
         trial = await self._try(message.notices[0].agent, message, receiver)
         return Answered(HTTPStatus.OK, {}, msgspec.json.encode(trial), 0)
@@ -53,15 +56,15 @@ class ReceiverTests:
         if voter.node_id == self._node_id:
             return await self._try(voter.name, theirs, receiver)
         if voter.node_id in self._agent.ring.failed:
-            return ReceiverTestResult(agent=voter.name, said="this agent is down")
+            return ReceiverTestResult(agent=voter.name, said="this machine is offline")
         try:
             answer = await self._calls.ask(
                 voter.node_id, TEST_RECEIVER, "", {}, msgspec.json.encode((theirs, receiver))
             )
         except (NoLeader, OutcomeUnknown):
-            return ReceiverTestResult(agent=voter.name, said="this agent did not answer")
+            return ReceiverTestResult(agent=voter.name, said="this machine did not respond")
         if answer is None or answer.status != HTTPStatus.OK:
-            return ReceiverTestResult(agent=voter.name, said="this agent could not be asked")
+            return ReceiverTestResult(agent=voter.name, said="this machine could not run the test")
         return _answer.decode(answer.body)
 
     async def _try(self, name: str, message: Message, receiver: Receiver) -> ReceiverTestResult:
@@ -71,5 +74,5 @@ class ReceiverTests:
             async with asyncio.timeout(SECONDS_MAX):
                 said = await self._send(message, receiver)
         except TimeoutError:
-            said = f"the receiver did not take the message within {SECONDS_MAX:g} s"
+            said = f"the delivery timed out after {SECONDS_MAX:g} s"
         return ReceiverTestResult(agent=name, said=said, took_ms=round(1000 * (loop.time() - began)))

@@ -1,6 +1,6 @@
-"""Remote calls between agents: writes go to the leader, and reads of output to the agent that ran the command.
+"""Remote procedure calls between agents: writes go to the leader, and reads of output to the agent that ran the job.
 
-The caller's token travels with the call. The receiver checks it again and trusts no agent.
+The client's token is sent with the call. The receiving agent verifies it again and does not trust the caller.
 """
 
 from __future__ import annotations
@@ -20,66 +20,66 @@ from meshcron.formats.messages import Call, Message, Reply
 from meshcron.runtime.tasks import Tasks
 
 PIECE_BYTES = 256 * 1024
-"""Bytes of an answer in one Reply, under the 512 KiB of a message."""
+"""Maximum bytes of a response body in one Reply message, well below the 512 KiB limit of a message."""
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
-"""A larger answer is refused, because it has to fit into the memory of both agents."""
+"""Size limit of a response, which has to fit into the memory of both agents."""
 
 CALL_SECONDS = 6.0
-"""A little longer than the leader itself waits for a commit."""
+"""The default timeout of a call: slightly longer than the leader itself waits for a commit."""
 
 REPEAT_SECONDS = 0.25
-"""An unanswered call is repeated after this delay, which doubles each time.
+"""A call without a response is resent after this delay, which doubles each time.
 
-A call sent before the other agent accepted us is lost: ZeroMQ drops the queue of a connection whose handshake was
-refused.
+A call sent before the other agent has accepted our key is lost: ZeroMQ drops the queue of a connection whose handshake
+was rejected.
 """
 
 BODY_BYTES_MAX = 448 * 1024
-"""The largest request body. With 64 KiB for the quoted URL and headers, the message has 512 KiB."""
+"""Size limit of a request body. With 64 KiB for the quoted URL and headers, the message has 512 KiB."""
 
 GRACE_SECONDS = 0.1
-"""How long to wait for the old leader's answer once a new leader is known. After a hand-over it may still come."""
+"""How long to wait for the old leader's response once a new leader is known. After a handover it may still arrive."""
 
 OUTPUT = "OUTPUT"
-"""The method of a call that reads an execution's output: `path` is its id, the headers are offset and most."""
+"""The RPC method that reads an execution's output. `path` is the execution ID; the headers are `offset` and `most`."""
 
 TEST_RECEIVER = "TRIAL"
-"""The method of a call that has an agent send a test notification (receiver_tests.py)."""
+"""The RPC method that makes an agent send a test notification (receiver_tests.py)."""
 
 KEY = "KEY"
-"""The method of a call that asks an agent about its cluster key, and may bring a new one (key_rotation.py)."""
+"""The RPC method that asks an agent which cluster key it uses, and may deliver a new one (key_rotation.py)."""
 
 PROBE = "PROBE"
-"""The method of a call that has an agent connect to the caller's ports (doctor/report.py)."""
+"""The RPC method that makes an agent test its connections to the caller's ports (doctor/report.py)."""
 
 DIRECT_SECONDS: Mapping[str, float] = MappingProxyType(
     {OUTPUT: CALL_SECONDS, TEST_RECEIVER: 25.0, PROBE: 8.0, KEY: 3.0}
 )
-"""The timeouts of the calls that go to one specific agent, not to the leader."""
+"""The timeouts, by method, of the calls that go to one specific agent instead of the leader."""
 
 log = structlog.get_logger("meshcron")
 
 
 class Answered(Struct, frozen=True):
-    """The answer to a call."""
+    """The response to an RPC."""
 
     status: int
     headers: Mapping[str, str]
     body: bytes
     applied_index: int
-    """The caller confirms a write only after it has applied this index itself."""
+    """The last log index that the responder has applied. The caller confirms a write only after applying it too."""
 
 
 class Unanswered(Struct, frozen=True):
-    """There will be no answer. `moved`: because another agent leads."""
+    """The outcome of an RPC that will get no response. `moved` is True if the cause is a leader change."""
 
     why: str
     moved: bool = False
 
 
 class PendingCall(Struct):
-    """A call on its way."""
+    """The state of an outgoing RPC that waits for its response."""
 
     to: str
     for_leader: bool
@@ -95,10 +95,11 @@ class PendingCall(Struct):
 
 
 ENDED = 0
-"""The Reply status for an unknown outcome: an earlier incarnation may have run the call, or its answer is gone."""
+"""The Reply status for an unknown outcome: the call may have run before the agent restarted, or its response was
+discarded."""
 
 CALL_DIGITS = 16
-"""Hex digits in each half of a call id. The fixed width makes an agent's ids sort in the order of its calls."""
+"""Hex digits in each half of a call ID. The fixed width makes an agent's IDs sort in the order of its calls."""
 
 KEY_HEADER = "Idempotency-Key"
 """A write with this header takes effect once, even if the leader changes (core/catalog/state/idempotency.py)."""
@@ -107,24 +108,33 @@ READS = frozenset({"GET", "HEAD", OUTPUT, PROBE, KEY})
 """The methods that are safe to repeat."""
 
 OPEN_MAX = 256
-"""The most open calls from one agent.
+"""Maximum number of concurrent calls from one agent.
 
-This is four times the callers of the busiest benchmark. With the largest bodies the calls take 112 MiB.
+This is four times the number of clients in the busiest benchmark. With the largest bodies the calls take 112 MiB.
 """
 
-TOO_MANY = f"{OPEN_MAX} requests of this agent wait for the leader already; try again"
+TOO_MANY = f"{OPEN_MAX} requests from this agent are already waiting for the leader; try again"
 
 Serve = Callable[[str, Call], Awaitable[Answered]]
-"""(node id of the asking agent, call) -> the answer."""
+"""An RPC handler. It takes the caller's node ID and the call, and returns the response."""
 
 
 class RemoteCalls:
-    """Makes calls to other agents and answers theirs. It runs on the loop's thread."""
+    """Makes RPCs to other agents and serves theirs. It runs on the event loop's thread."""
 
-    def __init__(self, send: Callable[[str, Message], None], serve: Serve, tasks: Tasks, *, incarnation: int) -> None:
-        """`incarnation`: this agent's own number, which rises with each start."""
+    def __init__(
+        self,
+        send: Callable[[str, Message], None],
+        serve: Serve,
+        tasks: Tasks,
+        *,
+        incarnation: int,
+        name_of: Callable[[str], str] = str,
+    ) -> None:
+        """`incarnation` is this agent's start number. `name_of` returns the name of a member, for error messages."""
         self._send = send
         self._serve = serve
+        self._name_of = name_of
         self._tasks = tasks
         self._incarnation = incarnation
         self._numbers = count(1)
@@ -133,14 +143,14 @@ class RemoteCalls:
         self._leader = ""
         self._taken = Taken()
 
-    # asking
+    # Outgoing calls
 
     def met(self, node_id: str, incarnation: int) -> None:
-        """Record the incarnation in which an agent was heard."""
+        """Record another agent's latest incarnation (start number), as seen in its heartbeat."""
         self._incarnations[node_id] = max(incarnation, self._incarnations.get(node_id, 0))
 
     def led_by(self, node_id: str) -> None:
-        """Set the current leader; "" = none."""
+        """Set the current leader, or "" for none. Calls to the previous leader are abandoned after GRACE_SECONDS."""
         self._leader = node_id
         if node_id and self._waiting:
             asyncio.get_running_loop().call_later(GRACE_SECONDS, self._move)
@@ -148,13 +158,13 @@ class RemoteCalls:
     def _move(self) -> None:
         for waiting in self._waiting.values():
             if waiting.for_leader and self._leader not in {"", waiting.to} and not waiting.pieces:
-                waiting.end(Unanswered("no longer leads", moved=True))
+                waiting.end(Unanswered("it is no longer the leader", moved=True))
 
     async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Answered | None:
-        """Call another agent: the leader, or for the methods in DIRECT_SECONDS one specific agent.
+        """Call another agent: the leader, or, for the methods in DIRECT_SECONDS, one specific agent.
 
-        Returns None if the leader has changed and the call can safely be repeated at the new leader. If the agent ends
-        or does not answer in time, a read raises NoLeader and any other call OutcomeUnknown. Also raises TooLarge.
+        Returns None if the leader has changed and the call can safely be retried at the new leader. If the agent exits
+        or the call times out, a read raises NoLeader and any other call OutcomeUnknown. Also raises TooLarge.
         """
         if len(body) > BODY_BYTES_MAX:
             raise TooLarge("body", f"is larger than {BODY_BYTES_MAX} bytes", "send it to the leader itself")
@@ -175,10 +185,15 @@ class RemoteCalls:
         if answer.moved and (method in READS or headers.get(KEY_HEADER)):
             return None
         if method in READS:
-            raise NoLeader(f"the agent that has this data {answer.why}")
+            raise NoLeader(f"cannot reach {self._described(to, method)}: {answer.why}")
         raise OutcomeUnknown(
-            f"the leader {answer.why}; the change may be stored now or later, so check before you repeat it"
+            f"no response from {self._described(to, method)}: {answer.why}; the change may be stored now or later, "
+            "so check before you repeat it"
         )
+
+    def _described(self, node_id: str, method: str) -> str:
+        name = self._name_of(node_id)
+        return name if method in DIRECT_SECONDS else f"the leader ({name})"
 
     async def _answer_or_why(self, call: Call, to: str) -> Answered | Unanswered:
         seconds = DIRECT_SECONDS.get(call.method, CALL_SECONDS)
@@ -188,7 +203,7 @@ class RemoteCalls:
             async with asyncio.timeout(seconds):
                 return await self._answer_to(call, waiting)
         except TimeoutError:
-            return Unanswered(f"did not answer within {seconds:g} s")
+            return Unanswered(f"timed out after {seconds:g} s")
         finally:
             del self._waiting[call.call_id]
 
@@ -205,34 +220,40 @@ class RemoteCalls:
         return await waiting.done
 
     def gone(self, node_id: str) -> None:
-        """Fail the pending calls to an agent whose process has ended."""
+        """Fail the pending calls to an agent whose process has exited."""
         for waiting in self._waiting.values():
             if waiting.to == node_id:
-                waiting.end(Unanswered("has ended"))
+                waiting.end(Unanswered("its agent has exited"))
 
     def answered(self, sender: str, reply: Reply) -> None:
-        """A piece of an answer. Pieces of one connection arrive in order; a gap means that one was lost."""
+        """Handle one chunk of a response.
+
+        Chunks on one connection arrive in order, so a gap means that one was lost.
+        """
         waiting = self._waiting.get(reply.call_id)
         if waiting is None or waiting.to != sender or waiting.done.done() or reply.number != len(waiting.pieces):
             return
         if reply.number == 0 and reply.status == ENDED:
-            waiting.end(Unanswered("was restarted, or has forgotten the request"))
+            waiting.end(Unanswered("its agent was restarted, or has forgotten the request"))
             return
         waiting.first = waiting.first or reply
         piece = b"".join(reply.payload)
         waiting.pieces.append(piece)
         waiting.size += len(piece)
         if waiting.size > RESPONSE_BYTES_MAX:
-            waiting.end(Unanswered(f"sent an answer of more than {RESPONSE_BYTES_MAX} bytes"))
+            waiting.end(Unanswered(f"its response exceeds {RESPONSE_BYTES_MAX} bytes"))
         elif reply.last:
             first = waiting.first
             body = b"".join(waiting.pieces)
             waiting.end(Answered(first.status, first.headers, body, first.applied_index))
 
-    # being asked
+    # Incoming calls
 
     def asked(self, sender: str, call: Call) -> None:
-        """Handle an incoming call. A call to an earlier incarnation is not run, because it may have run already."""
+        """Handle an incoming call.
+
+        A call addressed to an earlier start of this agent is not run, because it may have run already.
+        """
         key, taken, reads = (sender, call.call_id), self._taken, call.method in READS
         if call.incarnation not in {0, self._incarnation}:
             self._send(sender, _ended(call))
@@ -243,11 +264,11 @@ class RemoteCalls:
             self._send(sender, _ended(call))
         elif taken.is_full(sender):
             if not reads:
-                taken.forget(key)  # we answer that nothing was done, so a copy in transit must not run either
+                taken.forget(key)  # we respond that nothing was done, so a duplicate in transit must not run
             self._send(sender, _pieces(call.call_id, unavailable(NoLeader(TOO_MANY)))[0])
         else:
             taken.begin(key)
-            self._tasks.start(f"call of {sender[:8]}", self._answer(sender, call))
+            self._tasks.start(f"call from {sender[:8]}", self._answer(sender, call))
 
     async def _answer(self, sender: str, call: Call) -> None:
         replies = _pieces(call.call_id, await self._served(sender, call))
@@ -257,19 +278,19 @@ class RemoteCalls:
         if call.method in READS:
             self._taken.end(key)
         else:
-            # An answer with several pieces is not kept. If the caller repeats the call, it gets "outcome unknown".
+            # A response with several chunks is not cached. If the caller resends the call, it gets "outcome unknown".
             self._taken.keep(key, replies[0] if len(replies) == 1 else _ended(call))
 
     async def _served(self, sender: str, call: Call) -> Answered:
-        """Serve a call, and turn any exception into an error answer."""
+        """Serve a call, and convert any exception into an error response."""
         try:
             return await self._serve(sender, call)
         except (NoLeader, OutcomeUnknown) as error:
-            log.warning("a call is refused", method=call.method, sender=sender, why=str(error))
+            log.warning("rejected a request from another agent", method=call.method, sender=sender, why=str(error))
             return unavailable(error)
         except Exception:
-            log.exception("a call failed", method=call.method, sender=sender)
-            return _error(500, "internal", "the agent that was asked failed; its log has the reason", {})
+            log.exception("a request from another agent failed", method=call.method, sender=sender)
+            return _error(500, "internal", "the other agent had an internal error; its log has the reason", {})
 
 
 def _pieces(call_id: str, answer: Answered) -> list[Reply]:
@@ -293,7 +314,7 @@ def _ended(call: Call) -> Reply:
 
 
 def unavailable(error: NoLeader | OutcomeUnknown) -> Answered:
-    """The answer that the API gives to such an error."""
+    """Build the 503 response that the API returns for this error."""
     return _error(503, error.code, str(error), {"Retry-After": "1"})
 
 
@@ -305,44 +326,50 @@ def _error(status: int, code: str, why: str, headers: dict[str, str]) -> Answere
 
 
 KEPT_MAX = 8192
-"""The most answers kept. A caller asks again for a lost answer within 4 s; a leader gives under 2,000 a second."""
+"""Maximum number of cached responses.
+
+A caller resends a call within 4 s, and a leader serves under 2,000 per second.
+"""
 
 KEPT_BYTES_MAX = 8 * 1024 * 1024
-"""How many bytes their bodies may have together."""
+"""Size limit of the bodies of all cached responses together."""
 
 Key = tuple[str, str]
-"""(node id of the asking agent, its call id)."""
+"""Identifies a call: the caller's node ID and its call ID."""
 
 
 class Kept(Struct, frozen=True):
-    """An answered write."""
+    """An entry in the eviction queue of the response cache."""
 
     key: Key
     size: int
-    """Bytes of the answer's body."""
+    """The size of the response body in bytes."""
 
 
 class Taken:
-    """Remembers open and answered calls, to detect duplicates. Limits: OPEN_MAX per member, KEPT_MAX in all."""
+    """Tracks running and completed incoming calls, to detect duplicates.
+
+    The limits are OPEN_MAX running calls per member and KEPT_MAX cached responses.
+    """
 
     def __init__(self) -> None:
         self._replies: dict[Key, Reply | None] = {}
-        """None: the answer is still being made."""
+        """The cached reply of each call, or None while the call is running."""
         self._open: Counter[str] = Counter()
         self._kept: deque[Kept] = deque()
         self._kept_bytes = 0
         self._forgotten: dict[str, str] = {}
-        """For each agent the highest call id that is not remembered any more."""
+        """For each agent, the highest call ID that has been evicted."""
 
     def __contains__(self, key: Key) -> bool:
         return key in self._replies
 
     def reply_to(self, key: Key) -> Reply | None:
-        """The reply to a remembered call; None while it is being answered."""
+        """Return the cached reply to a known call, or None while the call is running."""
         return self._replies[key]
 
     def may_be_done(self, key: Key) -> bool:
-        """Whether a write that is not remembered may have arrived before. Such a late copy must not run."""
+        """Whether an unknown write may be a late duplicate of an evicted call, and so must not run."""
         sender, call_id = key
         return call_id <= self._forgotten.get(sender, "")
 
@@ -351,17 +378,17 @@ class Taken:
         return self._open[sender] >= OPEN_MAX
 
     def begin(self, key: Key) -> None:
-        """This call is being answered from now on."""
+        """Record that a call is running."""
         self._replies[key] = None
         self._open[key[0]] += 1
 
     def end(self, key: Key) -> None:
-        """Finish a read. A duplicate of it simply runs again."""
+        """Record that a read has completed. Its reply is not cached; a duplicate simply runs again."""
         del self._replies[key]
         self._close(key[0])
 
     def keep(self, key: Key, reply: Reply) -> None:
-        """Finish a write, and keep its reply for duplicates."""
+        """Record that a write has completed, and cache its reply for duplicates."""
         self._replies[key] = reply
         self._close(key[0])
         kept = Kept(key, sum(map(len, reply.payload)))
@@ -374,7 +401,7 @@ class Taken:
             self.forget(oldest.key)
 
     def forget(self, key: Key) -> None:
-        """Refuse all later copies of this write, and of older writes that are not remembered."""
+        """Reject all later duplicates of this write, and of older writes that are not cached."""
         sender, call_id = key
         self._forgotten[sender] = max(call_id, self._forgotten.get(sender, ""))
 

@@ -29,19 +29,19 @@ from meshcron.runtime.tasks import next_look
 from meshcron.store.snapshot import READ_ERRORS, Chunk, Snapshot, is_sound, is_whole, open_chunk
 
 STALLED_SECONDS = 10.0
-"""The sender gives up if no chunk is requested for this long, because a snapshot holds the `-wal` open."""
+"""The sender aborts if no chunk is requested for this long, because an open snapshot keeps the WAL growing."""
 
 ABANDONED_SECONDS = 2 * STALLED_SECONDS
-"""The receiver drops a snapshot if no chunk arrives for this long: the sender has given up, or is gone."""
+"""The receiver discards a partial snapshot if no chunk arrives for this long."""
 
 REPEAT_SECONDS = 1.0
-"""A chunk unanswered for so long is sent again."""
+"""An unacknowledged chunk is resent after this time."""
 
 log = structlog.get_logger("meshcron")
 
 
 class Sending(Struct):
-    """One snapshot on its way out."""
+    """The state of an outgoing snapshot transfer."""
 
     term: int
     index: int
@@ -52,7 +52,7 @@ class Sending(Struct):
 
 
 class Arriving(Struct):
-    """One snapshot on its way in."""
+    """The state of an incoming snapshot transfer."""
 
     sender: str
     term: int
@@ -62,7 +62,7 @@ class Arriving(Struct):
 
 
 class Snapshots:
-    """Sends and receives snapshots, on the loop's thread. `now` gives seconds."""
+    """Sends and receives snapshots, on the event loop's thread. `now` returns monotonic seconds."""
 
     def __init__(self, database: Path, send: Callable[[str, Message], None], now: Callable[[], float]) -> None:
         self._database = database
@@ -71,13 +71,14 @@ class Snapshots:
         self._handle: Callable[[Event], None] = lambda _: None
         self._sending: dict[str, Sending] = {}
         self._failed: set[str] = set()
-        """The members whose snapshot could not be read.
+        """The members for which a snapshot could not be read.
 
-        The core is told at the next check. If it were told at once, it would retry endlessly in one turn of the loop.
+        The core is notified at the next periodic check. If it were notified at once, it would retry endlessly within
+        one event loop iteration.
         """
         self._arriving: Arriving | None = None
         self._whole: Arriving | None = None
-        """The complete snapshot that has arrived, until `take` is called."""
+        """The completely received snapshot, until `take` is called."""
 
     def start(self, handle: Callable[[Event], None]) -> None:
         """Set the callback for events."""
@@ -89,10 +90,10 @@ class Snapshots:
             one.snapshot.close()
         self._sending.clear()
 
-    # out
+    # Sending
 
     def send(self, to: str, term: int) -> None:
-        """Start to send a snapshot. The event SnapshotSent follows in a later turn."""
+        """Start sending a snapshot. The core later gets a SnapshotSent event with the result."""
         self._end(to)
         self._failed.discard(to)
         snapshot = Snapshot(self._database)
@@ -112,8 +113,8 @@ class Snapshots:
     def wanted(self, sender: str, message: SnapshotWanted) -> None:
         """Handle a request for the next chunk. A request after the last chunk completes the transfer.
 
-        A repeated request for the current chunk gets no answer, because that chunk is on its way. Each extra answer
-        would start one more stream of duplicates.
+        A repeated request for the current chunk is ignored, because that chunk is in transit. Each extra response would
+        start one more stream of duplicates.
         """
         one = self._sending.get(sender)
         if one is None or message.index != one.index:
@@ -137,7 +138,7 @@ class Snapshots:
         self._send_chunk(sender)
 
     async def watch(self) -> None:
-        """Periodically resend unanswered chunks, abort stalled transfers and drop abandoned snapshots."""
+        """Periodically resend unacknowledged chunks, abort stalled transfers and discard abandoned snapshots."""
         while True:
             await next_look(REPEAT_SECONDS)
             self._look()
@@ -179,13 +180,14 @@ class Snapshots:
         if one := self._sending.pop(to, None):
             one.snapshot.close()
 
-    # in
+    # Receiving
 
     def chunk(self, sender: str, message: SnapshotChunk) -> None:
-        """Receive a chunk. The core is told when the snapshot is complete, and checks the sender then.
+        """Receive a chunk. The core is notified when the snapshot is complete, and checks the sender then.
 
-        A duplicate is answered and changes nothing. If the sender restarts a snapshot, it begins at the first chunk,
-        and only the contents show the difference. So a chunk that differs replaces the stored chunk and all after it.
+        A duplicate is acknowledged and changes nothing. If the sender restarts a snapshot, it begins at the first
+        chunk, and only the contents show the difference. So a chunk that differs replaces the stored chunk and all
+        after it.
         """
         if len(message.payload) != 1:
             return
@@ -219,7 +221,8 @@ class Snapshots:
         self._handle(SnapshotArrived(arriving.sender, arriving.term, index, term, crc, catalog))
 
     def take(self) -> tuple[Chunk, ...]:
-        """Hand over the received snapshot's chunks for the writer. No copy stays: it is as large as the catalog."""
+        """Return the chunks of the received snapshot for the writer, and drop this reference, because they are as large
+        as the catalog."""
         whole, self._whole = self._whole, None
         assert whole is not None, "no snapshot has arrived"
         return tuple(whole.chunks)

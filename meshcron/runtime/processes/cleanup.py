@@ -1,7 +1,7 @@
-"""Deletes outputs whose records are gone, and the oldest outputs when the total is above its cap.
+"""Deletes job output whose execution record is gone, and the oldest output when the total exceeds its limit.
 
-`Prune` entries delete the records; this module deletes their files on this agent. Once an hour a sweep compares the
-files with the records. It works in small slices with pauses, so that it does not block the loop.
+`Prune` log entries delete the records; this module deletes their files on this agent. Once an hour a sweep compares the
+files with the records. It works in small batches with pauses, so that it does not block the event loop.
 """
 
 from __future__ import annotations
@@ -24,26 +24,29 @@ FIRST_SWEEP_SECONDS = 60.0
 """The delay before the first sweep. Old leftovers are not urgent, and the agent is busy at start-up."""
 
 LOOK_SECONDS = 10.0
-"""How often the output written since the last sweep is checked against the cap."""
+"""How often the output written since the last sweep is checked against the total size limit."""
 
 CAP_SWEEP_SECONDS = 60.0
-"""The least time between two sweeps for the cap."""
+"""The minimum time between two sweeps that the size limit triggers."""
 
 SLICE = 50
-"""Executions looked at in one turn of the loop: 50 us each for the record, 5 for the file, 50 where it is removed."""
+"""Executions per batch of a sweep. Each takes 50 us for the record, 5 us for the file, and 50 us if it is deleted."""
 
 PAUSE_SECONDS = 0.02
-"""Between two slices: a sweep takes a tenth of the loop at most, and a hundred thousand outputs take a minute."""
+"""The pause between two batches.
+
+A sweep then uses at most a tenth of the event loop, and 100,000 outputs take a minute.
+"""
 
 AFTER_CAP = 0.9
-"""A sweep for the cap shrinks the total to this share of it, so that the next output does not start another sweep."""
+"""A sweep reduces the total to this fraction of the limit, so that the next output does not trigger another sweep."""
 
 
 log = structlog.get_logger("meshcron")
 
 
 class Outputs(Protocol):
-    """The outputs of executions on this agent's disk (`processes.Processes`)."""
+    """The methods of `Processes` that the cleanup uses to list and delete job output."""
 
     @property
     def kept_bytes(self) -> int: ...
@@ -54,12 +57,14 @@ class Outputs(Protocol):
 
 
 class Cleanup:
-    """Deletes outputs, from `start` to `close`. It skips executions that run, still write or await their commit.
+    """Periodically deletes job output, from `start` to `close`.
+
+    Executions that are running, still writing or not yet committed are skipped.
 
     - An output is deleted if `record` finds no record of its execution.
-    - In two cases such an output stays until it is `orphan_age_us` old. It was written before `recovered_wall_us`, so a
-      damaged database may have lost its record. Or this agent does not hold the log, and so knows no records.
-    - Above `total_bytes_max`, the oldest outputs (to the minute) are deleted. Their records stay.
+    - In two cases such an output is kept until it is `orphan_age_us` old: if it was written before `recovered_wall_us`,
+      so that a damaged database may have lost its record; or if this agent is not a replica, and so has no records.
+    - Above `total_bytes_max`, the oldest outputs (to the minute) are deleted. Their records are kept.
     """
 
     def __init__(
@@ -90,14 +95,14 @@ class Cleanup:
         """`Outputs.kept_bytes` at the beginning of the last sweep."""
 
     def start(self) -> None:
-        """Begin; needs the running loop."""
+        """Schedule the first check. Must be called on the running event loop."""
         self._loop = asyncio.get_running_loop()
         self._swept = self._loop.time()
         self._next_sweep = self._swept + FIRST_SWEEP_SECONDS
         self._timer = self._loop.call_later(LOOK_SECONDS, self._look)
 
     def close(self) -> None:
-        """Do nothing from now on."""
+        """Cancel any pending check or sweep."""
         self._timer.cancel()
 
     def _look(self) -> None:
@@ -115,7 +120,7 @@ class Cleanup:
         except StopIteration:
             self._done()
         except OSError as error:
-            log.warning("outputs of past executions could not be looked through", why=str(error))
+            log.warning("cannot scan the output of past runs", why=str(error))
             self._done()
         except BaseException:
             self._done()  # schedule the next sweep after any error
@@ -128,10 +133,10 @@ class Cleanup:
         self._next_sweep = self._swept + SWEEP_SECONDS
         self._timer = self._loop.call_later(LOOK_SECONDS, self._look)
 
-    # one sweep
+    # The sweep
 
     def sweep(self) -> Iterator[None]:
-        """Check all outputs once, one slice for each `next`. Raises OSError."""
+        """Check all outputs once, processing one batch per `next` call. Raises OSError."""
         self._kept_bytes = self._outputs.kept_bytes
         written: Counter[int] = Counter()
         for some in _slices(self._outputs.remains()):
@@ -142,7 +147,10 @@ class Cleanup:
             yield from self._make_room(written)
 
     def _compare(self, some: list[Remains], written: Counter[int]) -> None:
-        """Delete outputs without a record. Add the sizes of the others to `written`, by their minute of writing."""
+        """Delete outputs without a record.
+
+        Add the sizes of the others to `written`, by the minute of their last write.
+        """
         gone = []
         for remains in some:
             over = self._outputs.is_over(remains.execution_id)
@@ -151,7 +159,7 @@ class Cleanup:
                 gone.append(remains.execution_id)
                 continue
             if over and record is not None and record.status.final and remains.folder:
-                self._outputs.forget(remains.execution_id)  # the agent stopped earlier before it could do this
+                self._outputs.forget(remains.execution_id)  # the agent stopped before it could do this
             written[remains.wall_us // MINUTE_US] += remains.bytes
         self._outputs.drop_output(gone)
 
@@ -161,7 +169,7 @@ class Cleanup:
         return self._wall_clock_us() - remains.wall_us >= self._orphan_age_us
 
     def _make_room(self, written: Counter[int]) -> Iterator[None]:
-        """Delete the oldest outputs until the total is at most AFTER_CAP of the cap."""
+        """Delete the oldest outputs until the total is at most AFTER_CAP of the limit."""
         target_bytes = int(self._total_bytes_max * AFTER_CAP)
         last, left_bytes = 0, self._total_bytes
         for minute in sorted(written):
@@ -181,7 +189,7 @@ class Cleanup:
             dropped += len(gone)
             yield
         if dropped:
-            log.info("old outputs removed: output_total_max is reached", outputs=dropped, left_bytes=self._total_bytes)
+            log.info("deleted old output: output_total_max was reached", outputs=dropped, left_bytes=self._total_bytes)
 
 
 def _slices(remains: Iterator[Remains]) -> Iterator[list[Remains]]:

@@ -1,16 +1,16 @@
-"""Manages the folders of executions. Each has a folder until its result is committed; then only its output stays.
+"""Manages the directories of executions. Each has one until its result is committed; then only its output is kept.
 
     open/<execution id>/status, output      from the spawn until `retire`
-    open/<execution id>/stopped             while it is told to end and lives
-    kept/<execution id>                     the output of an execution that is over, if it wrote anything
-    spare/<execution id>                    emptied outputs of pruned executions
+    open/<execution id>/stopped             from the stop signal until the execution has exited
+    kept/<execution id>                     the output of a finished execution, if it wrote anything
+    spare/<execution id>                    emptied output files of pruned executions
 
-Folders and files are renamed and reused instead of deleted and created. Before ext4 hands out an inode, it checks every
-inode deleted in the last minutes (fs/ext4/ialloc.c, recently_deleted). At a hundred executions a second, creating a
-file would therefore take milliseconds. A rename takes 20 microseconds.
+Directories and files are renamed and reused instead of deleted and created. Before ext4 allocates an inode, it checks
+every inode deleted in the last minutes (fs/ext4/ialloc.c, recently_deleted). At a hundred executions per second,
+creating a file would therefore take milliseconds. A rename takes 20 microseconds.
 
-An output file is reused only for the same user, and only when no process can still write to it. A reused folder never
-contains the output of another execution. The folders above are created again if somebody removes them.
+An output file is reused only for the same user, and only when no process can still write to it. A reused directory
+never contains the output of another execution. The directories above are recreated if they are deleted.
 """
 
 from __future__ import annotations
@@ -29,21 +29,24 @@ from msgspec import Struct
 from meshcron.runtime.processes.output import OUTPUT_BYTES_MIN, OutputFile
 
 SPARES_MAX = 256
-"""Folders kept for the next executions: as many as may be running, or over but not yet committed, in a burst."""
+"""Maximum number of spare directories kept for reuse: enough for the running and uncommitted executions of a burst."""
 
 SPARE_OUTPUTS_MAX = 4096
-"""The most emptied outputs kept for reuse: as many as are pruned at once. Each uses an inode but no block."""
+"""Maximum number of emptied output files kept for reuse: as many as are pruned at once.
+
+Each uses an inode but no block.
+"""
 
 USES_MAX = 1000
-"""After this many executions a folder is removed: its status file has grown by a line of about 40 bytes for each."""
+"""A directory is deleted after this many executions, because its status file grows by about 40 bytes for each."""
 
 _ID = re.compile(r"[A-Za-z0-9][A-Za-z0-9_-]{0,127}\Z")
 
 _STAT_BLOCK_BYTES = 512
-"""The unit of st_blocks, whatever the file system's own blocks are (stat(2))."""
+"""The unit of st_blocks, regardless of the file system's block size (stat(2))."""
 
 _NO_OUTPUT = -1
-"""Stands for the output's owner if a spare folder has no output."""
+"""The owner key for spare directories that contain no output file."""
 
 log = structlog.get_logger("meshcron")
 
@@ -54,32 +57,33 @@ class _Spare(Struct, frozen=True):
 
 
 class Remains(Struct, frozen=True):
-    """The files that one execution has on the disk."""
+    """A summary of the files that one execution has on disk."""
 
     execution_id: str
     wall_us: int
-    """When its output was written last."""
+    """The time of the last write to the output."""
     bytes: int
-    """The disk space that it uses. Holes do not count."""
+    """The disk space used by the output, excluding holes."""
     folder: bool
-    """True if the execution still has a folder: it runs, or an earlier start of the agent left the folder."""
+    """True if the execution still has a directory: it is running, or an earlier start of the agent left the directory
+    behind."""
 
 
 class ExecutionDirectories:
-    """Gives each execution its folder, once. All under `root`, mode 0700."""
+    """Allocates and recycles the directories of executions. All are below `root` and have mode 0700."""
 
     def __init__(self, root: Path) -> None:
         self._root = root
         self._kept = root / "kept"
         self._spare = root / "spare"
         self.prefix = f"{root}/open/"
-        """What every execution's folder begins with."""
+        """The common path prefix of all execution directories."""
         self._uses: dict[str, int] = {}
-        self._folders: defaultdict[int, deque[_Spare]] = defaultdict(deque)  # by the owner of the output in it
+        self._folders: defaultdict[int, deque[_Spare]] = defaultdict(deque)  # by the owner of the output file
         self._outputs: defaultdict[int, deque[str]] = defaultdict(deque)  # names in spare/, by owner
 
     def start(self) -> None:
-        """Make what is not there yet, and find the spare outputs of earlier sessions."""
+        """Create any missing directories, and find the spare output files of earlier starts."""
         self._root.parent.mkdir(mode=0o700, parents=True, exist_ok=True)
         self._make()
         for path in self._spare.iterdir():
@@ -91,16 +95,19 @@ class ExecutionDirectories:
             folder.chmod(0o700)
 
     def path(self, execution_id: str) -> str:
-        """Where an execution's folder is, or would be. Raises ValueError for an id that is no plain name."""
+        """Return the path of an execution's directory, which need not exist.
+
+        Raises ValueError if the ID is not a plain name.
+        """
         if not _ID.match(execution_id):
             raise ValueError(f"{execution_id!r} is not an execution id")
         return self.prefix + execution_id
 
     def take(self, execution_id: str, uid: int) -> str:
-        """Give an execution its folder. The output file in it is missing, or is empty and owned by `uid`.
+        """Allocate a directory for an execution. Its output file is either missing, or empty and owned by `uid`.
 
-        Raises FileExistsError if the folder exists: a process may already have run under this id. Raises OSError if no
-        folder can be made.
+        Raises FileExistsError if the directory exists, because a process may already have run under this ID. Raises
+        OSError if no directory can be created.
         """
         path = self.path(execution_id)
         if self._folders[uid] and self._reuse(self._folders[uid].popleft(), execution_id):
@@ -108,19 +115,22 @@ class ExecutionDirectories:
         if not (self._folders[_NO_OUTPUT] and self._reuse(self._folders[_NO_OUTPUT].popleft(), execution_id)):
             self._mkdir(path)
         if self._outputs[uid]:
-            with suppress(OSError):  # somebody tidied up: a new one is made when it is opened
+            with suppress(OSError):  # the spare was deleted: opening the output creates a new file
                 self._spare.joinpath(self._outputs[uid].popleft()).rename(f"{path}/output")
         return path
 
     def _mkdir(self, path: str) -> None:
         try:
             os.mkdir(path, 0o700)  # noqa: PTH102 - the hot path of every launch
-        except FileNotFoundError:  # somebody removed a parent folder
+        except FileNotFoundError:  # a parent directory was deleted
             self._make()
             os.mkdir(path, 0o700)  # noqa: PTH102
 
     def _move(self, source: Path, target: Path) -> None:
-        """Rename; raises FileNotFoundError only where the source is not there."""
+        """Rename a file, recreating deleted parent directories.
+
+        Raises FileNotFoundError only if the source is missing.
+        """
         try:
             source.rename(target)
         except FileNotFoundError:
@@ -128,10 +138,10 @@ class ExecutionDirectories:
             source.rename(target)
 
     def _reuse(self, spare: _Spare, execution_id: str) -> bool:
-        """Rename a spare folder for an execution.
+        """Rename a spare directory for an execution.
 
-        False: the spare is gone, or the execution already has a folder (mkdir will report that). The spare is then
-        discarded.
+        Returns False, and discards the spare, if the spare is gone or the execution already has a directory (which
+        mkdir then reports).
         """
         try:
             os.rename(self.prefix + spare.execution_id, self.prefix + execution_id)  # noqa: PTH104 - the hot path too
@@ -142,10 +152,10 @@ class ExecutionDirectories:
         return True
 
     def retire(self, execution_id: str, *, empty: bool, owner: int | None) -> None:
-        """Release the folder of a committed execution for reuse, and keep its output unless it is `empty`.
+        """Release the directory of a committed execution for reuse, and keep its output unless it is `empty`.
 
-        If the output cannot be moved, it stays in the folder until it is dropped. `owner` is the uid whose next
-        execution may reuse the empty output; None if a process may still write to it.
+        If the output cannot be moved, it stays in the directory until it is deleted. `owner` is the UID whose next
+        execution may reuse the empty output file, or None if a process may still write to it.
         """
         path = self.path(execution_id)
         uses = self._uses.pop(execution_id, 0) + 1
@@ -156,7 +166,7 @@ class ExecutionDirectories:
                 elif owner is None:
                     Path(path, "output").unlink()
         except OSError as error:
-            log.warning("the output of an execution cannot be moved", execution=execution_id, why=str(error))
+            log.warning("cannot move the output of a run", execution=execution_id, why=str(error))
             return
         if uses < USES_MAX and sum(map(len, self._folders.values())) < SPARES_MAX:
             key = owner if empty and owner is not None else _NO_OUTPUT
@@ -165,11 +175,12 @@ class ExecutionDirectories:
             shutil.rmtree(path, ignore_errors=True)
 
     def stop_mark(self, execution_id: str) -> Path:
-        """The file that marks an execution from its stop signal to its end, so that a restarted agent knows."""
+        """Return the path of the marker file that tells a restarted agent that an execution has been signalled to
+        stop."""
         return Path(self.path(execution_id), "stopped")
 
     def output(self, execution_id: str) -> Path | None:
-        """The output file of an execution, open or kept; None where nothing is."""
+        """Return the output file of a running or finished execution, or None if there is none."""
         try:
             path = Path(self.path(execution_id), "output")
         except ValueError:
@@ -180,7 +191,7 @@ class ExecutionDirectories:
         return None
 
     def remains(self) -> Iterator[Remains]:
-        """Yield the files of each execution, skipping spares. Raises OSError.
+        """Yield a summary of each execution's files, skipping spares. Raises OSError.
 
         The caller may iterate slowly. Files that are added or removed meanwhile may or may not appear.
         """
@@ -204,7 +215,7 @@ class ExecutionDirectories:
         """Remove the files of an execution, if there are any."""
         with suppress(ValueError):
             path = self.path(execution_id)
-            with suppress(OSError):  # nothing is there; what cannot be removed now is found by the next sweep
+            with suppress(OSError):  # missing, or left for the next sweep
                 self._empty(execution_id)
             self._uses.pop(execution_id, None)
             for spares in self._folders.values():
@@ -231,6 +242,6 @@ class ExecutionDirectories:
 def _remains(path: str, execution_id: str, *, folder: bool) -> Remains | None:
     try:
         found = os.lstat(path)
-    except OSError:  # gone meanwhile
+    except OSError:  # deleted meanwhile
         return None
     return Remains(execution_id, found.st_mtime_ns // 1000, found.st_blocks * _STAT_BLOCK_BYTES, folder)

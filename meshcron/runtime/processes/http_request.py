@@ -1,8 +1,8 @@
-"""Sends the request of a job with the executor `http`, and prints the answer.
+"""Sends the request of a job with the executor `http`, and prints the response.
 
-This is a program of its own, so timeout, kill, output and at-most-once hold as for any command. It reads the job's
-`executor_config` as JSON from standard input: headers hold tokens, and every user can read a list of arguments. It
-imports nothing of ours, so that it starts fast. api/schema/http_jobs.py has checked the values.
+This is a separate program, so timeout, kill, output and at-most-once work as for any command. It reads the job's
+`executor_config` as JSON from standard input, because headers contain tokens and every user can read a process's
+arguments. It imports nothing from meshcron, so that it starts fast. api/schema/http_jobs.py has validated the values.
 """
 
 import base64
@@ -19,7 +19,7 @@ from urllib.parse import quote, unquote, urljoin, urlsplit
 from urllib.request import HTTPHandler, HTTPSHandler, OpenerDirector, ProxyHandler, Request, UnknownHandler
 
 SILENT_SECONDS = 30
-"""How long a server may be silent where the job has no timeout."""
+"""The socket timeout for a job that has no timeout of its own."""
 
 REDIRECTS = frozenset({301, 302, 303, 307, 308})
 REPEATING = frozenset({307, 308})
@@ -28,27 +28,28 @@ REPEATING = frozenset({307, 308})
 REDIRECTS_MAX = 10
 
 SEARCHED_BYTES = 1024 * 1024
-"""How much of an answer is searched for `expectBody`."""
+"""How much of a response is searched for `expectBody`."""
 
 CERTIFICATE_REMEDIES = {
     **dict.fromkeys((9, 10), "Renew the certificate, or check the clock of this machine"),
     **dict.fromkeys((62, 64), "Use a host name that the certificate lists"),
 }
-"""By OpenSSL's verification error: not yet valid, expired; wrong host name, wrong IP address."""
+"""The remedy for each OpenSSL verification error: not yet valid (9), expired (10), wrong host name (62), wrong IP
+(64)."""
 
 VARIABLE = re.compile(r"\$\{(\w+)\}")
 ENCODED = re.compile(r"%[0-9A-Fa-f]{2}")
 PATH_AND_QUERY = re.compile(r"[^?#]*\?[\w.-]+=[^#]*")
 FORM_BODY = re.compile(r"[\w.%\[\]-]+=\S*\n?")
 OUTSIDE_STRING = re.compile(r'(?:[^"]|"(?:[^"\\]|\\.)*+")*+', re.DOTALL)
-"""The beginning of a JSON text, if it does not end inside a string."""
+"""Matches a prefix of a JSON text if that prefix does not end inside a string."""
 
 Escape = Callable[[str, str, str], str]
-"""Escapes a value for its place: (value, the finished text before it, the template after it) -> text."""
+"""A function that escapes a value for its context. It takes the value, the text before it and the template after it."""
 
 
 def verbatim(value: str, _before: str, _after: str) -> str:
-    """Escapes nothing."""
+    """Return the value unescaped."""
     return value
 
 
@@ -62,19 +63,22 @@ def filled(template: str, escape: Escape = verbatim, env: Mapping[str, str] = os
 
 
 def percent_encoded(value: str, breaking: str, safe: str = "") -> str:
-    """Encodes a value that has one of the `breaking` characters. Any other value may already be encoded, and stays."""
+    """Percent-encode a value if it contains one of the `breaking` characters.
+
+    Other values may already be encoded, and are left unchanged.
+    """
     return quote(value, safe=safe) if set(value) & set(breaking) else value
 
 
 def in_query(value: str, before: str, _after: str) -> str:
-    """Escapes a value in a query or form. Where a name is expected, the value may hold whole parameters."""
+    """Escape a value in a query string or form. In the position of a name, the value may contain whole parameters."""
     if "=" not in before.rpartition("&")[2]:
         return value.replace("#", "%23")
     return percent_encoded(value, "&#" if ENCODED.search(value) else "&#+")
 
 
 def in_url(value: str, before: str, after: str) -> str:
-    """Escapes a value in a URL. In place of the scheme or host, the value may hold any part of the URL."""
+    """Escape a value in a URL. In the position of the scheme or host, the value may contain any part of the URL."""
     value = re.sub(r"[\t\r\n]", "", value)  # as urlsplit does
     if "?" in before:
         return in_query(value, before.partition("?")[2], after)
@@ -87,7 +91,10 @@ def in_url(value: str, before: str, after: str) -> str:
 
 
 def in_json(value: str, before: str, _after: str) -> str:
-    """Escapes a value inside a JSON string, unless it is valid there. Elsewhere the value is JSON itself."""
+    """Escape a value inside a JSON string, unless it is already valid there.
+
+    Outside a string, the value is inserted as raw JSON.
+    """
     if OUTSIDE_STRING.fullmatch(before) or re.fullmatch(
         r'(?:[^"\\\x00-\x1f]|\\["\\/bfnrt]|\\u[0-9A-Fa-f]{4})*+', value
     ):
@@ -96,7 +103,7 @@ def in_json(value: str, before: str, _after: str) -> str:
 
 
 def body_escape(template: str, headers: Mapping[str, str]) -> Escape:
-    """How to escape values in this body: as JSON, as a form, or not at all."""
+    """Choose how to escape values in a request body: as JSON, as a form, or not at all."""
     media_type = next((value.lower() for name, value in headers.items() if name.lower() == "content-type"), "")
     if "json" in media_type or is_json(VARIABLE.sub("0", template)):
         return in_json
@@ -105,17 +112,18 @@ def body_escape(template: str, headers: Mapping[str, str]) -> Escape:
 
 
 def basic_credentials(url: str) -> str:
-    """The user and password of a URL as Basic authentication sends them; "" if it has none."""
+    """Encode a URL's user and password for Basic authentication. Returns "" if it has none."""
     return base64.b64encode(unquote(urlsplit(url).netloc.rpartition("@")[0]).encode()).decode()
 
 
 def ascii_only(text: str) -> str:
-    """Percent-encodes what a request line cannot contain."""
+    """Percent-encode the characters that an HTTP request line cannot contain."""
     return quote(text, safe=string.punctuation)
 
 
 def encoded_forms(url: str, env: Mapping[str, str], secret_names: Iterable[str]) -> set[str]:
-    """The other forms in which a request to this URL template may carry the secrets. The agent masks them."""
+    """Return the encoded forms in which a request to this URL template may contain the secrets, so that the agent can
+    mask them."""
     forms = set()
     for name in secret_names:
         value = env[name]
@@ -124,13 +132,13 @@ def encoded_forms(url: str, env: Mapping[str, str], secret_names: Iterable[str])
         encoded |= {ascii_only(line.replace("#", "%23")), unquote(line), json.dumps(value, ensure_ascii=False)[1:-1]}
         forms |= encoded - {value}
         if name in VARIABLE.findall(url):
-            with suppress(ValueError):  # the request will fail, and say so
+            with suppress(ValueError):  # the request itself will report the error
                 forms.add(basic_credentials(filled(url, in_url, env)))
     return forms - {""}
 
 
 def is_json(text: str | bytes) -> bool:
-    """Whether this is a JSON object or array."""
+    """Whether a text is a JSON object or array."""
     try:
         return isinstance(json.loads(text), dict | list)
     except (ValueError, RecursionError):
@@ -138,7 +146,7 @@ def is_json(text: str | bytes) -> bool:
 
 
 def request_of(method: str, url: str, headers: Mapping[str, str], body: bytes | None) -> Request:
-    """A request as urllib takes it: the path in ASCII, and the user and password of the URL as a header."""
+    """Build a urllib request, with an ASCII path, and with the URL's user and password moved into a header."""
     parts = urlsplit(url)
     host = parts.netloc.rpartition("@")[2]
     own = {"User-Agent": "meshcron"}
@@ -152,9 +160,9 @@ def request_of(method: str, url: str, headers: Mapping[str, str], body: bytes | 
 
 
 def opener_of(config: Mapping[str, str]) -> OpenerDirector:
-    """Build the urllib opener. It obeys `https_proxy` in the job's environment, and follows no redirect."""
+    """Build the urllib opener. It honors `https_proxy` in the job's environment, and does not follow redirects."""
     tls = ssl.create_default_context(cafile=filled(config.get("tlsRootCAsFile", "")) or None)
-    # The same rules on every Python. The strict mode of 3.13 refuses a CA that plain `openssl req -x509` makes.
+    # Use the same rules on every Python. The strict mode of 3.13 rejects a CA created by plain `openssl req -x509`.
     tls.verify_flags = tls.verify_flags & ~ssl.VERIFY_X509_STRICT | ssl.VERIFY_X509_PARTIAL_CHAIN
     if config.get("tlsNoVerifyPeer", "").lower() in {"true", "1", "t"}:
         tls.check_hostname, tls.verify_mode = False, ssl.CERT_NONE
@@ -167,7 +175,10 @@ def opener_of(config: Mapping[str, str]) -> OpenerDirector:
 
 
 def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int]) -> HTTPResponse:
-    """The answer at the end of all redirects. A redirect that the job expects is not followed."""
+    """Send the request, follow redirects, and return the final response.
+
+    A redirect status in `codes` is not followed.
+    """
     method, url = (config.get("method") or "GET").upper(), filled(config["url"], in_url)
     lines = (filled(line).partition(":") for line in json.loads(config.get("headers") or "[]"))
     headers = {name.strip(): value.strip().encode().decode("latin-1") for name, _, value in lines}
@@ -180,7 +191,7 @@ def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int]) ->
             return answer
         answer.close()
         before, url = urlsplit(url), urljoin(url, answer.headers["Location"])
-        if urlsplit(url)[:2] not in {before[:2], ("https", before.netloc)}:  # tokens are for one server
+        if urlsplit(url)[:2] not in {before[:2], ("https", before.netloc)}:  # never send tokens to another server
             headers = {name: value for name, value in headers.items() if name.lower() == "content-type"}
         if answer.status not in REPEATING and method != "HEAD":
             method, body = "GET", None
@@ -188,7 +199,7 @@ def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int]) ->
 
 
 def show(answer: HTTPResponse) -> str:
-    """Print status and body as they come. Returns the beginning of the body."""
+    """Print the status and stream the body to standard output. Returns the beginning of the body."""
     out, kept, last = sys.stdout.buffer, bytearray(), b"\n"
     out.write(f"HTTP {answer.status} {answer.reason}\n".encode())
     while piece := answer.read1(SEARCHED_BYTES):
@@ -199,7 +210,7 @@ def show(answer: HTTPResponse) -> str:
     if not last.endswith(b"\n"):
         out.write(b"\n")
     if answer.length:
-        raise HTTPException(f"the answer broke off {answer.length} bytes before its end")
+        raise HTTPException(f"the response ended {answer.length} bytes early")
     try:
         return kept.decode(answer.headers.get_content_charset("utf-8"), "replace")
     except LookupError:
@@ -207,7 +218,7 @@ def show(answer: HTTPResponse) -> str:
 
 
 def why_failed(config: Mapping[str, str]) -> str | None:
-    """Send the request. Returns None on success, or an error text that reveals no URL path and no header."""
+    """Send the request. Returns None on success, or an error message that reveals no URL path and no header."""
     used = " ".join(text for key, text in config.items() if key in {"url", "headers", "body"} or key.endswith("File"))
     for name in sorted(set(VARIABLE.findall(used)) - os.environ.keys()):
         sys.stderr.write(f"${{{name}}} is sent as it is: the job has no such variable or secret\n")
@@ -224,15 +235,15 @@ def why_failed(config: Mapping[str, str]) -> str | None:
     except (OSError, HTTPException, ValueError) as error:
         return f"The request to {host} failed: {cause(getattr(error, 'reason', error), config)}"
     if answer.status not in (codes or range(200, 300)):
-        return f"{host} answered {answer.status}, and the job expects {config.get('expectCode') or '200 to 299'}"
+        return f"{host} returned {answer.status}, and the job expects {config.get('expectCode') or '200 to 299'}"
     expected = config.get("expectBody", "")
     if expected not in text and not re.search(expected, text):
-        return f"The answer of {host} does not contain {expected!r}"
+        return f"The response of {host} does not contain {expected!r}"
     return None
 
 
 def cause(error: object, config: Mapping[str, str]) -> str:
-    """An error of the connection in words, with the remedy where there is one."""
+    """Describe a connection error, with a remedy if there is one."""
     if isinstance(error, ssl.SSLCertVerificationError):
         unknown_ca = "Try: tlsRootCAsFile"
         if config.get("tlsRootCAsFile"):
@@ -240,7 +251,7 @@ def cause(error: object, config: Mapping[str, str]) -> str:
         remedy = CERTIFICATE_REMEDIES.get(error.verify_code, unknown_ca)
         return f"its certificate is not trusted ({error.verify_message.rstrip('.')}). {remedy}"
     if isinstance(error, TimeoutError):
-        return "the server did not answer in time. Try: give the job a timeout"
+        return "the server did not respond in time. Try: give the job a timeout"
     if isinstance(error, ValueError | InvalidURL):
         return "the URL or a header is not valid. Check the values of the variables in them"
     return str(getattr(error, "strerror", None) or error)

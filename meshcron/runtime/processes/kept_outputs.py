@@ -13,21 +13,24 @@ from meshcron.runtime.processes.output import read_output
 from meshcron.runtime.processes.record import Process
 
 DROPS_PER_TURN = 50
-"""The most outputs removed in one turn of the loop. Each takes about 50 us."""
+"""Maximum number of outputs deleted in one event loop iteration. Each takes about 50 us."""
 
 
 class _Left(Struct, frozen=True):
-    """An execution that ended since the agent started and is not forgotten yet."""
+    """The output state of an execution that has finished, until its result is committed (`forget`)."""
 
     empty: bool
     owner: int | None
-    """The uid that may reuse the empty output; None if a process may still write to it."""
+    """The UID that may reuse the empty output file, or None if a process may still write to it."""
     bytes: int
-    """The approximate disk space of its output."""
+    """The approximate disk space used by the output."""
 
 
 class KeptOutputs:
-    """The outputs of finished executions. The cap also holds if a background process still writes (`sleep 9 &`)."""
+    """Manages the output of finished executions.
+
+    The size limit still applies if a background process keeps writing (`sleep 9 &`).
+    """
 
     def __init__(self, folders: ExecutionDirectories, bytes_max: int) -> None:
         self._folders = folders
@@ -36,20 +39,24 @@ class KeptOutputs:
         self._written: dict[str, Process] = {}
         self._drops: list[str] = []
         self.kept_bytes = 0
-        """About how many bytes of output `forget` has kept since the start; it only grows."""
+        """The approximate total of output bytes that `forget` has kept since the agent started. It never decreases."""
 
     def close(self) -> None:
-        """Close the descriptors."""
+        """Close the output files that are still being watched."""
         for process in self._written.values():
             process.output.close()
         self._written.clear()
 
     def written(self, execution_id: str) -> Process | None:
-        """The finished execution with this id, if one of its processes still writes."""
+        """Return the finished execution with this ID if one of its processes is still writing output, otherwise
+        None."""
         return self._written.get(execution_id)
 
     def settle(self, process: Process) -> None:
-        """Take over the output after the trampoline has ended. Watch it if a process still writes, else close it."""
+        """Take over an execution's output after its trampoline has exited.
+
+        Watch the file if a process still writes to it, otherwise close it.
+        """
         process.over = True
         writers = process.still_written()
         size = min(process.output.total_bytes, self._bytes_max)
@@ -61,9 +68,9 @@ class KeptOutputs:
         process.output.close()
 
     def look(self) -> tuple[bool, bool]:
-        """Enforce the cap on outputs that are still written.
+        """Enforce the size limit on outputs that are still being written.
 
-        Returns whether any is left, and whether any grows fast.
+        Returns whether any such output remains, and whether any is growing fast.
         """
         fast = [process for process in self._written.values() if process.keep_bounded()]
         for process in [process for process in self._written.values() if not process.still_written()]:
@@ -81,18 +88,18 @@ class KeptOutputs:
             self._folders.drop(execution_id)
 
     def path(self, execution_id: str) -> Path | None:
-        """The file with an execution's output, also of one that runs; None when there is none (any more)."""
+        """Return the output file of a running or finished execution, or None if there is none."""
         return self._folders.output(execution_id)
 
     def read(self, execution_id: str, offset: int, most: int) -> tuple[bytes, int, bool]:
-        """As `output.read_output`; an unknown execution reads as empty."""
+        """Read a chunk of an execution's output; see `output.read_output`. An unknown execution reads as empty."""
         path = self.path(execution_id)
         return read_output(path, offset, most, self._bytes_max) if path else (b"", offset, True)
 
     def forget(self, execution_id: str) -> None:
-        """Keep the output if there is any, and release the folder."""
+        """Release a committed execution's directory, keeping its output if there is any."""
         left = self._left.pop(execution_id, None)
-        if left is None:  # it ended before the agent's restart
+        if left is None:  # it finished before the agent's restart
             path = self.path(execution_id)
             size = path.stat().st_size if path else 0
             left = _Left(size == 0, owner=None, bytes=min(size, self._bytes_max))
@@ -100,15 +107,16 @@ class KeptOutputs:
         self._folders.retire(execution_id, empty=left.empty, owner=left.owner)
 
     def remains(self) -> Iterator[Remains]:
-        """As `ExecutionDirectories.remains`."""
+        """Yield a summary of each execution's files; see `ExecutionDirectories.remains`."""
         return self._folders.remains()
 
     def is_left(self, execution_id: str) -> bool:
-        """Whether an execution ended since the agent started and is not forgotten yet, or still has a writer."""
+        """Whether a finished execution is still tracked here: its result is not committed yet, or a process still
+        writes its output."""
         return execution_id in self._left or execution_id in self._written
 
     def drop(self, execution_ids: Iterable[str], loop: AbstractEventLoop) -> None:
-        """Remove the files of these executions, in slices during the next turns of the loop."""
+        """Delete the files of these executions, in batches over the next event loop iterations."""
         self._drops.extend(execution_ids)
         loop.call_soon(self._drop_some, loop)
 

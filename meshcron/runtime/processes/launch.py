@@ -1,7 +1,7 @@
 """Turns a Launch into a spawn plan: arguments, environment, working directory and user.
 
-Every error that can be known in advance is refused here with its remedy, so "not started" means that nothing ran. This
-module starts no job and changes nothing. It reads the user database, and looks for files on local disks only.
+Every error that can be detected in advance is raised here with its remedy, so "not started" means that nothing ran.
+This module starts no job and changes nothing. It reads the user database, and looks for files on local disks only.
 """
 
 from __future__ import annotations
@@ -32,10 +32,11 @@ from meshcron.vault import Vault
 
 ROOT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 USER_PATH = "/usr/local/bin:/usr/bin:/bin"
-"""The PATH of a job, as login gives it (Debian's login.defs: ENV_SUPATH, ENV_PATH, without the games)."""
+"""The PATH of a job, as login sets it (Debian's login.defs: ENV_SUPATH and ENV_PATH, without the games)."""
 
 WORD_BYTES_MAX = 128 * 1024 - 1
-"""The longest single argument or environment string Linux takes (MAX_ARG_STRLEN, 32 pages, with its NUL)."""
+"""The longest single argument or environment string that Linux accepts (MAX_ARG_STRLEN: 32 pages, including the
+NUL)."""
 
 HTTP_REQUEST = (sys.executable, "-I", "-S", str(Path(__file__).with_name("http_request.py")))
 """The command of a job with the executor `http`."""
@@ -44,10 +45,10 @@ _NAME = re.compile(r"[A-Za-z_][A-Za-z0-9_]*\Z")
 
 
 class RunAsPolicy(Struct, frozen=True):
-    """Which users the jobs of an agent may run as.
+    """Defines which users an agent's jobs may run as.
 
     `allowed` lists user names. The agent's own user is allowed too, except root, which must always be listed. With
-    `no_new_privileges`, a job that runs as a different user cannot gain rights through set-user-id programs such as
+    `no_new_privileges`, a job that runs as a different user cannot gain privileges through setuid programs such as
     sudo.
     """
 
@@ -55,12 +56,12 @@ class RunAsPolicy(Struct, frozen=True):
     no_new_privileges: bool = False
 
     def allows(self, user: str, own: str) -> bool:
-        """Whether a job may name `user` on an agent that runs as `own`."""
+        """Whether a job may run as `user` on an agent that runs as `own`."""
         return user in self.allowed or (user == own and user != "root")
 
 
 class User(Struct, frozen=True):
-    """One line of the machine's user database."""
+    """An entry of the machine's user database."""
 
     name: str
     uid: int
@@ -69,7 +70,10 @@ class User(Struct, frozen=True):
 
     @staticmethod
     def own() -> User:
-        """The user this agent runs as; one without a name (a container's arbitrary uid) gets its number."""
+        """Return the user that this agent runs as.
+
+        If the UID has no name, as in some containers, the number is used as the name.
+        """
         uid = os.geteuid()
         try:
             entry = pwd.getpwuid(uid)
@@ -78,13 +82,16 @@ class User(Struct, frozen=True):
         return User(entry.pw_name, uid, os.getegid(), entry.pw_dir)
 
     def environment(self) -> dict[str, str]:
-        """What every process of this user's jobs finds in its environment, as cron sets it."""
+        """Return the default environment variables of this user's jobs, as cron sets them."""
         path = ROOT_PATH if self.uid == 0 else USER_PATH
         return {"HOME": self.home, "LOGNAME": self.name, "PATH": path, "SHELL": SHELL, "USER": self.name}
 
 
 class Tools(Struct, frozen=True):
-    """The paths of the helper programs; "" = not installed. They are searched once, in a PATH no job can change."""
+    """The paths of the helper programs, each "" if not installed.
+
+    They are looked up once, in a PATH that no job can change.
+    """
 
     setpriv: str
     prlimit: str
@@ -92,7 +99,7 @@ class Tools(Struct, frozen=True):
 
     @staticmethod
     def found(path: str = ROOT_PATH) -> Tools:
-        """Find the helper programs. The setpriv of busybox counts as missing: it cannot change the user."""
+        """Find the helper programs. BusyBox's setpriv counts as missing, because it cannot change the user."""
         setpriv, prlimit, nice = (shutil.which(name, path=path) or "" for name in ("setpriv", "prlimit", "nice"))
         return Tools(setpriv if _is_of_util_linux(setpriv) else "", prlimit, nice)
 
@@ -111,9 +118,11 @@ def _is_of_util_linux(program: str) -> bool:
 
 
 class Plan(Struct, frozen=True):
-    """What to spawn. `script` is for descriptor 3, `payload` for descriptor 0; empty = none.
+    """Everything needed to spawn a job. `script` is passed as descriptor 3 and `payload` as standard input, unless
+    empty.
 
-    `uid` is the job's user. `gid` is set only if that is not the agent's user; then both become the output's owners.
+    `uid` is the job's user. `gid` is set only if that is not the agent's user; the output file then gets both as its
+    owner.
     """
 
     argv: list[str]
@@ -123,20 +132,22 @@ class Plan(Struct, frozen=True):
     uid: int
     gid: int | None
     mark: bytes
-    """`ENV_MARK`'s entry in the job's environment as /proc shows it; empty = none."""
+    """The ENV_MARK entry in the job's environment, as /proc shows it, or empty."""
     memory_bytes: int = 0
-    """The limit on what all processes of the job have in memory together; 0 = none."""
+    """The memory limit for all processes of the job together, or 0 for none."""
     secrets: Opened = NONE
 
 
 class Planner:
-    """Makes spawn plans from this agent's user, policy and tools."""
+    """Builds spawn plans from the agent's user, its run-as policy and the available helper programs."""
 
     def __init__(
         self, policy: RunAsPolicy, own: User, tools: Tools, open_files: int | None = None, vault: Vault | None = None
     ) -> None:
-        """`open_files`: the soft limit on open files that jobs get; None = the agent's own. `vault`: opens the
-        secrets of jobs."""
+        """`open_files` is the soft limit on open files for jobs, or None to inherit the agent's.
+
+        `vault` decrypts the secrets of jobs.
+        """
         self._vault = vault or Vault(b"")
         self._policy = policy
         self._own = own
@@ -147,9 +158,9 @@ class Planner:
         self._vector_bytes_max = os.sysconf("SC_ARG_MAX")
 
     def plan(self, launch: Launch, folder: str) -> Plan:
-        """What to spawn for `launch`, with `folder` as the execution's own.
+        """Build the spawn plan for `launch`. `folder` is the execution's directory.
 
-        Raises InvalidRequest naming the remedy where it is certain that the command cannot run.
+        Raises InvalidRequest, with the remedy, if the command certainly cannot run.
         """
         user = self._user(launch.run_as_user)
         files_folder = folder_of(self._files_root, launch.execution_id)
@@ -203,9 +214,9 @@ class Planner:
         return User(entry.pw_name, entry.pw_uid, entry.pw_gid, entry.pw_dir)
 
     def _switch(self, user: User) -> list[str]:
-        """The setpriv arguments that switch to `user`, with all its groups and none of root's rights.
+        """Return the setpriv arguments that switch to `user`, with all its groups and none of root's privileges.
 
-        As under cron, set-user-id programs (sudo, crontab, mailers) work, unless `no_new_privileges` is set.
+        As under cron, setuid programs (sudo, crontab, mailers) work, unless `no_new_privileges` is set.
         """
         return [
             self._tools.setpriv,
@@ -218,7 +229,7 @@ class Planner:
         ]
 
     def _wrapping(self, launch: Launch, user: User) -> list[str]:
-        """The wrapper programs that lower the command's priority and limits.
+        """Return the wrapper commands that lower the job's priority and limits.
 
         A job never gets more than the agent's hard limit, or a higher priority than the agent.
         """
@@ -230,7 +241,10 @@ class Planner:
         return words
 
     def _process_limit(self, processes: int, user: User) -> list[str]:
-        """The prlimit arguments. The kernel counts all threads of `user`, so add those and the trampoline."""
+        """Return the prlimit command for a process limit.
+
+        The kernel counts all threads of `user`, so the existing ones and the trampoline are added.
+        """
         if user.uid == 0:
             # The kernel exempts root from RLIMIT_NPROC (fork.c, copy_process). Refuse the limit rather than ignore it.
             raise InvalidRequest("limits.processes", "does not bind root", "give the job a run_as_user")
@@ -239,7 +253,8 @@ class Planner:
         return [prlimit, f"--nproc={_lowered(resource.RLIMIT_NPROC, wanted)}", "--"]
 
     def _folders(self, cwd: str, home: str) -> tuple[str, ...]:
-        """The working directories to try: `cwd`, or else the user's home, or / if the home is missing (`nobody`)."""
+        """Return the working directories to try in order: `cwd` if set, otherwise the user's home directory and then
+        /."""
         if not cwd:
             return (home, "/") if home and self._may_be_there(Path(home)) else ("/",)
         path = Path(home or "/") / cwd
@@ -249,10 +264,10 @@ class Planner:
         return (str(path),)
 
     def _may_be_there(self, path: Path) -> bool:
-        """False if `path` is certainly not a folder. A path on a network mount is left for the job to check."""
+        """Whether `path` may be a directory. A path on a network file system is not checked here, but by the job."""
         try:
             return self._network.hold(path) or path.is_dir()
-        except ValueError:  # a NUL in it
+        except ValueError:  # the path contains a NUL
             return False
 
     def _words(self, launch: Launch, env: Mapping[str, str], folder: str) -> list[str]:
@@ -274,14 +289,16 @@ class Planner:
         return [self._program(words[0], env.get("PATH", ""), folder), *words[1:]]
 
     def _script_path(self, launch: Launch) -> str:
-        """The script's file, which is created and deleted with the secret files. No secret has a dot in its name.
+        """Return the path of a job's script file, which is created and deleted with its secret files. No secret's name
+        has a dot.
 
-        The interpreter gets it as an argument, so it works on a file system that is mounted noexec.
+        The interpreter gets the path as an argument, so this works on a file system that is mounted noexec.
         """
         return f"{folder_of(self._files_root, launch.execution_id)}/job.script"
 
     def _program(self, name: str, path: str, folder: str) -> str:
-        """The full path of a program that runs without a shell, so that the trampoline cannot take it for a builtin."""
+        """Resolve a program that runs without a shell to its full path, so that the trampoline cannot mistake it for a
+        builtin."""
         named = Path(folder, name)
         if "/" in name and self._network.hold(named):
             return str(named)
@@ -304,13 +321,16 @@ class Planner:
             raise InvalidRequest(
                 "command", f"one word or variable of it has more than {WORD_BYTES_MAX} bytes", "use the payload for it"
             )
-        # A quarter of what the kernel takes is left for the trampoline's own words and the pointers.
+        # Leave a quarter of the kernel's limit for the trampoline's own arguments and the pointers.
         if sum(sizes) > self._vector_bytes_max * 3 // 4:
             raise InvalidRequest("command", "command and environment are too long together", "use the payload")
 
 
 def _script(launch: Launch) -> str:
-    """The command if it is a script with a `#!` line, else "". A script that was saved on Windows is converted."""
+    """Return the command if it is a script with a `#!` line, otherwise "".
+
+    A byte order mark and CRLF line endings are removed.
+    """
     text = launch.command.removeprefix("\ufeff")
     if not launch.shell or not text.startswith("#!"):
         return ""
@@ -352,11 +372,11 @@ _REMEDIES = {
     errno.ENOSPC: "the disk of the agent's data directory is full; make room",
     errno.EDQUOT: "the disk quota of the agent's user is used up; make room",
 }
-"""What an operator can do about the errors of a spawn."""
+"""The remedy for each errno of a failed spawn."""
 
 
 def why_not(error: Exception) -> str:
-    """The sentence for the record of an execution that was not started because of `error`, with the remedy."""
+    """Build the stored reason, including the remedy, for an execution that `error` prevented from starting."""
     if not isinstance(error, OSError):
         return str(error)
     why = "cannot be started: " + (error.strerror or type(error).__name__)

@@ -1,8 +1,8 @@
 """Replaces the values of secrets in a job's output with `***`.
 
-This is a program of its own, so that it outlives the agent, as jobs do. It reads what the job writes from standard
-input and writes it to standard output, the file with the output. The values come as lines of hex from descriptor 3. It
-ends when nobody can write to it any more. It imports nothing of ours and as little as possible, so that it starts fast.
+This is a separate program, so that it outlives the agent, as jobs do. It copies the job's output from standard input to
+standard output, which is the output file. It reads the secret values from descriptor 3, one hex line each. It exits
+when its input has no more writers. It imports nothing from meshcron and little else, so that it starts fast.
 """
 
 import os
@@ -15,7 +15,7 @@ READ_BYTES = 64 * 1024
 
 
 def begun(data: bytes, values: Iterable[bytes]) -> int:
-    """How many bytes at the end of the data may be the beginning of a value."""
+    """Return the length of the longest suffix of `data` that could be the start of a secret value."""
     most = 0
     for value in values:
         at = data.find(value[:1], max(0, len(data) - len(value) + 1))
@@ -27,16 +27,19 @@ def begun(data: bytes, values: Iterable[bytes]) -> int:
 
 
 class Masker:
-    """Masks a stream, piece by piece. Where one value begins with another one, the longer one counts."""
+    """Masks secret values in a stream, chunk by chunk.
+
+    If one value is a prefix of another, the longer one is matched.
+    """
 
     def __init__(self, values: Iterable[bytes]) -> None:
         self._values = sorted(set(values), key=len, reverse=True)
         self._pattern = re.compile(b"|".join(map(re.escape, self._values)))
         self._held = b""
-        """The end of the last piece, held back because it may be the start of a secret."""
+        """The end of the last chunk, held back because it may be the start of a secret."""
 
     def masked(self, piece: bytes) -> bytes:
-        """Add a piece, and return the masked bytes that are safe to write."""
+        """Add a chunk, and return the masked bytes that are safe to write."""
         data, at, shown = self._held + piece, 0, []
         until = len(data) - begun(data, self._values)
         while (found := self._pattern.search(data, at)) and found.start() < until:
@@ -48,13 +51,13 @@ class Masker:
         return b"".join([*shown, data[at:until]])
 
     def end(self) -> bytes:
-        """Return the held bytes, masked, at the end of the stream."""
+        """Return the bytes that were held back, masked. Call this at the end of the stream."""
         data, self._held = self._held, b""
         return self._pattern.sub(MASK, data)
 
 
 def write(data: bytes) -> None:
-    """Write all of it. What a full disk does not take is lost, as it is for every job."""
+    """Write all data to standard output. If the disk is full, the rest is lost, as for any job."""
     while data:
         try:
             data = data[os.write(1, data) :]
@@ -63,7 +66,7 @@ def write(data: bytes) -> None:
 
 
 def main() -> None:
-    """Mask standard input until its end."""
+    """Copy standard input to standard output, masking the secrets."""
     with os.fdopen(VALUES_FD, "rb") as file:
         masker = Masker(bytes.fromhex(line.decode()) for line in file)
     while piece := os.read(0, READ_BYTES):

@@ -1,13 +1,13 @@
-"""Stores, caps and reads the output of an execution, which is one append-only file.
+"""Stores, limits and reads the output of an execution, which is one append-only file.
 
-Standard output and error go to a file, never to a pipe to the agent, so that a job outlives a restart of the agent.
-When the file grows above the cap, its middle is freed. The head and the tail stay.
+Standard output and error go to a file, never to a pipe to the agent, so that a job survives a restart of the agent.
+When the file exceeds the size limit, its middle is freed. The head and the tail are kept.
 
 - Usually a hole is punched (fallocate). This works while the job writes, and keeps all offsets.
 - If the file system cannot punch holes, the tail is copied to just after the head, and the file is truncated. A line
   between them says how much is missing. Output written during those microseconds is lost and not counted.
 
-A file may exceed the cap between two checks. `Processes` checks every 100 ms, or every 10 ms if a file grows fast.
+A file may exceed the limit between two checks. `Processes` checks every 100 ms, or every 10 ms if a file grows fast.
 """
 
 from __future__ import annotations
@@ -26,16 +26,19 @@ from msgspec import Struct
 from meshcron.domain.model import OUTPUT_TAIL_BYTES
 
 BLOCK_BYTES = 4096
-"""Holes begin and end on multiples of it: file systems give back whole blocks only."""
+"""Holes are aligned to this size, because file systems free only whole blocks."""
 
 OUTPUT_BYTES_MIN = 16 * BLOCK_BYTES
-"""The smallest cap: head and tail are still several blocks each, the tail longer than a record's."""
+"""The smallest output size limit.
+
+Head and tail still have several blocks each, and the tail exceeds the one in a record.
+"""
 
 READ_BYTES_MAX = 1024 * 1024
-"""The most one read of a live tail returns, so that no reader holds the loop."""
+"""Maximum size of one read of an output, so that a reader does not block the event loop."""
 
 _COPY_BYTES = 256 * 1024
-"""A slice of the copy where holes cannot be punched: bounds the memory."""
+"""The buffer size for moving the tail on a file system that cannot punch holes."""
 
 _CUT_LINE = b"\n[meshcron: %020d bytes not kept]\n"
 _CUT_LINE_BYTES = len(_CUT_LINE % 0)
@@ -46,7 +49,7 @@ _CANNOT_PUNCH = frozenset({errno.EOPNOTSUPP, errno.ENOSYS, errno.EINVAL, errno.E
 _FALLOC_FL_KEEP_SIZE = 1
 _FALLOC_FL_PUNCH_HOLE = 2
 _libc = ctypes.CDLL(None, use_errno=True)
-# glibc on 32 bits has the 64-bit offsets under this name; musl has the plain one alone, with 64 bits.
+# 32-bit glibc has 64-bit offsets only under this name. musl has only the plain name, with 64-bit offsets.
 _fallocate = getattr(_libc, "fallocate64", None) or _libc.fallocate
 _fallocate.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
 
@@ -54,9 +57,9 @@ Punch = Callable[[int, int, int], None]
 
 
 def punch_hole(fd: int, start: int, length: int) -> None:
-    """Give the blocks of [start, start + length) back to the file system; they read as zeros from then on.
+    """Free the disk blocks of the range [start, start + length), which then reads as zeros.
 
-    Raises OSError (EOPNOTSUPP) where the file system cannot.
+    Raises OSError (EOPNOTSUPP) if the file system does not support this.
     """
     if _fallocate(fd, _FALLOC_FL_PUNCH_HOLE | _FALLOC_FL_KEEP_SIZE, start, length):
         code = ctypes.get_errno()
@@ -67,7 +70,7 @@ class Gap(Struct, frozen=True):
     """The dropped middle of an output, as the stream offsets [start, end).
 
     `resume` is the file offset of `end`. It equals `end` after a hole was punched, and is just after `start` after the
-    file was cut.
+    file was truncated.
     """
 
     start: int
@@ -76,12 +79,12 @@ class Gap(Struct, frozen=True):
 
     @property
     def removed(self) -> int:
-        """How much shorter the file is than the stream (0 for a hole: it takes no blocks, but keeps its length)."""
+        """How much shorter the file is than the stream. This is 0 for a hole, which keeps the file's length."""
         return self.end - self.resume
 
 
 def find_gap(fd: int, size: int, bytes_max: int) -> Gap | None:
-    """Find the gap from the file alone: a hole, or the line that marks a cut."""
+    """Locate the dropped middle of an output file: either a hole, or the marker line that a truncation left."""
     head = head_bytes(bytes_max)
     line = _CUT_LINE_FORM.fullmatch(os.pread(fd, _CUT_LINE_BYTES, head))
     if line:
@@ -90,31 +93,31 @@ def find_gap(fd: int, size: int, bytes_max: int) -> Gap | None:
         return None
     try:
         hole = os.lseek(fd, 0, os.SEEK_HOLE)
-    except OSError:  # a file system that knows no holes
+    except OSError:  # the file system does not support holes
         return None
     if hole >= size:
         return None
     try:
         data = os.lseek(fd, hole, os.SEEK_DATA)
-    except OSError:  # ENXIO: nothing but a hole up to the end
+    except OSError:  # ENXIO: the hole extends to the end of the file
         data = size
     return Gap(hole, data, data)
 
 
 def head_bytes(bytes_max: int) -> int:
-    """How much of the beginning is kept: a quarter of the cap."""
+    """Return how much of an output's beginning is kept: a quarter of the limit."""
     return bytes_max // 4 // BLOCK_BYTES * BLOCK_BYTES
 
 
 def tail_bytes(bytes_max: int) -> int:
-    """How much of the end is kept at least: half of the cap; the last quarter is there to grow into."""
+    """Return how much of an output's end is kept at least: half of the limit. The remaining quarter is room to grow."""
     return bytes_max // 2 // BLOCK_BYTES * BLOCK_BYTES
 
 
 class OutputFile:
-    """The output of one execution while a process may write to it.
+    """The output file of one execution, while a process may still write to it.
 
-    Its only descriptor is read-only, so the kernel can tell whether the file has writers (`has_writers`).
+    The agent's only descriptor is read-only, so the kernel can tell whether the file has writers (`has_writers`).
     """
 
     __slots__ = ("_bytes_max", "_fd", "_gap", "_punch", "_size")
@@ -128,7 +131,7 @@ class OutputFile:
 
     @staticmethod
     def open(path: str, bytes_max: int, punch: Punch = punch_hole, *, create: bool = True) -> OutputFile:
-        """Open the file, creating it (0600) if needed. A gap from before the agent's restart is found again."""
+        """Open the file, creating it (0600) if needed. A gap from before the agent's restart is detected."""
         flags = os.O_RDONLY | os.O_CLOEXEC | (os.O_CREAT if create else 0)
         file = OutputFile(os.open(path, flags, 0o600), bytes_max, punch)
         file.measure()
@@ -136,16 +139,16 @@ class OutputFile:
 
     @property
     def total_bytes(self) -> int:
-        """How much was written in all, as of the last look."""
+        """The total number of bytes written, including dropped ones, as of the last `measure`."""
         return self._size + (self._gap.removed if self._gap else 0)
 
     @property
     def truncated(self) -> bool:
-        """Whether less is kept than was written."""
+        """Whether part of the output has been dropped."""
         return self._gap is not None
 
     def identity(self) -> tuple[int, int]:
-        """st_dev and st_ino: the same for every name of the file, and for a descriptor of another process."""
+        """Return the file's st_dev and st_ino, which identify it across renames and processes."""
         found = os.fstat(self._fd)
         return found.st_dev, found.st_ino
 
@@ -155,20 +158,23 @@ class OutputFile:
             os.fchown(self._fd, uid, gid)
 
     def owner(self) -> int:
-        """The uid of the user whose file it is."""
+        """Return the UID of the file's owner."""
         return os.fstat(self._fd).st_uid
 
     def measure(self) -> None:
-        """Update the size. If the file shrank (the job opened /dev/stderr with `>`), search for the gap again."""
+        """Refresh the cached file size.
+
+        If the file shrank (the job opened /dev/stderr with `>`), locate the gap again.
+        """
         size = os.fstat(self._fd).st_size
         if size < self._size or not self._size:
             self._gap = find_gap(self._fd, size, self._bytes_max)
         self._size = size
 
     def keep_bounded(self) -> bool:
-        """Free the middle of the file if it is above the cap. Returns True if it did.
+        """Free the middle of the file if it exceeds the size limit, and return whether that happened.
 
-        Raises OSError where the file system neither punches nor lets us write.
+        Raises OSError if the file system allows neither punching a hole nor writing.
         """
         self.measure()
         if self._size - self._punched() <= self._bytes_max:
@@ -187,7 +193,7 @@ class OutputFile:
         The kernel grants a read lease (fcntl(2), F_SETLEASE) only if there is no writer. The lease is released at once.
         """
         try:
-            # Should somebody open the file in this very microsecond, the kernel tells us by a harmless signal.
+            # If a process opens the file while the lease is held, the kernel sends a signal. Choose a harmless one.
             fcntl.fcntl(self._fd, fcntl.F_SETSIG, signal.SIGURG)
             fcntl.fcntl(self._fd, fcntl.F_SETLEASE, fcntl.F_RDLCK)
         except BlockingIOError:
@@ -198,7 +204,7 @@ class OutputFile:
         return False
 
     def is_being_masked(self) -> bool:
-        """Whether the program that masks secrets may still write to it (spawn.py): then it holds a lock."""
+        """Whether the secret-masking process (spawn.py) may still write to the file, as shown by its lock."""
         try:
             fcntl.flock(self._fd, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -209,12 +215,12 @@ class OutputFile:
         return False
 
     def tail(self) -> str:
-        """The end of the output, for the record (`tail_text`)."""
+        """Return the end of the output as text, for the execution's record; see `tail_text`."""
         start = max(0, self._size - OUTPUT_TAIL_BYTES)
         return tail_text(os.pread(self._fd, OUTPUT_TAIL_BYTES, start), cut=start > 0) if self._size else ""
 
     def close(self) -> None:
-        """Close the descriptor. The file stays."""
+        """Close the descriptor without deleting the file."""
         os.close(self._fd)
 
     def _punched(self) -> int:
@@ -235,10 +241,13 @@ class OutputFile:
         self._cut(writable)
 
     def _cut(self, writable: int) -> None:
-        """Rewrite the file in place as head, a line with the number of missing bytes, and tail. Needs no holes."""
+        """Rewrite the file in place as its head, a line with the number of dropped bytes, and its tail.
+
+        This needs no holes.
+        """
         head, tail = head_bytes(self._bytes_max), tail_bytes(self._bytes_max)
         source, target = self._size - tail, head + _CUT_LINE_BYTES
-        for done in range(0, tail, _COPY_BYTES):  # forward: the two may overlap, and target < source
+        for done in range(0, tail, _COPY_BYTES):  # copy forward: the ranges may overlap, and target < source
             os.pwrite(writable, os.pread(self._fd, min(_COPY_BYTES, tail - done), source + done), target + done)
         total = os.fstat(writable).st_size + (self._gap.removed if self._gap else 0)
         os.ftruncate(writable, target + tail)
@@ -248,10 +257,10 @@ class OutputFile:
 
 
 def tail_text(data: bytes, cut: bool) -> str:
-    """The text of the end of an output: at most OUTPUT_TAIL_BYTES as UTF-8, from the beginning of a character.
+    """Decode the end of an output into at most OUTPUT_TAIL_BYTES of UTF-8, starting at a character boundary.
 
-    `cut`: something stood before `data`, so it may begin inside a character. Undecodable bytes become U+FFFD, which
-    takes three bytes: a binary output keeps a shorter end.
+    `cut` means that `data` is preceded by more output, so it may begin inside a character. Undecodable bytes become
+    U+FFFD, which takes three bytes, so binary output keeps a shorter tail.
     """
     if cut:
         start = 0
@@ -268,8 +277,8 @@ def tail_text(data: bytes, cut: bool) -> str:
 def read_output(path: Path, offset: int, most: int, bytes_max: int) -> tuple[bytes, int, bool]:
     """Read an output from the stream offset `offset`. Returns (data, next offset, whether that is the current end).
 
-    The gap appears once, as a line that says how much is missing. `bytes_max` is the cap under which the file was
-    written. A missing file reads as empty.
+    The dropped middle appears once, as a line that says how much is missing. `bytes_max` is the size limit under which
+    the file was written. A missing file reads as empty.
     """
     try:
         fd = os.open(path, os.O_RDONLY | os.O_CLOEXEC)

@@ -1,7 +1,7 @@
-"""Runs each command in its own session under a trampoline, and finds it again after a restart of the agent.
+"""Runs each job in its own session under a wrapper shell (the trampoline), and finds it again after an agent restart.
 
-core/runner/runner.py decides what to start, when to signal and how to judge a result. This module works on the loop's
-thread and reports through events.
+core/runner/runner.py decides what to start, when to signal and how to classify a result. This module works on the event
+loop's thread and reports through events.
 """
 
 from __future__ import annotations
@@ -39,40 +39,45 @@ WATCH_SECONDS = 0.1
 """How often the outputs of running jobs are checked."""
 
 WATCH_FAST_SECONDS = 0.01
-"""How often, once an output has passed its cap: at 1 GB/s it gains 10 MB in this time."""
+"""The check interval after an output has exceeded its limit. At 1 GB/s, an output grows by 10 MB in this time."""
 
 WATCH_FAST_FOR_SECONDS = 1.0
-"""How long fast checks continue after an output last passed its cap. Such a job usually keeps writing."""
+"""How long fast checks continue after an output last exceeded its limit. Such a job usually keeps writing."""
 
 ENDS_SECONDS = 0.003
-"""The time limit for handling process exits in one turn of the loop. The kernel reports the rest again."""
+"""The time limit for handling process exits in one event loop iteration. The kernel reports the rest again."""
 
 WATCH_IDLE_SECONDS = 1.0
-"""How often orphans are reaped when no job runs but the agent has children: a job's daemon, or inherited ones."""
+"""How often orphans are reaped while no job runs but the agent has children, such as a job's daemon."""
 
 START_LATE_TICKS = 100
-"""How much later than its recorded start a process may really have started.
+"""The tolerance, in clock ticks, by which a process's actual start time may be later than the recorded one.
 
 If the spawner could not read the start time, it recorded the time before the fork. A second is ample for a fork.
 """
 
 STOP_GRACE_SECONDS = 10.0
-"""How long a job that was told to end may live on after a restart of the agent."""
+"""How long a job that was being stopped may keep running after an agent restart, before it is killed."""
 
 MASKED_WITHIN_SECONDS = 2.0
-"""How long the end of a job with secrets waits until its output is masked. A daemon that the job has left may go on
-writing."""
+"""How long to wait for a finished job's output to be masked.
+
+The wait is limited because a daemon that the job started may keep writing.
+"""
 
 _SHORT = frozenset({errno.EMFILE, errno.ENFILE, errno.ENOMEM})
-"""Temporary errors: the operation is retried later. Other disk errors are permanent, so nothing waits for them."""
+"""The errors that indicate a temporary resource shortage, so that the operation is retried.
+
+Other errors are permanent.
+"""
 
 
 class Processes:
-    """Starts, adopts, signals and watches the processes of executions; keeps their output below `folder`.
+    """Starts, adopts, signals and monitors job processes, and stores their output below `folder`.
 
-    `emit` gets the events, from within `adopt` and `signal` or later from the loop. At most one process is ever started
-    under one execution id. This class reaps the orphans of jobs. So other code that starts processes must keep them in
-    the agent's session and wait for them (reaper.py).
+    `emit` is called with the events, from within `adopt` and `signal` or later from the event loop. At most one process
+    is ever started for one execution ID. This class reaps the orphans of jobs. So other code that starts processes must
+    keep them in the agent's session and wait for them (reaper.py).
     """
 
     def __init__(
@@ -86,8 +91,10 @@ class Processes:
         open_files: int | None = None,
         vault: Vault | None = None,
     ) -> None:
-        """`open_files`: the soft limit on open files that jobs get; None = the agent's own. `vault`: opens the
-        secrets of jobs."""
+        """`open_files` is the soft limit on open files for jobs, or None to inherit the agent's.
+
+        `vault` decrypts the secrets of jobs.
+        """
         self._vault = vault
         self._folders = ExecutionDirectories(folder.absolute())
         self._disk = DataDisk(folder.absolute().parent)
@@ -106,16 +113,17 @@ class Processes:
         self._watch: asyncio.TimerHandle | None = None
         self._fast_until = 0.0
         self._ends_until = 0.0
-        """The deadline for handling exits in this turn of the loop; 0 = none was handled yet."""
+        """The deadline for handling exits in the current event loop iteration, or 0 if none has been handled yet."""
         self._loop: asyncio.AbstractEventLoop
         self._shell_reports: bool
         self._adoptions: dict[str, asyncio.TimerHandle] = {}
         """The timers of adoptions that must be retried."""
 
     def start(self) -> None:
-        """Make the folders, become the reaper of orphans and find the helper programs. Needs the running loop.
+        """Create the directories, become a subreaper and find the helper programs. Must be called on the running event
+        loop.
 
-        Raises OSError when the folder cannot be made.
+        Raises OSError if the directories cannot be created.
         """
         self._loop = asyncio.get_running_loop()
         guard_descriptors()
@@ -145,7 +153,7 @@ class Processes:
     # Starting
 
     def launch(self, launch: Launch) -> None:
-        """Start a process from one of the next turns of the loop. A second launch of an id changes nothing."""
+        """Queue the start of a job's process. A second launch with the same execution ID is ignored."""
         if self._is_open(launch.execution_id):
             return
         self._starts.launch(launch)
@@ -165,12 +173,12 @@ class Processes:
         if process.memory_bytes:
             self._memory.begin(self._loop)
 
-    # Finding again
+    # Adopting
 
     def adopt(
         self, execution_id: str, pid: int, process_start: int, memory_bytes: int = 0, rebooted: bool = False
     ) -> None:
-        """Find a process from before the agent's restart, or its result (`effects.AdoptProcess`)."""
+        """Reattach to a process from before the agent's restart, or report its result (`effects.AdoptProcess`)."""
         self._adoptions.pop(execution_id, None)
         try:
             self._adopt(execution_id, pid, process_start, memory_bytes, rebooted)
@@ -188,17 +196,18 @@ class Processes:
             return
         try:
             folder = self._folders.path(execution_id)
-            started_wall_us = Path(folder).stat().st_ctime_ns // 1000  # last changed when the folder was taken
+            started_wall_us = Path(folder).stat().st_ctime_ns // 1000  # last changed when the directory was allocated
         except (OSError, ValueError):
             remove_files(execution_id)
             why = "there is no trace of it: the agent ended before it started it"
-            self._emit(ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else why))  # a new folder is not synced
+            # A new directory is not synced, so a reboot may have lost it.
+            self._emit(ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else why))
             return
         status = read_status(Path(folder, "status"), execution_id)
         stopped = self._folders.stop_mark(execution_id).exists()
         process = self._find(execution_id, folder, pid, process_start) if status.code is None else None
         if process is None:
-            session = pid if stopped and not rebooted else 0  # after a boot, the number belongs to other processes
+            session = pid if stopped and not rebooted else 0  # after a reboot, the PID belongs to another process
             process = Process(execution_id, session, process_start, -1, self._open_output(folder), over=True)
             if rebooted and status.is_interrupted():
                 process.why = MACHINE_RESTARTED
@@ -209,11 +218,11 @@ class Processes:
         self._enter(process)
         self._watch_within(WATCH_SECONDS)
         self._emit(ProcessStarted(execution_id, process.pid, process.start, started_wall_us))
-        if stopped:  # the agent that would have sent KILL is gone
+        if stopped:  # the agent process that would have sent KILL has exited
             self._loop.call_later(STOP_GRACE_SECONDS, self.signal, execution_id, True)
 
     def _find(self, execution_id: str, folder: str, pid: int, process_start: int) -> Process | None:
-        """Find the running trampoline of an execution. Its pidfd guards against the reuse of its pid."""
+        """Find the running trampoline of an execution, and open a pidfd, which guards against PID reuse."""
         pid = pid or self._processes().trampolines(self._folders.prefix).get(folder, 0)
         try:
             pidfd = syscalls.pidfd_open(pid) if pid else -1
@@ -221,7 +230,8 @@ class Processes:
             return None
         stat = process_stat(pid) if pid else None
         late = stat.start - process_start if stat and process_start else 0
-        # Check the folder in its arguments too: after a reboot another process may have the same pid and start time.
+        # Also check the directory in its arguments: after a reboot another process may have the same PID and start
+        # time.
         if stat is None or not 0 <= late <= START_LATE_TICKS or not is_trampoline(pid, folder):
             if pidfd >= 0:
                 os.close(pidfd)
@@ -235,7 +245,7 @@ class Processes:
         return Process(execution_id, pid, stat.start, pidfd, output)
 
     def _processes(self) -> Table:
-        """The machine's process table, read at most once per turn of the loop."""
+        """Return the machine's process table, which is read at most once per event loop iteration."""
         if self._table is None:
             self._table = Table.taken()
             self._loop.call_soon(self._lose_table)
@@ -262,10 +272,10 @@ class Processes:
             return
         try:
             table = self._processes()
-        except OSError:  # out of descriptors, and the core does not ask again: `hunt` and `insist` retry
+        except OSError:  # out of descriptors; the core does not ask again, but the repeats below do
             table = None
         if not process.stopped:
-            with suppress(OSError):  # a full disk must not keep a job alive
+            with suppress(OSError):  # a full disk must not prevent stopping a job
                 self._folders.stop_mark(execution_id).touch()
         if force:
             process.signal(signal.SIGKILL, table)
@@ -274,10 +284,10 @@ class Processes:
             process.signal(signal.SIGTERM, table)
             process.insist(self._loop, self._processes)
 
-    # Ending
+    # Exits
 
     def _readable(self, process: Process) -> None:
-        """Handle a readable pidfd: a trampoline has ended. The kernel repeats this each turn until it is handled."""
+        """Handle a readable pidfd, which means that a trampoline has exited. The event repeats until it is handled."""
         now = self._loop.time()
         if not self._ends_until:
             self._ends_until = now + ENDS_SECONDS
@@ -305,9 +315,9 @@ class Processes:
             self._finish(process)
 
     def _survives(self, process: Process) -> bool:
-        """Whether a stopped execution outlives its trampoline, because one of its programs ignores TERM.
+        """Whether processes of a stopped execution have outlived its trampoline, because they ignore TERM.
 
-        An execution that ends by itself ends with its trampoline: a job may leave a daemon behind.
+        Always False for an execution that was not stopped: it ends with its trampoline, and may leave a daemon behind.
         """
         if not process.stopped:
             return False
@@ -321,7 +331,7 @@ class Processes:
     def _finish(self, process: Process) -> None:
         process.masked_by = process.masked_by or self._loop.time() + MASKED_WITHIN_SECONDS
         if process.output.is_being_masked() and self._loop.time() < process.masked_by:
-            self._watch_within(WATCH_FAST_SECONDS)  # `_look` will finish it, because the trampoline is over
+            self._watch_within(WATCH_FAST_SECONDS)  # `_look` finishes it later, because the trampoline has exited
             return
         del self._running[process.execution_id]
         self._conclude(process)
@@ -335,7 +345,7 @@ class Processes:
             process.pidfd = -1
 
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
-        """Emit the result of an ended trampoline, or ProcessLost if the result is unknown."""
+        """Emit the result of a trampoline that has exited, or ProcessLost if the result is unknown."""
         folder = self._folders.path(process.execution_id)
         why = process.why or "its process is gone and left no exit status"
         try:
@@ -359,7 +369,7 @@ class Processes:
         else:
             self._emit(ProcessLost(process.execution_id, why))
 
-    # Watching
+    # Monitoring
 
     def _limited(self) -> list[Limited]:
         """The running executions that have a memory limit."""
@@ -383,7 +393,7 @@ class Processes:
             self._watch = self._loop.call_at(when, self._look)
 
     def _look(self) -> None:
-        """Reap orphans, enforce the output caps, and schedule the next check if one is needed."""
+        """Reap orphans, enforce the output size limits, and schedule the next check if one is needed."""
         self._watch = None
         parent = self._reaper.look()
         written, fast = self._outputs.look()
@@ -410,37 +420,47 @@ class Processes:
     # Reading and removing output
 
     def output_path(self, execution_id: str) -> Path | None:
-        """The file with an execution's output; None when there is none (any more)."""
+        """Return an execution's output file, or None if there is none."""
         return self._outputs.path(execution_id)
 
     def read_output(self, execution_id: str, offset: int, most: int) -> tuple[bytes, int, bool]:
-        """Read an output from the stream offset `offset`. Returns (data, next offset, whether nothing more will come).
+        """Read an output from the stream offset `offset`. Returns (data, next offset, whether the output is complete).
 
-        The gap appears once, as a line that says how much is missing. An unknown execution reads as empty.
+        The dropped middle appears once, as a line that says how much is missing. An unknown execution reads as empty.
         """
         data, reached, last = self._outputs.read(execution_id, offset, most)
         return data, reached, last and not self._is_open(execution_id)
 
     def forget(self, execution_id: str) -> None:
-        """Release everything of a committed execution except its output. Does nothing if the execution still runs."""
+        """Release all resources of a committed execution except its output.
+
+        Does nothing if the execution is still running.
+        """
         if not self._is_open(execution_id):
             self._outputs.forget(execution_id)
 
     def remains(self) -> Iterator[Remains]:
-        """The files of all executions, including running ones. The caller may iterate slowly. Raises OSError."""
+        """Yield a summary of each execution's files, including running ones.
+
+        The caller may iterate slowly. Raises OSError.
+        """
         return self._outputs.remains()
 
     def is_over(self, execution_id: str) -> bool:
-        """Whether no process of an execution runs or writes, and its result is not waiting to be committed."""
+        """Whether an execution is completely finished: no process runs or writes, and its result is not waiting for a
+        commit."""
         return not self._is_open(execution_id) and not self._outputs.is_left(execution_id)
 
     @property
     def kept_bytes(self) -> int:
-        """About how many bytes of output were kept since the agent started. The number only grows."""
+        """The approximate total of output bytes kept since the agent started. It never decreases."""
         return self._outputs.kept_bytes
 
     def drop_output(self, execution_ids: Iterable[str]) -> None:
-        """Remove what is kept of executions whose records are pruned, during the next turns of the loop."""
+        """Schedule the deletion of the files of executions whose records were pruned.
+
+        Running executions are skipped.
+        """
         self._outputs.drop([which for which in execution_ids if not self._is_open(which)], self._loop)
 
     def _is_open(self, execution_id: str) -> bool:

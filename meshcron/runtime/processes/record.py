@@ -19,14 +19,14 @@ from meshcron.runtime.processes.trampoline import Exit, StatusFile, exit_of, rea
 
 HUNT_SECONDS = 0.05
 HUNTS_MAX = 20
-"""The most searches after a KILL for processes that left the group.
+"""Maximum number of searches after a KILL for processes that left the process group.
 
-They repeat every HUNT_SECONDS until none is found. A job that forks faster than that needs a process limit.
+The search repeats every HUNT_SECONDS until it finds none. A job that forks faster than that needs a process limit.
 """
 
 INSIST_SECONDS = 0.02
 INSISTS_MAX = 100
-"""The interval and number of checks while a TERM waits for the trampoline to execute its command.
+"""The interval and number of checks for whether the command has started, so that an early TERM can be resent.
 
 They add up to 2 s; the usual wait is a millisecond.
 """
@@ -35,46 +35,47 @@ _log = structlog.get_logger(__name__)
 
 
 class Process(Struct):
-    """One trampoline, the job under it and what they write."""
+    """The state of one execution's processes: its wrapper shell (trampoline), the job's command, and their output."""
 
     execution_id: str
     pid: int
-    """The process id of the trampoline, which is that of its session and its group, too."""
+    """The PID of the trampoline, which is also its session ID and process group ID."""
     start: int
-    """In clock ticks since boot."""
+    """The trampoline's start time, in clock ticks since boot."""
     pidfd: int
-    """-1 = it could not be opened, or is closed."""
+    """The trampoline's pidfd, or -1 if it could not be opened or is closed."""
     output: OutputFile
     child: bool = False
-    """False: the trampoline was adopted. It has another parent, so its result is only in its status file."""
+    """Whether the trampoline is the agent's child. An adopted one is not, so its result is only in its status file."""
     uid: int = 0
-    """The id of the job's user, who owns the output."""
+    """The UID of the job's user, who owns the output file."""
     mark: bytes = b""
     """The environment entry that identifies the execution. After an adoption it is looked up at the first signal."""
     memory_bytes: int = 0
-    """The limit on what its processes have in memory together; 0 = none."""
+    """The memory limit for all processes of the execution together, or 0 for none."""
     known: frozenset[ProcessStat] = frozenset()
-    """The execution's processes at the last signal. The signal may orphan some, which makes them untraceable."""
+    """The execution's processes at the time of the last signal, which may have orphaned some and made them
+    untraceable."""
     fatal: int = 0
-    """Our signal that also ends the trampoline: KILL, or a TERM before it ran the command."""
+    """The signal from the agent that also kills the trampoline: KILL, or a TERM sent before the command started."""
     waited: int | None = None
-    """The wait status of a child that was reaped."""
+    """The trampoline's wait status, once the agent has reaped it."""
     stopped: bool = False
-    """It was told to end, by TERM or KILL: then it is over once nothing of its session is left."""
+    """True once TERM or KILL was sent. The execution then ends only when its whole session has exited."""
     over: bool = False
-    """The trampoline is gone. Its pid may have been reused, and must not be signalled."""
+    """True once the trampoline has exited. Its PID may have been reused, and must not be signalled."""
     why: str = ""
-    """Why it ended, if the agent knows more than its exit status; for the record."""
+    """The reason to record, if the agent knows more than the exit status, such as an exceeded memory limit."""
     masked_by: float = 0.0
-    """The deadline (loop time) for the masking program to finish; 0 = the execution has not ended."""
+    """The event loop time until which to wait for the masking process, or 0 while the execution is running."""
     unbounded: bool = False
-    """The output could not be kept below the cap. The warning is logged once."""
+    """True after enforcing the output size limit has failed, so that the warning is logged only once."""
 
     def signal(self, number: int, table: Table | None) -> None:
-        """Signal the process group. CONT follows TERM, because a stopped process would not react otherwise.
+        """Signal the process group. CONT follows TERM, because a suspended process would not react otherwise.
 
-        With KILL, or once the trampoline is gone, also signal the processes in `table` that left the group. Without a
-        table, assume that the trampoline has no command yet.
+        With KILL, or once the trampoline has exited, also signal the processes in `table` that left the group. Without
+        a table, assume that the trampoline has not started the command yet.
         """
         self.stopped = True
         if table:
@@ -83,7 +84,7 @@ class Process(Struct):
         if number == signal.SIGKILL or not table or not table.job(self.pid):
             self.fatal = number
         if not self.over:
-            with suppress(ProcessLookupError, PermissionError):  # gone, or a set-user-id program
+            with suppress(ProcessLookupError, PermissionError):  # already gone, or a setuid program
                 os.killpg(self.pid, number)
                 if number == signal.SIGTERM:
                     os.killpg(self.pid, signal.SIGCONT)
@@ -98,7 +99,7 @@ class Process(Struct):
         return bool(survivors)
 
     def insist(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
-        """Repeat a TERM that may have reached the trampoline before its command started.
+        """Resend a TERM that may have reached the trampoline before its command started.
 
         The trampoline catches TERM to outlive its command, and a child that was just forked may inherit the handler. So
         the command gets another TERM once it runs with the default action for TERM.
@@ -109,7 +110,7 @@ class Process(Struct):
                 return
             try:
                 job = table().job(self.pid)
-            except OSError:  # no descriptor left to look with
+            except OSError:  # out of descriptors
                 loop.call_later(INSIST_SECONDS, again, left)
                 return
             if job and hears_by_default(job, signal.SIGTERM):
@@ -128,7 +129,7 @@ class Process(Struct):
         def again(left: int) -> None:
             try:
                 found = table().family(quarry, known)
-            except OSError:  # no descriptor left to look with
+            except OSError:  # out of descriptors
                 loop.call_later(HUNT_SECONDS, again, left)
                 return
             for stat in found:
@@ -143,33 +144,39 @@ class Process(Struct):
         return Quarry(0 if self.over else self.pid, self.start, self.output.identity(), self.mark)
 
     def still_written(self) -> bool | None:
-        """Whether anything still writes its output; None where the file system cannot tell and its group is gone."""
+        """Whether a process can still write to the output.
+
+        None if the file system cannot tell and the process group is gone.
+        """
         writers = self.output.has_writers()
         if writers is None and self.pid:
             with suppress(ProcessLookupError):
-                with suppress(PermissionError):  # what is left runs as somebody else (sudo -b)
+                with suppress(PermissionError):  # the remaining processes run as another user (sudo -b)
                     os.killpg(self.pid, 0)
                 return True
         return writers
 
     def keep_bounded(self) -> bool:
-        """Keep the output below the cap. True if space was freed, which means that the output grows fast."""
+        """Enforce the output size limit.
+
+        Returns True if space was freed, which means that the output is growing fast.
+        """
         try:
             return self.output.keep_bounded()
         except OSError as error:
             if not self.unbounded:
                 self.unbounded = True
-                _log.warning("output cannot be kept below its cap", execution=self.execution_id, why=str(error))
+                _log.warning("cannot enforce the output size limit", execution=self.execution_id, why=str(error))
             return False
 
 
 def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bool) -> Ending | None:
-    """How `process`, whose trampoline is gone, ended; None when nobody can know.
+    """Determine the result of an execution whose trampoline has exited. Returns None if the result is unknown.
 
-    `folder` is its folder, `shell_reports` what `trampoline.shell_reports_deaths` found. Raises OSError when
-    the files cannot be read just now.
+    `folder` is the execution's directory, and `shell_reports` the result of `trampoline.shell_reports_deaths`. Raises
+    OSError if the files cannot be read.
     """
-    # The usual case needs no file: it was our child, and all went well.
+    # The usual case needs no status file: the trampoline was our child and exited with 0.
     status = StatusFile(0, "") if process.waited == 0 else read_status(Path(folder, "status"), process.execution_id)
     how = exit_of(process.waited, status, shell_reports)
     if how is None and process.fatal:
@@ -177,14 +184,14 @@ def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bo
     if how is None:
         return None
     if process.waited is None and status.code is not None:
-        now_wall_us = Path(folder, "status").stat().st_mtime_ns // 1000  # it may have ended while no agent ran
+        now_wall_us = Path(folder, "status").stat().st_mtime_ns // 1000  # it may have exited while no agent was running
     process.keep_bounded()
     output = process.output
     return Ending(
         exit_code=how.code,
         signal=how.signal,
         finished_wall_us=now_wall_us,
-        # Without any output, show the trampoline's own error, such as a folder that it may not enter.
+        # Without any output, show the trampoline's own error, such as an inaccessible working directory.
         output_tail=_tail(output) or (status.said if how.signal is None else ""),
         output_bytes=output.total_bytes,
         output_truncated=output.truncated,
@@ -192,7 +199,7 @@ def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bo
 
 
 def _tail(output: OutputFile) -> str:
-    """The end of the output, or a note on a read error. A bad sector must not hide a known result."""
+    """Return the end of the output, or a note about a read error. A bad sector must not hide a known result."""
     try:
         return output.tail()
     except OSError as error:

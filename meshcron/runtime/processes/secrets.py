@@ -1,7 +1,7 @@
-"""Gives a job its secrets when its process starts, and removes them when it ends.
+"""Provides a job's secrets when its process starts, and removes them when it exits.
 
-Only this module decrypts them. A variable goes into the environment of the process. A file is kept in memory
-(`files_root`), and only the job's user can read it. No secret appears in an argument list or on a disk.
+Only this module decrypts them. A secret is passed either as an environment variable, or as a file on a memory file
+system (`files_root`) that only the job's user can read. No secret appears in an argument list or on a disk.
 """
 
 from __future__ import annotations
@@ -20,31 +20,37 @@ from meshcron.runtime.processes.host.network_mounts import mount_types
 from meshcron.vault import Locked, Vault
 
 RUN = "/run/meshcron-jobs"
-"""The preferred place for the files. It is not systemd's RuntimeDirectory, which is deleted when the agent stops."""
+"""The preferred directory for secret files.
+
+It is not systemd's RuntimeDirectory, which is deleted when the agent stops.
+"""
 
 SHARED_MEMORY = "/dev/shm"  # noqa: S108 - each execution creates a new directory there, mode 0700
-"""The fallback, which every user can write. logind deletes a user's files here after the last logout (RemoveIPC)."""
+"""The fallback directory, which every user can write to. logind deletes a user's files there after the last logout
+(RemoveIPC)."""
 
 LINE_BYTES_MIN = 8
-"""A line of a secret is also masked on its own if it is at least this long. Programs print values line by line."""
+"""Each line of a secret that is at least this long is also masked on its own, because programs print values line by
+line."""
 
 
 @dataclass(frozen=True, slots=True)
 class Opened:
-    """The secrets of one execution in plain text. They must not be logged."""
+    """The decrypted secrets of one execution. They must not be logged."""
 
     env: Mapping[str, str] = field(default_factory=dict, repr=False)
     files: Mapping[str, bytes] = field(default_factory=dict, repr=False)
-    """Path -> content."""
+    """The content of each secret file, by path."""
     masked: frozenset[bytes] = field(default_factory=frozenset, repr=False)
-    """What the output must not show."""
+    """The values to mask in the job's output."""
 
 
 NONE = Opened()
 
 
 def files_root() -> str:
-    """RUN if it is in memory and this agent owns it or can create it, else SHARED_MEMORY."""
+    """Choose the directory for secret files: RUN if it is in memory and this agent owns it or can create it, otherwise
+    SHARED_MEMORY."""
     run = Path(RUN)
     try:
         types = mount_types()
@@ -61,9 +67,9 @@ def files_root() -> str:
 
 
 def open_secrets(launch: Launch, vault: Vault, folder: str) -> Opened:
-    """Open the secrets of an execution; its files will be in `folder`.
+    """Decrypt the secrets of an execution. Those passed as files get paths in `folder`.
 
-    Raises InvalidRequest, which names the remedy and no value.
+    Raises InvalidRequest, whose message names the remedy and never a value.
     """
     if not launch.secrets:
         return NONE
@@ -88,7 +94,7 @@ def open_secrets(launch: Launch, vault: Vault, folder: str) -> Opened:
 
 
 def with_encoded_forms(secrets: Opened, request: str, env: Mapping[str, str]) -> Opened:
-    """Also mask the forms in which an http job sends its secrets, because a response may repeat the request."""
+    """Also mask the encoded forms in which an http job sends its secrets, because a response may echo the request."""
     from meshcron.runtime.processes.http_request import encoded_forms  # noqa: PLC0415 - loads urllib.request
 
     forms = encoded_forms(json.loads(request).get("url", ""), env, secrets.env)
@@ -101,19 +107,19 @@ def _masked(value: bytes) -> set[bytes]:
 
 
 def folder_of(root: str, execution_id: str) -> str:
-    """The folder for the secret files of an execution."""
+    """Return the directory for the secret files of an execution."""
     return f"{root}/meshcron-{execution_id}"
 
 
 def write_files(files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
-    """Write the secrets that a job gets as files, for its user alone. All are in one new folder. Raises OSError."""
+    """Write a job's secret files into one new directory, readable only by the job's user. Raises OSError."""
     if not files:
         return
     [folder] = {Path(path).parent for path in files}
     if folder.parent == Path(RUN):
         folder.parent.mkdir(0o711, exist_ok=True)
-        folder.parent.chmod(0o711)  # whatever the umask: the users of jobs must reach their folders
-    folder.mkdir(0o700)  # fails where somebody has put one there, a link included
+        folder.parent.chmod(0o711)  # regardless of the umask, job users must reach their directories
+    folder.mkdir(0o700)  # fails if the path already exists, even as a link
     for path, content in files.items():
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         with os.fdopen(descriptor, "wb") as file:
@@ -125,7 +131,8 @@ def write_files(files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
 
 
 def remove_files(execution_id: str) -> None:
-    """Delete the secret files of a finished execution. An earlier start of the agent may have used the other root."""
+    """Delete the secret files of a finished execution from both roots, since an earlier start of the agent may have
+    used either."""
     for root in (RUN, SHARED_MEMORY):
         if os.path.lexists(folder := folder_of(root, execution_id)):
             shutil.rmtree(folder, ignore_errors=True)

@@ -1,4 +1,4 @@
-"""Starts the process of a plan with one posix_spawn, without forking the agent.
+"""Starts a job's process with a single posix_spawn, without forking the agent.
 
 libc's posix_spawn is called directly, to release the GIL. The call waits until the child reaches its exec, which takes
 milliseconds on a busy machine. os.posix_spawn would block all other threads meanwhile. Popen with a user or a preexec
@@ -31,7 +31,10 @@ _OPAQUE_BYTES = 1024
 """The buffer size for libc's opaque structures. The largest, glibc's posix_spawnattr_t, has 336 bytes."""
 
 _DEFAULTS = [number for number in signal.Signals if number not in (signal.SIGKILL, signal.SIGSTOP)]
-"""Reset all signals: Python ignores SIGPIPE and SIGXFSZ, nohup ignores SIGHUP, and a shell cannot undo that."""
+"""The signals to reset to their default action.
+
+Python ignores SIGPIPE and SIGXFSZ, nohup ignores SIGHUP, and a shell cannot undo that.
+"""
 
 _waiting = ctypes.CDLL(None)
 """libc for blocking calls: the GIL is released."""
@@ -41,7 +44,7 @@ _libc = ctypes.PyDLL(None)
 
 
 def become_subreaper() -> None:
-    """Have orphaned descendants become the agent's children, so that they can be found, and reaped (prctl(2))."""
+    """Make orphaned descendants become the agent's children, so that it can find and reap them (prctl(2))."""
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(_PR_SET_CHILD_SUBREAPER, 1, 0, 0, 0):
         code = ctypes.get_errno()
@@ -49,10 +52,10 @@ def become_subreaper() -> None:
 
 
 def guard_descriptors() -> None:
-    """Make sure that a spawned process gets exactly the intended descriptors.
+    """Ensure that a spawned process inherits only the intended file descriptors.
 
-    Descriptors above 2 that the agent inherited are not passed on. Descriptors 0 to JOB_SCRIPT_FD are kept occupied, so
-    that no file for a spawn gets one of these numbers and is then overwritten.
+    Inherited descriptors above 2 are marked close-on-exec. Descriptors 0 to JOB_SCRIPT_FD are kept occupied, so that no
+    file opened for a spawn gets one of these numbers and is then overwritten.
     """
     for name in os.listdir("/proc/self/fd"):  # noqa: PTH208 - names only, no paths
         if int(name) > 2:
@@ -64,9 +67,10 @@ def guard_descriptors() -> None:
 
 
 def spawn(plan: Plan, folder: str) -> int:
-    """Start the trampoline of `plan` in its own session, with the files of `folder`; returns its pid.
+    """Start the trampoline of `plan` in its own session, using the files in `folder`, and return its PID.
 
-    Returns when it has been exec'ed; other threads run meanwhile. Raises OSError when that failed: then nothing ran.
+    Blocks until the exec, while other threads keep running. Raises OSError if the spawn failed, in which case nothing
+    ran.
     """
     payload = _memory_file("payload", plan.payload) if plan.payload else -1
     script = masked = -1
@@ -94,8 +98,11 @@ def spawn(plan: Plan, folder: str) -> int:
 
 
 def _masked(plan: Plan, output: str) -> int:
-    """Start the program that masks the secrets in an output. Returns the descriptor to write to. The program holds a
-    lock on the file until it has written everything (`OutputFile.is_being_masked`). Raises OSError."""
+    """Start the process that masks secrets in an output file, and return the descriptor that the job writes to.
+
+    That process holds a lock on the file until it has written everything (`OutputFile.is_being_masked`). Raises
+    OSError.
+    """
     reading, writing = os.pipe2(os.O_CLOEXEC)
     file = values = -1
     try:
@@ -129,19 +136,20 @@ def _posix_spawn(argv: Sequence[str], environment: Iterable[str], actions: _File
 
 
 def _vector(texts: Iterable[str]) -> ctypes.Array[ctypes.c_char_p]:
-    """A NULL-terminated array of C strings. No text has a NUL in it: launch.py refuses those."""
+    """Build a NULL-terminated array of C strings. launch.py has already rejected strings that contain a NUL."""
     encoded = [os.fsencode(text) for text in texts]
     return (ctypes.c_char_p * (len(encoded) + 1))(*encoded, None)
 
 
 def _check(code: int) -> None:
-    """These calls return the number of their error instead of setting errno."""
+    """Raise OSError for the result of a posix_spawn function, which returns its error number instead of setting
+    errno."""
     if code:
         raise OSError(code, os.strerror(code))
 
 
 class _FileActions:
-    """What becomes of the child's descriptors, in order (posix_spawn_file_actions_init(3))."""
+    """The ordered list of descriptor operations for a spawned child; see posix_spawn_file_actions_init(3)."""
 
     def __init__(self) -> None:
         self.pointer = ctypes.create_string_buffer(_OPAQUE_BYTES)
@@ -154,16 +162,16 @@ class _FileActions:
         _libc.posix_spawn_file_actions_destroy(self.pointer)
 
     def open(self, fd: int, path: str, flags: int, mode: int) -> None:
-        """The child opens a file as `fd`."""
+        """Make the child open a file as descriptor `fd`."""
         _check(_libc.posix_spawn_file_actions_addopen(self.pointer, fd, os.fsencode(path), flags, mode))
 
     def dup2(self, ours: int, fd: int) -> None:
-        """The child gets a descriptor of ours as `fd`."""
+        """Make the child inherit the agent's descriptor `ours` as `fd`."""
         _check(_libc.posix_spawn_file_actions_adddup2(self.pointer, ours, fd))
 
 
 def _attributes() -> ctypes.Array[ctypes.c_char]:
-    """A session of its own, no signal blocked, every signal at its default: the same for each spawn."""
+    """Build the spawn attributes that all jobs share: a new session, no blocked signals, and default signal actions."""
     attributes = ctypes.create_string_buffer(_OPAQUE_BYTES)
     none, defaults = ctypes.create_string_buffer(_OPAQUE_BYTES), ctypes.create_string_buffer(_OPAQUE_BYTES)
     _libc.sigemptyset(none)
@@ -181,7 +189,10 @@ _ATTRIBUTES = _attributes()
 
 
 def _memory_file(name: str, data: bytes) -> int:
-    """Create an anonymous file in memory, positioned at its start. It may hold secrets, so no disk is used."""
+    """Create an anonymous in-memory file with `data`, positioned at its start.
+
+    The data may be secret, so no disk is used.
+    """
     fd = syscalls.memfd_create(name)
     try:
         with os.fdopen(fd, "wb", closefd=False) as file:

@@ -1,4 +1,4 @@
-"""Starts trampolines in threads, because each start waits for the kernel and must not block the agent's loop."""
+"""Spawns job processes in threads, because each spawn waits for the kernel and must not block the event loop."""
 
 from __future__ import annotations
 
@@ -29,38 +29,41 @@ from meshcron.runtime.processes.secrets import remove_files, write_files
 from meshcron.runtime.processes.spawn import spawn
 
 THREADS = 4
-"""How many starts run at once.
+"""The number of concurrent spawns.
 
-A start mostly waits for the scheduler, from 0.3 ms to several ms. Parallel starts use no more CPU time than sequential
+A spawn mostly waits for the scheduler, from 0.3 ms to several ms. Parallel spawns use no more CPU time than sequential
 ones.
 """
 
 _log = structlog.get_logger(__name__)
 
-_DEFECT = "a defect of meshcron, please report it"
+_DEFECT = "internal error in meshcron, please report it"
 
 _TICK_NS = 1_000_000_000 // os.sysconf("SC_CLK_TCK")
 """The unit of a process's start time (proc(5), field 22)."""
 
 
 class Spawned(Struct, frozen=True):
-    """A trampoline that has been exec'ed."""
+    """The result of a successful spawn: a running wrapper shell (trampoline)."""
 
     pid: int
     start: int
-    """In clock ticks since boot, as /proc shows it.
+    """The process's start time in clock ticks since boot, as /proc shows it.
 
     If /proc could not be read, the value is slightly too early. It is never 0, or the timeout would have passed before
     the process began.
     """
     pidfd: int
-    """-1 = no descriptor was left. The receiver of this value closes it."""
+    """The process's pidfd, or -1 if no descriptor was available. The recipient of this object must close it."""
     wall_us: int
-    """When it had been started."""
+    """The wall-clock time just after the spawn."""
 
 
 Outcome = Spawned | Exception
-"""An OSError means that nothing ran. Any other exception is a bug, and the process may be running."""
+"""The result of a spawn.
+
+An OSError means that nothing ran. Any other exception is a bug, and the process may be running.
+"""
 
 
 class _Wanted(Struct, frozen=True):
@@ -70,7 +73,8 @@ class _Wanted(Struct, frozen=True):
 
 
 class Spawner:
-    """Starts trampolines in threads, and calls `done(execution_id, outcome)` on the loop's thread for each."""
+    """Spawns trampolines in worker threads, and calls `done(execution_id, outcome)` on the event loop's thread for
+    each."""
 
     def __init__(self, done: Callable[[str, Outcome], None], wall_clock_us: Callable[[], int]) -> None:
         self._done = done
@@ -82,11 +86,11 @@ class Spawner:
         self._loop: AbstractEventLoop
 
     def start(self, loop: AbstractEventLoop) -> None:
-        """Set the loop. The threads are created only at the first spawn."""
+        """Set the event loop. The threads are created only at the first spawn."""
         self._loop = loop
 
     def spawn(self, execution_id: str, plan: Plan, folder: str) -> None:
-        """Queue the start of the trampoline of `plan`. Starts begin in the order of the calls."""
+        """Queue the spawn of a plan. Spawns begin in the order of the calls."""
         with suppress(RuntimeError):  # the limit on threads is reached: the next call tries again
             while len(self._threads) < THREADS:
                 thread = Thread(target=self._run, name=f"spawner-{len(self._threads)}", daemon=True)
@@ -98,7 +102,7 @@ class Spawner:
             self._done(execution_id, OSError(errno.EAGAIN, os.strerror(errno.EAGAIN)))
 
     def close(self) -> None:
-        """Wait for the queued starts, a few milliseconds.
+        """Wait for the queued spawns, which takes a few milliseconds, and stop the threads.
 
         `done` is called for them before this returns, never later.
         """
@@ -143,10 +147,10 @@ class Spawner:
 
 
 def _start_ticks(pid: int, before_ns: int, after_ns: int) -> int:
-    """The start time in ticks of a process that was forked between two readings of CLOCK_BOOTTIME.
+    """Return the start time, in clock ticks, of a process that was forked between two readings of CLOCK_BOOTTIME.
 
-    The kernel uses the same clock. If both readings are in one tick, /proc is not read: that takes as long as the fork.
-    If /proc cannot be read (no free descriptor), the first reading is used.
+    The kernel uses the same clock. If both readings are in one tick, /proc is not read, because that takes as long as
+    the fork. If /proc cannot be read (no free descriptor), the first reading is used.
     """
     start = before_ns // _TICK_NS
     if start == after_ns // _TICK_NS:
@@ -156,31 +160,38 @@ def _start_ticks(pid: int, before_ns: int, after_ns: int) -> int:
 
 
 UNDER_WAY_MAX = 32
-"""The most starts handed to the threads: enough for a long turn of the loop. The others can still be cancelled."""
+"""Maximum number of spawns passed to the threads at once: enough for a long event loop iteration.
+
+Queued launches can still be cancelled.
+"""
 
 TURN_SECONDS = 0.003
-"""The time limit for preparing starts in one turn of the loop. Each takes about 0.1 ms."""
+"""The time limit for preparing spawns in one event loop iteration. Each takes about 0.1 ms."""
 
 
 class _UnderWay(Struct):
-    """A start that the kernel has not answered yet."""
+    """A spawn that has been passed to a thread and has not completed yet."""
 
     plan: Plan
     output: OutputFile
     number: int
-    """Starts are counted in the order in which they were handed over."""
+    """The sequence number of this spawn."""
     stop: bool | None = None
-    """A stop that came before the pid was known: True = KILL, False = TERM."""
+    """A stop request that arrived before the PID was known: True for KILL, False for TERM."""
 
 
 Started = Callable[[Process, int, bool | None], None]
-"""The callback for a started child: (process, wall time of the start, pending stop as in `_UnderWay.stop`)."""
+"""The callback for a started process.
+
+It takes the process, its wall-clock start time and any pending stop (see `_UnderWay`).
+"""
 
 
 class Starts:
-    """Starts the processes of launches, each execution id at most once, in the order of the launches.
+    """Queues launches and starts their processes in order, at most once per execution ID.
 
-    `started` gets each process, `emit` hears of each launch that led to none; both come from the loop.
+    `started` is called for each process, and `emit` with an event for each launch that failed. Both are called on the
+    event loop.
     """
 
     def __init__(
@@ -209,7 +220,7 @@ class Starts:
         return execution_id in self._queue or execution_id in self._under_way
 
     def start(self, loop: AbstractEventLoop, planner: Planner) -> None:
-        """Set the loop and the planner."""
+        """Set the event loop and the planner."""
         self._loop, self._planner = loop, planner
         self._spawner.start(loop)
 
@@ -221,7 +232,7 @@ class Starts:
         self._spawner.close()
 
     def launch(self, launch: Launch) -> None:
-        """Queue a launch. It starts in one of the next turns of the loop."""
+        """Queue a launch, to be started in one of the next event loop iterations."""
         self._queue[launch.execution_id] = launch
         self._start_soon()
 
@@ -233,9 +244,9 @@ class Starts:
             asked.stop = force or bool(asked.stop)
 
     def may_have_made(self, pid: int) -> bool:
-        """Whether an unknown child that has ended may come from a start that is not reported yet.
+        """Whether an unknown child that has exited may come from a spawn whose result has not been delivered yet.
 
-        This stays true until all starts that were in progress at the first call for this pid are reported.
+        This stays true until all spawns that were in progress at the first call for this PID have been delivered.
         """
         if self._stranger[0] != pid:
             self._stranger = pid, self._count
@@ -260,7 +271,7 @@ class Starts:
     def _start(self, launch: Launch) -> None:
         try:
             self._hand_over(launch)
-        except Exception as error:  # noqa: BLE001 - this execution and those behind it would stay armed
+        except Exception as error:  # noqa: BLE001 - this execution and the queued ones would never start
             _log.exception(_DEFECT, execution=launch.execution_id)
             remove_files(launch.execution_id)
             self._emit(ProcessNotStarted(launch.execution_id, _internal(error)))
@@ -289,9 +300,9 @@ class Starts:
 
     def _output(self, plan: Plan, folder: str) -> OutputFile:
         output = self._open_output(folder)
-        if output.total_bytes:  # somebody wrote to this spare file; that is not output of this execution
+        if output.total_bytes:  # the reused file is not empty, and its content is not from this execution
             output.close()
-            os.unlink(f"{folder}/output")  # noqa: PTH108 - as all paths of a launch
+            os.unlink(f"{folder}/output")  # noqa: PTH108 - a hot path, like all of a launch
             output = self._open_output(folder)
         try:
             if plan.gid is not None:

@@ -1,12 +1,12 @@
-"""The trampoline: a small shell script that runs a job's command and writes its exit status to a file.
+"""The trampoline: a small wrapper shell script that runs a job's command and writes its exit status to a file.
 
 A restarted agent is not the parent of its jobs, so it cannot wait() for them. It finds a trampoline by its arguments,
-which name the execution's folder. The trampoline's standard error is the status file, and its standard output is the
+which name the execution's directory. The trampoline's standard error is the status file, and its standard output is the
 job's output.
 
-The status file is append-only, because executions reuse the folder and the file (folder.py). A line `CODE EXECUTION_ID`
-ends the part of one execution. The shell's own messages come before that line. So does `TERM EXECUTION_ID`
-if the trampoline got that signal.
+The status file is append-only, because executions reuse the directory and the file (directories.py). A line `CODE
+EXECUTION_ID` ends the section of one execution. The shell's own messages come before that line. So does `TERM
+EXECUTION_ID` if the trampoline received that signal.
 """
 
 from __future__ import annotations
@@ -24,65 +24,74 @@ from msgspec import Struct
 SHELL = "/bin/sh"
 
 STATUS_READ_BYTES = 4096
-"""How much of the end of a status file is looked at: an execution's part is a line or two."""
+"""How much of the end of a status file is read. An execution's section has one or two lines."""
 
 _TRAPS = """trap : HUP INT QUIT PIPE ALRM USR1 USR2; trap 'trap - EXIT; echo "TERM ${0##*/}" >&2' TERM"""
-"""Lets the trampoline outlive a signal to the whole group.
+"""The shell traps that let the trampoline survive a signal to the whole process group.
 
-The traps are set last: an earlier signal ends the trampoline before anything has run. They use a handler instead of '',
+They are set last, so an earlier signal kills the trampoline before anything has run. They use a handler instead of '',
 so that the job gets the default actions.
 """
 
 _REPORT = 'echo "$s ${0##*/}" >&2; exit "$s"'
 
 PLAIN = f'if cd -- "$1"; then shift; unset OLDPWD; {_TRAPS}; ( exec "$@" 2>&1 ); s=$?; else s=126; fi; {_REPORT}'
-"""Arguments: folder, working directory, command words. The job's environment is the trampoline's own."""
+"""The trampoline for a job of the agent's own user.
+
+Its arguments are the execution's directory, the working directory and the command. The job inherits its environment.
+"""
 
 SWITCHED = f"{_TRAPS}; ( . /proc/self/fd/3 ); s=$?; {_REPORT}"
-"""Argument: folder. Everything about the job is in the script that comes as descriptor 3 (`job_script`)."""
+"""The trampoline for a job of another user.
+
+Its argument is the execution's directory; the job itself is the script on descriptor 3 (`job_script`).
+"""
 
 JOB_SCRIPT_FD = 3
 
 _AMBIGUOUS = frozenset({signal.SIGINT, signal.SIGPIPE})
-"""Signals whose kills no shell reports (see dash's jobs.c). The code 128 + n counts as death by these signals."""
+"""Signals for which no shell prints a message (see dash's jobs.c).
+
+For these, exit code 128 + n counts as death by the signal.
+"""
 
 
 class Exit(Struct, frozen=True):
-    """How a command ended: exactly one of the two is set."""
+    """How a command ended: with an exit code or by a signal. Exactly one field is set."""
 
     code: int | None
     signal: int | None
 
 
 class StatusFile(Struct, frozen=True):
-    """What a status file says about one execution. `code` None: the trampoline has not finished, or never will."""
+    """One execution's section of a status file. `code` is None if the trampoline is still running or was killed."""
 
     code: int | None
     said: str
-    """The messages of the shell or setpriv: a failure to start, or the name of a fatal signal."""
+    """The messages printed by the shell or setpriv: a failure to start, or the name of a fatal signal."""
     got_term: bool = False
 
     def is_interrupted(self) -> bool:
-        """Whether the execution ended as in a power loss or a shutdown, which sends TERM and HUP to all processes."""
+        """Whether the status suggests a power loss or a system shutdown, which sends TERM and HUP to all processes."""
         return self.got_term or self.code in {None, 128 + signal.SIGTERM, 128 + signal.SIGHUP}
 
 
 def removing(folder: str) -> str:
-    """The shell command that makes a trampoline delete `folder` when it ends, even if no agent runs then.
+    """Return the shell command that makes a trampoline delete `folder` on exit, even if no agent is running then.
 
-    TERM cancels this (_TRAPS): a stopped job's programs may outlive the trampoline, and need the files to shut down.
-    The agent deletes what is left, including the empty folder if the job's user may not.
+    TERM cancels this (_TRAPS), because a stopped job's programs may outlive the trampoline and need the files to shut
+    down. The agent deletes what is left, including the empty directory if the job's user is not permitted to.
     """
     command = f"{{ command -p rm -rf -- {shlex.quote(folder)}; }} 2>/dev/null"
     return f"trap {shlex.quote(command)} EXIT; "
 
 
 def job_script(env: Mapping[str, str], folders: Sequence[str], words: Sequence[str]) -> bytes:
-    """The shell script that turns a trampoline's child into the job: environment, working directory, exec.
+    """Build the shell script that sets a job's environment and working directory, and then execs its command.
 
-    The process that reads it already runs as the job's user, so `env` never reaches a process with more rights. The
-    script comes through a descriptor, so `ps` does not show it. `folders` are tried in order. The error for the last
-    one goes to the job's output.
+    The process that reads it already runs as the job's user, so `env` never reaches a more privileged process. The
+    script is passed through a descriptor, so `ps` does not show it. `folders` are tried in order. The error for the
+    last one goes to the job's output.
     """
     exports = "\n".join(f"command export {name}={shlex.quote(value)}" for name, value in env.items())
     tries = [f"cd -- {shlex.quote(folder)} 2>/dev/null" for folder in folders[:-1]]
@@ -93,7 +102,7 @@ def job_script(env: Mapping[str, str], folders: Sequence[str], words: Sequence[s
 
 
 def read_status(path: Path, execution_id: str) -> StatusFile:
-    """Read an execution's part of the status file. A missing file counts as empty."""
+    """Read an execution's section of the status file. A missing file counts as empty."""
     try:
         with path.open("rb") as file:
             size = file.seek(0, 2)
@@ -104,7 +113,7 @@ def read_status(path: Path, execution_id: str) -> StatusFile:
 
 
 def parse_status(data: bytes, execution_id: str) -> StatusFile:
-    """The last execution's part of a status file; it counts only if its line carries `execution_id`."""
+    """Parse the last section of a status file. Its exit code is used only if the final line names `execution_id`."""
     text = data.decode(errors="replace")
     got_term = execution_id in _TERM_LINE.findall(text)
     parts = _END_LINE.split(_TERM_LINE.sub("", text))
@@ -119,11 +128,11 @@ _TERM_LINE = re.compile(r"^TERM ([A-Za-z0-9_-]+)\n", re.MULTILINE)
 
 
 def exit_of(waited: int | None, status: StatusFile, shell_reports: bool) -> Exit | None:
-    """How a command ended; None if that is unknown.
+    """Determine whether a command exited or was killed by a signal. Returns None if that is unknown.
 
     `waited` is the trampoline's wait status if this agent was its parent. A shell's `$?` is 128 + n both for `exit` and
     for death by signal n. Some shells, such as dash, print a message for such a death (`shell_reports_deaths`), which
-    tells the two apart. With other shells, 128 + n always counts as signal n.
+    distinguishes the two. With other shells, 128 + n always counts as signal n.
     """
     if waited is not None and os.WIFSIGNALED(waited):
         return Exit(None, os.WTERMSIG(waited))
@@ -140,7 +149,10 @@ def exit_of(waited: int | None, status: StatusFile, shell_reports: bool) -> Exit
 
 
 def shell_reports_deaths() -> bool:
-    """Whether this machine's /bin/sh names the signal that killed a child. Runs it once: 3 ms, at the start only."""
+    """Whether this machine's /bin/sh prints a message when a signal kills its child.
+
+    The test takes 3 ms, once at startup.
+    """
     probe = [SHELL, "-c", "( exec /bin/sh -c 'kill -9 $$' 2>&1 ); :"]
     done = subprocess.run(probe, stdin=subprocess.DEVNULL, capture_output=True, env={}, check=False)
     return bool(done.stderr)

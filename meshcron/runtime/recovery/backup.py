@@ -25,9 +25,10 @@ from meshcron.version import version
 async def stream(
     agent: Agent, database: Path, key: ClusterKey, name: str, wall_clock_us: Callable[[], int]
 ) -> AsyncGenerator[bytes]:
-    """The bytes of a backup file. The caller must close the generator. Raises NoLeader before the first bytes.
+    """Yield the bytes of a backup file. The caller must close the generator. NoLeader is raised only before the first
+    bytes.
 
-    A thread reads, compresses and encrypts one chunk at a time, so the event loop keeps scheduling.
+    A thread reads, compresses and encrypts one chunk at a time, so the event loop is not blocked.
     """
     gates = {
         (host, one.endpoint.gate_port)
@@ -55,7 +56,8 @@ def _file(
     if stored := snapshot.meta.get(resource_key(rotation.KIND, rotation.NAME)):
         resource = msgspec.json.decode(stored, type=Resource)
         if key.fingerprint in rotation.rotation_of({(resource.kind, resource.name): resource}).retired:
-            raise NoLeader("this agent does not have the new cluster key yet")  # the old one may not open the secrets
+            # The old key may not decrypt the secrets.
+            raise NoLeader("this agent does not have the new cluster key yet")
     manifest = backup.Manifest(
         cluster=snapshot.meta["cluster"],
         taken_wall_us=wall_us,

@@ -1,6 +1,6 @@
 """The offline commands `recover` (continue as the only voter) and `recover --salvage` (rescue a damaged database).
 
-Both leave a marker. It makes the next start open a new generation and record what may be lost.
+Both leave a marker file, which makes the next start begin a new generation and record what may be lost.
 """
 
 from __future__ import annotations
@@ -32,10 +32,10 @@ from meshcron.text.values import Address
 
 
 def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interfaces: tuple[str, ...] | None) -> str:
-    """Let this agent continue alone with its log, after the majority of the voters is gone for good.
+    """Make this agent the cluster's only voter, after the majority of the voters is permanently lost.
 
-    Other agents are asked first, at `join` and by mDNS on `interfaces` (None = no mDNS). Returns a report for the
-    operator. Raises StartRefused with the remedy if others can continue.
+    The other agents are queried first, at `join` and by mDNS on `interfaces` (None disables mDNS). Returns a report for
+    the operator. Raises StartRefused with the remedy if the others can continue.
     """
     _refuse_unused(folder)
     store = Store(folder, machine_id())
@@ -43,9 +43,9 @@ def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interf
         store.directory.lock()
         is_copy, begun = store.directory.is_copy(), recovery(folder)
         loaded = store.open_copy() if is_copy else store.open(new_identity)
-        is_stranded = votes_elsewhere(folder, loaded)  # it has a new node id already, and found no cluster to join
+        is_stranded = votes_elsewhere(folder, loaded)  # it already has a new node ID, and found no cluster to join
         if begun is not None and not is_copy and not is_stranded:
-            raise StartRefused(f"{folder}: a recovery has begun already; start the agent with {HOW_TO_START}")
+            raise StartRefused(f"{folder}: a recovery has already begun; start the agent with {HOW_TO_START}")
         ours = held(loaded, store.identity.node_id)
         key = find_key(key_file, folder, os.environ)
         if key is None:
@@ -66,7 +66,8 @@ def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interf
 def _recover_copy(
     directory: DataDirectory, ours: Held, key: ClusterKey, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> str:
-    """Continue from a copied directory under a new node id, if no other replica of its cluster runs."""
+    """Recover from a copied data directory with a new node ID, provided that no other replica of its cluster is
+    running."""
     folder = directory.path
     if not ours.has_log:
         raise StartRefused(f"nothing was changed: {NO_LOG}")
@@ -75,19 +76,22 @@ def _recover_copy(
         raise StartRefused(f"nothing was changed: {old.why_alive}")
     generation = restored_generation(max(ours.generation, old.generation), int(time.time()))
     begin_recovery(folder, Recovery("alone", generation=generation))
-    for name in (LOCAL_FILE, voter_note.OTHERS_FILE):  # they belong to the old node id
+    for name in (LOCAL_FILE, voter_note.OTHERS_FILE):  # they belong to the old node ID
         (folder / name).unlink(missing_ok=True)
     directory.adopt(new_identity)
     lines = _recovered_lines(replace(ours, node_id="", generation=max(ours.generation, old.generation)), ())
-    return "\n".join([f"{folder} is a copy: it continues under a new node id, with the data of that time", *lines])
+    return "\n".join(
+        [f"{folder} is a copy: it continues with a new node ID, and with the data from the time of the copy", *lines]
+    )
 
 
 async def refuse_to_join_nobody(
     folder: Path, cluster: str, key: ClusterKey | None, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> None:
-    """Raise StartRefused unless a replica of the cluster answers where a new agent would look for it.
+    """Raise StartRefused unless a replica of the cluster responds at the addresses that a new agent would try.
 
-    Call this before an adopted or salvaged database is set aside. An agent that finds nobody forms an empty cluster.
+    Call this before an adopted or salvaged database is quarantined. An agent that finds no peer would form an empty
+    cluster.
     """
     for attempt in range(voter_note.ROUNDS if key is not None and (join or interfaces is not None) else 0):
         if attempt and interfaces is None:
@@ -95,15 +99,15 @@ async def refuse_to_join_nobody(
         if key is not None and (await old_cluster.look_for(cluster, key, (), join, interfaces)).replicas:
             return
     raise StartRefused(
-        f"{folder} has the data of a cluster with other voters, and none of them answers. The data is unchanged. "
-        'If they are gone for good, run "meshcron recover". Otherwise start them, or name one with --join.'
+        f"{folder} has the data of a cluster with other voters, and none of them responds. The data is unchanged. If "
+        'they are permanently gone, run "meshcron recover". Otherwise start them, or name one with --join.'
     )
 
 
 async def _ask_survivors(
     ours: Held, store: Store, key: ClusterKey, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> list[GateMessage]:
-    """Ask all reachable agents about their cluster."""
+    """Query all reachable agents about their cluster."""
     inquiry = Inquiry(ours, store.identity.public_key, store.start, key)
     return await inquiry.ask([(address.host, address.port) for address in join], interfaces)
 
@@ -112,18 +116,20 @@ def _recovered_lines(ours: Held, answers: Sequence[GateMessage]) -> list[str]:
     reached = {ours.node_id, *(one.profile.node_id for one in answers if isinstance(one, Welcome))}
     silent = sorted(name for node_id, name in ours.names.items() if node_id not in reached)
     number = generation_number(ours.next_generation)
-    lines = [f"generation {number}: the cluster goes on from this agent alone, with its log up to entry {ours.last[1]}"]
+    lines = [
+        f"generation {number}: the cluster continues from this agent alone, with its log up to entry {ours.last[1]}"
+    ]
     if silent:
         lines.append(f"not reached: {', '.join(silent)}; if one of them still works, this was a mistake")
-    lines.append("unfinished runs, and all ticks after the last decided tick, will be recorded as lost")
-    lines.append(f"start the agent with {HOW_TO_START}; other agents then join it as new ones, and vote")
+    lines.append("unfinished runs, and all runs that were due after the last recorded one, will be recorded as lost")
+    lines.append(f"start the agent with {HOW_TO_START}; the other agents then rejoin as new members")
     return lines
 
 
 def salvage(folder: Path) -> str:
-    """Set a damaged database aside and continue with its intact parts, under a new node id.
+    """Quarantine a damaged database, and keep its intact parts under a new node ID.
 
-    Returns a report for the operator. Raises StartRefused if an agent uses the directory or too little is left.
+    Returns a report for the operator. Raises StartRefused if an agent is using the directory or too little is intact.
     """
     directory = DataDirectory(folder, machine_id())
     _refuse_unused(folder)
@@ -142,34 +148,36 @@ def salvage(folder: Path) -> str:
                 begin_recovery(folder, before)
             raise
         directory.rename(new_identity())
-        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node id
+        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node ID
     except OSError as error:
         raise StartRefused(words(error, folder)) from error
     finally:
         directory.close()
-    lines = [f"salvaged {folder}: the log goes on after entry {report.last.index}"]
-    lines.append(f"at most {report.entries_lost_max} acknowledged entries are gone; open runs are recorded as lost")
+    lines = [f"salvaged {folder}: the log continues after entry {report.last.index}"]
+    lines.append(
+        f"at most {report.entries_lost_max} acknowledged entries are gone; unfinished runs are recorded as lost"
+    )
     if report.incomplete:
         lines.append(f"rows are missing from: {', '.join(report.incomplete)}")
-    lines.append(f"the damaged files stay beside it: {', '.join(report.set_aside)}")
+    lines.append(f"the damaged files were kept as: {', '.join(report.set_aside)}")
     lines.append(f"start the agent again with {HOW_TO_START}")
     return "\n".join(lines)
 
 
 def _begun(folder: Path) -> Recovery | None:
-    """The marker of an earlier recovery, salvage or adoption. A refused salvage must restore it."""
+    """Read the marker of an earlier recovery, salvage or adoption, so that a failed salvage can restore it."""
     try:
         return recovery(folder)
     except StartRefused:
-        return Recovery("salvaged")  # a garbled marker means at least this much
+        return Recovery("salvaged")  # the safe assumption for a corrupt marker
 
 
 def _refuse_unused(folder: Path) -> None:
-    """Raise StartRefused if no agent has run in this folder, or its database is being set aside."""
+    """Raise StartRefused if no agent has run in this directory, or its database is being quarantined."""
     if not (folder / NODE_FILE).exists():
-        raise StartRefused(f"{folder}: no agent has ever run here; give its folder with --data-dir")
+        raise StartRefused(f"{folder}: no agent has ever run here; give the agent's data directory with --data-dir")
     if quarantine.is_begun(folder):
-        raise StartRefused(f"{folder}: its database is being set aside; start the agent with {HOW_TO_START}")
+        raise StartRefused(f"{folder}: its database is being quarantined; start the agent with {HOW_TO_START}")
 
 
 def _applied_entry(meta: dict[str, str]) -> LogBase:

@@ -1,8 +1,8 @@
-"""Decides what an agent does at its start when its database is damaged: join its cluster as a new one, or end.
+"""Decides whether an agent that starts with a damaged database rejoins its cluster with a new identity, or exits.
 
-It joins anew only if another voter leads the cluster without it: then nothing here is needed. Otherwise the damaged
-files may be the best copy that is left. The agent changes nothing and ends with the reason, and an operator decides
-(`meshcron recover --salvage`).
+It rejoins only if another voter leads the cluster without it, because nothing in its database is needed then. Otherwise
+the damaged files may be the best remaining copy. The agent then changes nothing and exits with the reason, and an
+operator decides (`meshcron recover --salvage`).
 """
 
 from __future__ import annotations
@@ -24,11 +24,11 @@ async def why_it_may_go(
     join: Sequence[Address],
     interfaces: tuple[str, ...] | None,
 ) -> str:
-    """Why the damaged database can be set aside: its cluster goes on without it. Raises DamagedStore, with the reason,
-    if it must stay. An agent that was the only voter has nobody to ask, so it ends at once.
+    """Check that the cluster continues without this agent, and return the reason for quarantining its damaged database.
 
-    `damage`: what the start has found. `join`, `interfaces`: where others are asked, besides the gates in the note;
-    None = mDNS is not listened to.
+    Raises DamagedStore if the database must be kept; for the only voter of a cluster, it does so at once. `damage` is
+    the error from the start. Other agents are queried at the saved voter addresses, at `join`, and by mDNS on
+    `interfaces` (None disables mDNS).
     """
     known = voter_note.noted(store.directory.path)
     if known is None:

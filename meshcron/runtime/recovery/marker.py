@@ -1,6 +1,6 @@
 """Marker files that tell the next start that data may be lost, or that the data directory is a copy.
 
-A marked directory may belong to a cluster that continues elsewhere. Then its database is set aside (quarantine.py).
+A marked directory may belong to a cluster that continues elsewhere. Its database is then quarantined (quarantine.py).
 """
 
 from __future__ import annotations
@@ -22,18 +22,21 @@ from meshcron.runtime.recovery.survivors import held
 from meshcron.store.files.directory import COPY_FILE, NODE_FILE, Identity
 
 RECOVERED_FILE = "recovered"
-"""This file exists from a recovery, a salvage or an adoption until the agent has recorded what was lost."""
+"""The marker file that exists from a recovery, salvage or adoption until the agent has recorded what was lost."""
 
 
 class Recovery(Struct, frozen=True):
     """The content of RECOVERED_FILE."""
 
     why: Literal["alone", "salvaged", "adopted"]
-    """`alone`: an operator has declared that the other voters are gone for good."""
+    """The operation that wrote the marker.
+
+    `alone` means that an operator declared the other voters permanently lost.
+    """
     formers: tuple[str, ...] = ()
-    """The node ids under which an adopted directory may have voted."""
+    """The node IDs under which an adopted directory may have voted."""
     generation: int = 0
-    """The generation that the first start chose; 0 = none yet. If that start dies, the next opens the same one."""
+    """The generation that the first start chose, or 0. If that start crashes, the next one uses the same generation."""
 
 
 def recovery(folder: Path) -> Recovery | None:
@@ -44,7 +47,7 @@ def recovery(folder: Path) -> Recovery | None:
     except FileNotFoundError:
         return None
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise StartRefused(f'{file} is garbled; "meshcron recover --salvage" writes it anew') from None
+        raise StartRefused(f'{file} is corrupt; "meshcron recover --salvage" recreates it') from None
 
 
 def begin_recovery(folder: Path, begun: Recovery) -> None:
@@ -55,21 +58,21 @@ def begin_recovery(folder: Path, begun: Recovery) -> None:
 def drawn_identity(folder: Path) -> Identity:
     """Create an identity, for a first start or an adopted directory. Raises OSError, StartRefused.
 
-    An adopted directory also gets a marker. Its data may be out of date, as after a salvage, and its old identity may
-    still be in use elsewhere.
+    An adopted directory also gets a recovery marker. Its data may be out of date, as after a salvage, and its old
+    identity may still be in use elsewhere.
     """
     if (file := folder / NODE_FILE).exists():
         former = str(json.loads(file.read_text()).get("identity", {}).get("node_id", ""))
         begun = recovery(folder)
         begin_recovery(folder, Recovery("adopted", (*(begun.formers if begun else ()), former)))
-        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node id
+        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node ID
     return new_identity()
 
 
 def opened_generation(folder: Path, loaded: Loaded, node_id: str) -> int:
-    """The generation that this start opens because data may be lost; 0 = none.
+    """Return the new generation that this start begins because data may be lost, or 0 if no recovery is pending.
 
-    It is saved first, so that interrupted starts all open the same generation. Raises OSError, StartRefused.
+    The generation is saved first, so that interrupted starts all use the same one. Raises OSError, StartRefused.
     """
     begun = recovery(folder)
     if "cluster" not in loaded.meta or begun is None:
@@ -93,10 +96,10 @@ def votes_elsewhere(folder: Path, loaded: Loaded) -> bool:
 
 
 def as_itself(folder: Path, loaded: Loaded) -> Loaded:
-    """Reset the runner's mark in an adopted or salvaged directory that holds no cluster's log.
+    """Reset the runner's stored position (`mark`) in an adopted or salvaged directory that is not a replica.
 
-    The mark belongs to the old node id. The new node id has no orders yet, and no cluster has removed it. Raises
-    OSError, StartRefused.
+    That position belongs to the old node ID. The new node ID has received no orders, and no cluster has removed it.
+    Raises OSError, StartRefused.
     """
     begun = recovery(folder)
     if "cluster" in loaded.meta or begun is None or begun.why == "alone":
@@ -105,12 +108,13 @@ def as_itself(folder: Path, loaded: Loaded) -> Loaded:
 
 
 def mark_copy(folder: Path, agent: Agent) -> None:
-    """Record that other agents have found this directory to be a copy. Then --adopt-data-dir works at any path."""
+    """Create the copy marker if other agents have found this directory to be a copy, so that --adopt-data-dir works at
+    any path."""
     if agent.is_copy:
         (folder / COPY_FILE).touch(mode=0o600)
 
 
 def drop(folder: Path) -> None:
-    """Delete the markers once they have been dealt with."""
+    """Delete the copy marker and the recovery marker, once they have been handled."""
     for name in (COPY_FILE, RECOVERED_FILE):
         (folder / name).unlink(missing_ok=True)

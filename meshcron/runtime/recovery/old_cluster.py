@@ -1,6 +1,7 @@
-"""Finds out whether the cluster of a backup, or of a copied data directory, still runs.
+"""Checks whether the cluster of a backup, or of a copied data directory, is still running.
 
-The questions come from a random node id. An old id may still be in use, and its agent would take us for its copy.
+The queries use a random node ID. The old ID may still be in use, and its agent would mistake the query for a clone of
+itself.
 """
 
 from __future__ import annotations
@@ -17,8 +18,10 @@ from meshcron.runtime.recovery.survivors import Held, Inquiry
 from meshcron.text.values import Address
 
 OUTSIDER = "f" * 32
-"""The id of an unused cluster that does not exist. A gate tells another cluster who it is, and no cluster dissolves
-into this one, because the lower id wins."""
+"""The cluster ID used in queries.
+
+A gate identifies itself to a different cluster, and no cluster merges into this one, because the lower ID wins.
+"""
 
 CONNECT_SECONDS = 2.0
 
@@ -26,18 +29,22 @@ Place = tuple[str, int]
 
 
 class OldCluster(Struct, frozen=True):
-    """What is left of a cluster."""
+    """The result of searching for running agents of a cluster."""
 
     replicas: tuple[str, ...]
-    """The names of the running agents that may hold the log. Workers alone start nothing."""
+    """The names of the running agents that may be replicas.
+
+    Workers are omitted, because they start no runs on their own.
+    """
     strangers: tuple[str, ...]
-    """The addresses of former gates that accept a connection, but do not answer with the key."""
+    """The addresses of former gates that accept a TCP connection, but do not respond to the cluster key."""
     generation: int
     """The highest generation that a running agent knows."""
 
     @property
     def why_alive(self) -> str:
-        """Why a second instance of the cluster could run its jobs twice, with the remedy; "" = nothing suggests it."""
+        """The reason why a second instance of the cluster could run its jobs twice, with the remedy, or "" if there is
+        none."""
         if self.replicas:
             return (
                 f"the cluster still runs on {', '.join(self.replicas)}, so its jobs would run twice; if it has lost "
@@ -54,7 +61,8 @@ class OldCluster(Struct, frozen=True):
 async def look_for(
     cluster: str, key: ClusterKey, gates: Collection[Place], join: Iterable[Address], interfaces: tuple[str, ...] | None
 ) -> OldCluster:
-    """Ask at the cluster's former `gates`, at `join`, and at the gates that mDNS finds on `interfaces` (None = off)."""
+    """Search for a cluster's agents at its former `gates`, at `join`, and by mDNS on `interfaces` (None disables
+    mDNS)."""
     first = _inquiry(OUTSIDER, key)
     await first.ask([*gates, *((one.host, one.port) for one in join)], interfaces)
     members = {at: one.profile for at, one in first.answers.items() if isinstance(one, Wait) and one.cluster == cluster}

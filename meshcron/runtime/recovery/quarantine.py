@@ -1,8 +1,8 @@
-"""Sets a database aside, so that the agent can join as a new member.
+"""Quarantines a database by moving it into a subdirectory, so that the agent can join as a new member.
 
 This happens if the cluster was dissolved or continues without the agent, or if the database is damaged or has lost
-acknowledged data. The files move into their own folder, one by one. The plan is written first, so the next start can
-finish an interrupted move.
+acknowledged data. The files are moved one by one. A plan file is written first, so that the next start can finish an
+interrupted move.
 """
 
 from __future__ import annotations
@@ -27,7 +27,10 @@ from meshcron.store.files.directory import DataDirectory, machine_id
 from meshcron.store.store import HARD_STATE
 
 PLAN_FILE = "set-aside"
-"""This file exists while the files are being moved. At the end it joins them, to explain why they were set aside."""
+"""The plan file, which exists while the files are being moved.
+
+It is finally moved in with them, to record the reason.
+"""
 
 KEY_FILES = frozenset({FILE_NAME, ROTATED_FILE})
 
@@ -39,13 +42,13 @@ class Quarantine(Struct, frozen=True):
 
     why: str
     folder: str
-    """Where the files go, in the data directory."""
+    """The name of the quarantine subdirectory in the data directory."""
     node_id: str
-    """The node id to retire. The agent has voted under it, and must not do so again without the record of its votes."""
+    """The node ID to retire. The agent has voted under it, and must not do so again without the record of its votes."""
 
 
 def begin(folder: Path, node_id: str, why: str) -> Path:
-    """Durably write the plan to set the database aside, and return the target folder. Raises OSError.
+    """Durably write the plan to quarantine the database, and return the target directory. Raises OSError.
 
     `finish` carries out the plan, at the next start if necessary.
     """
@@ -55,9 +58,10 @@ def begin(folder: Path, node_id: str, why: str) -> Path:
 
 
 def make_room(folder: Path, why: str) -> Path | None:
-    """Set the database and the cluster key aside now, for a restore. Returns where they are; None if there were none.
+    """Quarantine the database and the cluster key immediately, for a restore. Returns their new directory, or None if
+    there were no files.
 
-    The caller holds the lock, and has retired the node id. Raises OSError.
+    The caller must hold the lock and have retired the node ID. Raises OSError.
     """
     (folder / PLAN_FILE).unlink(missing_ok=True)
     marker.drop(folder)
@@ -88,12 +92,15 @@ def _move(files: list[Path], aside: Path) -> None:
 
 
 def is_begun(folder: Path) -> bool:
-    """Whether a move has begun, so that some files may be missing."""
+    """Whether a quarantine is in progress, so that some files may be missing."""
     return (folder / PLAN_FILE).exists()
 
 
 def finish(folder: Path, *, quiet: bool = False) -> None:
-    """Carry out or resume the plan, if there is one. Raises StartRefused if the directory cannot be used."""
+    """Carry out or resume a planned quarantine, if there is one.
+
+    Raises StartRefused if the directory cannot be used.
+    """
     directory = DataDirectory(folder, machine_id())
     try:
         if is_begun(folder):
@@ -101,10 +108,10 @@ def finish(folder: Path, *, quiet: bool = False) -> None:
             plan = msgspec.json.decode((folder / PLAN_FILE).read_bytes(), type=Quarantine)
             _finish(directory, plan)
             if not quiet:
-                what = "the database was set aside, this agent joins as a new one"
+                what = "the database was quarantined; this agent joins as a new member"
                 log.warning(what, why=plan.why, folder=plan.folder)
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise StartRefused(f"{folder / PLAN_FILE} is garbled: replace this data directory with an empty one") from None
+        raise StartRefused(f"{folder / PLAN_FILE} is corrupt: replace this data directory with an empty one") from None
     except OSError as error:
         raise StartRefused(words(error, folder)) from error
     finally:
@@ -118,5 +125,5 @@ def _finish(directory: DataDirectory, plan: Quarantine) -> None:
     _move([file for file in sorted(folder.iterdir()) if _belongs_to_database(file)], aside)
     marker.drop(folder)
     sync_directory(folder)
-    (folder / PLAN_FILE).rename(aside / "why")  # last: until then the next start sets aside what is left
+    (folder / PLAN_FILE).rename(aside / "why")  # last, so that an interrupted move is resumed
     sync_directory(folder)

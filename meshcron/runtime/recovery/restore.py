@@ -1,6 +1,6 @@
 """`meshcron restore`: turns a backup into the data directory of a stopped agent.
 
-Nothing changes before the whole file is checked and the new database is complete. The next start then opens a new
+Nothing changes until the whole file is verified and the new database is complete. The next start then begins a new
 generation, as after `meshcron recover`.
 """
 
@@ -33,14 +33,14 @@ from meshcron.store.errors import words
 from meshcron.store.files.directory import NODE_FILE, RESTORE_DIRECTORY, RESTORING_FILE, DataDirectory, machine_id
 
 LOOK_VALID_SECONDS = 10.0
-"""If the confirmation and the build take longer, the restore looks for the old cluster again."""
+"""How long the check for a running old cluster stays valid. If confirming and building take longer, it is repeated."""
 
 
 class Restore:
-    """One restore: `plan`, then `apply`, then `close`. Both raise BadBackup and StartRefused."""
+    """Restores one backup. Call `plan`, then `apply`, then `close`. The first two raise BadBackup and StartRefused."""
 
     def __init__(self, config: Config, file: BinaryIO, *, as_new_cluster: bool) -> None:
-        """`config`: what the agent will start with. `file` is read several times."""
+        """`config` is the configuration that the agent will start with. `file` is read several times."""
         self._config = config
         self._folder = Path(config.data_dir)
         self._directory = DataDirectory(self._folder, machine_id())
@@ -52,10 +52,13 @@ class Restore:
         self._generation = 0
         self._looked_at = 0.0
         self.fingerprint = ""
-        """Names the key of the restored cluster, after `apply`."""
+        """The fingerprint of the restored cluster's key, set by `apply`."""
 
     def plan(self, given_key: ClusterKey | None, passphrase: str | None) -> RestorePlan:
-        """Check the file, the key, this machine and the old cluster. This changes nothing."""
+        """Verify the file, the key, this machine and the old cluster, and describe the restore.
+
+        This changes nothing.
+        """
         reader = self._reader()
         deque(reader.blocks(), maxlen=0)  # first, so that damage is not reported as a wrong passphrase
         self._key = self._key_for(reader.header, given_key, passphrase)
@@ -79,9 +82,9 @@ class Restore:
         )
 
     def apply(self, progress: Callable[[int], None] = lambda _: None) -> Path | None:
-        """Restore the backup. Returns the folder with the files that it replaced, if any.
+        """Restore the backup. Returns the quarantine directory with the replaced files, if there were any.
 
-        `progress` gets the number of rows written so far.
+        `progress` is called with the number of rows written so far.
         """
         self._lock()
         staging = self._folder / RESTORE_DIRECTORY
@@ -106,7 +109,7 @@ class Restore:
         """Unlock the data directory."""
         self._directory.close()
 
-    # checks
+    # Checks
 
     def _key_for(self, header: backup.Header, given: ClusterKey | None, passphrase: str | None) -> ClusterKey:
         if header.key is not None and passphrase is not None:
@@ -130,8 +133,9 @@ class Restore:
         )
 
     def _refuse_other_key(self) -> None:
-        """The restore writes the key into the data directory. A key from anywhere else would win over it."""
-        found = find_key(self._config.key_file, Path(os.devnull), os.environ)  # all but the data directory
+        """Raise StartRefused if a key configured elsewhere would override the one that the restore writes into the data
+        directory."""
+        found = find_key(self._config.key_file, Path(os.devnull), os.environ)  # all sources except the data directory
         if found is None or Path(found.source).absolute() == (self._folder / FILE_NAME).absolute():
             return
         why = f"the agent would start with the key {found.key.fingerprint} from {found.source}"
@@ -143,7 +147,7 @@ class Restore:
             raise StartRefused(f"nothing was changed: {why}, but the backup needs {self._key.fingerprint}; {remedy}")
 
     def _look_for_old_cluster(self) -> None:
-        """Learn the old cluster's last generation. Raises StartRefused while that cluster runs."""
+        """Find the old cluster's latest generation. Raises StartRefused if that cluster is still running."""
         self._generation = max(self._generation, int(self._contents.meta.get("generation", "0")))
         if not self._as_new_cluster:
             config, manifest = self._config, self._manifest
@@ -166,7 +170,7 @@ class Restore:
             why = f"{self._folder} has the data of a cluster, and a drill never replaces data"
             raise StartRefused(f"nothing was changed: {why}; choose an empty --data-dir, or another machine")
 
-    # the new files
+    # Building the new files
 
     def _reader(self) -> backup.Reader:
         self._file.seek(0)
@@ -192,7 +196,7 @@ class Restore:
         return restored_rows.as_new_cluster(self._contents, random_id(), old, new, self._manifest.taken_wall_us)
 
     def _swap(self, staging: Path, generation: int) -> Path | None:
-        """Put the new files in place, under a new node id. No agent starts while RESTORING_FILE exists."""
+        """Move the new files into place, with a new node ID. RESTORING_FILE keeps an agent from starting meanwhile."""
         folder = self._folder
         write_new(folder / RESTORING_FILE, b"")
         sync_directory(folder)

@@ -1,4 +1,4 @@
-"""Reads the rows of a backup, and decides how the restored cluster differs from them."""
+"""Reads the rows of a backup, and computes the changes that a restore makes to them."""
 
 from __future__ import annotations
 
@@ -23,27 +23,32 @@ from meshcron.store.snapshot import rows_of
 from meshcron.vault import DATA_KEY, Vault
 
 DRILL_PROTOCOL = 4
-"""The first protocol whose agents know the row DRILL."""
+"""The first protocol version whose agents know the DRILL row, which marks a cluster restored as a test."""
 
 SKIPPED_ENTRIES_MIN = 100_000
 ENTRY_US = 1000
-"""A restore skips this many log indexes, and one more for each ENTRY_US since the backup. No cluster keeps up a higher
-rate of entries."""
+"""A restore skips SKIPPED_ENTRIES_MIN log indexes, plus one per ENTRY_US since the backup.
+
+No cluster sustains a higher rate of entries.
+"""
 
 ENDED_RESOURCES = frozenset({"invitation"})
-"""The kinds of resources that are never restored. An invitation may have been used or revoked since the backup."""
+"""The resource types that are never restored. An invitation may have been used or revoked since the backup."""
 
 USER_RESOURCES = frozenset({"calendar", "receiver", "secret"})
-"""The kinds of resources that a drill keeps. The others are about the members and keys of the original cluster."""
+"""The resource types that a test restore (drill) keeps.
+
+The others concern the members and keys of the original cluster.
+"""
 
 
 class Contents(Struct):
-    """What a backup holds, without its large tables."""
+    """A summary of a backup: its `meta` table, its members and its row counts."""
 
     meta: dict[str, str] = {}
     members: list[Member] = []
     counts: Counter[str] = msgspec.field(default_factory=Counter)
-    """How many jobs, records, tokens, secrets, receivers and calendars."""
+    """The numbers of jobs, execution records, tokens, secrets, receivers and calendars."""
 
     @property
     def resources(self) -> list[Resource]:
@@ -52,13 +57,13 @@ class Contents(Struct):
 
 
 def refuse_newer(manifest: Manifest) -> None:
-    """Raise BadBackup if this build would misread the rows."""
+    """Raise BadBackup if a backup's protocol version or schema is too new for this build."""
     if manifest.protocol > PROTOCOL or manifest.columns != catalog_columns():
         raise BadBackup(f"was written by a newer meshcron ({manifest.version}); install that version or a later one")
 
 
 def checked_rows(chunks: Iterable[tuple[str, bytes]]) -> Iterator[tuple[str, list[KeyedRow]]]:
-    """The table and the rows of each chunk. Raises BadBackup."""
+    """Decode each chunk, and yield its table name and rows. Raises BadBackup."""
     for table, rows in chunks:
         try:
             yield table, rows_of(table, rows)
@@ -67,7 +72,7 @@ def checked_rows(chunks: Iterable[tuple[str, bytes]]) -> Iterator[tuple[str, lis
 
 
 def contents_of(chunks: Iterable[tuple[str, bytes]]) -> Contents:
-    """Read and check every row. Raises BadBackup."""
+    """Validate every row of a backup, and return a summary. Raises BadBackup."""
     found = Contents()
     for table, rows in checked_rows(chunks):
         if table == "executions":
@@ -91,27 +96,31 @@ def contents_of(chunks: Iterable[tuple[str, bytes]]) -> Contents:
 
 
 def is_kept(row: KeyedRow) -> bool:
-    """Whether a row is restored. The responses to recent requests are not: their clients are gone."""
+    """Whether a row is restored. Cached responses to idempotent requests are not, because their clients are gone."""
     return not isinstance(row, CallRow)
 
 
 def log_base(contents: Contents, age_us: int) -> LogBase:
-    """Where the restored log begins: after every index that the old cluster can have used since the backup.
+    """Choose where the restored log begins: after every index that the old cluster can have used since the backup.
 
-    The ids of jobs and manual runs contain an index. A surviving worker would not start a run with a reused id.
+    The IDs of jobs and manual runs contain a log index. A surviving worker would not start a run with a reused ID.
     """
     index, term, crc = map(int, contents.meta["applied"].split())
     return LogBase(index + SKIPPED_ENTRIES_MIN + max(0, age_us) // ENTRY_US, term, crc)
 
 
 def as_same_cluster(contents: Contents, taken_wall_us: int) -> list[Row]:
-    """The changes for a cluster that replaces the original. Its first start records the rest (`Recovered`)."""
+    """Return the row changes for a restore that replaces the original cluster.
+
+    Its first start records the rest (`Recovered`).
+    """
     ended = (resource_key(one.kind, one.name) for one in contents.resources if one.kind in ENDED_RESOURCES)
     return [Drop("meta", tuple(ended)), _resource_row(last_backup_resource(taken_wall_us))]
 
 
 def as_new_cluster(contents: Contents, cluster: str, old: Vault, new: Vault, wall_us: int) -> list[Row]:
-    """The changes for a drill: another id and key, no members, paused, and without notifications."""
+    """Return the row changes for a test restore (drill): a new cluster ID and key, no members, paused, and no
+    notifications."""
     unsent = [key for key in contents.meta if key.startswith((notice_queues.QUEUE, notice_queues.WAITING))]
     foreign = [resource_key(one.kind, one.name) for one in contents.resources if one.kind not in USER_RESOURCES]
     data_keys = [one for one in contents.resources if one.kind == "secret" and one.name.startswith(DATA_KEY)]

@@ -1,4 +1,5 @@
-"""Decides whether a surviving agent may continue alone, from its own disk and the answers of the other agents.
+"""Decides whether a surviving agent may continue alone, based on its own database and the responses of the other
+agents.
 
 This runs offline. The agent is stopped, so no other process uses its identity.
 """
@@ -25,13 +26,16 @@ from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey
 from meshcron.systemd import HOW_TO_START
 
 LOOK_SECONDS = 3.0
-"""How long to listen to mDNS: agents answer within a second. A gate that is known has two seconds more."""
+"""How long to wait for mDNS responses.
 
-NO_LOG = "this agent holds no copy of the cluster's log: recover an agent that does (`voter = auto`)"
+Agents respond within a second; each gate that is found then has two more seconds.
+"""
+
+NO_LOG = "this agent is not a replica of the cluster's log: recover an agent that is (`voter = auto`)"
 
 
 class Held(Struct, frozen=True):
-    """What the survivor's disk holds."""
+    """A summary of the cluster state in a stopped agent's database."""
 
     node_id: str
     cluster: str
@@ -44,17 +48,17 @@ class Held(Struct, frozen=True):
 
     @property
     def has_log(self) -> bool:
-        """Whether the disk has a copy of a cluster's log."""
+        """Whether the database contains a replica of a cluster's log."""
         return bool(self.cluster and self.last[1])
 
     @property
     def next_generation(self) -> int:
-        """The generation that a recovery by this agent opens."""
+        """The generation that a recovery by this agent would begin."""
         return next_generation(self.generation, self.node_id)
 
 
 def held(loaded: Loaded, node_id: str) -> Held:
-    """Read the stored state in the same way as a starting agent."""
+    """Summarize the stored state, interpreting it in the same way as a starting agent."""
     state = State.load(loaded)
     ledger = RaftLedger(
         node_id, LAN, loaded, state.applied, priority_of=lambda _: 0, mark_cluster_us=lambda: loaded.mark.cluster_us
@@ -70,7 +74,7 @@ def held(loaded: Loaded, node_id: str) -> Held:
 
 
 def why_not(ours: Held, answers: Iterable[GateMessage]) -> str:
-    """Why the agent must not continue alone, with the remedy; "" = it may."""
+    """Return the reason, with the remedy, why the agent must not continue alone, or "" if it may."""
     if not ours.has_log:
         return NO_LOG
     if ours.voters == {ours.node_id}:
@@ -85,7 +89,7 @@ def why_not(ours: Held, answers: Iterable[GateMessage]) -> str:
             present.add(answer.profile.node_id)
     voting = present & ours.voters
     if 2 * len(voting) > len(ours.voters):
-        why = f"{len(voting)} of {len(ours.voters)} voters are there, enough to elect a leader"
+        why = f"{len(voting)} of {len(ours.voters)} voters are available, enough to elect a leader"
         return f"{why}: start this agent with {HOW_TO_START}"
     return ""
 
@@ -97,15 +101,16 @@ def _why_not_beside(ours: Held, other: Welcome) -> str:
         return f"{name} says that the cluster was recovered (generation {number}): start this agent with {HOW_TO_START}"
     if other.leader:
         leader = next((one.name for one in other.members if one.node_id == other.leader), other.leader)
-        return f"{name} says that {leader} leads: nothing is lost, start this agent with {HOW_TO_START}"
+        return f"{name} says that {leader} is the leader: nothing is lost, start this agent with {HOW_TO_START}"
     if (other.last_term, other.last_index) > ours.last:
         mine, theirs = ours.last[1], other.last_index
-        return f"{name} holds a newer log (entry {theirs}, here {mine}): stop it and run `meshcron recover` there"
+        return f"{name} has a newer log (entry {theirs}, here {mine}): stop it and run `meshcron recover` there"
     return ""
 
 
 class Inquiry:
-    """Knocks at every gate that is configured, announced by mDNS, or listed in another gate's answer."""
+    """Queries other agents by sending a join request to every gate that is configured, announced by mDNS, or listed in
+    a response."""
 
     def __init__(self, ours: Held, public_key: str, incarnation: int, key: ClusterKey, *, unused: bool = False) -> None:
         self._ours = ours
@@ -132,10 +137,10 @@ class Inquiry:
         )
         self._places: list[tuple[str, int]] = []
         self.answers: dict[tuple[str, int], GateMessage] = {}
-        """The answer of each gate, by its host and port."""
+        """The response of each gate, by host and port."""
 
     async def ask(self, join: Iterable[tuple[str, int]], interfaces: tuple[str, ...] | None) -> list[GateMessage]:
-        """Collect the answers of all gates. `interfaces`: the configured mDNS interfaces; None = no mDNS."""
+        """Collect the responses of all gates. `interfaces` are the mDNS interfaces, or None to disable mDNS."""
         self._gate.start()
         try:
             for host, port in join:
@@ -151,7 +156,7 @@ class Inquiry:
         return list(self.answers.values())
 
     async def _look(self, interfaces: tuple[str, ...]) -> None:
-        from meshcron.net.discovery import Discovery  # noqa: PLC0415 - every start would pay 5 MiB for it
+        from meshcron.net.discovery import Discovery  # noqa: PLC0415 - would cost every start 5 MiB
 
         discovery = Discovery(
             fingerprint=self._fingerprint,

@@ -1,8 +1,8 @@
-"""Notes where the other voters are, and asks them whether one of them leads the cluster without this agent.
+"""Saves the addresses of the other voters in a file, and asks them whether the cluster has a leader without this agent.
 
-The agent writes the note while it runs, and each start knocks at the gates in it. A start that finds the database
-damaged or older than it should be asks there, because the database cannot tell who the others are. What follows from
-their answers is decided in damaged_database.py.
+The agent updates the file while it runs, and each start sends join requests to the gates in it. A start that finds the
+database damaged or rolled back queries these gates, because the database cannot name the other voters.
+damaged_database.py decides what to do with their responses.
 """
 
 from __future__ import annotations
@@ -25,28 +25,31 @@ from meshcron.runtime.tasks import next_look
 from meshcron.store.files.directory import Identity
 
 OTHERS_FILE = "others"
-"""The file with the note. It may be out of date, so it is used only to find agents to ask."""
+"""The file with the other voters' addresses. It may be out of date, so it is used only to find agents to query."""
 
 NOTE_SECONDS = 2.0
-"""How often the note is compared with the current voters. They rarely change."""
+"""How often the file is compared with the current voters, which rarely change."""
 
 ROUNDS = 3
-"""Rounds of asking. Agents that start at the same time have elected a leader by the last round."""
+"""How many times the other voters are queried.
+
+Agents that start at the same time have elected a leader by the last round.
+"""
 
 
 class Others(Struct, frozen=True):
-    """What the note says."""
+    """The content of OTHERS_FILE: how to reach the other voters of this agent's cluster."""
 
     cluster: str
-    """Empty while an invited agent has not joined yet."""
+    """The cluster ID. Empty while an invited agent has not joined yet."""
     gates: tuple[tuple[str, int], ...]
     """The host and port of each other voter's gate."""
     contacts: tuple[Contact, ...] = ()
-    """The other voters, for the case that their gates refuse this agent's cluster key."""
+    """The keys and endpoints of the other voters, used if their gates reject this agent's cluster key."""
 
 
 def noted(folder: Path) -> Others | None:
-    """The note; None where there is none, or it is garbled. Raises OSError."""
+    """Read the saved voter addresses. Returns None if the file is missing or corrupt. Raises OSError."""
     try:
         return msgspec.json.decode((folder / OTHERS_FILE).read_bytes(), type=Others)
     except (FileNotFoundError, msgspec.MsgspecError, UnicodeDecodeError):
@@ -54,7 +57,7 @@ def noted(folder: Path) -> Others | None:
 
 
 def gates(folder: Path) -> tuple[tuple[str, int], ...]:
-    """Where the other voters' gates were when this agent last ran; empty where nothing is noted."""
+    """Return the other voters' gate addresses from when this agent last ran, or nothing if none are saved."""
     try:
         known = noted(folder)
     except OSError:
@@ -63,19 +66,22 @@ def gates(folder: Path) -> tuple[tuple[str, int], ...]:
 
 
 def note_invited(folder: Path, places: Sequence[tuple[str, int]]) -> None:
-    """Note the gates of an invitation, so that the agent finds its cluster without mDNS. Raises OSError."""
+    """Save the gate addresses of an invitation, so that the agent finds its cluster without mDNS. Raises OSError."""
     _write(folder, Others("", tuple(places)))
 
 
 def is_invited(folder: Path) -> bool:
-    """Whether the gates are those of an invitation. The agent then waits for them, and forms no cluster of its own."""
+    """Whether the saved addresses come from an invitation.
+
+    The agent then waits for that cluster instead of forming its own.
+    """
     with suppress(OSError):
         return (known := noted(folder)) is not None and not known.cluster
     return False
 
 
 def _contacts(voters: Sequence[MemberInfo], before: Others | None) -> tuple[Contact, ...]:
-    """The contacts of these voters. For a voter that was not heard since the start, the noted contact is kept."""
+    """Return the contacts of these voters. A voter that has not been seen since the start keeps its saved contact."""
     found = {one.node_id: one for one in before.contacts} if before else {}
     for one in voters:
         if one.endpoint is not None:
@@ -84,9 +90,9 @@ def _contacts(voters: Sequence[MemberInfo], before: Others | None) -> tuple[Cont
 
 
 def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before: Others | None) -> Others | None:
-    """The note that replaces `before`; None if no other member votes.
+    """Compute the new content of OTHERS_FILE from the current members. Returns None if there is no other voter.
 
-    The old addresses are kept while any voter has not been heard since the start.
+    The old addresses are kept while any voter has not been seen since the start.
     """
     if not cluster or not members:
         return before
@@ -99,7 +105,7 @@ def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before:
 
 
 async def keep_noted(folder: Path, agent: Agent, node_id: str, remember: Callable[[Sequence[Contact]], None]) -> None:
-    """Keep the note up to date while the agent runs, and pass its contacts to `remember`."""
+    """Keep OTHERS_FILE up to date while the agent runs, and pass its contacts to `remember`."""
     written = noted(folder)
     while True:
         found = others_of(agent.cluster, node_id, agent.roster(), written)
@@ -121,14 +127,14 @@ def _write(folder: Path, found: Others | None) -> None:
 async def leader_without(
     known: Others, us: Identity, key: ClusterKey, join: Sequence[tuple[str, int]], interfaces: tuple[str, ...] | None
 ) -> str:
-    """The name of the member that leads the cluster without us; "" if no answer names one.
+    """Query the other voters, and return the name of the member that leads the cluster without this agent, or "".
 
-    `interfaces`: the mDNS interfaces; None = no mDNS.
+    `interfaces` are the mDNS interfaces, or None to disable mDNS.
     """
     ours = Held(us.node_id, known.cluster, 0, frozenset(), (0, 0), {})
     for _ in range(ROUNDS):
         if interfaces is None:
-            await asyncio.sleep(LOOK_SECONDS)  # our former leader or followers need a moment to notice that we are gone
+            await asyncio.sleep(LOOK_SECONDS)  # the others need a moment to notice that this agent is gone
         answers = await Inquiry(ours, us.public_key, 0, key).ask([*known.gates, *join], interfaces)
         for answer in answers:
             if leader := leads_without(us.node_id, known.cluster, answer):
@@ -137,7 +143,8 @@ async def leader_without(
 
 
 def leads_without(node_id: str, cluster: str, answer: GateMessage) -> str:
-    """The name of the leader in the answer, if the voters have a majority without `node_id`; else ""."""
+    """Return the name of the leader in a gate's response if the voters have a majority without `node_id`, otherwise
+    ""."""
     if not isinstance(answer, Welcome) or answer.cluster != cluster:
         return ""
     voters = {one.node_id: one.name for one in answer.members if one.voter}

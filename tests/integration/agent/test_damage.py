@@ -37,7 +37,7 @@ def refused_as_damaged(agent: RealAgent, file: Path) -> str:
     line = refusal(agent.folder)
     assert contents(agent.folder) == before
     assert line.startswith(f"{file}: ")
-    assert "Nothing was changed. `meshcron recover --salvage` sets the damaged files aside" in line
+    assert "Nothing was changed. `meshcron recover --salvage` quarantines the damaged files" in line
     return line
 
 
@@ -161,7 +161,7 @@ def test_flipped_bits_in_the_pages_of_the_database(agent: RealAgent) -> None:
     single = [page for page in range(1, database.stat().st_size // 4096 + 1) if page not in copied]
     for page in (single[0], single[len(single) // 2], single[-1]):
         flip(database, page * 4096 - 100)
-        assert f"page {page} is not as written" in refused_as_damaged(agent, database)
+        assert f"page {page} is corrupt (checksum mismatch)" in refused_as_damaged(agent, database)
         flip(database, page * 4096 - 100)
     assert copied
     for page in copied:

@@ -96,7 +96,7 @@ def test_it_fills_up_while_the_agent_runs(disk: Disk, agent: RealAgent) -> None:
     assert len(acknowledged) > 3
     assert agent.process is not None
     assert agent.process.wait(20) == 1
-    assert "the disk cannot be written: " in last_line(agent)
+    assert "cannot write to disk: " in last_line(agent)
     assert last_line(agent).endswith("database or disk is full; free some space on its disk")
     assert "Traceback" not in agent.log
     disk.clear()
@@ -162,7 +162,7 @@ def test_the_reserve_goes_first(disk: Disk, agent: RealAgent) -> None:
     agent.add("still", command=f"echo {'x' * 60_000}")
     wait_for(lambda: not reserve.exists(), "the reserve is given back")
     agent.add("and_still")
-    assert "the disk is full: the reserve was given back; free some space" in last_line(agent)
+    assert "the disk is full: the reserved space was released; free some space" in last_line(agent)
     agent.call("POST", "/v1/jobs/and_still/run?wait=10")
     assert agent.executions("and_still")[0]["status"] == "success"
     agent.kill()

@@ -91,12 +91,12 @@ def test_the_example_of_the_manual(agent, site, tmp_path):
     ("path", "config", "status", "says"),
     [
         ("/größe a", {"expectBody": "^d.ne$"}, "success", "done"),
-        ("/500", {}, "failed", "answered 500, and the job expects 200 to 299"),
+        ("/500", {}, "failed", "returned 500, and the job expects 200 to 299"),
         ("/302", {"expectCode": "200, 302"}, "success", "done"),
         ("/302", {}, "failed", "more than 10 redirects"),
         ("/302?file:///nothing", {}, "failed", "unknown url type: file"),
         ("/", {"expectBody": "fine"}, "failed", "does not contain 'fine'"),
-        ("/short", {}, "failed", "broke off 5 bytes before its end"),
+        ("/short", {}, "failed", "ended 5 bytes early"),
         ("/hang", {"timeout": "1"}, "timeout", ""),
     ],
 )

@@ -60,7 +60,7 @@ def test_hup_reads_the_tags_again(stopped: RealAgent) -> None:
     assert run(agent, "on-db")["status"] == "success"
     for wrong in ("tag = [", 'tag = ["role"]', "tga = []"):
         configure(agent, wrong)
-        hang_up(agent, "the configuration is wrong, the old one holds")
+        hang_up(agent, "the configuration is invalid; keeping the previous one")
     assert run(agent, "on-db")["status"] == "success"
 
 
@@ -82,7 +82,7 @@ def test_hup_while_it_starts_is_obeyed_once_it_can_be(stopped: RealAgent) -> Non
     wait_for(lambda: holds_hup(process), "the first moment")
     assert not stopped.folder.exists()
     process.send_signal(signal.SIGHUP)
-    wait_for(lambda: not stopped.running or "the configuration was read again" in stopped.log, "it reads again")
+    wait_for(lambda: not stopped.running or "the configuration was reloaded" in stopped.log, "it reads again")
     wait_for(lambda: not stopped.running or (stopped.folder / "agent.json").exists(), "the agent's start")
     assert stopped.running
 

@@ -99,7 +99,7 @@ def test_another_key_stays_outside_and_both_say_so(agent: RealAgent, tmp_path: P
     folder = tmp_path / "stranger"
     done = meshcron("up", "--data-dir", folder, *LOOPBACK, "--join", gate, MESHCRON_KEY=new_key().text)
     assert done.returncode == 1
-    assert f"the gate at {gate} does not accept this key; it may belong to another cluster" in done.stderr
+    assert f"the agent at {gate} does not accept this cluster key; it may belong to another cluster" in done.stderr
     assert done.stderr.splitlines()[-1].startswith("meshcron: --join: the agent there does not accept the key from")
     assert "ready at" not in done.stdout
     assert refused(agent, "gate", "handshake") >= before + 3

@@ -75,10 +75,10 @@ def refused_unchanged(agent: RealAgent, *flags: str | Path, **variables: str) ->
 KEY_FILES = {
     "empty": (b"\n", "the cluster key is empty"),
     "something else": (b"correct horse battery staple", 'does not begin with "mk1-"'),
-    "too short": (b"mk1-abcdefgh", 'has 8 letters after "mk1-", not 56'),
+    "too short": (b"mk1-abcdefgh", 'has 8 characters after "mk1-", not 56'),
     "a wrong letter": (b"mk1-" + b"1" * 56, "has a character other than a-z and 2-7"),
     "mistyped": (KEY[:-1].encode() + (b"b" if KEY[-1] == "a" else b"a"), "is mistyped"),
-    "guessable": (guessable(), "follows a pattern anyone may guess"),
+    "guessable": (guessable(), "follows a guessable pattern"),
     "saved as UTF-16": (KEY.encode("utf-16"), "is saved as UTF-16; save it as UTF-8"),
     "not text": (b"\xc3\x28k", "is not UTF-8 at byte 0"),
 }
@@ -210,7 +210,7 @@ def test_a_directory_that_cannot_be_written(stopped: RealAgent) -> None:
     with read_only(stopped.folder):
         line = refused_unchanged(stopped)
     assert line.startswith(f"the data directory cannot be used: {stopped.folder}")
-    assert line.endswith("make it writable for this user, or choose another folder with --data-dir")
+    assert line.endswith("make it writable for this user, or choose another directory with --data-dir")
 
 
 def spoil(file: Path, data: bytes | None) -> bytes:
@@ -250,10 +250,10 @@ def test_files_of_a_newer_version(agent: RealAgent) -> None:
 
 
 MISSING = {
-    "database": "missing, though the agent has started before",
-    "database-wal": "missing or empty; it held at least",
+    "database": "missing, although the agent has started before",
+    "database-wal": "missing or empty; it had at least",
     "database.sums": "missing",
-    "hard_state": "missing, though the agent has started before",
+    "hard_state": "missing, although the agent has started before",
 }
 
 
@@ -280,5 +280,5 @@ def test_a_garbled_identity(stopped: RealAgent) -> None:
         spoil(file, data)
         line = refused_unchanged(stopped)
         file.write_bytes(whole)
-        assert line.startswith(f"{file} is garbled")
+        assert line.startswith(f"{file} is corrupt")
         assert "Restore it from a backup" in line

@@ -59,7 +59,7 @@ def test_an_agent_reads_a_file_in_a_child_process(agent, tmp_path):
     ("limit", "value", "text", "why"),
     [
         ("CPU_SECONDS_MAX", 1, ENDLESS, "more than 1 s of processor time"),
-        ("WALL_SECONDS_MAX", 0.2, ENDLESS, "not read within 0.2 s"),
+        ("WALL_SECONDS_MAX", 0.2, ENDLESS, "timed out after 0.2 s"),
         ("MEMORY_BYTES_MAX", 64 << 20, ics("DTSTART:20000101T000000 RRULE:FREQ=SECONDLY"), "64 MiB of memory"),
     ],
     ids=["processor", "wall", "memory"],

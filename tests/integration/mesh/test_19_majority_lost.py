@@ -54,7 +54,7 @@ def test_19_the_majority_is_lost_for_good(folder: Path) -> None:
         left.kill()
         code, said = recover(left, cluster)
         assert code == 1, said
-        assert "start this agent" in said or "holds a newer log" in said
+        assert "start this agent" in said or "has a newer log" in said
         old_id = node_id(found)
         gone.kill()
         shutil.rmtree(gone.folder)

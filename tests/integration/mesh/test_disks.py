@@ -138,7 +138,7 @@ def test_a_damaged_voter_is_refused_where_nobody_says_that_others_lead(cluster: 
     for _ in range(2):
         line = refusal(hurt.folder, "--key-file", cluster.key_file)
         assert line.startswith(f"{file}: ")
-        assert "`meshcron recover --salvage` sets the damaged files aside" in line
+        assert "`meshcron recover --salvage` quarantines the damaged files" in line
         assert "No member reports another leader, so this agent cannot rejoin by itself" in line
         assert contents(hurt.folder) == before
         if not beside.running:

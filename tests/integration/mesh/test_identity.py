@@ -84,7 +84,7 @@ def test_21_a_wiped_disk(cluster: RealCluster) -> None:
     wiped.spawn(*same_place)
     assert wiped.process is not None
     assert wiped.process.wait(30) == 1, wiped.log
-    assert "hard_state: missing, though the agent has started before" in wiped.log.strip().splitlines()[-1]
+    assert "hard_state: missing, although the agent has started before" in wiped.log.strip().splitlines()[-1]
     assert contents(wiped.folder) == before
     shutil.rmtree(wiped.folder)
     wiped.spawn(*same_place)

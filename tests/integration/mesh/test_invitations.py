@@ -192,7 +192,7 @@ def test_a_machine_joins_and_its_gate_leads_the_next_one_to_the_leader(inviter: 
     join = ("join", line, "--data-dir", other.folder, "--name", other.folder.name)
     assert "stop it first" in meshcron(*join).stderr
     other.stop()
-    with pytest.raises(StartRefused, match="MESHCRON_KEY holds the key of another cluster"):
+    with pytest.raises(StartRefused, match="MESHCRON_KEY contains the key of another cluster"):
         accept(other, parse_code(line), MESHCRON_KEY=own_key.text)
     assert json.loads(meshcron(*join, "--json").stdout) == {"name": other.folder.name, "member": False}
     assert [read_key(file) for file in other.folder.glob("set-aside-*/cluster.key")] == [own_key]

@@ -246,7 +246,7 @@ async def test_without_descriptors_it_dials_later(monkeypatch: pytest.MonkeyPatc
             await until(lambda: not fails)
             assert len(a.transport._context._sockets) == open_before
             await until(lambda: linked(a, b))
-        assert [line["event"] for line in lines if "dial" in line["event"]] == ["cannot connect to a peer"]
+        assert [line["event"] for line in lines if "connect" in line["event"]] == ["cannot connect to a peer"]
 
 
 async def test_what_zeromq_refuses_is_dropped(monkeypatch: pytest.MonkeyPatch) -> None:

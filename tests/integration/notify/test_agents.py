@@ -85,8 +85,8 @@ def test_a_failure_and_its_recovery_are_told_once(cluster: RealCluster, box: Mai
     hook.wait(requests + 2)
     cluster.leader.call("POST", "/v1/jobs/backup/run?wait=20")  # a message about this one would be a third
     failed, recovered = box.mails[mails:]
-    assert (failed["Subject"], recovered["Subject"]) == ("backup failed on three", "backup runs well again")
-    assert "Why: exit code 11\n" in failed.get_content()
+    assert (failed["Subject"], recovered["Subject"]) == ("backup failed on three", "backup recovered")
+    assert "Reason: exit code 11\n" in failed.get_content()
     assert "  no space left\n" in failed.get_content()
     bodies = [json.loads(request.body) for request in hook.requests[requests:]]
     assert [body["notices"][0]["occasion"] for body in bodies] == ["failure", "recovery"]
@@ -126,7 +126,7 @@ def test_a_failure_is_told_although_the_leader_dies(cluster: RealCluster, box: M
     old.call("POST", "/v1/jobs/late/run?wait=20")
     wait_for(lambda: "451 try again later" in told_of(old, "night"), "the first try")
     status = meshcron("status", "--data-dir", old.folder)
-    assert "nothing reaches the receiver 'night'" in status.stdout + status.stderr
+    assert "cannot deliver notifications to 'night'" in status.stdout + status.stderr
     old.kill()
     del box.refuses[NIGHT]
     box.wait(mails + 1)

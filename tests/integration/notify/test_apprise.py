@@ -23,7 +23,7 @@ def test_apprise_sends_to_a_service() -> None:
         assert send(Receiver(kind="apprise", to=hook.url.replace("http", "json", 1))) == ""
     body = json.loads(hook.requests[0].body)
     assert (body["title"], body["type"]) == ("backup failed on db1", "failure")
-    assert "Why: exit code 2" in body["message"]
+    assert "Reason: exit code 2" in body["message"]
 
 
 def test_each_failure_names_its_cause() -> None:

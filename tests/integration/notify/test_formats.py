@@ -81,7 +81,7 @@ def test_output_mentions_nobody() -> None:
 def test_ntfy_gets_plain_text_and_a_title() -> None:
     """At a topic's URL, ntfy would show JSON as it is."""
     request = request_for("ntfy")
-    assert request.body.decode().startswith("backup failed on db1.\nWhy: exit code 2\n")
+    assert request.body.decode().startswith("backup failed on db1.\nReason: exit code 2\n")
     assert parse_qs(urlsplit(request.path).query) == {"chat_id": ["1"], "title": ["backup failed on db1"]}
 
 

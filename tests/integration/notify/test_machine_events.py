@@ -23,7 +23,7 @@ RESTORED = replace(UP, reason=QUORUM_RESTORED, offline=("db2",))
 @pytest.mark.parametrize(
     ("notice", "text"),
     [
-        (DOWN, "db1 is down.\nNo contact since: Tue 1 Jan, 00:00 UTC\nAffected jobs: backup, sync and 3 more\n"),
+        (DOWN, "db1 is offline.\nNo contact since: Tue 1 Jan, 00:00 UTC\nAffected jobs: backup, sync and 3 more\n"),
         (UP, "db1 is back online.\nWhen: Tue 1 Jan, 00:07 UTC, after 7 min\nAffected jobs: none\n"),
         (
             RESTORED,
@@ -53,7 +53,7 @@ def test_a_webhook_gets_the_jobs_as_a_list() -> None:
     with Hook() as hook:
         assert send(Receiver(kind="webhook", to=hook.url), notices=(DOWN, replace(DOWN, agent="db2"), FAILED)) == ""
     body = json.loads(hook.requests[0].body)
-    assert body["title"] == "2 machines are down, backup failed on db1"
+    assert body["title"] == "2 machines are offline, backup failed on db1"
     found = [body["notices"][0][key] for key in ("occasion", "agent", "job", "jobs", "job_count", "offline")]
     assert found == ["machine_down", "db1", "", ["backup", "sync"], 5, []]
 
@@ -63,7 +63,7 @@ def test_a_template() -> None:
     with Hook() as hook:
         assert send(Receiver(kind="webhook", to=hook.url, template=template), notices=(DOWN,)) == ""
     assert json.loads(hook.requests[0].body) == {
-        "a": "machine_down|db1|backup, sync|db1 is down|http://one.lan:8080/ui/agents"
+        "a": "machine_down|db1|backup, sync|db1 is offline|http://one.lan:8080/ui/agents"
     }
 
 
@@ -75,7 +75,7 @@ def test_each_chat_format_within_its_limit(name: str) -> None:
         assert (send(receiver, notices=(NO_QUORUM,)), send(receiver, notices=(*many, UP))) == ("", "")
     first, second = (unquote_plus(one.path) + one.body.decode() for one in hook.requests)
     assert "web1 cannot reach db1, db2." in first
-    assert "40 machines are down, db1 is back online" in second
+    assert "40 machines are offline, db1 is back online" in second
 
 
 @pytest.mark.slow

@@ -37,7 +37,7 @@ def test_a_failure_arrives_as_a_mail_that_a_phone_shows() -> None:
     assert mail.get_content_type() == "text/plain"
     assert mail.get_content() == (
         "backup failed on db1.\n"
-        "Why: exit code 2\n"
+        "Reason: exit code 2\n"
         "When: Tue 1 Jan, 00:00 UTC, for 1 min 20 s\n"
         "Last success: Mon 31 Dec, 00:00 UTC.\n"
         "\n"
@@ -140,7 +140,7 @@ def test_a_password_travels_only_in_tls(
         monkeypatch.setenv("SSL_CERT_FILE", str(made))
         assert send(receiver) == ""
         said = send(by(plain, server=f"smtp://ops@web1.lan:{plain.port}", password=password))
-    assert said == f"web1.lan:{plain.port} offers no TLS, so others could read the password on its way"
+    assert said == f"web1.lan:{plain.port} offers no TLS, so the password would be sent unencrypted"
     assert (len(box.mails), len(plain.mails)) == (1, 0)
 
 
@@ -148,7 +148,8 @@ def test_each_failure_names_its_cause() -> None:
     """No server, nobody there, no name."""
     port = free_port()
     assert (
-        send(Receiver(kind="mail", to=OPS, server=f"127.0.0.1:{port}")) == f"no mail server answers at 127.0.0.1:{port}"
+        send(Receiver(kind="mail", to=OPS, server=f"127.0.0.1:{port}"))
+        == f"no mail server is listening at 127.0.0.1:{port}"
     )
     with Mailbox() as box:
         box.refuses[OPS] = "550 no such user"

@@ -102,7 +102,7 @@ def test_sendmail_is_enough(programs: Path) -> None:
 def test_a_machine_without_mail_names_the_remedies(programs: Path) -> None:
     """A server that the user has named is never replaced by sendmail."""
     named = f"127.0.0.1:{free_port()}"
-    assert send(Receiver(kind="mail", to=OPS, server=named)) == f"no mail server answers at {named}"
+    assert send(Receiver(kind="mail", to=OPS, server=named)) == f"no mail server is listening at {named}"
     (programs / "sendmail").unlink()
     error = send(Receiver(kind="mail", to=OPS))
     assert error.endswith(", and there is no sendmail program; install one, or name a mail server with --server")

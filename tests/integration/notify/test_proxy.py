@@ -54,7 +54,7 @@ def test_https_uses_a_tunnel(proxy: str, monkeypatch: pytest.MonkeyPatch, tmp_pa
     with Hook(tls=tls) as hook:
         monkeypatch.setenv("https_proxy", f"http://me:wrong@{proxy}")
         result = attempt(to(hook.url))
-        assert result.error.startswith(f"the proxy {proxy} answered 40")
+        assert result.error.startswith(f"the proxy {proxy} returned 40")
         assert ("wrong" in result.error, result.is_final) == (False, False)
         monkeypatch.setenv("https_proxy", f"http://me:right@{proxy}")
         assert "is not valid: self-signed certificate" in send(to(hook.url))

@@ -31,7 +31,7 @@ def test_an_error_response_is_quoted_without_secrets(echo: Callable[[Request], s
     with Hook(lambda request: (404, {}, f"Cannot POST {echo(request)}".encode())) as hook:
         url = hook.url.replace("//", "//me:qqpw@") + "/hook/qq7-long-token-qq8?key=qq%2B9&id=qq1"
         error = send(Receiver(kind="webhook", to=url, template='{"token": "qq-app-token", "text": "{title}"}'))
-    assert "answered 404 Not Found: Cannot POST " in error
+    assert "returned 404 Not Found: Cannot POST " in error
     assert "qq" not in error.lower()
     assert "bWU6cXFwdw" not in error
 

@@ -83,7 +83,7 @@ def test_a_ping_says_whether_it_is_good() -> None:
         assert send(check) == ""
         assert send(check, notices=(replace(FAILED, occasion="success"),)) == ""
     assert [got.path for got in hook.requests] == ["/uuid/fail?create=1", "/uuid?create=1"]
-    assert hook.requests[0].body.decode().startswith("backup failed on db1.\nWhy: exit code 2\n")
+    assert hook.requests[0].body.decode().startswith("backup failed on db1.\nReason: exit code 2\n")
 
 
 def test_45_a_webhook_does_not_lead_to_the_machine_itself() -> None:
@@ -125,7 +125,7 @@ def test_each_failure_names_its_cause_and_no_secret() -> None:
     with Hook(lambda request: (400, {}, b'{"message":\n "no such room"}')) as hook:
         place = hook.url.removeprefix("http://")
         assert send(to(f"http://me:secret@{place}/secret")) == (
-            f'{place} answered 400 Bad Request: {{"message": "no such room"}}'
+            f'{place} returned 400 Bad Request: {{"message": "no such room"}}'
         )
         assert hook.requests[0].headers["authorization"] == f"Basic {base64.b64encode(b'me:secret').decode()}"
         assert send(to(f"https://{place}/")).startswith(f"{place} does not speak TLS")
@@ -142,7 +142,7 @@ def test_a_sign_in_page_is_no_delivery(status: int) -> None:
     """The message is not repeated either: the server may have processed it before the redirect."""
     with Hook(lambda got: (status, {"Location": "/login"}, b"") if got.path == "/in" else (200, {}, b"")) as hook:
         result = attempt(to(f"{hook.url}/in"))
-    assert f"answered {status} with a redirect to another page" in result.error
+    assert f"returned {status} with a redirect to another page" in result.error
     assert (result.is_final, len(hook.requests)) == (True, 1)
 
 

@@ -197,7 +197,7 @@ def test_a_plan_says_what_remains_different(admin: Client, cluster: FakeCluster)
     assert [line["kind"] for line in answer] == ["setting", "job", "left"]
     said = "\n".join(answer[1]["remarks"])
     assert "cron ignores this file, because its last line does not end with a newline" in said
-    assert "does not obey CRON_TZ=Asia/Tokyo" in said
+    assert "ignores CRON_TZ=Asia/Tokyo" in said
     assert 'needs run_as = ["alice"]' in said
     assert not cluster.views
     other = admin("POST", "/v1/import?dry_run=true", {"crontab": text, "agent": "agent1", "cron": "cronie"}).json[

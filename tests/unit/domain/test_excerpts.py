@@ -45,7 +45,7 @@ ERRORS = [
     "level=error msg=stopped",
     "error: 0 rows were exported",
     "ERROR: cannot read the debug log",
-    "db:80 answered 500, and the job expects 200 to 299",
+    "db:80 returned 500, and the job expects 200 to 299",
 ]
 
 

@@ -391,7 +391,7 @@ def test_the_timer_wakes_the_core() -> None:
 
 
 DEFECT = AssertionError("follower becomes leader:\na defect")
-LINE = "a defect: AssertionError: follower becomes leader: a defect; the agent ends, jobs go on"
+LINE = "internal error: AssertionError: follower becomes leader: a defect; the agent exits, jobs keep running"
 
 
 def fail(*_: object) -> list[Effect]:

@@ -113,7 +113,7 @@ def test_what_a_member_waits_for_is_in_its_log(tmp_path: Path, monkeypatch: pyte
 def test_a_disk_that_does_not_answer_is_named(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """An agent alone waits for nothing else."""
     monkeypatch.setattr(readiness, "READY_SECONDS", 0.01)
-    with pytest.raises(StartRefused, match=rf"{tmp_path}: its disk did not answer within 0.01 s"):
+    with pytest.raises(StartRefused, match=rf"{tmp_path}: the disk did not respond within 0.01 s"):
         wait(tmp_path, stuck(alone=True), print, lambda: "no leader", local_token(tmp_path, NODE, 7))
 
 

@@ -143,7 +143,9 @@ def test_who_remembers_its_cluster_says_that_it_looks_for_that() -> None:
     lab.disk_answers = False
     lab.disk.write([MarkRow(7, 0, 3, CLUSTER)])
     why = standing(lab.start()).why_not_ready() or ""
-    assert why.startswith("this agent is looking for the cluster that it was a member of; if that is gone for good")
+    assert why.startswith(
+        "this agent is looking for the cluster that it was a member of; if that cluster is permanently gone"
+    )
 
 
 def test_members_tell_where_they_are_and_what_they_do() -> None:
@@ -359,7 +361,7 @@ def test_a_receiver_that_is_not_reached_is_a_warning() -> None:
     """Once, also if it has several addresses. It ends with the next message that arrives."""
     failed = Delivery(receiver="ops", said="it is down", at_wall_us=1)
     good = Delivery(receiver="chat", at_wall_us=1)
-    said = "nothing reaches the receiver 'ops': it is down. Try: meshcron notify test ops"
+    said = "cannot deliver notifications to 'ops': it is down. Try: meshcron notify test ops"
     assert list(unreached([good, failed, failed])) == [said]
     refused = Delivery(receiver="ops", said="400", at_wall_us=1, given_up=1)
     assert list(unreached([refused])) == ["the last notification to 'ops' failed: 400. Try: meshcron notify test ops"]

@@ -104,8 +104,8 @@ def test_switched_off_job_needs_nobody(admin: Browser, cluster: FakeCluster) -> 
 def test_overview_without_a_leader(admin: Browser, cluster: FakeCluster) -> None:
     """No agent leads: the headline says so, with the reason, and buttons that could do nothing are gone."""
     fail(cluster, "a")
-    cluster.leader, cluster.not_ready = "", "no majority of the voters: db1 not heard for 9 s"
-    assert "Nothing new starts. No majority of the voters: db1 not heard for 9 s." in words(page(admin, "/ui/"))
+    cluster.leader, cluster.not_ready = "", "no majority of the voters: no contact with db1 for 9 s"
+    assert "Nothing new starts. No majority of the voters: no contact with db1 for 9 s." in words(page(admin, "/ui/"))
     for path in ("/ui/", "/ui/jobs", "/ui/jobs/a", "/ui/agents"):
         assert "<button name=" not in page(admin, path)
 
@@ -241,8 +241,8 @@ def test_output_that_cannot_be_read(admin: Browser, cluster: FakeCluster) -> Non
     """The agent that runs it does not answer: the page says so, and shows the rest."""
     cluster.add_job("a")
     run = cluster.add_execution("a", Status.RUNNING)
-    cluster.unread = NoLeader("the agent that ran it cannot show its output at the moment")
-    assert "the agent that ran it cannot show its output" in words(page(admin, f"/ui/runs/{run.run_id}"))
+    cluster.unread = NoLeader("the machine of this run cannot serve its output at the moment")
+    assert "the machine of this run cannot serve its output" in words(page(admin, f"/ui/runs/{run.run_id}"))
 
 
 def test_long_output_shows_its_end(admin: Browser, cluster: FakeCluster) -> None:

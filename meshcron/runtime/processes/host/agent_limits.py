@@ -1,12 +1,13 @@
 """Raises the agent's open-file limit and CPU priority. Jobs keep the values that the agent was started with.
 
 Open files: the usual soft limit of 1024 protects programs that use select(2), which fails above it, and programs that
-close every descriptor up to the limit. A job may be such a program. The agent needs more: two for each process, one for
-each connection.
+close every descriptor up to the limit. A job may be such a program. The agent needs more: two for each process, and one
+for each connection.
 
-CPU time: a burst of jobs must not delay the agent's heartbeats. The kernel shares the processors first between sessions
+CPU time: a burst of jobs must not delay the agent's heartbeats. The kernel divides CPU time first between sessions
 (sched(7), autogroup), then between the threads of a session by their niceness. Each job has its own session, so a
-hundred jobs would leave the agent one percent. The agent raises both priorities if it may: as root, or with LimitNICE.
+hundred jobs would leave the agent one percent. The agent raises both priorities if it is permitted to: as root, or with
+LimitNICE.
 """
 
 from __future__ import annotations
@@ -18,10 +19,11 @@ from contextlib import suppress
 from pathlib import Path
 
 OPEN_FILES_WANTED = 65_536
-"""For the 10,000 processes that `slots` may allow, their outputs, and twice as many connections."""
+"""The agent's target limit on open files: enough for 10,000 job processes, their outputs, and twice as many
+connections."""
 
 STANDARD_FD_MAX = 2
-"""Standard error; see stdin(3)."""
+"""The highest standard file descriptor, that of standard error."""
 
 STEPS = 5
 """How far the agent's niceness is below that of its jobs. This gives it three times the CPU share of one job."""
@@ -33,7 +35,10 @@ _JOB_NICE = os.getpriority(os.PRIO_PROCESS, 0)
 
 
 def raise_limit(wanted: int = OPEN_FILES_WANTED) -> int:
-    """Raise this process's soft limit to `wanted` or as near as it may; returns what it was. Never lowers it."""
+    """Raise this process's soft limit on open files to `wanted`, or as far as permitted, and return the previous limit.
+
+    Never lowers it.
+    """
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     reachable = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
     if soft != resource.RLIM_INFINITY and soft < reachable:
@@ -52,28 +57,28 @@ def fill_standard() -> None:
 
 
 def share(parts: int, most: int) -> int:
-    """The number of free file descriptors divided by `parts`, at least 1 and at most `most`."""
+    """Return the number of free file descriptors divided by `parts`, clamped to the range 1 to `most`."""
     soft, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
     free = most * parts if soft == resource.RLIM_INFINITY else soft - len(os.listdir("/proc/self/fd"))  # noqa: PTH208 - names only
     return max(1, min(most, free // parts))
 
 
 def lowering(soft: int) -> str:
-    """The shell command that gives a job this soft limit."""
+    """Return the shell command that sets a job's soft limit on open files."""
     return f"ulimit -S -n {'unlimited' if soft == resource.RLIM_INFINITY else soft}; "
 
 
 def go_before_jobs() -> None:
     """Raise the CPU priority of all threads of the agent. Later threads inherit it."""
     nice = max(NICE_MIN, _JOB_NICE - STEPS)
-    with suppress(OSError):  # not allowed: the agent runs with what it has
+    with suppress(OSError):  # not permitted: keep the current priority
         for thread in os.listdir("/proc/self/task"):  # noqa: PTH208 - names only
             os.setpriority(os.PRIO_PROCESS, int(thread), nice)
-        if os.getsid(0) == os.getpid():  # a service; the session of a terminal is not the agent's
+        if os.getsid(0) == os.getpid():  # only for a service; a terminal's session is shared
             Path("/proc/self/autogroup").write_text(str(nice))
 
 
 def be_as_jobs() -> None:
-    """Give the calling thread, and the processes that it starts, the niceness of jobs."""
-    with suppress(OSError):  # somebody has reniced the agent; its jobs inherit that niceness
+    """Reset the niceness of the calling thread, and of the processes that it starts, to that of jobs."""
+    with suppress(OSError):  # the agent was reniced; its jobs inherit that niceness
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _JOB_NICE)

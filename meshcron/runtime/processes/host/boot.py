@@ -12,7 +12,7 @@ from meshcron.files import replace_whole
 from meshcron.runtime.processes.host.table import process_stat
 
 BOOT_FILE = "boot.json"
-"""A file in the data directory."""
+"""The file in the data directory that records the agent's first start in the current boot."""
 
 BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 """The kernel generates this id at each boot."""
@@ -21,7 +21,7 @@ log = structlog.get_logger("meshcron")
 
 
 class FirstStart(Struct, frozen=True):
-    """The first start of an agent since a boot, as the file keeps it."""
+    """The content of BOOT_FILE: the number of the agent's first start since a boot."""
 
     boot: str
     node_id: str
@@ -29,9 +29,9 @@ class FirstStart(Struct, frozen=True):
 
 
 def this_boot() -> str:
-    """The name of the present boot; "" where the kernel does not tell.
+    """Return an identifier of the current boot, or "" if the kernel provides none.
 
-    A container shares the boot id of its machine. It boots when its process 1 starts.
+    A container shares its host's boot ID, so the start time of process 1 is included.
     """
     try:
         boot_id = BOOT_ID.read_text(encoding="ascii").strip()
@@ -42,9 +42,9 @@ def this_boot() -> str:
 
 
 def first_start(folder: Path, node_id: str, start: int, boot: str) -> int:
-    """The number of the agent's first start in this boot. `start` is the number of its present start.
+    """Return the number of the agent's first start in this boot. `start` is the number of the current start.
 
-    The answer is durable. Where it cannot be kept, each start counts as the first one.
+    The result is saved durably. If it cannot be saved, each start counts as the first.
     """
     file = folder / BOOT_FILE
     try:

@@ -6,40 +6,43 @@ import os
 from pathlib import Path
 
 FULL_BYTES = 256 * 1024
-"""With less free space a disk counts as full: file systems need some blocks for themselves."""
+"""With less free space a disk counts as full, because file systems need some blocks for themselves."""
 
 LOW_BYTES = 16 * 1024 * 1024
-"""With less free space the operator is warned. An agent that has given back its reserve is below this mark."""
+"""With less free space the operator is warned. An agent that has released its reserve is below this threshold."""
 
 
 class DataDisk:
-    """The disk of a data directory. Nothing is cached, because a check takes only microseconds."""
+    """Checks the free space on the disk of a data directory.
+
+    Nothing is cached, because a check takes only microseconds.
+    """
 
     def __init__(self, folder: Path) -> None:
         self._folder = folder
 
     def is_full(self, uid: int | None = None) -> bool:
-        """Whether the disk is full for `uid` (default: this process). Other disk faults do not count as full."""
+        """Whether the disk is full for `uid` (default: this process). Other disk errors do not count as full."""
         try:
             return self._free_bytes(uid) < FULL_BYTES
         except OSError:
             return False
 
     def warning(self) -> str:
-        """A warning for the operator; "" while there is enough space."""
+        """Return a warning about low disk space or a disk error, or "" if there is enough space."""
         try:
             free = self._free_bytes(None)
         except OSError as error:
-            return f"the disk of {self._folder} does not answer ({error.strerror}): look at it"
+            return f"cannot access the disk of {self._folder} ({error.strerror}): check the disk"
         if free >= LOW_BYTES:
             return ""
         left = "full" if free < FULL_BYTES else f"almost full ({free / 2**20:.1f} MiB are free)"
         return f"the disk of {self._folder} is {left}: free some space"
 
     def _free_bytes(self, uid: int | None) -> int:
-        """The free bytes; 0 if no inode is left. Raises OSError.
+        """Return the free bytes available to `uid`, or 0 if no inode is left. Raises OSError.
 
-        Some file systems keep a part for root.
+        Some file systems reserve a part for root.
         """
         disk = os.statvfs(self._folder)
         as_root = (os.geteuid() if uid is None else uid) == 0

@@ -1,6 +1,6 @@
-"""Checks each second how much memory a job's processes use together. processes.py kills a job above its limit.
+"""Checks once per second how much memory a job's processes use together. processes.py kills a job above its limit.
 
-A limit on the address space (RLIMIT_AS) would not work. Go and Java reserve far more than they use, and the kernel
+A limit on the address space (RLIMIT_AS) would not work: Go and Java reserve far more than they use, and the kernel
 counts each process separately.
 """
 
@@ -25,7 +25,7 @@ _log = structlog.get_logger(__name__)
 
 
 class Limited(Struct, frozen=True):
-    """A running execution with a limit on its memory."""
+    """A running execution that has a memory limit."""
 
     execution_id: str
     quarry: Quarry
@@ -34,7 +34,7 @@ class Limited(Struct, frozen=True):
 
 
 class Excess(Struct, frozen=True):
-    """An execution that uses more memory than it may."""
+    """An execution that has exceeded its memory limit."""
 
     execution_id: str
     used_bytes: int
@@ -46,7 +46,10 @@ class Excess(Struct, frozen=True):
 
 
 class MemoryWatch:
-    """Checks the executions that `limited` returns, while there are any. Calls `exceeded` for each excess."""
+    """Periodically checks the executions that `limited` returns, while there are any.
+
+    Calls `exceeded` for each one above its limit.
+    """
 
     def __init__(self, limited: Callable[[], Sequence[Limited]], exceeded: Callable[[Excess], None]) -> None:
         self._limited = limited
@@ -55,7 +58,7 @@ class MemoryWatch:
         self._closed = False
 
     def begin(self, loop: AbstractEventLoop) -> None:
-        """Start the checks in a second, unless they already run."""
+        """Start the checks in a second, unless they are already running."""
         if self._timer is None:
             self._timer = loop.call_later(LOOK_SECONDS, self._look, loop)
 
@@ -79,7 +82,7 @@ class MemoryWatch:
                 for excess in found.result():
                     self._exceeded(excess)
 
-        # A thread: the kernel takes milliseconds to add up the pages of a large process.
+        # Use a thread, because the kernel takes milliseconds to add up the pages of a large process.
         try:
             loop.run_in_executor(None, excesses, limited).add_done_callback(looked)
         except RuntimeError as error:  # the limit on threads is reached
@@ -88,7 +91,7 @@ class MemoryWatch:
 
 
 def excesses(limited: Iterable[Limited]) -> list[Excess]:
-    """The executions that use too much at this moment. Raises OSError."""
+    """Return the executions that currently exceed their memory limit. Raises OSError."""
     table = Table.taken()
     found = []
     for one in limited:
@@ -99,10 +102,10 @@ def excesses(limited: Iterable[Limited]) -> list[Excess]:
 
 
 def memory_of(pids: Sequence[int], enough_bytes: int) -> int:
-    """The memory that these processes use together.
+    """Return the memory that these processes use together.
 
-    The sum of their resident sizes is cheap, but counts shared pages once for each process. The exact sum is computed
-    only if the rough one is above `enough_bytes`.
+    The sum of their resident sizes (RSS) is cheap, but counts shared pages once per process. The exact sum (PSS) is
+    computed only if the RSS sum exceeds `enough_bytes`.
     """
     rough_bytes = sum(map(_resident_bytes, pids))
     return rough_bytes if rough_bytes <= enough_bytes else sum(map(_share_bytes, pids))
@@ -116,7 +119,7 @@ def _resident_bytes(pid: int) -> int:
 
 
 def _share_bytes(pid: int) -> int:
-    """The resident size of a process, with its share of each shared page."""
+    """Return the proportional set size (PSS) of a process, which divides each shared page among its users."""
     try:
         lines = (PROC / str(pid) / "smaps_rollup").read_bytes().splitlines()
     except OSError:  # it belongs to another user, or the kernel is older than 4.14

@@ -1,6 +1,6 @@
 """Detects paths on network file systems.
 
-Access to such a path blocks while its server is down, possibly for ever. So the agent's loop never touches one.
+Access to such a path blocks while its server is down, possibly forever. So the event loop never accesses one.
 """
 
 from __future__ import annotations
@@ -19,13 +19,13 @@ KNOWN_SECONDS = 1.0
 """How long the list of mounts is cached, so that a burst of starts reads it once."""
 
 LINKS_MAX = 40
-"""The most symbolic links that the kernel follows in a path (path_resolution(7))."""
+"""The maximum number of symbolic links that the kernel follows in a path (path_resolution(7))."""
 
 _ESCAPED = re.compile(r"\\([0-7]{3})")
 
 
 class NetworkMounts:
-    """Decides whether a path is remote, without touching a remote path."""
+    """Decides whether a path is on a network file system, without accessing that file system."""
 
     def __init__(self, mounts: Path = MOUNTS) -> None:
         self._mounts = mounts
@@ -33,7 +33,7 @@ class NetworkMounts:
         self._known_until = 0.0
 
     def hold(self, path: str | Path) -> bool:
-        """Whether an absolute path, its symbolic links followed, leads to or through such a file system."""
+        """Whether resolving an absolute path, including its symbolic links, would access a network file system."""
         self._read_again()
         if not self._points:
             return False
@@ -63,7 +63,7 @@ class NetworkMounts:
             return
         try:
             types = mount_types(self._mounts)
-        except OSError:  # no descriptor left, or no /proc: keep the last known mounts
+        except OSError:  # out of descriptors, or no /proc: keep the last known mounts
             return
         self._known_until = now + KNOWN_SECONDS
         # Ignore a remote root file system: the agent itself is on it and cannot work without it.
@@ -81,10 +81,10 @@ def mount_types(mounts: Path = MOUNTS) -> dict[str, str]:
 
 
 def _link(path: Path) -> str:
-    """Where a symbolic link leads, "" for anything else."""
+    """Return the target of a symbolic link, or "" for any other path."""
     try:
         return str(path.readlink())
-    except (OSError, ValueError):  # no link, or nothing there; a NUL in it
+    except (OSError, ValueError):  # not a link, missing, or contains a NUL
         return ""
 
 

@@ -11,35 +11,38 @@ from meshcron.runtime.processes.host.table import children
 UNCLAIMED_SECONDS = 5.0
 """A zombie in the agent's own session is reaped after this time.
 
-Code that starts a process waits on its pidfd or in a thread, and so reaps it within one turn of the loop.
+Code that starts a process waits on its pidfd or in a thread, and so normally reaps it within one event loop iteration.
 """
 
 BEHIND_SECONDS = 1.0
-"""How often to scan for zombies that an unreaped child hides. A scan takes about 10 us per process of the machine."""
+"""How often to scan /proc while an unreaped child keeps waitid from reporting others.
+
+A scan takes about 10 us per process.
+"""
 
 
 class Reaper:
-    """Reaps the children that have ended.
+    """Reaps the agent's child processes that have exited.
 
     `ended(pid)` returns whether it has handled the child itself. If not, `unsure(pid)` returns whether the child may
-    still become known; then it is left for a later check.
+    belong to a start that is not reported yet; it is then left for a later check.
 
     Any other child outside the agent's session is an orphan; all descendants of jobs are outside it. A child in the
     agent's session is left to the code that waits for it, for UNCLAIMED_SECONDS. An unclaimed child comes from a script
-    that became the agent (`x & exec meshcron up`), or descends from such a process.
+    that exec'ed the agent (`x & exec meshcron up`), or descends from such a process.
     """
 
     def __init__(self, ended: Callable[[int], bool], unsure: Callable[[int], bool], now: Callable[[], float]) -> None:
-        """`now` counts seconds."""
+        """`now` returns monotonic seconds."""
         self._ended = ended
         self._unsure = unsure
         self._now = now
         self._alone: dict[tuple[int, int], float] = {}
-        """The zombies in the agent's own session: (pid, start) -> when first seen."""
+        """When each zombie in the agent's own session was first seen, by (pid, start time)."""
         self._behind_at = 0.0
 
     def look(self) -> bool:
-        """Reap. False when the agent has no children at all."""
+        """Reap the children that have exited. Returns False if the agent has no children at all."""
         while True:
             try:
                 found = os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG | os.WNOWAIT)

@@ -1,4 +1,5 @@
-"""System calls that some builds of Python omit, such as those of conda-forge and uv, which target an old glibc."""
+"""Wrappers for system calls that some Python builds omit, such as those of conda-forge and uv, which target an old
+glibc."""
 
 from __future__ import annotations
 
@@ -15,14 +16,14 @@ _libc = ctypes.CDLL(None, use_errno=True)
 
 
 def pidfd_open(pid: int) -> int:
-    """A close-on-exec descriptor of a process. Raises OSError."""
+    """Open a close-on-exec file descriptor that refers to a process. Raises OSError."""
     if hasattr(os, "pidfd_open"):
         return os.pidfd_open(pid)
     return _syscall(_PIDFD_OPEN, pid, 0)
 
 
 def pidfd_send_signal(pidfd: int, number: int) -> None:
-    """Signal the process of a descriptor. Raises OSError."""
+    """Send a signal to the process that a pidfd refers to. Raises OSError."""
     if hasattr(signal, "pidfd_send_signal"):
         signal.pidfd_send_signal(pidfd, number)
     else:
@@ -30,7 +31,7 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
 
 
 def memfd_create(name: str) -> int:
-    """A close-on-exec descriptor of an anonymous file in memory. Raises OSError."""
+    """Create an anonymous in-memory file, and return its close-on-exec descriptor. Raises OSError."""
     if hasattr(os, "memfd_create"):
         return os.memfd_create(name, _MFD_CLOEXEC)
     return _checked(_libc.memfd_create(os.fsencode(name), _MFD_CLOEXEC))

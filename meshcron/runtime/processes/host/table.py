@@ -1,7 +1,7 @@
 """Reads the process table from /proc, and finds the processes of an execution.
 
-Pids are reused, so a pid identifies a process only together with its start time. A trampoline is also identified by its
-arguments, which name the folder of its execution.
+PIDs are reused, so a PID identifies a process only together with its start time. A job's wrapper shell (the trampoline)
+is also identified by its arguments, which name the directory of its execution.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from meshcron.runtime.processes.host import syscalls
 PROC = Path("/proc")
 
 ENV_MARK = "MESHCRON_EXECUTION"
-"""The variable that identifies a job's process after it has left its session."""
+"""The environment variable that identifies a job's process after it has left its session."""
 
 _READ_BYTES = 4096
-"""Enough for any /proc/PID/stat."""
+"""A read size that is enough for any /proc/PID/stat."""
 
 
 class ProcessStat(Struct, frozen=True):
@@ -36,30 +36,30 @@ class ProcessStat(Struct, frozen=True):
 
 
 def parse_stat(data: bytes) -> ProcessStat:
-    """Read a line of /proc/PID/stat; the name in it may hold anything, brackets and spaces included."""
+    """Parse the content of /proc/PID/stat. The process name in it may contain parentheses and spaces."""
     pid, _, rest = data.partition(b" ")
     fields = rest[rest.rindex(b")") + 2 :].split()
     return ProcessStat(int(pid), fields[0].decode(), int(fields[1]), int(fields[3]), int(fields[19]))
 
 
 def process_stat(pid: int) -> ProcessStat | None:
-    """What the kernel says of a process; None when there is none (any more)."""
+    """Read /proc/PID/stat. Returns None if the process does not exist."""
     try:
         fd = os.open(f"/proc/{pid}/stat", os.O_RDONLY | os.O_CLOEXEC)
     except OSError:
         return None
     try:
         return parse_stat(os.read(fd, _READ_BYTES))
-    except OSError:  # it ended between the two calls
+    except OSError:  # it exited between the two calls
         return None
     finally:
         os.close(fd)
 
 
 def threads_of(uid: int) -> int:
-    """How many threads run as a user: the kernel compares this number with the limit on processes (RLIMIT_NPROC).
+    """Count the threads that run as a user, which is the number that the kernel compares with RLIMIT_NPROC.
 
-    Takes some 20 us for each process of the machine.
+    Takes about 20 us per process on the machine.
     """
     count, own = 0, b"\nUid:\t%d\t" % uid
     for pid in _pids():
@@ -75,13 +75,16 @@ def threads_of(uid: int) -> int:
 
 
 def children() -> list[ProcessStat]:
-    """The processes whose parent is this one, also those that have ended and were not waited for (state Z)."""
+    """Return this process's children, including zombies."""
     own = os.getpid()
     return [stat for stat in map(process_stat, _pids()) if stat and stat.parent == own]
 
 
 def signal_process(stat: ProcessStat, number: int) -> None:
-    """Signal exactly this process, even if pids are reused. Does nothing if it is gone or we may not signal it."""
+    """Signal exactly this process, even if its PID has been reused.
+
+    Does nothing if it is gone or permission is denied.
+    """
     try:
         pidfd = syscalls.pidfd_open(stat.pid)
     except OSError:
@@ -97,11 +100,11 @@ def signal_process(stat: ProcessStat, number: int) -> None:
 
 
 def is_trampoline(pid: int, folder: str) -> bool:
-    """Whether a process is the trampoline of the execution with this folder.
+    """Whether a process is the wrapper shell (trampoline) of the execution with this directory.
 
-    Its arguments name the folder, but any user could fake that. So its standard error must also be the folder's status
-    file, if the kernel lets us check. A process in the middle of its exec shows no arguments. On a busy machine this
-    lasts for milliseconds after the spawn returns (fs/exec.c releases the parent together with the old memory).
+    Its arguments name the directory, but any user could fake that. So its standard error must also be the directory's
+    status file, if the kernel lets us check. A process in the middle of its exec shows no arguments. On a busy machine
+    this lasts for milliseconds after the spawn returns (fs/exec.c releases the parent together with the old memory).
     """
     words = _words(pid)
     if any(words) and os.fsencode(folder) not in words:
@@ -115,7 +118,7 @@ def is_trampoline(pid: int, folder: str) -> bool:
 
 
 def hears_by_default(pid: int, number: int) -> bool:
-    """Whether a process would simply die of a signal: neither caught, ignored nor blocked. False when it is gone."""
+    """Whether a process neither catches, ignores nor blocks a signal. False if the process is gone."""
     try:
         lines = (PROC / str(pid) / "status").read_text(errors="replace").splitlines()
     except OSError:
@@ -128,13 +131,14 @@ class Quarry(Struct, frozen=True):
     """The criteria for finding the processes of an execution."""
 
     session: int
-    """The trampoline's pid; 0 once it is reaped, because another session may then reuse the number."""
+    """The session ID, which is the trampoline's PID. 0 once the trampoline is reaped, because the number may then be
+    reused."""
     start: int
     """The trampoline's start time. No older process belongs to the execution."""
     output: tuple[int, int]
-    """st_dev and st_ino of its output file."""
+    """The st_dev and st_ino of the execution's output file."""
     mark: bytes
-    """The environment entry that identifies the execution; empty = unknown."""
+    """The environment entry that identifies the execution, or empty if unknown."""
 
 
 class Table:
@@ -160,9 +164,9 @@ class Table:
         return pid in self._by_pid
 
     def trampolines(self, prefix: str) -> dict[str, int]:
-        """The pids of all trampolines whose folder begins with `prefix`, by folder.
+        """Return the PIDs of all trampolines whose execution directory begins with `prefix`, by directory.
 
-        A trampoline's child carries the same arguments between fork and exec, but leads no session.
+        A trampoline's child has the same arguments between fork and exec, but is not a session leader.
         """
         start = os.fsencode(prefix)
         leaders = (stat.pid for stat in self._by_pid.values() if stat.session == stat.pid)
@@ -170,24 +174,24 @@ class Table:
         return {folder: pid for folder, pid in named if is_trampoline(pid, folder)}
 
     def job(self, pid: int) -> int:
-        """The pid of the command under the trampoline `pid`; 0 until the trampoline has executed it."""
+        """Return the PID of the job's command under the trampoline `pid`, or 0 if it has not been exec'ed yet."""
         for child in self._by_parent[pid]:
             if _words(child.pid) != _words(pid):  # between fork and exec they are the same
                 return child.pid
         return 0
 
     def mark(self, pid: int) -> bytes:
-        """The ENV_MARK entry in the environment of the command under the trampoline `pid`."""
+        """Return the ENV_MARK entry from the environment of the command under the trampoline `pid`."""
         start = os.fsencode(f"{ENV_MARK}=")
         job = self.job(pid)
         return next((entry for entry in self._trace(job).environment if entry.startswith(start)), b"") if job else b""
 
     def family(self, quarry: Quarry, known: Iterable[ProcessStat] = ()) -> frozenset[ProcessStat]:
-        """Find the processes of an execution. `known` are those found earlier.
+        """Find all processes of an execution. `known` are those found earlier.
 
-        They are its session, descendants that left the session (setsid), and orphans that still write its output or
-        carry its mark. The agent, its session and process 1 are never included. An orphan that left the session, closed
-        the output and cleared its environment cannot be found.
+        They are the members of its session, descendants that left the session (setsid), and orphans that still write to
+        its output or have its ENV_MARK entry. The agent, its session and process 1 are never included. An orphan that
+        left the session, closed the output and cleared its environment cannot be found.
         """
         found = {stat for stat in known if self._by_pid.get(stat.pid, stat).start == stat.start}
         if quarry.session:
@@ -205,17 +209,18 @@ class Table:
         )
 
     def left_behind(self, session: int, start: int) -> frozenset[ProcessStat]:
-        """The processes of a session whose leader, started at `start`, is gone.
+        """Return the remaining processes of a session whose leader, started at `start`, has exited.
 
-        The kernel gives the leader's number to a new process only when the whole session is gone. So where a process
-        has that number, the session is another one. Session 0 is the kernel's.
+        The kernel reuses the leader's PID only when the whole session is gone. So if a process has that PID, the
+        session is a different one. Session 0 belongs to the kernel.
         """
         if session == 0 or session in self._by_pid:
             return frozenset()
         return frozenset(stat for stat in self._by_session[session] if stat.start >= start)
 
     def _orphans(self, quarry: Quarry) -> list[ProcessStat]:
-        """Possible orphans: the children of the agent, of process 1, or of a subreaper between them."""
+        """Return the candidates for orphans of an execution: the children of the agent, of process 1, or of a subreaper
+        between them."""
         heirs = {os.getpid(), 1}
         if trampoline := self._by_pid.get(quarry.session):
             heirs.add(trampoline.parent)
@@ -228,7 +233,7 @@ class Table:
 
 
 class _Trace(Struct, frozen=True):
-    """The signs that identify an orphan: the files that it writes to, and its environment."""
+    """The attributes that link an orphan to an execution: its standard output and error files, and its environment."""
 
     files: tuple[tuple[int, int], ...]
     environment: frozenset[bytes]
@@ -258,7 +263,8 @@ def _words(pid: int) -> list[bytes]:
 
 
 def _folders(pid: int) -> list[bytes]:
-    """Candidates for a trampoline's folder: its arguments, or during its exec the folder of its status file."""
+    """Return the candidates for a trampoline's directory: its arguments or, during its exec, the directory of its
+    status file."""
     words = _words(pid)
     if any(words):
         return words

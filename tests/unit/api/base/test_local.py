@@ -207,7 +207,7 @@ def test_an_answer_that_breaks_off_is_none(both: Both, cluster: FakeCluster) -> 
     async def broken() -> ForwardedResponse | None:
         asked = asyncio.ensure_future(ask_inside(both.api, "GET", f"{OUTPUT}?follow=true", ADMIN, b"", most=MOST))
         await looked(cluster, 1)
-        cluster.unread = NoLeader("the agent that ran it cannot show its output at the moment; try again")
+        cluster.unread = NoLeader("the machine of this run cannot serve its output at the moment; try again")
         return await asked
 
     assert both.run(broken()) is None

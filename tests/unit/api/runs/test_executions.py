@@ -167,7 +167,7 @@ class AnotherAgent:
         if offset >= self.shows:
             if self.mute:
                 await asyncio.Event().wait()
-            raise NoLeader("the agent that ran it cannot show its output at the moment; try again")
+            raise NoLeader("the machine of this run cannot serve its output at the moment; try again")
         data = self.wrote[offset : offset + min(most, OUTPUT_BYTES_MAX)]
         return OutputChunk(data, offset + len(data), offset + len(data) == len(self.wrote))
 

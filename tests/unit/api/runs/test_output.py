@@ -137,7 +137,7 @@ def test_one_that_breaks_in_the_middle_looks_broken(
     fault, so there is no line of the log."""
     response = stream(admin, path(running, "?follow=true"))
     assert response.read1() == b"one\n"
-    cluster.unread = NoLeader("the agent that ran it cannot show its output at the moment; try again")
+    cluster.unread = NoLeader("the machine of this run cannot serve its output at the moment; try again")
     with pytest.raises(http.client.IncompleteRead):
         response.read()
     assert caplog.messages == []

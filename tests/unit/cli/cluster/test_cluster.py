@@ -68,13 +68,13 @@ def test_status_without_a_leader(cli: Any, agent: Any) -> None:
 
 def test_status_without_the_log_and_without_a_leader(cli: Any, agent: Any) -> None:
     """Nobody can judge the token: at once, with why there is no leader."""
-    for path, message in (("/ready", "no majority of the voters: two not heard for 9 s"), ("/v1/", "no leader")):
+    for path, message in (("/ready", "no majority of the voters: no contact with two for 9 s"), ("/v1/", "no leader")):
         error = {"code": "no_leader", "message": message, "hint": ""}
         reply = type("R", (), {"status": 503, "value": {"error": error}, "headers": {}})()
         agent.will_answer("GET", path, reply)
     result = cli("status")
     assert (result.exit_code, result.stdout) == (4, "")
-    assert result.stderr == "meshcron: not ready: no majority of the voters: two not heard for 9 s\n"
+    assert result.stderr == "meshcron: not ready: no majority of the voters: no contact with two for 9 s\n"
 
 
 def test_status_json_adds_readiness(cli: Any, agent: Any) -> None:

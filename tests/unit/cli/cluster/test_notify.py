@@ -61,13 +61,13 @@ def test_secrets_come_from_files(cli: Any, agent: Any, tmp_path: Path) -> None:
 
 def test_the_list_says_who_is_not_reached(cli: Any, agent: Any) -> None:
     """With the reason beside it."""
-    failed = {"at": "2030-01-01T00:00:00Z", "status": "failed", "error": "no mail server answers at localhost:25"}
+    failed = {"at": "2030-01-01T00:00:00Z", "status": "failed", "error": "no mail server is listening at localhost:25"}
     agent.will_answer(
         "GET", "/v1/notify", Reply(200, [receiver("ops", last=failed), receiver("own", to="", every_job=False)])
     )
     lines = cli("notify", "ls", "--utc").stdout.splitlines()
     assert lines[0].split() == ["NAME", "KIND", "TO", "TOLD", "OF", "STATE", "LAST"]
-    assert "failed: no mail server answers at localhost:25  2030-01-01 00:00:00" in lines[1]
+    assert "failed: no mail server is listening at localhost:25  2030-01-01 00:00:00" in lines[1]
     assert "the owner of each job  failure (only of jobs that name it)  -" in lines[2]
     agent.will_answer("GET", "/v1/notify", Reply(200, []))
     assert "meshcron notify add me me@example.org" in cli("notify", "ls").stderr

@@ -29,10 +29,10 @@ def test_several_notices_are_one_message() -> None:
         replace(FAILED, job="sync", count=3),
         timezone="Europe/Berlin",
     )
-    assert title == "2 jobs failed, mail runs well again"
+    assert title == "2 jobs failed, mail recovered"
     assert text == (
         "backup failed on db1.\n"
-        "Why: no space\n"
+        "Reason: no space\n"
         "When: Tue 1 Jan, 01:00 CET\n"
         "\n"
         "Last lines of its output:\n"
@@ -42,7 +42,7 @@ def test_several_notices_are_one_message() -> None:
         "\n"
         "Read more: meshcron output backup x1\n"
         "\n"
-        "mail runs well again.\n"
+        "mail recovered.\n"
         "When: Tue 1 Jan, 01:00 CET\n"
         "Read more: meshcron history mail\n"
         "\n"
@@ -58,7 +58,7 @@ def test_a_summary_names_what_did_not_go_well() -> None:
     day = Notice(
         occasion="digest", job="", at_wall_us=NOW_US, count=82, started_wall_us=NOW_US - DAY_US, finished_wall_us=NOW_US
     )
-    assert letter(day)[0] == "Summary: 82 runs, all went well"
+    assert letter(day)[0] == "Summary: 82 runs, all succeeded"
     failed = replace(day, job="backup", status="failed", count=3, reason="no space")
     title, text = letter(day, failed, replace(failed, job="sync", status="skipped", count=1, reason="agent down"))
     assert title == "Summary: 82 runs, 1 job failed"
@@ -78,10 +78,10 @@ def test_a_summary_names_what_did_not_go_well() -> None:
 @pytest.mark.parametrize(
     ("occasion", "status", "said"),
     [
-        ("failure", "timeout", "backup ran into its timeout on db1"),
+        ("failure", "timeout", "backup timed out on db1"),
         ("failure", "lost", "backup was lost on db1"),
         ("missed", "skipped", "backup did not run on db1"),
-        ("long", "running", "backup takes longer than usual on db1"),
+        ("long", "running", "backup is taking longer than usual on db1"),
     ],
 )
 def test_the_headline_says_what_happened(occasion: EventType, status: str, said: str) -> None:
@@ -134,4 +134,4 @@ def test_the_error_line_is_named_even_if_the_output_is_shortened(count, bytes_ma
     output = "tar: write: No space left on device\n" + "copied a file\n" * 100
     notices = (replace(FAILED, reason="killed by signal 9", output_tail=output),) * count
     text = Words(lambda: "").letter(Message(id="m", receiver="ops", notices=notices), "", bytes_max).text
-    assert "Why: killed by signal 9 (out of memory?)\nError: tar: write: No space left on device\n" in text
+    assert "Reason: killed by signal 9 (out of memory?)\nError: tar: write: No space left on device\n" in text

@@ -79,7 +79,7 @@ def test_an_api_that_does_not_answer_is_not_waited_for(monkeypatch: pytest.Monke
     monkeypatch.setattr(forwarding, "REQUEST_SECONDS", 0.01)
     told = answer(OwnApi(None, mute=True))
     assert (told.status, told.headers["Retry-After"]) == (503, "1")
-    assert b"did not answer" in told.body
+    assert b"timed out" in told.body
     assert b"outcome_unknown" in told.body
 
 
@@ -87,7 +87,7 @@ def test_more_than_a_call_carries_is_refused() -> None:
     """With a reason, instead of silence."""
     told = answer(OwnApi(None))
     assert told.status == 503
-    assert b"more than fits" in told.body
+    assert b"too large to forward" in told.body
     assert b"outcome_unknown" in told.body
 
 
@@ -291,7 +291,7 @@ def test_an_old_leader_gets_no_field_that_it_would_drop() -> None:
     def put(body: bytes) -> ForwardedResponse | None:
         return virtual_time.run(others.ask("old", "POST", "/v1/jobs", {}, body))
 
-    with pytest.raises(Conflict, match=r"web1 leads.*upgrade web1") as refused:
+    with pytest.raises(Conflict, match=r"the leader .web1. .*upgrade web1") as refused:
         put(b'{"name": "a", "parameters": ["LEVEL"]}')
     assert (refused.value.field, asks.asked) == ("parameters", 0)
     assert put(b'{"name": "a", "parameters": null}') == ForwardedResponse(201, {}, b"")

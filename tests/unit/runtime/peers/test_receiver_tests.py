@@ -57,9 +57,9 @@ def test_each_voter_sends_a_message_of_its_own() -> None:
     others = Others()
     found = virtual_time.run(others.trials(MESSAGE, RECEIVER))
     assert [(one.agent, one.said) for one in found] == [
-        ("down", "this agent is down"),
+        ("down", "this machine is offline"),
         ("one", ""),
-        ("three", "this agent did not answer"),
+        ("three", "this machine did not respond"),
         ("two", ""),
     ]
     assert sorted(others.sent) == [("m-one-node", "one"), ("m-two-node", "two")]
@@ -78,7 +78,7 @@ def test_a_silent_receiver_is_not_waited_for(monkeypatch: pytest.MonkeyPatch) ->
 
     monkeypatch.setattr(receiver_tests, "SECONDS_MAX", 0.01)
     found = {one.agent: one.said for one in virtual_time.run(story(Others()))}
-    assert found["one"] == found["two"] == "the receiver did not take the message within 0.01 s"
+    assert found["one"] == found["two"] == "the delivery timed out after 0.01 s"
 
 
 def test_a_worker_commands_no_messages() -> None:

@@ -97,7 +97,7 @@ def test_an_agent_that_ends_answers_nothing(method: str, error: type[Exception])
         await asyncio.sleep(0)
         assert not asking.done()
         pair.a.gone("b")
-        with pytest.raises(error, match="has ended"):
+        with pytest.raises(error, match="its agent has exited"):
             await asking
         await pair.tasks.close()
 
@@ -271,7 +271,7 @@ def test_a_new_leader_ends_the_wait_for_the_old_one(method: str) -> None:
         if method == "GET":
             assert await plain is None
         else:
-            with pytest.raises(OutcomeUnknown, match="no longer leads"):
+            with pytest.raises(OutcomeUnknown, match="no longer the leader"):
                 await plain
         assert not output.done()
         pair.a.gone("b")
@@ -324,7 +324,7 @@ def test_an_answer_without_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> N
 
     async def story() -> None:
         pair = Pair()
-        with pytest.raises(NoLeader, match="an answer of more than"):
+        with pytest.raises(NoLeader, match="its response exceeds"):
             await pair.ask("GET")
         await pair.tasks.close()
 
@@ -351,7 +351,7 @@ def test_a_write_to_an_agent_not_heard_yet_is_sent_once() -> None:
     async def story() -> None:
         pair = Pair()
         pair.cut = True
-        with pytest.raises(OutcomeUnknown, match="did not answer"):
+        with pytest.raises(OutcomeUnknown, match=r"no response from the leader \(b\): timed out after 6 s"):
             await pair.a.ask("b", "POST", "/", {})
         assert len(pair.sent) == 1
         await pair.tasks.close()

@@ -110,7 +110,7 @@ def test_killed_between_any_two_steps_it_is_finished_by_the_next_start(tmp_path:
             check_set_aside(folder, node_id)
             break
         assert quarantine.is_begun(folder)
-        with pytest.raises(StartRefused, match="being set aside"):
+        with pytest.raises(StartRefused, match="being quarantined"):
             commands.salvage(folder)
         quarantine.finish(folder)
         check_set_aside(folder, node_id)

@@ -59,10 +59,10 @@ def test_with_a_minority_that_knows_no_more_it_may(answers: list[GateMessage]) -
 @pytest.mark.parametrize(
     ("answers", "why"),
     [
-        ([told("b", (4, 121))], r"agent-b holds a newer log \(entry 121, here 120\): stop it and run .* there"),
-        ([told("b", (5, 7))], "agent-b holds a newer log"),
-        ([told("b", leader="c")], "agent-b says that agent-c leads: .*systemctl start"),
-        ([told("b"), told("c")], "3 of 5 voters are there, .*systemctl start"),
+        ([told("b", (4, 121))], r"agent-b has a newer log \(entry 121, here 120\): stop it and run .* there"),
+        ([told("b", (5, 7))], "agent-b has a newer log"),
+        ([told("b", leader="c")], "agent-b says that agent-c is the leader: .*systemctl start"),
+        ([told("b"), told("c")], "3 of 5 voters are available, .*systemctl start"),
         (
             [told("b", generation=next_generation(0, "b"))],
             r"agent-b says .* recovered \(generation 1\): .*systemctl start",
@@ -74,7 +74,7 @@ def test_it_is_refused_while_others_can_go_on_or_know_more(answers: list[GateMes
     """Each with its remedy."""
     with pytest.raises(AssertionError, match=why):
         assert not why_not(OURS, answers)
-    assert why_not(replace(OURS, cluster=""), []).startswith("this agent holds no copy")
+    assert why_not(replace(OURS, cluster=""), []).startswith("this agent is not a replica")
     assert why_not(replace(OURS, voters=frozenset({"a"})), []).startswith("this agent is the only voter")
 
 

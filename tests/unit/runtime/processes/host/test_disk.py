@@ -48,4 +48,4 @@ def test_a_disk_that_fails_is_not_full(tmp_path: Path) -> None:
     """Its fault is another one, and the operator hears of it."""
     data = DataDisk(tmp_path / "missing")
     assert not data.is_full()
-    assert "does not answer (No such file or directory)" in data.warning()
+    assert "(No such file or directory): check the disk" in data.warning()
