@@ -17,7 +17,7 @@ from meshcron.core.catalog.state.idempotency import first_answer
 from meshcron.core.catalog.state.state import State, json_text
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain import commands
-from meshcron.domain.audit import KEY, VIA, Note, Record, key_of
+from meshcron.domain.audit import KEY, REPLACED_SINCE, VIA, Note, Record, key_of
 from meshcron.domain.model import SECOND_US, Job
 from meshcron.formats import entries
 from meshcron.formats.rows import Drop, MetaRow, Row
@@ -98,7 +98,8 @@ def record_of(committed: Committed, state: State) -> Record | None:
     old, new = stored.job if stored else None, entry.job if isinstance(entry, entries.JobPut) else None
     if old is None or new is None:
         return Record(committed.index, entry.note, old, new)
-    return Record(committed.index, entry.note, _unlike(old, new), _unlike(new, old)) if old != new else None
+    replaced = stored.revision if stored and state.protocol >= REPLACED_SINCE else 0
+    return Record(committed.index, entry.note, _unlike(old, new), _unlike(new, old), replaced) if old != new else None
 
 
 def _unlike(job: Job, other: Job) -> Job:

@@ -62,3 +62,14 @@ def test_a_large_job_keeps_small_changes():
     _, small, large = records(lab)
     assert (small.old.retries, small.new.retries, small.new.command) == (0, 2, "")
     assert (large.old, large.new, large.note.detail) == (None, None, "the values are too large to keep")
+
+
+def test_an_edit_names_the_revision_that_it_replaced():
+    """Only from protocol 4 on, which the field `umask` needs. Saving the same job again leaves a gap."""
+    lab = Lab().start()
+    put(lab)
+    put(lab, command="before protocol 4")
+    revisions = [put(lab, command=command, umask="022").view.revision for command in "abbc"]
+    _, old, _, second, last = records(lab)
+    assert old.replaced == 0
+    assert [(one.replaced, one.index) for one in (second, last)] == [tuple(revisions[:2]), tuple(revisions[2:])]
