@@ -7,9 +7,12 @@ from collections.abc import Mapping
 import msgspec
 from msgspec import Struct
 
-from meshcron.domain.model import Resource, ResourceKind
+from meshcron.domain.model import DAY_US, Resource, ResourceKind
 
 NAME = "last"
+
+BACKUP_AGE_US_MAX = 7 * DAY_US
+"""An older backup is a warning."""
 
 
 class LastBackup(Struct, frozen=True):

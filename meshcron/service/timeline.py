@@ -106,10 +106,19 @@ class RunSummary(Struct, frozen=True, kw_only=True):
         return next((part for part in reversed(self.parts) if part.status == self.status), self.parts[-1])
 
     @property
+    def last_attempts(self) -> list[Part]:
+        """The executions that decide its result."""
+        return decisive(self.parts, _attempt)
+
+    @property
+    def failed_machines(self) -> list[str]:
+        """The machines on which it failed, not counting attempts that were retried."""
+        return sorted({part.agent for part in self.last_attempts if part.status in FAILURES and part.agent})
+
+    @property
     def failed_on(self) -> str:
         """Where it failed: `on db1`, `on web2, not on web1`, `on all 3 machines`."""
-        parts = decisive(self.parts, _attempt)
-        bad = sorted({part.agent for part in parts if part.status in FAILURES and part.agent})
+        parts, bad = self.last_attempts, self.failed_machines
         good = [part.agent for part in parts if part.status == "success" and part.agent not in bad]
         if not bad:
             return ""

@@ -71,7 +71,7 @@ MENU = (
     MenuEntry(links.HOME, "Overview"),
     MenuEntry(links.page_url("jobs"), "Jobs"),
     MenuEntry(links.page_url("history"), "History"),
-    MenuEntry(links.page_url("agents"), "Agents"),
+    MenuEntry(links.page_url("machines"), "Machines"),
     MenuEntry(links.page_url("settings"), "Settings", "admin"),
 )
 """The menu of every page."""
@@ -144,6 +144,14 @@ class Page(Handler):
         if not hmac.compare_digest(given.get(FORM_KEY, "").encode(), self._form_key().encode()):
             raise Forbidden("this form belongs to another session. Try: go back, reload the page, send the form again")
         return given
+
+    def confirm(
+        self, question: str, effect: str, button: str, back: str, fields: Mapping[str, str], warning: str = ""
+    ) -> None:
+        """Asks before an action that cannot be undone. The button posts `fields` to this page; `back` is a URL."""
+        self.show_page(
+            "confirm.html", question, effect=effect, button=button, back=back, fields=fields, warning=warning
+        )
 
     def go(self, url: str) -> None:
         """Redirects after a POST. The browser continues with GET, so a reload does not send the form again."""
@@ -221,6 +229,11 @@ class Page(Handler):
         if told.headers.get("Content-Type", "").startswith("application/json"):
             raise Forbidden("the agent that leads does not have this page yet. Try: upgrade meshcron on all machines")
         super()._tell(told)
+
+
+def unknown_action() -> InvalidRequest:
+    """The error for a form whose field `do` names no button of the page."""
+    return InvalidRequest("do", "is not an action of this page", "reload the page")
 
 
 def part(template: str, times: text.Times, **facts: object) -> Markup:

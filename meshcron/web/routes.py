@@ -5,7 +5,6 @@ from __future__ import annotations
 from meshcron.api.base.router import Route
 from meshcron.web.page import HomeHandler, NoSuchPage
 from meshcron.web.pages import (
-    agents,
     audit,
     calendars,
     docs,
@@ -15,6 +14,8 @@ from meshcron.web.pages import (
     job,
     jobs,
     login,
+    machine,
+    machines,
     notify,
     overview,
     run,
@@ -32,7 +33,9 @@ ROUTES = (
     Route("/ui/import", import_jobs.ImportPage),
     Route("/ui/calendars", calendars.CalendarsPage),
     Route("/ui/history", history.HistoryPage),
-    Route("/ui/agents", agents.AgentsPage),
+    Route("/ui/machines", machines.MachinesPage),
+    Route("/ui/agents", machines.MachinesPage),  # notifications and older agents link here
+    Route("/ui/machines/{name}", machine.MachinePage),
     Route("/ui/settings", settings.SettingsPage),
     Route("/ui/audit", audit.AuditPage),
     Route("/ui/receivers/{name}", notify.ReceiverPage),

@@ -54,7 +54,8 @@ def test_run_watch_and_kill(page: Page, with_script: bool) -> None:
     if with_script:
         page.locator("#L20").wait_for(timeout=WAIT_MS)  # without a click or a reload
     page.get_by_role("button", name="Kill").click()
-    renewed(page, "It was killed")
+    page.get_by_role("button", name="Kill run").click()
+    renewed(page, "Killed ")
 
 
 @pytest.mark.parametrize("page", [True], ids=["script"], indirect=True)
@@ -93,11 +94,11 @@ def test_switch_off_and_on(page: Page) -> None:
     expect(off).to_have_text("Off 2")
     off.click()
     page.get_by_role("link", name="good").click()
-    page.get_by_role("button", name="Switch on").click()
-    expect(page.get_by_role("button", name="Switch off")).to_be_visible()
+    page.get_by_role("button", name="Enable").click()
+    expect(page.get_by_role("button", name="Disable")).to_be_visible()
     page.goto(re.sub("/ui/.*", "/ui/jobs/long", page.url))
-    page.get_by_role("button", name="Switch on").click()
-    expect(page.get_by_role("button", name="Switch off")).to_be_visible()
+    page.get_by_role("button", name="Enable").click()
+    expect(page.get_by_role("button", name="Disable")).to_be_visible()
 
 
 def test_make_a_job_and_change_it(page: Page, with_script: bool) -> None:
@@ -133,7 +134,7 @@ def test_make_a_job_and_change_it(page: Page, with_script: bool) -> None:
     expect(page.get_by_role("heading", level=1)).to_have_text(name)
     expect(page.locator("dl")).to_contain_text("30 5 * * *")
     page.get_by_role("link", name="Settings").click()
-    page.get_by_role("link", name="Show the changes").click()
+    page.get_by_role("link", name="View the audit log").click()
     expect(page.locator(".audit li", has_text=f"changed the job {name}")).to_contain_text("30 2 * * * → 30 5 * * *")
     expect(page.locator(".audit li", has_text="added the job bad")).to_contain_text("<script>alert(1)</script>")
 
@@ -185,14 +186,14 @@ def test_token_signs_somebody_in(page: Page, with_script: bool) -> None:
     """A token is made for a colleague, who signs in with it and sees what he may do."""
     page.get_by_role("link", name="Settings").click()
     name = "with-script" if with_script else "without-script"
-    page.get_by_label("For whom or what").fill(name)
+    page.get_by_label("Token name").fill(name)
     page.get_by_label("Role").select_option("operator")
-    page.get_by_role("button", name="Make a token").click()
+    page.get_by_role("button", name="Create token").click()
     secret = page.locator(".banner .type").inner_text()
     page.goto(re.sub("/ui/.*", "/ui/login", page.url))
     page.get_by_label("Or a token").fill(secret)
     page.get_by_role("button", name="Sign in").click()
-    expect(page.get_by_role("link", name="Agents")).to_be_visible()
+    expect(page.get_by_role("link", name="Machines")).to_be_visible()
     expect(page.get_by_role("link", name="Settings")).to_have_count(0)
 
 

@@ -10,11 +10,8 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.cluster.cluster import count_stranded, two_machines_warning
 from meshcron.cli.doctor.findings import Finding, counted, from_warnings, listed, without_own_name
 from meshcron.cli.doctor.network import others
+from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis
-from meshcron.domain.model import DAY_US
-
-BACKUP_AGE_US_MAX = 7 * DAY_US
-"""An older backup is a warning."""
 
 NTP_REMEDY = 'enable time synchronization on {}, for example with "timedatectl set-ntp true"'
 

@@ -1,16 +1,42 @@
-"""Reads the output of an execution, and finds out whether a run is complete."""
+"""Reads the output and the job definition of an execution, and finds out whether a run is complete."""
 
 from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 
-from meshcron.domain.model import Execution
+from msgspec.structs import replace
+
+from meshcron.domain.commands import JobView
+from meshcron.domain.model import Execution, Job
+from meshcron.pacing import paced
 from meshcron.service.forwarder import Forwarder
 from meshcron.service.service import Service
 from meshcron.service.sources import OutputChunk
 
 DISK_POLL_SECONDS = 0.02
 """The polling interval while waiting for the disk. A write takes milliseconds."""
+
+EDITS_MAX = 1000
+"""How many edits of a job are undone to find an earlier definition."""
+
+
+async def definition_of(service: Service, view: JobView, revision: int) -> Job | None:
+    """A job as it was at an earlier revision; None if that cannot be known.
+
+    Old revisions are not stored. This undoes the edits in the audit log, one by one. Each record names the revision
+    that it replaced, so a missing record cannot go unnoticed.
+    """
+    job, at = view.job, view.revision
+    async for _ in paced(range(EDITS_MAX)):
+        if at <= revision:
+            break
+        record = next(iter(service.audit(at + 1, 1)), None)
+        if not (record and record.index == at and record.replaced and record.old and record.new):
+            return None
+        old, new, at = record.old, record.new, record.replaced
+        changed = (name for name in job.__struct_fields__ if getattr(old, name) != getattr(new, name))
+        job = replace(job, **{name: getattr(old, name) for name in changed})
+    return job if at == revision else None
 
 
 async def read_output(

@@ -8,6 +8,7 @@ from typing import ClassVar
 from meshcron.api.cluster.audit import AuditEntry, search
 from meshcron.text.times import instant_us
 from meshcron.web.page import Page
+from meshcron.web.widgets.markup import Markup, tag
 
 COUNT = 50
 VALUE_CHARS_MAX = 300
@@ -17,6 +18,8 @@ VERBS = {
     "create": "added",
     "change": "changed",
     "delete": "removed",
+    "tag": "changed the tags of",
+    "use": "used",
     "run": "ran",
     "kill": "killed",
     "seen": "acknowledged a failure of",
@@ -33,28 +36,30 @@ class AuditPage(Page):
     HERE = "Settings"
 
     async def get(self) -> None:
-        """The newest changes."""
         found = await search(self.context.service, self.query, COUNT + 1)
         self.show_page(
             "audit.html",
-            "Who changed what",
-            changes=[(one, instant_us(one.at), what_was_done(one)) for one in found[:COUNT]],
+            "Audit log",
+            changes=[(one, instant_us(one.at), action_text(one)) for one in found[:COUNT]],
             before=found[COUNT - 1].id if len(found) > COUNT else 0,
             asked={key: self.query.text(key) or "" for key in ("name", "who")},
-            value=value_text,
+            value=value_html,
         )
 
 
-def what_was_done(change: AuditEntry) -> str:
+def action_text(change: AuditEntry) -> str:
     """The words between the user and the name of the object, such as `removed the token`."""
     kind, _, verb = change.action.partition(".")
-    nouns = {"cluster": "machines with" if change.name else "cluster", "secrets_key": "key of all secrets"}
+    cluster = "machines with" if change.name else "cluster"
+    nouns = {"cluster": cluster, "member": "machine", "secrets_key": "encryption key of the secrets"}
     if kind == "cluster_key":
         return "rotated the cluster key"
     return f"{VERBS.get(verb, verb)} the {nouns.get(kind, kind)}"
 
 
-def value_text(value: object) -> str:
-    """The value of a field, cut where it is long. The API has all of it."""
+def value_html(value: object) -> Markup:
+    """The value of a job's field, truncated if it is long. The API returns all of it."""
+    if value is None:
+        return tag("span", "default", class_="soft")
     text = value if isinstance(value, str) else json.dumps(value, ensure_ascii=False)
-    return text if len(text) <= VALUE_CHARS_MAX else text[:VALUE_CHARS_MAX] + "…"
+    return tag("code", text if len(text) <= VALUE_CHARS_MAX else text[:VALUE_CHARS_MAX] + "…")

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping, Sequence
+from datetime import date, timedelta
 from heapq import merge
 from itertools import count, groupby
 from types import MappingProxyType
@@ -12,133 +12,123 @@ from typing import ClassVar
 from msgspec import Struct
 
 from meshcron.api.schema import fields
-from meshcron.domain.model import Execution, Status
+from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, Execution, Status
 from meshcron.domain.results import FAILURES
-from meshcron.service.reads.counts import Counting
-from meshcron.service.timeline import PAST_US, RunSummary, Window, run_of
+from meshcron.errors import InvalidRequest
+from meshcron.pacing import paced
+from meshcron.service.job_cache import JobCache
+from meshcron.service.reads.counts import Count, Counting
+from meshcron.service.service import Service
+from meshcron.service.timeline import RunSummary, Window, run_of
 from meshcron.web.page import Page
-from meshcron.web.widgets import day
+from meshcron.web.widgets import links
+from meshcron.web.widgets.markup import Markup, tag
+from meshcron.web.widgets.pictures import label, rect, svg
+from meshcron.web.widgets.text import Times
 
 ROWS_MAX = 100
-LOOKED_MAX = 2000
-"""The most runs that are scanned for one page. Then the page ends with a link to the next page."""
+SCANNED_MAX = 2000
+"""The most runs that are scanned for one page. The page then ends with a link to the next one."""
 
 BATCH = 100
 """Executions read at once: about 1 ms."""
 
-SLICE = 50
-"""Runs looked at in one turn of the loop."""
+HALF_HOUR_US = 30 * MINUTE_US
+"""The time span of one bar."""
 
-GROUPS: MappingProxyType[str, tuple[str, frozenset[str]]] = MappingProxyType(
+CHART_HEIGHT = 64
+CHART_US_MAX = DAY_US + HOUR_US
+"""The longest period that gets a chart: a day on which daylight saving time ends."""
+
+RESULTS: MappingProxyType[str, tuple[str, frozenset[str]]] = MappingProxyType(
     {
         "": ("All", frozenset()),
         "failed": ("Failed", FAILURES),
         "skipped": ("Skipped", frozenset({"skipped"})),
         "killed": ("Killed", frozenset({"killed"})),
         "running": ("Running", frozenset({"running"})),
-        "ok": ("Ok", frozenset({"success"})),
+        "ok": ("OK", frozenset({"success"})),
     }
 )
-"""Filters by result: title, and the results of the runs that it lists.
+"""Filters by result: the label, and the results of the runs that it lists.
 
 "Skipped" also lists the skipped part of a run that ran on other machines, because no result reflects that part.
 """
 
 
-class Event(Struct, frozen=True):
-    """A run of the list."""
+class Filter(Struct, frozen=True, kw_only=True):
+    """Selects runs. A field at its default selects all."""
 
-    name: str
-    run: RunSummary
+    uid: int = 0
+    machine: str = ""
+    results: frozenset[str] = frozenset()
+    words: str = ""
+    since_us: int = 0
+    until_us: int = 0
+    """Both ends are included, and apply to the scheduled time."""
+    with_routine: bool = False
+    """Whether to list the successful runs of frequent jobs."""
 
 
 class Listed(Struct):
-    """One page of the list."""
+    """One page of runs."""
 
-    found: list[Event]
+    runs: list[tuple[str, RunSummary]]
+    """Each with the name of its job."""
     hidden: int = 0
     """Routine successes that were left out."""
     last_us: int = 0
-    """The tick of the last run, 0 where the history ends there."""
+    """The scheduled time of the last run; 0 if the history ends there."""
     at_last: int = 0
-    """How many runs of that tick were scanned. Thousands of jobs may share a tick."""
+    """How many runs with that time were scanned. Thousands of jobs may share it."""
 
 
-class HistoryPage(Page):
-    """`/ui/history?job=&agent=&status=&at=&q=&all=&before=&skip=`. `at` counts half hours since 1970. `before` and
-    `skip` say where a page goes on: at which tick, and after how many of its runs."""
+class RunSearch:
+    """Finds the runs that pass a filter, newest first."""
 
-    HERE: ClassVar = "History"
+    def __init__(self, service: Service, job_cache: JobCache, selected: Filter, now_us: int) -> None:
+        self._service = service
+        self._job_cache = job_cache
+        self._filter = selected
+        self._now_us = now_us
 
-    async def get(self) -> None:
-        """One page."""
-        query, times = self.query, self.times()
-        asked = {name: query.text(name) or "" for name in ("job", "agent", "q", "all")}
-        asked["status"] = fields.choice(*GROUPS)(query.text("status") or "", "status")
-        at = query.whole("at") or 0
-        listed = await self._listed(asked, at, times.now_us)
-        first_us = ((times.now_us - PAST_US) // day.HALF_HOUR_US + 1) * day.HALF_HOUR_US
-        counting = Counting(
-            self.context.service, self.context.job_cache.last_runs, Window(first_us, times.now_us), day.HALF_HOUR_US
-        )
-        self.show_page(
-            "history.html",
-            "History",
-            listed=listed,
-            groups=GROUPS,
-            asked={**asked, "at": at},
-            begin_us=at * day.HALF_HOUR_US,
-            agents=[member.name for member in self.context.service.members()],
-            axis=day.axis(times),
-            grid=day.grid(times),
-            counts=day.counts(await counting.count(), {**asked, "at": at}, times),
-        )
-
-    async def _listed(self, asked: dict[str, str], at: int, now_us: int) -> Listed:
-        """Looks through the history until the page is full."""
-        before_us, skip = self.query.whole("before") or 0, self.query.whole("skip") or 0
-        with_routine = any(asked[name] for name in ("job", "q", "status", "all")) or at > 0
-        listed, looked, words = Listed([], last_us=before_us), 0, asked["q"].casefold()
-        states = GROUPS[asked["status"]][1]
-        for number, group in enumerate(self._runs(self._filters(asked, at, before_us), states)):
-            if len(listed.found) >= ROWS_MAX or looked >= LOOKED_MAX:
+    async def page(self, rows: int, before_us: int = 0, skip: int = 0) -> Listed:
+        """Scans the history until the page is full. `before_us` and `skip` come from the previous page."""
+        listed, scanned = Listed([], last_us=before_us), 0
+        results, words = self._filter.results, self._filter.words.casefold()
+        async for group in paced(self._runs(before_us)):
+            if len(listed.runs) >= rows or scanned >= SCANNED_MAX:
                 return listed
-            if number % SLICE == 0:
-                await asyncio.sleep(0)  # the loop also schedules
             due_us = group[0].scheduled_wall_us
             listed.at_last = listed.at_last + 1 if due_us == listed.last_us else 1
             listed.last_us = due_us
             if due_us == before_us and listed.at_last <= skip:
                 continue
-            looked += 1
-            name = self.context.service.job_name(group[0].uid)
-            if not with_routine and self._is_routine(name, group):
+            scanned += 1
+            name = self._service.job_name(group[0].uid)
+            if not self._filter.with_routine and self._is_routine(name, group):
                 listed.hidden += 1
                 continue
-            is_partial = bool(states - {"skipped"})
-            whole = self.job_cache.whole_run(group, asked["agent"]) if is_partial else group
-            run = self.job_cache.mended(run_of(whole, now_us), name)
-            if (not states or run.status in states) and words in f"{name} {run.telling.last_line}".casefold():
-                listed.found.append(Event(name, run))
+            is_partial = bool(results - {"skipped"})
+            whole = self._job_cache.whole_run(group, self._filter.machine) if is_partial else group
+            run = self._job_cache.mended(run_of(whole, self._now_us), name)
+            if (not results or run.status in results) and words in f"{name} {run.telling.last_line}".casefold():
+                listed.runs.append((name, run))
         listed.last_us = 0
         return listed
 
-    def _filters(self, asked: dict[str, str], at: int, before_us: int) -> dict[str, object]:
-        """The filters for `service.history`. Raises UnknownJob."""
-        filters: dict[str, object] = {}
-        if asked["agent"]:
-            filters["agent"] = asked["agent"]
-        if asked["job"]:
-            filters["uid"] = self.context.service.job(fields.name(asked["job"], "job")).uid
-        if at:
-            filters |= {"since_wall_us": at * day.HALF_HOUR_US, "until_wall_us": (at + 1) * day.HALF_HOUR_US - 1}
-        if before_us:
-            filters["until_wall_us"] = before_us
-        return filters
-
-    def _runs(self, filters: dict[str, object], states: frozenset[str]) -> Iterator[list[Execution]]:
-        """Yields the executions of each run, newest tick first. Reads the history lazily."""
-        sources = [filters | {"status": Status(state)} for state in sorted(states)] or [filters]
+    def _runs(self, before_us: int) -> Iterator[list[Execution]]:
+        """Yields the executions of each run. Reads the history lazily."""
+        selected = self._filter
+        until_us = min(filter(None, (before_us, selected.until_us)), default=0)
+        given = {
+            "uid": selected.uid,
+            "agent": selected.machine,
+            "since_wall_us": selected.since_us,
+            "until_wall_us": until_us,
+        }
+        filters = {key: value for key, value in given.items() if value}
+        sources = [filters | {"status": Status(result)} for result in sorted(selected.results)] or [filters]
         executions = merge(*map(self._executions, sources), key=lambda one: -one.scheduled_wall_us)
         for _, tick in groupby(executions, key=lambda one: one.scheduled_wall_us):
             runs: dict[str, list[Execution]] = {}
@@ -146,15 +136,101 @@ class HistoryPage(Page):
                 runs.setdefault(one.run_id, []).append(one)
             yield from runs.values()
 
-    def _executions(self, filters: dict[str, object]) -> Iterator[Execution]:
+    def _executions(self, filters: Mapping[str, object]) -> Iterator[Execution]:
         for offset in count(0, BATCH):
-            batch = self.context.service.history(filters=filters, offset=offset, limit=BATCH)
+            batch = self._service.history(filters=filters, offset=offset, limit=BATCH)
             yield from batch
             if len(batch) < BATCH:
                 return
 
     def _is_routine(self, name: str, run: list[Execution]) -> bool:
         """Whether this is a successful run of a job that runs every few minutes."""
-        facts = self.context.service.job_attributes(name)
-        went_well = all(one.status is Status.SUCCESS for one in run)
-        return went_well and facts is not None and self.job_cache.is_frequent(facts.job)
+        attributes = self._service.job_attributes(name)
+        succeeded = all(one.status is Status.SUCCESS for one in run)
+        return succeeded and attributes is not None and self._job_cache.is_frequent(attributes.job)
+
+
+class HistoryPage(Page):
+    """`/ui/history?job=&agent=&status=&from=&to=&at=&q=&all=&before=&skip=`.
+
+    `from` and `to` are days in the agent's time zone. `at` selects a half hour, counted since 1970.
+    """
+
+    HERE: ClassVar = "History"
+
+    async def get(self) -> None:
+        service, query, times = self.context.service, self.query, self.times()
+        texts = {name: query.text(name) or "" for name in ("job", "agent", "q", "all", "from", "to")}
+        status, at = fields.choice(*RESULTS)(query.text("status") or "", "status"), query.whole("at") or 0
+        since_us = _midnight(texts["from"], "from", times)
+        end_us = _midnight(texts["to"], "to", times, days_later=1)
+        is_reversed = 0 < end_us <= since_us
+        selected = Filter(
+            uid=service.job(fields.name(texts["job"], "job")).uid if texts["job"] else 0,
+            machine=texts["agent"],
+            results=RESULTS[status][1],
+            words=texts["q"],
+            since_us=at * HALF_HOUR_US or since_us,
+            until_us=max(0, ((at + 1) * HALF_HOUR_US if at else end_us) - 1),
+            with_routine=bool(texts["job"] or texts["q"] or texts["all"] or status or at),
+        )
+        search = RunSearch(service, self.job_cache, selected, times.now_us)
+        asked = {**texts, "status": status, "at": at}
+        half_hour = f"{times.stamp(selected.since_us)}–{times.clock(selected.until_us + 1)}" if at else ""  # noqa: RUF001
+        self.show_page(
+            "history.html",
+            "History",
+            listed=await search.page(ROWS_MAX, query.whole("before") or 0, query.whole("skip") or 0),
+            offline_ids=service.offline(),
+            results=RESULTS,
+            asked=asked,
+            chips={key: value for key, value in {"job": texts["job"], "at": half_hour}.items() if value},
+            range_error="The range ends before it begins. Swap the two dates." if is_reversed else "",
+            machines=[member.name for member in service.members()],
+            chart=await self._chart(since_us, end_us, asked, times),
+            chart_period=times.date(since_us) if since_us else "last 24 hours",
+        )
+
+    async def _chart(self, since_us: int, end_us: int, asked: Mapping[str, object], times: Times) -> Markup:
+        """The chart of the selected day, or of the last 24 hours. A range of several days has none."""
+        if not since_us and not end_us:
+            end_us = (times.now_us // HALF_HOUR_US + 1) * HALF_HOUR_US
+            since_us = end_us - DAY_US
+        if not 0 < end_us - since_us <= CHART_US_MAX:
+            return Markup()
+        counted = Window(since_us, min(end_us, times.now_us))
+        counts = await Counting(self.context.service, self.job_cache.last_runs, counted, HALF_HOUR_US).count()
+        return chart(counts, Window(since_us, end_us), asked, times)
+
+
+def _midnight(text: str, parameter: str, times: Times, days_later: int = 0) -> int:
+    """The start of a day such as `2030-01-31`; 0 for no text. Raises InvalidRequest."""
+    if not text:
+        return 0
+    try:
+        day = max(date.fromisoformat(text), date(1970, 1, 2)) + timedelta(days=days_later)
+        return times.instant(day.isoformat())
+    except (ValueError, OverflowError):
+        raise InvalidRequest(parameter, "is not a date", "2030-01-31") from None
+
+
+def chart(counts: Sequence[Count], window: Window, asked: Mapping[str, object], times: Times) -> Markup:
+    """Draws a bar for each half hour, with failures on top. A bar links to its runs, and keeps the filters `asked`."""
+    top = max((one.success + one.skipped + one.mended + one.failed for one in counts), default=0) or 1
+    width = window.wide(HALF_HOUR_US) - 0.3
+    marks = []
+    for one in counts:
+        half = one.from_us // HALF_HOUR_US
+        x, y = max(0, window.at(one.from_us)) + 0.15, float(CHART_HEIGHT)
+        shapes = [rect("picked" if half == asked["at"] else "hit", x, 0, width, CHART_HEIGHT)]
+        for kind, number in {"ok": one.success, "off": one.skipped, "warn": one.mended, "act": one.failed}.items():
+            if number:
+                height = max(4.0, (CHART_HEIGHT - 12) * number / top)
+                y -= height
+                shapes.append(rect(kind, x, y, width, height))
+        title = f"{times.clock(one.from_us)}: {one.success} succeeded, {one.failed + one.mended} failed"
+        marks.append(tag("a", tag("title", title), shapes, href=links.page_url("history", **{**asked, "at": half})))
+    quarters = range(window.from_us, window.to_us - 3 * HOUR_US, HALF_HOUR_US // 2)
+    hours = [at_us for at_us in quarters if (local := times.local(at_us)).hour % 4 == local.minute == 0]
+    marks += [label("", window.at(at_us) + 0.15, CHART_HEIGHT + 15, times.clock(at_us)) for at_us in hours]
+    return svg("", CHART_HEIGHT + 20, marks, "Results per half hour", links=True)

@@ -1,27 +1,29 @@
-"""The page of one job: shows its state, its last runs and its next ticks."""
+"""The page of one job: its definition, its dependencies, and its past and upcoming runs."""
 
 from __future__ import annotations
 
 from typing import ClassVar
 
 from meshcron.api.schema import fields, forms
+from meshcron.domain.commands import JobView
 from meshcron.domain.model import notified_receivers
 from meshcron.domain.pauses import of_job
+from meshcron.domain.reasons import explained
 from meshcron.domain.results import FAILURES
-from meshcron.errors import InvalidRequest, UnknownJob
-from meshcron.service.actions.jobs import (
-    acknowledge,
-    set_disabled,
-)
+from meshcron.errors import Conflict, UnknownJob
+from meshcron.service.actions.jobs import acknowledge, delete_job, set_disabled
 from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import allowed_machines, run_job
+from meshcron.service.reads.chains import chain_of
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import usual_us
-from meshcron.web.page import Page
-from meshcron.web.widgets import charts, links, where
+from meshcron.web.page import Page, unknown_action
+from meshcron.web.pages.run import machines_to_retry
+from meshcron.web.widgets import chain, charts, links, states, where
 from meshcron.web.widgets.job_fields import variables
-from meshcron.web.widgets.text import end_of_pause, schedule_words
+from meshcron.web.widgets.markup import Markup, join, tag
+from meshcron.web.widgets.text import Times, end_of_pause, schedule_words
 
 RUNS_SHOWN = 15
 NEXT_SHOWN = 5
@@ -34,66 +36,93 @@ class JobPage(Page):
     HERE = "Jobs"
 
     async def get(self, name: str) -> None:
-        """The job."""
         service, job_cache, times = self.context.service, self.job_cache, self.times()
-        facts = self._facts(name)
-        runs = job_cache.runs(facts, times.now_us)
-        paused = of_job(facts.job)
-        usual, members = usual_us(runs), service.members()
+        attributes = self._attributes(name)
+        job, view = attributes.job, service.job(attributes.job.name)
+        runs = job_cache.runs(attributes, times.now_us)
+        last = next((run for run in runs if run.finished_us or run.status in FAILURES), None)
+        paused, usual = of_job(job), usual_us(runs)
         self.show_page(
             "job.html",
-            facts.job.name,
-            job=facts.job,
-            facts=facts,
-            words=schedule_words(job_cache.ahead(facts.job, 0).words, facts.job),
+            job.name,
+            job=job,
+            words=schedule_words(job_cache.ahead(job, 0).words, job),
             runs=runs,
             shown=RUNS_SHOWN,
-            last=next((run for run in runs if run.finished_us or run.status in FAILURES), None),
+            offline_ids=service.offline(),
+            last=last,
+            can_retry=last and machines_to_retry(last) and not service.run_goes_on(last.run_id),
             usual=usual,
-            chart=charts.durations(runs, usual, facts.job.timeout_us, times),
-            coming=job_cache.next_ticks(facts, times.now_us, NEXT_SHOWN),
-            place=where.found(facts.job, members),
-            agents=allowed_machines(service, self.caller, facts.job),
-            seen=seen_of(facts),
-            told=notified_receivers(facts.job, service.receivers()),
+            chart=charts.durations(runs, usual, job.timeout_us, times),
+            chain=self._graph(view, times),
+            children=view.dependents,
+            conditions=chain.CONDITIONS,
+            upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
+            place=where.found(job, service.members()),
+            machines=allowed_machines(service, self.caller, job),
+            seen=seen_of(attributes),
+            receivers=notified_receivers(job, service.receivers()),
             paused=paused if paused and paused.covers(times.now_us) else None,
-            skipped=service.skip_reason(service.job(facts.job.name)),
-            waits=service.wait_reasons(facts.job.name),
-            lock_holder=service.lock_holder(facts.job.lock),
-            waits_for=service.waits_for(service.job(facts.job.name)),
+            skipped=explained(service.skip_reason(view)),
+            waits=[explained(reason) for reason in service.wait_reasons(job.name).values()],
+            lock_holder=service.lock_holder(job.lock),
+            waits_for=service.waits_for(view),
         )
 
     async def post(self, name: str) -> None:
-        """Handles the buttons: run, enable, disable, pause, resume, and mark the failure as seen."""
-        form, name = self.form(), self._facts(name).job.name
+        """Runs, enables, disables, pauses, resumes or deletes the job, or acknowledges its failure."""
+        service, form, name = self.context.service, self.form(), self._attributes(name).job.name
         match form.get("do"):
             case "run":
                 env = forms.run_form({"env": variables(form.get("env", ""))})
-                on = (form["on"],) if form.get("on") else ()
-                answer = await run_job(self.context.service, self.caller, name, env=env, on=on)
-                self.go(links.page_url("runs", answer.run_id, job=name))
+                started = await run_job(service, self.caller, name, env=env, on=(form["on"],) if form.get("on") else ())
+                self.go(links.page_url("runs", started.run_id, job=name))
             case "enable" | "disable" as action:
-                await set_disabled(self.context.service, self.caller, name, disabled=action == "disable", key=self.key)
+                await set_disabled(service, self.caller, name, disabled=action == "disable")
                 self.go(links.job_url(name))
             case "pause" | "resume" as action:
                 end_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
-                await pause_job(self.context.service, self.caller, name, end_us, key=self.key)
+                await pause_job(service, self.caller, name, end_us)
                 self.go(links.job_url(name))
             case "wait":
-                await acknowledge(
-                    self.job_cache,
-                    self.caller,
-                    name,
-                    form.get("run_id", ""),
-                    self.context.wall_clock_us(),
-                    key=self.key,
-                )
+                now_us = self.context.wall_clock_us()
+                await acknowledge(self.job_cache, self.caller, name, form.get("run_id", ""), now_us)
                 self.go(links.HOME)
+            case "ask-delete":
+                self.check_role("editor")
+                self._confirm_delete(service.job(name))
+            case "delete":
+                self.check_role("editor")
+                await delete_job(service, self.caller, name)
+                self.go(links.page_url("jobs"))
             case _:
-                raise InvalidRequest("do", "is not a button of this page")
+                raise unknown_action()
 
-    def _facts(self, name: str) -> JobAttributes:
-        """The facts of a job. Raises UnknownJob."""
+    def _confirm_delete(self, view: JobView) -> None:
+        name = view.job.name
+        if view.dependents:
+            why = f"other jobs run after {name!r}: {', '.join(view.dependents)}"
+            raise Conflict("", why, "delete or change them first")
+        is_running = self.context.service.job_status(self._attributes(name)) == "running"
+        warning = "The job is running. Deleting it does not kill that run." if is_running else ""
+        effect = "The job and its history are deleted permanently."
+        self.confirm(f"Delete the job {name}?", effect, "Delete", links.job_url(name), {"do": "delete"}, warning)
+
+    def _graph(self, view: JobView, times: Times) -> Markup:
+        found = chain_of(self.context.service, view)
+        nodes = {name: chain.Node(self._result(name, times), links.job_url(name)) for name in found.jobs}
+        return chain.graph(found, nodes)
+
+    def _result(self, name: str, times: Times) -> Markup:
+        """The state of a job in the graph, and when its last run ended."""
+        attributes = self._attributes(name)
+        state = self.job_cache.state(attributes)
+        ended_us = max(attributes.last_success_wall_us, attributes.last_error_wall_us)
+        when = tag("small", times.when(ended_us)) if ended_us and (state == "success" or state in FAILURES) else ""
+        return join(states.status(state, mended=seen_of(attributes) is not None), " ", when)
+
+    def _attributes(self, name: str) -> JobAttributes:
+        """Raises UnknownJob."""
         found = self.context.service.job_attributes(fields.name(name, "name"))
         if found is None:
             raise UnknownJob(name)

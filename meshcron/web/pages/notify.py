@@ -21,7 +21,7 @@ from meshcron.web.widgets import links
 from meshcron.web.widgets.form_fields import FormFields, message
 from meshcron.web.widgets.markup import join
 
-TOLD: Mapping[EventType, str] = MappingProxyType(
+EVENTS: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "failures",
         "recovery": "recoveries",
@@ -30,12 +30,12 @@ TOLD: Mapping[EventType, str] = MappingProxyType(
         "long": "long runs",
         "success": "successful runs",
         "output": "output",
-        "machine_down": "machine down",
+        "machine_down": "machine offline",
         "machine_up": "machine back online",
         "no_quorum": "no leader",
     }
 )
-"""Occasion -> what the page calls it."""
+"""The label of each event type."""
 
 KINDS = MappingProxyType(
     {"": "Detect from the address", "ping": "Ping (Healthchecks)", "mail": "Mail to each job's owner"}
@@ -65,7 +65,7 @@ class ShownReceiver(Struct, frozen=True):
 
     name: str
     address: str
-    told: str
+    events: str
     last: Delivery | None
     waiting: int
     warnings: list[str]
@@ -74,7 +74,7 @@ class ShownReceiver(Struct, frozen=True):
 
 
 def listed(context: Context, added: str = "") -> list[ShownReceiver]:
-    """All receivers. The one that was just `added` gets a warning if it has no machine events."""
+    """All receivers. The newly `added` one gets a warning if it has no machine events."""
     deliveries, found = context.service.deliveries(), []
     for name, receiver in context.service.receivers().items():
         found.append(_shown(name, receiver, deliveries, context.receivers))
@@ -84,7 +84,7 @@ def listed(context: Context, added: str = "") -> list[ShownReceiver]:
 
 
 def body_of(form: Mapping[str, str]) -> dict[str, object]:
-    """Converts the form to a body for the API. Empty fields are left out. Raises InvalidRequest."""
+    """Converts the form to a body for the API. Empty fields are omitted. Raises InvalidRequest."""
     return {
         "name": form.get("receiver", ""),
         "machine_alerts": True,
@@ -95,7 +95,7 @@ def body_of(form: Mapping[str, str]) -> dict[str, object]:
 
 
 def form_values(texts: Mapping[str, str] = BLANK, error: InvalidRequest | Conflict | None = None) -> dict[str, Any]:
-    """What receiver_form.html needs to show an empty form, or a refused form with its error."""
+    """What receiver_form.html needs to show an empty form, or a rejected form with its error."""
     field = "" if error is None else "receiver" if error.field == "name" else error.field
     hints = {key: f"Enter the {key} again." if texts[key] else hint for key, hint in WRITE_ONLY.items()}
     wrong = {field: join(message(error), " ", hints[field]) if field in hints and texts[field] else error}
@@ -124,14 +124,14 @@ def _settings(receiver: Receiver) -> dict[str, str]:
 
 
 def _shown(name: str, receiver: Receiver, deliveries: Iterable[Delivery], receivers: Receivers) -> ShownReceiver:
-    theirs = [one for one in deliveries if one.receiver == name]
-    told = [TOLD[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
+    own = [one for one in deliveries if one.receiver == name]
+    events = [EVENTS[one] for one in receiver.on] + ([f"a summary at {receiver.digest}"] if receiver.digest else [])
     return ShownReceiver(
         name=name,
         address=redacted_address(receiver) if receiver.to else "the owner of each job",
-        told=", ".join(told) + ("" if receiver.every_job else " (only of jobs that name it)"),
-        last=last_delivery(theirs),
-        waiting=sum(one.waiting for one in theirs),
+        events=", ".join(events) + ("" if receiver.every_job else " (only of jobs that name it)"),
+        last=last_delivery(own),
+        waiting=sum(one.waiting for one in own),
         warnings=receivers.warnings(name, receiver),
         settings=_settings(receiver),
     )
@@ -164,9 +164,9 @@ class ReceiverPage(Page):
                 del kept[next(iter(kept))]
             self.go(links.page_url("receivers", name, test=test_id))
 
-    def _show(self, name: str, trials: Sequence[ReceiverTestResult] = (), wrong: InvalidRequest | None = None) -> None:
+    def _show(self, name: str, results: Sequence[ReceiverTestResult] = (), wrong: InvalidRequest | None = None) -> None:
         service = self.context.service
         receiver = receiver_of(self.context.receivers.get(name))
         has_no_address = not receiver.to
         shown = _shown(name, receiver, service.deliveries(), self.context.receivers)
-        self.show_page("receiver.html", name, shown=shown, trials=trials, wrong=wrong, has_no_address=has_no_address)
+        self.show_page("receiver.html", name, shown=shown, results=results, wrong=wrong, has_no_address=has_no_address)

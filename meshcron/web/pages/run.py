@@ -1,22 +1,28 @@
-"""The page of one run: a bar for each agent and attempt, and the output of one execution, live while it runs."""
+"""The page of one run: a bar for each machine and attempt, its command, and its output, which updates live."""
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from types import MappingProxyType
 from typing import ClassVar
 
 from msgspec import Struct
 
+from meshcron.domain.commands import JobView
 from meshcron.domain.excerpts import error_at
-from meshcron.domain.model import Execution
+from meshcron.domain.model import Execution, is_named_run
+from meshcron.domain.reasons import explained
 from meshcron.domain.results import FAILURES
-from meshcron.errors import Conflict, InvalidRequest, NoLeader
+from meshcron.errors import Conflict, NoLeader
 from meshcron.service.actions.runs import kill_run, run_job
 from meshcron.service.last_success import last_success
-from meshcron.service.reads.executions import is_over, read_output
-from meshcron.service.timeline import runs_of, usual_us
-from meshcron.web.page import Page
-from meshcron.web.widgets import ansi, links
-from meshcron.web.widgets.markup import Markup
+from meshcron.service.reads.chains import chain_of, related_runs, triggered_by
+from meshcron.service.reads.executions import definition_of, is_over, read_output
+from meshcron.service.timeline import RunSummary, run_of, usual_us
+from meshcron.web.page import Page, unknown_action
+from meshcron.web.widgets import ansi, chain, links, states
+from meshcron.web.widgets.markup import Markup, join, tag
+from meshcron.web.widgets.text import Times, span, took
 
 OUTPUT_BYTES = 256 * 1024
 """The page shows this many bytes from the end of an output. The rest is a download."""
@@ -24,10 +30,17 @@ OUTPUT_BYTES = 256 * 1024
 READ_BYTES_MAX = 8 * 1024 * 1024
 """The most bytes that are read to find the end of a running output, whose length is unknown."""
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 
 DISK_SECONDS = 2.0
 """How long the page waits until the end of a run is on disk. If that takes longer, the page refreshes itself later."""
+
+TRIGGERS = MappingProxyType(
+    {"parent": "parent job", "catch_up": "schedule (catch-up)", "reboot": "machine start"},
+)
+"""The triggers whose names need explaining."""
+
+ENDINGS = MappingProxyType({"success": "Succeeded", "timeout": "Timed out", "killed": "Killed", "lost": "Lost"})
 
 
 class ShownOutput(Struct, frozen=True):
@@ -36,10 +49,10 @@ class ShownOutput(Struct, frozen=True):
     lines: list[Markup]
     next_offset: int
     """The offset at which further output begins."""
-    is_cut: bool
-    """True where its beginning is left out."""
-    why_not: str = ""
-    """Why it cannot be read, "" where it can."""
+    is_truncated: bool
+    """True if the beginning is omitted."""
+    error: str = ""
+    """Why the output cannot be read."""
     error_line: int = 0
     """The number of the line that explains a failure; 0 = none."""
 
@@ -52,71 +65,171 @@ class RunPage(Page):
 
     async def get(self, run_id: str) -> None:
         """Shows the run, by default with the output of the execution that explains its status."""
-        over = await is_over(self.context.service, run_id, DISK_SECONDS, self.context.monotonic, self.pause)
-        service, job_cache, times = self.context.service, self.job_cache, self.times()
-        executions = service.run(run_id)
-        name = service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
+        service, job_cache = self.context.service, self.job_cache
+        over = await is_over(service, run_id, DISK_SECONDS, self.context.monotonic, self.pause)
+        executions, times = service.run(run_id), self.times()
+        name = self._job_name(executions)
+        attributes = service.job_attributes(name)
         if not executions:
-            reasons = service.wait_reasons(name) if service.job_attributes(name) else {}
-            self.show_page("waiting.html", name or "Run", name=name, run_id=run_id, waits=reasons.get(run_id, ""))
+            waits = explained(service.wait_reasons(name).get(run_id, "")) if attributes else ""
+            self.show_page("waiting.html", name or "Run", name=name, run_id=run_id, waits=waits)
             return
-        run = runs_of(sorted(executions, key=lambda one: -one.index), times.now_us)[0]
-        facts = service.job_attributes(name)
-        others = job_cache.runs(facts, times.now_us) if facts else []
-        run = next((one for one in others if one.run_id == run_id and one.mended), run)
-        wanted = self.query.text("of") or run.telling.id
-        part = next((one for one in run.parts if one.id == wanted), run.telling)
+        view = service.job(name) if attributes and attributes.uid == executions[0].uid else None
+        others = job_cache.runs(attributes, times.now_us) if attributes else []
+        run = next((one for one in others if one.run_id == run_id and one.mended), run_of(executions, times.now_us))
+        part = next((one for one in run.parts if one.id == self.query.text("of")), run.telling)
         execution = next(one for one in executions if one.public_id == part.id)
+        offline, usual = service.offline(), usual_us(others)
+        state = states.of_run(run.status, run.parts, offline)
         self.show_page(
             "run.html",
             name,
             name=name,
             run=run,
+            state=state,
+            outcome=_outcome(run, state, usual, times),
             part=part,
             execution=execution,
-            goes_on=service.run_goes_on(run_id),
+            offline_ids=offline,
+            is_open=service.run_goes_on(run_id),
             over=over,
-            usual=usual_us(others),
-            previous=last_success(service, facts, part.agent, run_id, run.due_us) if facts else None,
+            usual=usual,
+            retry_on=machines_to_retry(run),
+            trigger=TRIGGERS.get(run.trigger, run.trigger),
+            parent=triggered_by(executions),
+            variables=_variables(executions) or (),
+            previous=last_success(service, attributes, part.agent, run_id, run.due_us) if attributes else None,
+            job=view and view.job,
+            definition=view and await definition_of(service, view, execution.revision),
+            chain=view and await self._graph(view, executions, times),
             output=await self._output(execution),
         )
 
     async def post(self, run_id: str) -> None:
-        """Handles the buttons: kill the run, or run its job again."""
-        service, form = self.context.service, self.form()
-        match form.get("do"):
+        """Kills the run after confirmation, or repeats it."""
+        match self.form().get("do"):
+            case "ask-kill":
+                self._confirm_kill(run_id)
             case "kill":
-                await kill_run(service, self.caller, run_id)
-                self.go(links.run_url(run_id))
-            case "run":
-                executions = service.run(run_id)
-                if not executions:
-                    raise Conflict("run", "this run has not started yet", "wait until it has ended")
-                name = service.job_name(executions[0].uid)
-                answer = await run_job(service, self.caller, name)
-                self.go(links.page_url("runs", answer.run_id, job=name))
+                await self._kill(run_id)
+            case "run" | "retry" as action:
+                await self._repeat(run_id, only_failed=action == "retry")
             case _:
-                raise InvalidRequest("do", "is not a button of this page")
+                raise unknown_action()
+
+    def _job_name(self, executions: Sequence[Execution]) -> str:
+        """A run that waits for its turn has no execution yet, so the URL names its job."""
+        return self.context.service.job_name(executions[0].uid) if executions else self.query.text("job") or ""
+
+    def _confirm_kill(self, run_id: str) -> None:
+        service = self.context.service
+        executions, offline = service.run(run_id), service.offline()
+        name = self._job_name(executions)
+        started = [one for one in executions if not one.status.final and not one.awaits_agent]
+        reachable = sorted({one.agent for one in started if one.node_id not in offline})
+        unreachable = sorted({one.agent for one in started if one.node_id in offline})
+        effect = "Anything that has not started yet is cancelled, including retries."
+        if reachable:
+            effect = f"Its processes on {', '.join(reachable)} get SIGTERM, then SIGKILL if they do not exit. {effect}"
+        warning = (
+            f"{', '.join(unreachable)} {'is' if len(unreachable) == 1 else 'are'} offline and cannot be signalled now. "
+            "The command may still be running there, and is killed when the machine returns. If the machine stays "
+            "offline, the run is recorded as lost."
+        )
+        verb, back = "Kill" if started else "Cancel", links.page_url("runs", run_id, job=self.query.text("job"))
+        question = f"{verb} this run of {name}?" if name else f"{verb} this run?"
+        self.confirm(question, effect, f"{verb} run", back, {"do": "kill"}, warning if unreachable else "")
+
+    async def _kill(self, run_id: str) -> None:
+        service = self.context.service
+        executions = service.run(run_id)
+        if executions and not service.run_goes_on(run_id) and all(one.status.final for one in executions):
+            raise Conflict("", "the run ended before it could be killed")
+        await kill_run(service, self.caller, run_id)
+        name = self._job_name(executions)
+        self.go(links.job_url(name) if name and not executions else links.run_url(run_id))
+
+    async def _repeat(self, run_id: str, *, only_failed: bool) -> None:
+        """Starts a manual run with the same variables. Machines that were chosen by name stay the same, too."""
+        service = self.context.service
+        executions = service.run(run_id)
+        if not executions:
+            raise Conflict("run", "this run has not started yet", "wait until it has ended")
+        on = tuple(sorted({one.agent for one in executions if one.agent})) if is_named_run(run_id) else ()
+        if only_failed:
+            if service.run_goes_on(run_id):
+                raise Conflict("run", "this run has not ended yet", "wait until it has ended")
+            on = tuple(run_of(executions, self.context.wall_clock_us()).failed_machines)
+            if not on:  # an empty list would select all machines
+                raise Conflict("run", "this run did not fail on any machine", "use Run again")
+        name = self._job_name(executions)
+        started = await run_job(service, self.caller, name, env=_variables(executions), on=on)
+        self.go(links.page_url("runs", started.run_id, job=name))
+
+    async def _graph(self, view: JobView, executions: Sequence[Execution], times: Times) -> Markup:
+        service = self.context.service
+        found = chain_of(service, view)
+        nodes = {name: chain.Node(tag("small", "no run"), links.job_url(name)) for name in found.jobs}
+        for name, related in (await related_runs(service, found, executions)).items():
+            run = self.job_cache.mended(run_of(related, times.now_us), name)
+            state = states.status(states.of_run(run.status, run.parts, service.offline()), mended=run.mended)
+            duration = tag("small", took(run.took_us(times.now_us))) if run.started_us else ""
+            nodes[name] = chain.Node(join(state, " ", duration), links.run_url(run.run_id))
+        return chain.graph(found, nodes)
 
     async def _output(self, execution: Execution) -> ShownOutput:
-        """Reads the end of an output from the agent that has it."""
+        """Reads the end of an output from the machine that has it."""
         offset = max(0, execution.output_bytes - OUTPUT_BYTES)
-        content, read, is_cut = b"", 0, offset > 0
+        content, read, is_truncated = b"", 0, offset > 0
         try:
             while read < READ_BYTES_MAX:
-                chunk = await read_output(self.context.service, self.context.forwarder, execution, offset, PIECE_BYTES)
+                chunk = await read_output(self.context.service, self.context.forwarder, execution, offset, CHUNK_BYTES)
                 content, offset, read = content + chunk.data, chunk.next_offset, read + len(chunk.data)
                 if len(content) > OUTPUT_BYTES:
-                    content, is_cut = content[-OUTPUT_BYTES:], True
+                    content, is_truncated = content[-OUTPUT_BYTES:], True
                 if chunk.ended or not chunk.data:
                     break
         except NoLeader as error:
             return ShownOutput([], 0, False, str(error))
-        if is_cut:
+        if is_truncated:
             content = content.partition(b"\n")[2]
         text = content.decode("utf-8", "replace").removesuffix("\n")
         lines = list(ansi.coloured(text)) if content else []
-        return ShownOutput(lines, offset, is_cut, error_line=_error_line(execution, len(lines)))
+        return ShownOutput(lines, offset, is_truncated, error_line=_error_line(execution, len(lines)))
+
+
+def machines_to_retry(run: RunSummary) -> list[str]:
+    """The machines on which a run failed, if it ran on others too. Otherwise running it again does the same."""
+    return run.failed_machines if len(run.failed_machines) < len({one.agent for one in run.last_attempts}) else []
+
+
+def _variables(executions: Sequence[Execution]) -> dict[str, str] | None:
+    """The variables that were given for a manual run."""
+    return executions[0].env if executions[0].trigger == "manual" else None
+
+
+def _outcome(run: RunSummary, state: str, typical_us: int, times: Times) -> Markup:
+    """The sentence below the title."""
+    part, duration = run.telling, span(run.took_us(times.now_us))
+    match state:
+        case "offline":
+            return join(f"Started {duration} ago, but {part.agent} is offline. The command may still be running.")
+        case "running":
+            return join(f"Running for {duration}", f", typically {span(typical_us)}." if typical_us else ".")
+        case "waiting":
+            return join(f"Waiting: {part.last_line or f'{part.agent} has not started it yet'}.")
+        case "armed":
+            return join("Starts ", times.when(run.due_us), ".")
+        case "skipped":
+            return join(f"Skipped: {part.last_line}." if part.last_line else "Skipped.")
+    has_failed = state in FAILURES
+    return join(
+        f"{ENDINGS.get(state, 'Failed')} ",
+        times.when(run.finished_us or run.started_us or run.due_us),
+        f", after {duration}" if run.started_us and run.finished_us else "",
+        f", with {part.ended}" if has_failed and part.ended else "",
+        f": {part.why}." if has_failed and part.why else ".",
+    )
 
 
 def _error_line(execution: Execution, line_count: int) -> int:

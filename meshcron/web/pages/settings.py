@@ -1,35 +1,40 @@
-"""The Settings page: receivers, tokens, retention limits, and the version of each agent."""
+"""The Settings page: receivers, secrets, tokens, the last backup, retention limits and versions."""
 
 from __future__ import annotations
 
 from collections.abc import Mapping
 from http import HTTPStatus
 from types import MappingProxyType
-from typing import Any, ClassVar
+from typing import ClassVar
 
 from meshcron.api.cluster.receiver_form import receiver_variants
 from meshcron.api.schema.forms import token_form
-from meshcron.domain.model import History, Token
+from meshcron.domain.backups import BACKUP_AGE_US_MAX
+from meshcron.domain.model import History
 from meshcron.errors import Conflict, InvalidRequest, NotFound
-from meshcron.web.page import Form, Page
+from meshcron.service.admin.secrets import secret_of
+from meshcron.web.page import Form, Page, unknown_action
 from meshcron.web.pages import notify
 from meshcron.web.widgets import links
 from meshcron.web.widgets.form_fields import FormFields
 
-MAY = MappingProxyType(
+ROLES = MappingProxyType(
     {
-        "viewer": "look",
-        "operator": "run, stop and switch off jobs",
-        "editor": "change jobs",
-        "admin": "do everything",
+        "viewer": "viewer: read only",
+        "operator": "operator: run, kill, pause",
+        "editor": "editor: change jobs",
+        "admin": "admin: full access",
     }
 )
-"""Role -> what somebody with it may do."""
 
-ENDS = MappingProxyType({"": "never", "1d": "tomorrow", "7d": "in a week", "90d": "in 90 days", "365d": "in a year"})
-"""Lifetime of a new token -> its label."""
+LIFETIMES = MappingProxyType(
+    {"": "never", "1d": "in 1 day", "7d": "in 7 days", "90d": "in 90 days", "365d": "in 1 year"},
+)
 
-BLANK = MappingProxyType({"name": "", "role": "viewer", "expires_in": ""})
+NEW_TOKEN = MappingProxyType({"name": "", "role": "viewer", "expires_in": ""})
+"""The fields of the form for a token, with their defaults."""
+
+URL = links.page_url("settings")
 
 
 class SettingsPage(Page):
@@ -38,87 +43,114 @@ class SettingsPage(Page):
     NEEDS: ClassVar = {"GET": "admin", "POST": "admin"}
     HERE = "Settings"
 
-    def get(self) -> None:
-        """All settings."""
-        self._show(BLANK)
+    async def get(self) -> None:
+        await self._show()
 
     async def post(self) -> None:
-        """Creates a token and shows it once, or adds a receiver. Removes a token or a receiver after confirmation."""
+        """Adds a token, a receiver or a secret, or removes one after confirmation."""
         form = self.form()
         match form.get("do"):
             case "make":
-                texts = {key: form.get(key, "") for key in BLANK}
-                try:
-                    made, secret = await self.context.tokens.create(
-                        self.caller, token_form({key: text for key, text in texts.items() if text})
-                    )
-                except (InvalidRequest, Conflict) as error:
-                    self.set_status(HTTPStatus.BAD_REQUEST)
-                    self._show(texts, {error.field: error})
-                else:
-                    self._show(BLANK, made=made, secret=secret)
+                await self._create_token(form)
             case "ask":
-                caller, token = self.clearance.caller, self._token(form.get("id", ""))
-                is_own = caller is not None and caller.token_id == token.id
-                self.show_page("revoke.html", "Revoke", token=token, is_own=is_own)
+                self._confirm_revoke(form.get("id", ""))
             case "revoke":
                 await self.context.tokens.revoke(self.caller, form.get("id", ""))
-                self.go(links.page_url("settings"))
+                self.go(URL)
             case "tell":
                 await self._add_receiver(form)
             case "ask-forget":
-                self.show_page("forget.html", "Remove", name=form.get("receiver", ""))
+                name = form.get("receiver", "")
+                effect = "It gets no more notifications, and its pending notifications are dropped."
+                self.confirm(f"Remove the receiver {name}?", effect, "Remove", URL, {"do": "forget", "receiver": name})
             case "forget":
                 await self.context.receivers.delete(self.caller, form.get("receiver", ""))
-                self.go(links.page_url("settings"))
+                self.go(URL)
+            case "set-secret":
+                await self._set_secret(form)
+            case "ask-delete-secret":
+                name, effect = form.get("secret", ""), "Its value cannot be recovered."
+                self.confirm(
+                    f"Delete the secret {name}?", effect, "Delete", URL, {"do": "delete-secret", "secret": name}
+                )
+            case "delete-secret":
+                await self.context.secrets.delete(self.caller, form.get("secret", ""))
+                self.go(f"{URL}#secrets")
             case _:
-                raise InvalidRequest("do", "is not a button of this page")
+                raise unknown_action()
+
+    async def _create_token(self, form: Form) -> None:
+        texts = {key: form.get(key, "") for key in NEW_TOKEN}
+        try:
+            requested = token_form({key: text for key, text in texts.items() if text})
+            created, secret = await self.context.tokens.create(self.caller, requested)
+        except (InvalidRequest, Conflict) as error:
+            await self._reject(token_form=FormFields(texts, {error.field: error}))
+        else:
+            await self._show(created=created, token_secret=secret)
+
+    def _confirm_revoke(self, token_id: str) -> None:
+        token = next((token for token in self.context.service.tokens() if token.id == token_id), None)
+        if token is None:
+            raise NotFound("token", token_id)
+        effect = "Requests with this token are rejected immediately."
+        warning = (
+            "You signed in with this token, and will need another one." if self.caller.token_id == token.id else ""
+        )
+        self.confirm(
+            f"Revoke the token {token.name}?", effect, "Revoke", URL, {"do": "revoke", "id": token.id}, warning
+        )
 
     async def _add_receiver(self, form: Form) -> None:
-        """Add a receiver."""
         texts = {key: form.get(key, "") for key in notify.BLANK}
         try:
             body = notify.body_of(texts)
             name = self.context.receivers.valid_name(body["name"])
             added = await self.context.receivers.add(self.caller, name, receiver_variants(body))
         except (InvalidRequest, Conflict) as error:
-            self.set_status(HTTPStatus.BAD_REQUEST)
-            self._show(BLANK, receiver_form=notify.form_values(texts, error))
+            await self._reject(**notify.form_values(texts, error))
         else:
             is_complete = added.kind == "ping" or "machine_down" in added.on
-            self.go(links.page_url("settings") if is_complete else links.page_url("settings", added=name))
+            self.go(URL if is_complete else links.page_url("settings", added=name))
 
-    def _token(self, token_id: str) -> Token:
-        found = next((token for token in self.context.service.tokens() if token.id == token_id), None)
-        if found is None:
-            raise NotFound("token", token_id)
-        return found
+    async def _set_secret(self, form: Form) -> None:
+        """The value is never sent back, even after an error."""
+        name = form.get("secret", "").strip()
+        text = form.get("value", "").replace("\r\n", "\n")  # a browser sends each line break as CRLF
+        line = text.removesuffix("\n")
+        value = text if "\n" in line else line  # as `meshcron secret set` does
+        try:
+            await self.context.secrets.put(self.caller, name, value)
+        except (InvalidRequest, Conflict) as error:
+            wrong = {"value" if error.field == "value" else "secret": error}
+            await self._reject(secret_form=FormFields({"secret": name, "value": ""}, wrong))
+        else:
+            self.go(f"{URL}#secrets")
 
-    def _show(
-        self,
-        texts: Mapping[str, str],
-        wrong: Mapping[str, object] = MappingProxyType({}),
-        made: Token | None = None,
-        secret: str = "",
-        receiver_form: Mapping[str, Any] | None = None,
-    ) -> None:
+    async def _reject(self, **variables: object) -> None:
+        self.set_status(HTTPStatus.BAD_REQUEST)
+        await self._show(**variables)
+
+    async def _show(self, **overrides: object) -> None:
         service = self.context.service
-        known, members = service.tokens(), service.members()
+        known, members, users = service.tokens(), service.members(), self.context.secrets.users()
         names = {member.node_id: member.name for member in members}
-        self.show_page(
-            "settings.html",
-            "Settings",
-            told=notify.listed(self.context, self.query.text("added") or ""),
-            tokens=[token for token in known if not token.node_id],
-            locals=[names[token.node_id] for token in known if token.node_id in names],
-            form=FormFields(texts, wrong),
-            roles={role: f"{role}: {said}" for role, said in MAY.items()},
-            ends=ENDS,
-            made=made,
-            secret=secret,
-            kept=History(),
-            settings=self.context.settings,
-            members=members,
-            versions={member.version for member in members if member.version},
-            **(receiver_form or notify.form_values()),
-        )
+        variables: Mapping[str, object] = {
+            "receivers": notify.listed(self.context, self.query.text("added") or ""),
+            "secrets": [(one.name, secret_of(one), users.get(one.name, ())) for one in self.context.secrets.all()],
+            "secret_form": FormFields({"secret": "", "value": ""}, {}),
+            "tokens": [token for token in known if not token.node_id],
+            "local_tokens": [names[token.node_id] for token in known if token.node_id in names],
+            "token_form": FormFields(NEW_TOKEN, {}),
+            "roles": ROLES,
+            "lifetimes": LIFETIMES,
+            "created": None,
+            "backup_age_us_max": BACKUP_AGE_US_MAX,
+            "retention": History(),
+            "settings": self.context.settings,
+            "members": members,
+            "versions": {member.version for member in members if member.version},
+            **notify.form_values(),
+            **overrides,
+        }
+        self.show_page("settings.html", "Settings", **variables)

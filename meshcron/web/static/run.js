@@ -1,4 +1,4 @@
-// The output of a run: finding, wrapping, and what comes while it runs.
+// The output of a run: search, line wrapping and live updates.
 import {$, $$, reloadIn, renew} from './frame.js';
 
 const log = $('.log'), box = $('pre', log), list = $('ol', box), query = new URLSearchParams(location.search);
@@ -11,20 +11,20 @@ function remember(key, value) { // the URL holds the state
   history.replaceState(null, '', `${location.pathname}${query.size ? `?${query}` : ''}${location.hash}`);
 }
 
-// ---- Terminal colours become classes, as on the server (ansi.py). What a job wrote is only ever set as text.
+// ---- Terminal colours become classes, as on the server (ansi.py). Output is only ever inserted as text.
 let classes = [];
 function write(line, into) {
   const text = line.replace(/\r+$/, '').replace(/^.*\r/s, '');
-  for (const [, codes, said] of text.matchAll(/(?:\x1b\[([\d;:]*)m|\x1b\[[ -?]*[@-~]?|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)?|\x1b[ -/]*[0-~]?|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f])?([^\x00-\x08\x0b-\x1f\x7f]*)/g)) {
+  for (const [, codes, content] of text.matchAll(/(?:\x1b\[([\d;:]*)m|\x1b\[[ -?]*[@-~]?|\x1b\][^\x07\x1b]*(?:\x07|\x1b\\)?|\x1b[ -/]*[0-~]?|[\x00-\x08\x0b-\x1a\x1c-\x1f\x7f])?([^\x00-\x08\x0b-\x1f\x7f]*)/g)) {
     const numbers = codes === undefined ? [] : codes.split(/[;:]/).map(Number);
     for (const n of numbers.includes(38) || numbers.includes(48) ? [] : numbers) {
       if (!n) classes = [];
       else if (n === 1 || n === 2 || n === 22) classes = [...classes.filter(c => c[0] === 'f'), ...(n === 22 ? [] : [n === 1 ? 'bold' : 'dim'])];
       else if (n === 39 || (n % 10 < 8 && (n - n % 10 === 30 || n - n % 10 === 90))) classes = [...classes.filter(c => c[0] !== 'f'), ...(n === 39 ? [] : [`f${n % 10}`])];
     }
-    if (!said) continue;
+    if (!content) continue;
     const span = document.createElement('span');
-    span.textContent = said;
+    span.textContent = content;
     span.className = classes.join(' ');
     into.append(span);
   }
@@ -40,7 +40,7 @@ function add(line) {
   list.append(item);
 }
 
-// ---- Live: the stream ends by itself, and an EventSource goes on where it broke off.
+// ---- Live: the server ends the stream. After a broken connection, EventSource resumes at the same offset.
 if (log.dataset.follow) {
   const stream = new EventSource(log.dataset.follow);
   let rest = '', began = false;
@@ -57,7 +57,7 @@ if (log.dataset.follow) {
     stream.close();
     if (rest) add(rest);
     renew();
-    reloadIn(300); // the finished page says how it ended
+    reloadIn(300); // the finished page shows the result
   });
   box.addEventListener('wheel', event => { if (event.deltaY < 0) follow.checked = false; }, {passive: true});
 }

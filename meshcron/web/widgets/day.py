@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from math import sqrt
 
 from meshcron.domain.model import HOUR_US, MINUTE_US
-from meshcron.service.reads.counts import Count
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import (
     BAND_RUNS_MIN,
@@ -19,7 +18,7 @@ from meshcron.service.timeline import (
     marks,
     within,
 )
-from meshcron.web.widgets.links import page_url, run_url
+from meshcron.web.widgets.links import run_url
 from meshcron.web.widgets.markup import Markup, join, tag
 from meshcron.web.widgets.pictures import NARROWEST, boxes, label, line, number, rect, svg
 from meshcron.web.widgets.states import WORDS, tone
@@ -29,11 +28,6 @@ ROW_HEIGHT = 18
 RULER_HEIGHT = 28
 BUSY_HEIGHT = 13
 """The height of the busiest quarter of an hour, in pixels."""
-
-HALF_HOUR_US = 30 * MINUTE_US
-"""The time span of one bar on the History page."""
-
-COUNTS_HEIGHT = 64
 
 LONG_RUN_US = 5 * MINUTE_US
 """If a job usually takes longer than this, its upcoming ticks are drawn with that duration."""
@@ -110,29 +104,6 @@ def pulse(quarters: Sequence[int], needing: Iterable[JobAttributes], times: Time
         if hour % 3 == 0 and abs(at - now_us) > HOUR_US and at < window.to_us - 2 * HOUR_US
     ]
     return join(grid(times), svg("row", RULER_HEIGHT, [*busy, *failed, *hours]))
-
-
-def counts(found: Sequence[Count], asked: Mapping[str, object], times: Times) -> Markup:
-    """Draws a bar for each half hour that links to its executions. Failures are on top.
-
-    `asked` holds the page's filters, which the links keep. Its `at` is the selected half hour, counted since 1970.
-    """
-    window = hours_around(times.now_us)
-    top = max((one.success + one.skipped + one.mended + one.failed for one in found), default=0) or 1
-    width = window.wide(HALF_HOUR_US) - 0.3
-    bars = []
-    for one in found:
-        half = one.from_us // HALF_HOUR_US
-        x, y = window.at(one.from_us) + 0.15, float(COUNTS_HEIGHT)
-        shapes = [rect("picked" if half == asked["at"] else "hit", x, 0, width, COUNTS_HEIGHT)]
-        for kind, count in {"ok": one.success + one.skipped, "warn": one.mended, "act": one.failed}.items():
-            if count:
-                high = max(4.0, 56 * count / top)
-                y -= high
-                shapes.append(rect(kind, x, y, width, high))
-        url = page_url("history", **{**asked, "at": half})
-        bars.append(tag("a", shapes, href=url, aria_label=times.clock(one.from_us)))
-    return svg("", COUNTS_HEIGHT, bars, "Executions in each half hour", links=True)
 
 
 def _hours(window: Window, times: Times) -> Iterator[tuple[int, int]]:

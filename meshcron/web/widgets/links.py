@@ -2,11 +2,15 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Sequence
 from urllib.parse import quote, urlencode
 
-from meshcron.web.widgets.markup import Markup, tag
+from meshcron.web.widgets.markup import Markup, join, tag
 
 HOME = "/ui/"
+
+MACHINES_NAMED_MAX = 2
+"""A table cell names at most this many machines."""
 
 
 def page_url(*parts: str, **query: object) -> str:
@@ -40,3 +44,23 @@ def output_url(name: str, execution_id: str, **query: object) -> str:
 def job_link(name: str) -> Markup:
     """The name of a job as a link to its page."""
     return tag("a", name, href=job_url(name), title=name)
+
+
+def machine_url(name: str) -> str:
+    """The page of a machine."""
+    return page_url("machines", name)
+
+
+def machine_link(name: str) -> Markup:
+    """The name of a machine as a link to its page."""
+    return tag("a", name, href=machine_url(name))
+
+
+def machine_links(names: Sequence[str]) -> Markup:
+    """For a table cell: links to a few machines, or their number."""
+    return listed(machine_link, names) if len(names) <= MACHINES_NAMED_MAX else join(f"{len(names)} machines")
+
+
+def listed(link: Callable[[str], Markup], names: Sequence[str]) -> Markup:
+    """A link for each name, separated by commas."""
+    return join([join(", " if at else "", link(name)) for at, name in enumerate(names)])

@@ -5,9 +5,11 @@ Green is success, blue is running, ochre is a warning, red needs attention, and 
 
 from __future__ import annotations
 
+from collections.abc import Container, Iterable
 from types import MappingProxyType
 
 from meshcron.domain.results import FAILURES
+from meshcron.service.timeline import Part
 from meshcron.web.widgets.markup import Markup, join, tag
 
 WORDS = MappingProxyType(
@@ -78,3 +80,9 @@ def status(state: str, *, mended: bool = False, word: str = "") -> Markup:
     """The icon and the word for a state. `word` replaces the usual one."""
     word = word or WORDS.get(state, state)
     return tag("span", join(mark(state, mended=mended), word), class_=f"status {tone(state, mended=mended)}")
+
+
+def of_run(result: str, parts: Iterable[Part], offline: Container[str]) -> str:
+    """The state to show for a run: `offline` if it is running only on machines whose node ids are in `offline`."""
+    is_stalled = result == "running" and all(one.node_id in offline for one in parts if one.status == "running")
+    return "offline" if is_stalled else result

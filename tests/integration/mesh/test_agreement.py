@@ -136,7 +136,7 @@ class Report:
 
     def differences(self):
         checks = (self.ls, self.history, self.api, self.stats, self.metrics, self.overview, self.jobs_page)
-        checks += (self.job_pages, self.run_pages, self.history_page, self.agents_page)
+        checks += (self.job_pages, self.run_pages, self.history_page, self.machines_page, self.machine_pages)
         return [
             f"{check.__name__} {what}: shows {shown}, expected {expected}"
             for check in checks
@@ -245,17 +245,17 @@ class Report:
 
     def run_pages(self):
         leads = {
-            "success": "ended well|succeeded",
-            "failed": "failed",
-            "timeout": "timeout|timed out",
-            "killed": "killed",
+            "success": "Succeeded",
+            "failed": "Failed",
+            "timeout": "Timed out",
+            "killed": "Killed",
         }
         for job, run in self.last.items():
             html = page(self.browser, f"/ui/runs/{run.id}")
             lead = re.search(r'<p class="lead">(.*?)</p>', html, re.DOTALL)[1]
             yield job, [status for status, words in leads.items() if re.search(words, lead)], [run.result]
             machine, link = re.search(
-                r'Previous success on (\w+)</dt><dd>(?:<a href="/ui/runs/([\w-]+))?', html
+                r'Previous success on (\w+)</dt>\s*<dd>\s*(?:<a href="/ui/runs/([\w-]+))?', html
             ).groups()
             yield f"{job} previous success", link, previous_success(self.runs, run, machine)
             lanes = re.findall(STATUS, html.partition('<ol class="lanes">')[2].partition("</ol>")[0])
@@ -272,12 +272,19 @@ class Report:
             expected = {run.id: WORDS[run.final[machine]] for run in self.runs if run.final[machine] in FAILED}
             yield f"{machine} failed", self.listed_runs(f"/ui/history?status=failed&agent={machine}"), expected
 
-    def agents_page(self):
-        for row in page(self.browser, "/ui/agents").partition('data-part="busy"')[2].split("<li>")[1:]:
-            machine = re.search(r"agent=(\w+)", row)[1]
+    def machines_page(self):
+        for row in page(self.browser, "/ui/machines").partition('data-part="activity"')[2].split("<li>")[1:]:
+            machine = re.search(r"/ui/machines/(\w+)", row)[1]
             shown = dict(re.findall(r'href="/ui/runs/([\w-]+)"[^>]*><title>\S+ ([a-z ]+),', row))
             marked = [run for run in self.runs if run.final[machine] in {*FAILED, "killed"}]
             yield machine, shown, {run.id: WORDS[run.final[machine]] for run in marked}
+
+    def machine_pages(self):
+        for machine in MACHINES:
+            html = page(self.browser, f"/ui/machines/{machine}")
+            rows = html.partition("<tbody>")[2].partition("</tbody>")[0].split("<tr")[1:]
+            shown = {re.search(r"job\d+", row)[0]: re.search(STATUS, row)[1] for row in rows}
+            yield machine, shown, {job: WORDS[run.final[machine]] for job, run in self.last.items()}
 
 
 def previous_success(runs, run, machine):

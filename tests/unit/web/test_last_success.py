@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from unittest.mock import Mock
 
 import pytest
@@ -61,7 +62,7 @@ def test_the_last_success_may_belong_to_a_run_that_failed_elsewhere(admin, clust
     notice, text = mail(cluster)
     assert (notice.last_success_wall_us, notice.last_success_agent) == (expected, "two")
     assert "Last success on two: " in text
-    assert 'Previous success on two</dt><dd><a href="/ui/runs/second' in pages(admin, cluster)[1]
+    assert re.search(r'Previous success on two</dt>\s*<dd>\s*<a href="/ui/runs/second', pages(admin, cluster)[1])
 
 
 def test_a_pruned_success_is_named_without_its_machine(admin, cluster):

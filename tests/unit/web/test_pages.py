@@ -87,7 +87,7 @@ def test_failure_that_can_wait(admin: Browser, cluster: FakeCluster) -> None:
     answer = admin.send("/ui/jobs/backup", form_on="/ui/", do="wait", run_id=run_id)
     assert (answer.status, answer.headers["Location"]) == (303, "/ui/")
     assert "All is well." in words(page(admin, "/ui/"))
-    assert "It can wait, said admin@127.0.0.1" in words(page(admin, "/ui/jobs/backup"))
+    assert "Acknowledged by admin@127.0.0.1" in words(page(admin, "/ui/jobs/backup"))
     assert 'class="status warn"' in page(admin, "/ui/jobs")
     assert "backup" not in words(page(admin, "/ui/jobs?status=failed")).partition("Late")[2]
     fail(cluster, "backup")
@@ -160,9 +160,9 @@ def test_buttons_of_a_job(admin: Browser, cluster: FakeCluster) -> None:
     assert answer.headers["Location"].startswith("/ui/runs/")
     assert "Run again" in page(admin, answer.headers["Location"])
     assert admin.send("/ui/jobs/a", do="disable").headers["Location"] == "/ui/jobs/a"
-    assert "It is switched off" in words(page(admin, "/ui/jobs/a"))
+    assert "This job is disabled" in words(page(admin, "/ui/jobs/a"))
     admin.send("/ui/jobs/a", do="enable")
-    assert "It is switched off" not in words(page(admin, "/ui/jobs/a"))
+    assert "This job is disabled" not in words(page(admin, "/ui/jobs/a"))
     assert [type(command) for command, _ in cluster.commands] == [RunJob, PutJob, PutJob]
     assert cluster.commands[0][0].actor == "admin@127.0.0.1"
 
@@ -188,9 +188,9 @@ def test_job_that_waits_for_a_lock(admin: Browser, cluster: FakeCluster) -> None
     cluster.waits[uid] = {"r0": "lock db is held by backup on db1"}
     shown = words(page(admin, "/ui/jobs/report"))
     assert "Lock db, held by backup on db1" in shown
-    assert "A run waits: lock db is held by backup on db1." in shown
+    assert "A run is waiting: lock db is held by backup on db1." in shown
     cluster.owed["r0"] = PendingRow("lock|r0", uid, "lock", "r0", 1, "manual", 0, 0, "", "")
-    assert "This run waits: lock db is held by backup on db1." in words(page(admin, "/ui/runs/r0?job=report"))
+    assert "This run is waiting: lock db is held by backup on db1." in words(page(admin, "/ui/runs/r0?job=report"))
 
 
 def test_buttons_of_many_jobs(admin: Browser, cluster: FakeCluster) -> None:
@@ -224,7 +224,7 @@ def test_run_that_goes_on_is_killed(admin: Browser, cluster: FakeCluster) -> Non
     assert html.count('<li id="L') == 2
     admin.send(f"/ui/runs/{run.run_id}", do="kill")
     assert isinstance(cluster.commands[-1][0], StopRun)
-    assert "It was killed" in words(page(admin, f"/ui/runs/{run.run_id}"))
+    assert "Killed " in words(page(admin, f"/ui/runs/{run.run_id}"))
 
 
 def test_run_whose_end_is_not_on_the_disk_yet(admin: Browser, cluster: FakeCluster, monkeypatch) -> None:
@@ -251,7 +251,7 @@ def test_long_output_shows_its_end(admin: Browser, cluster: FakeCluster) -> None
     run = cluster.add_execution("a", Status.FAILED, output_bytes=2_000_000)
     cluster.outputs[run.id] = b"x" * 1_999_900 + b"\n" + b"y" * 92 + b"\nerror\n"
     html = page(admin, f"/ui/runs/{run.run_id}")
-    assert "This is the end of the output." in html
+    assert "Only the end of the output is shown." in html
     assert html.count('<li id="L') == 2
     assert len(html) < 20_000
 

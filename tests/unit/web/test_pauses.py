@@ -21,8 +21,8 @@ def test_a_job(admin: Browser, cluster: FakeCluster) -> None:
     admin.send("/ui/jobs/backup", do="pause", until=LATER)
     assert abs(cluster.views["backup"].job.paused_until - NOW_US - 3 * HOUR_US) <= 60 * SECOND_US
     said = words(page(admin, "/ui/jobs/backup"))
-    assert "It is paused until" in said
-    assert "by admin, and runs only when asked to." in said
+    assert "This job is paused until" in said
+    assert "by admin. It can still be run manually." in said
     admin.send("/ui/jobs/backup", do="resume")
     assert not cluster.views["backup"].job.paused_until
     admin.send("/ui/jobs/backup", do="pause", until="")
@@ -55,7 +55,7 @@ def test_all_schedules(admin: Browser, cluster: FakeCluster) -> None:
 def test_what_a_job_leaves_out(admin: Browser, cluster: FakeCluster) -> None:
     cluster.add_job("backup", blackout=("Mon-Fri 08:00-18:00",), skip=("holidays",), weeks=2, jitter=600 * SECOND_US)
     said = words(page(admin, "/ui/jobs/backup"))
-    assert "Never during Mon-Fri 08:00-18:00, holidays Weeks one in 2 Starts up to 10 min later" in said
+    assert "Never during Mon-Fri 08:00-18:00, holidays Weeks every 2 weeks Jitter up to 10 min" in said
 
 
 def test_a_paused_machine_is_marked(admin, cluster):

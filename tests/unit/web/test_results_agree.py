@@ -8,7 +8,7 @@ from itertools import product
 import pytest
 
 from meshcron.domain.model import HOUR_US, Status
-from meshcron.web.pages import agents
+from meshcron.web.pages import machines
 from tests.unit.api.test_last_run import run
 from tests.unit.web.test_pages import page, words
 
@@ -68,9 +68,9 @@ def test_a_recreated_job_does_not_show_the_runs_of_the_deleted_one(admin, cluste
         assert (run_id in shown, other in shown) == (True, False)
 
 
-def test_agents_does_not_mark_an_old_attempt_that_was_retried(admin, cluster, monkeypatch):
+def test_machines_does_not_mark_an_old_attempt_that_was_retried(admin, cluster, monkeypatch):
     """The successful retry is older than the executions that the page reads for a machine."""
-    monkeypatch.setattr(agents, "NEWEST_MAX", 2)
+    monkeypatch.setattr(machines, "NEWEST_MAX", 2)
     cluster.add_job("backup", retries=1)
     for run_id, statuses in {"retried": "failed success", "broken": "failed", "r3": "success", "r4": "success"}.items():
         for attempt, status in enumerate(statuses.split(), 1):

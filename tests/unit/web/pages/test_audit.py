@@ -14,7 +14,7 @@ def test_older_changes_are_one_link_away(admin, cluster):
     assert b'href="/ui/audit?before=2"' in admin.get("/ui/audit").body
     last = admin.get("/ui/audit?before=2&who=ops@example.org").body.decode()
     assert last.count("removed the token") == last.count("<b>t1</b>") == last.count("from ::1 via db1") == 1
-    assert "Further back" not in last
+    assert "Older changes" not in last
 
 
 def test_only_an_admin_reads_it(visit):

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import re
+import time
 
-from meshcron.domain.model import SECOND_US, Status
-from meshcron.web.widgets.day import HALF_HOUR_US
+import pytest
+
+from meshcron.domain.model import HOUR_US, SECOND_US, Status
+from meshcron.web.pages.history import HALF_HOUR_US
 from tests.unit.api.api_fake import NOW_US, FakeCluster
 from tests.unit.web.conftest import Browser
 from tests.unit.web.test_pages import page, words
@@ -35,7 +38,7 @@ def test_filters(admin: Browser, cluster: FakeCluster) -> None:
     assert (found(admin, "status=failed"), found(admin, "status=ok")) == (["c", "b"], ["a"])
     assert (found(admin, "agent=agent2"), found(admin, "job=a"), found(admin, "q=DISK")) == (["c"], ["a"], ["b"])
     assert found(admin, f"at={(NOW_US - 3600 * SECOND_US) // HALF_HOUR_US}") == ["b"]
-    assert "Nothing matches." in words(page(admin, "/ui/history?q=nothing"))
+    assert "No runs found." in words(page(admin, "/ui/history?q=nothing"))
     assert admin.get("/ui/history?status=odd").status == 400
 
 
@@ -45,7 +48,7 @@ def test_routine_is_left_out(admin: Browser, cluster: FakeCluster) -> None:
     ran(cluster, "often", ago=3)
     ran(cluster, "often", "failed", ago=2)
     assert found(admin) == ["often"]
-    assert "Without 1 run of jobs that run every few minutes" in words(page(admin, "/ui/history"))
+    assert "1 successful run of frequent jobs is hidden." in words(page(admin, "/ui/history"))
     assert found(admin, "all=1") == ["often", "often"]
 
 
@@ -58,6 +61,45 @@ def test_pages(admin: Browser, cluster: FakeCluster) -> None:
     for _ in range(3):
         html = page(admin, path)
         runs += re.findall(r'<td><a href="(/ui/runs/[^"]*)"', html)
-        older = re.search(r'<a href="([^"]*)">Further back', html)
+        older = re.search(r'<a href="([^"]*)">Older runs', html)
         path = older[1].replace("&amp;", "&") if older else ""
     assert (len(runs), len(set(runs)), path) == (250, 250, "")
+
+
+@pytest.fixture
+def in_berlin(monkeypatch):
+    with monkeypatch.context() as patch:
+        patch.setenv("TZ", "Europe/Berlin")
+        time.tzset()
+        yield
+    time.tzset()
+
+
+@pytest.mark.usefixtures("in_berlin")
+def test_date_range_includes_both_local_days(admin, cluster):
+    """It is 01:00 on 1 January in Berlin. The runs lie one second before and exactly at two midnights."""
+    cluster.step_us = HOUR_US
+    for name, ago in {"dec30": 25 * 3600 + 1, "first": 25 * 3600, "last": 3601, "jan1": 3600}.items():
+        cluster.add_job(name)
+        ran(cluster, name, ago=ago)
+    assert found(admin, "from=2029-12-31&to=2029-12-31") == ["last", "first"]
+    assert (found(admin, "from=2030-01-01&to="), found(admin, "to=2029-12-30")) == (["jan1"], ["dec30"])
+    assert found(admin, "from=0001-01-01&to=9999-12-30&job=last") == ["last"]
+    assert found(admin, "to=1950-01-01") == found(admin, "from=2031-01-01&to=2031-01-01") == []
+    assert "Results per half hour Mon 31 Dec 2029," in words(page(admin, "/ui/history?from=2029-12-31&to=2029-12-31"))
+    assert "Results per" not in page(admin, "/ui/history?from=2029-12-01")
+    assert "The range ends before it begins." in page(admin, "/ui/history?from=2030-01-01&to=2029-12-31")
+
+
+@pytest.mark.parametrize("query", ["from=yesterday", "to=2030-02-30", "from=2030-01-01T10:00", "to=9999-12-31"])
+def test_invalid_date(admin, query):
+    response = admin.get(f"/ui/history?{query}")
+    assert (response.status, "is not a date" in response.body.decode()) == (400, True)
+
+
+def test_older_runs_stay_within_the_range(admin, cluster):
+    cluster.add_job("a")
+    for ago in (9 * 86_400, *range(150, 0, -1)):
+        ran(cluster, "a", ago=ago)
+    older = re.search(r'\?([^"]*)">Older runs', page(admin, "/ui/history?all=1&from=2029-12-29"))[1]
+    assert len(found(admin, older.replace("&amp;", "&"))) == 50

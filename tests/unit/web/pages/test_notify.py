@@ -26,13 +26,13 @@ def test_nobody_is_told_at_first(admin: Browser) -> None:
 def test_add_and_remove(admin: Browser, cluster: FakeCluster) -> None:
     """The last outcome stands beside each receiver. What works like a password is not shown."""
     made = admin.send(
-        PATH, do="tell", receiver="chat", to="https://example.org/secret", kind="", server="", password=""
+        PATH, do="tell", receiver="chat", to="https://example.org/hunter2", kind="", server="", password=""
     )
     assert (made.status, made.headers["Location"]) == (303, PATH)
     said = words(page(admin, PATH))
-    events = "failures, recoveries, missed runs, machine down, machine back online, no leader"
+    events = "failures, recoveries, missed runs, machine offline, machine back online, no leader"
     assert f"chat https://example.org/... {events} none yet Send test Remove" in said
-    assert "secret" not in said
+    assert "hunter2" not in said
     cluster.delivered = [Delivery(receiver="chat", said="it is down", at_wall_us=NOW_US - 180 * 10**6)]
     assert "failed 3 min ago it is down" in words(page(admin, PATH))
     assert "Remove the receiver chat?" in words(admin.send(PATH, do="ask-forget", receiver="chat").body.decode())
@@ -48,10 +48,10 @@ def test_a_receiver_without_machine_alerts_gets_a_warning(admin: Browser, cluste
 
 def test_a_wrong_address_is_explained(admin: Browser, cluster: FakeCluster) -> None:
     """Beside its field. What was typed is still there, but for the password."""
-    typed = {"receiver": "ops", "to": "me.org", "kind": "", "server": "mail.lan", "password": "secret"}
+    typed = {"receiver": "ops", "to": "me.org", "kind": "", "server": "mail.lan", "password": "hunter2"}
     answer = admin.send(PATH, do="tell", **typed)
     html = answer.body.decode()
-    assert (answer.status, "secret" in html, 'value="mail.lan"' in html) == (400, False, True)
+    assert (answer.status, "hunter2" in html, 'value="mail.lan"' in html) == (400, False, True)
     assert "&#x27;me.org&#x27; is not an address. Try: john@doe.com" in words(html)
     assert not cluster.resources
 
@@ -67,7 +67,7 @@ def test_send_a_test(admin: Browser, cluster: FakeCluster) -> None:
         ReceiverTestResult(agent="two", said="<it> is down"),
     ]
     said = words(page(admin, admin.send(path, form_on=PATH, to="me@example.org").headers["Location"]))
-    assert "one arrived 84 ms two failed &lt;it&gt; is down 0 ms" in said
+    assert "one delivered 84 ms two failed &lt;it&gt; is down 0 ms" in said
     assert [message.to for message, _ in cluster.tried] == ["me@example.org"]
     assert admin.get("/ui/receivers/none").status == 404
 
@@ -117,21 +117,21 @@ def test_format_headers_and_ca(admin: Browser, cluster: FakeCluster, tmp_path: P
 @pytest.mark.parametrize(
     ("typed", "error"),
     [
-        ({"headers": "Bearer secret"}, "Header 1 is not in the form NAME: VALUE"),
-        ({"headers": "A: secret\na: secret"}, "Header 2 repeats the name of an earlier one"),
-        ({"headers": "Host: secret"}, "Host is set by meshcron"),
-        ({"ca": "</textarea>", "headers": "A: secret"}, "Is not a certificate in PEM format"),
-        ({"to": "me@example.org", "format": "slack", "headers": "A: secret"}, "Is for webhooks"),
+        ({"headers": "Bearer hunter2"}, "Header 1 is not in the form NAME: VALUE"),
+        ({"headers": "A: hunter2\na: hunter2"}, "Header 2 repeats the name of an earlier one"),
+        ({"headers": "Host: hunter2"}, "Host is set by meshcron"),
+        ({"ca": "</textarea>", "headers": "A: hunter2"}, "Is not a certificate in PEM format"),
+        ({"to": "me@example.org", "format": "slack", "headers": "A: hunter2"}, "Is for webhooks"),
     ],
 )
 def test_wrong_options_are_explained(admin: Browser, cluster: FakeCluster, typed: dict[str, str], error: str) -> None:
     """The section with the field is open. Header values are not sent back, and the form says so."""
     answer = admin.send(PATH, do="tell", **{"receiver": "chat", "to": "https://a.lan/"} | typed)
     html = answer.body.decode()
-    assert (answer.status, "<details open>" in html, "secret" in html, cluster.resources) == (400, True, False, {})
+    assert (answer.status, "<details open>" in html, "hunter2" in html, cluster.resources) == (400, True, False, {})
     assert error in words(html)
     assert "Enter the headers again" in words(html)
-    assert html.count("</textarea>") == 2
+    assert html.partition('id="secrets"')[0].count("</textarea>") == 2
 
 
 def test_an_error_without_a_field_is_shown(admin: Browser, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -5,11 +5,14 @@ from __future__ import annotations
 import re
 
 import pytest
+from msgspec.structs import replace
 
-from meshcron.domain.model import SECOND_US
+from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.service.admin.credentials import token_hash
+from meshcron.service.admin.secrets import secret_of
+from meshcron.vault import Vault
 from tests.unit.api.api_fake import NODE_ID, NOW_US, SECRETS, FakeCluster
-from tests.unit.web.conftest import Browser, Visit
+from tests.unit.web.conftest import SETTINGS, Browser, Visit
 from tests.unit.web.test_pages import page, words
 
 PATH = "/ui/settings"
@@ -42,10 +45,10 @@ def test_wrong_name(admin: Browser, cluster: FakeCluster, name: str, why: str) -
 
 def test_revoking_a_token(admin: Browser, cluster: FakeCluster) -> None:
     """Somebody leaves the company: his token is revoked after a question, and whoever revokes his own is told."""
-    assert "Whoever uses it is refused at once. Revoke Keep" in words(
+    assert "Revoke the token viewer? Requests with this token are rejected immediately." in words(
         admin.send(PATH, do="ask", id="id-viewer").body.decode()
     )
-    assert "You signed in with it yourself" in words(admin.send(PATH, do="ask", id="id-admin").body.decode())
+    assert "You signed in with this token" in words(admin.send(PATH, do="ask", id="id-admin").body.decode())
     assert "id-viewer" in cluster.token_rows
     assert admin.send(PATH, do="revoke", id="id-viewer").headers["Location"] == PATH
     assert "id-viewer" not in cluster.token_rows
@@ -56,7 +59,7 @@ def test_token_of_an_agent_has_no_button(admin: Browser, cluster: FakeCluster) -
     """Without it the command line on that machine would be locked out."""
     cluster.add_token("of-agent1", "x", "admin", node_id=NODE_ID)
     html = page(admin, PATH)
-    assert "programs on agent1 use the token" in words(html)
+    assert "The command line on agent1 uses the local token" in words(html)
     assert "id-of-agent1" not in html
 
 
@@ -67,8 +70,8 @@ def test_what_is_kept(visit: Visit) -> None:
     )
     said = words(page(browser.sign_in("admin"), PATH))
     assert "100 runs, 30 days" in said
-    assert "10 MiB on each agent output_max" in said
-    assert "1.5 GiB, then the oldest goes output_total_max" in said
+    assert "10 MiB on each machine output_max" in said
+    assert "1.5 GiB, oldest deleted first output_total_max" in said
     assert "7 days output_orphan_age" in said
     assert "agent1 0.1.0 agent2 0.1.0" in said
 
@@ -77,10 +80,10 @@ def test_agent_that_was_never_heard(admin: Browser, cluster: FakeCluster) -> Non
     """Nobody knows its version, so it is no other one."""
     cluster.versions = {"agent2": ""}
     said = words(page(admin, PATH))
-    assert "All agents that have reported run the same version." in said
-    assert "agent2 not heard yet" in said
+    assert "All machines that have reported run the same version." in said
+    assert "agent2 unknown" in said
     cluster.versions = {"agent2": "0.2.0"}
-    assert "The agents have different versions." in words(page(admin, PATH))
+    assert "The machines run different versions." in words(page(admin, PATH))
 
 
 def test_only_an_admin_sees_it(visit: Visit) -> None:
@@ -89,3 +92,58 @@ def test_only_an_admin_sees_it(visit: Visit) -> None:
     assert PATH not in page(editor, "/ui/")
     assert editor.get(PATH).status == 403
     assert editor.send(PATH, form_on="/ui/login", do="revoke", id="id-admin").status == 403
+
+
+@pytest.mark.parametrize(
+    ("typed", "stored"), [("hunter2 é", "hunter2 é"), ("hunter2\r\n", "hunter2"), ("hunter2\r\nb\r\n", "hunter2\nb\n")]
+)
+def test_setting_a_secret(admin, cluster, typed, stored):
+    """A browser sends CRLF, which would break a private key."""
+    assert admin.send(PATH, do="set-secret", secret="KEY", value=typed).status == 303
+    secret = secret_of(cluster.resources["secret", "KEY"])
+    data_key = cluster.resources["secret", secret.data_key]
+    assert Vault(SETTINGS.secrets_key).open("KEY", secret.sealed, data_key.name, data_key.body) == stored
+    html = page(admin, PATH)
+    assert ("KEY now Delete" in words(html), "hunter2" in html, secret.data_key in html) == (True, False, False)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "field"),
+    [
+        ("<b>", "hunter2", "secret"),
+        ("MESHCRON_X", "hunter2", "secret"),
+        ("A", "h2", "value"),
+        ("A", "h2" * 9999, "value"),
+    ],
+    ids=["markup", "reserved", "short", "long"],
+)
+def test_an_invalid_secret_is_not_sent_back(admin, cluster, name, value, field):
+    response = admin.send(PATH, do="set-secret", secret=name, value=value)
+    html = response.body.decode()
+    assert (response.status, cluster.commands) == (400, [])
+    assert re.findall(r'id="about-(\w+)" class="wrong"', html) == [field]
+    assert re.search(r'name="value"[^>]*>\n</textarea>', html)
+    assert 'value="<' not in html
+
+
+def test_deleting_a_secret(admin, cluster):
+    admin.send(PATH, do="set-secret", secret="KEY", value="hunter2")
+    assert "Delete the secret KEY?" in admin.send(PATH, do="ask-delete-secret", secret="KEY").body.decode()
+    assert admin.send(PATH, do="delete-secret", secret="KEY").status == 303
+    assert ("secret", "KEY") not in cluster.resources
+
+
+@pytest.mark.parametrize(
+    ("days", "text", "tone"),
+    [
+        (0, "No backup is recorded.", "warn"),
+        (2, "Last backup: 2 days ago", "ok"),
+        (8, "Last backup: 8 days ago", "warn"),
+    ],
+)
+def test_age_of_the_last_backup(admin, cluster, monkeypatch, days, text, tone):
+    view = replace(cluster.agent_view(), last_backup_wall_us=days and NOW_US - days * DAY_US)
+    monkeypatch.setattr(cluster, "agent_view", lambda: view)
+    html = page(admin, PATH)
+    assert text in words(html)
+    assert re.search(r'class="mark (\w+)"', html.partition('data-part="backup"')[2])[1] == tone

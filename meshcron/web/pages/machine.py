@@ -1,0 +1,103 @@
+"""The page of one machine: its state, tags, jobs and recent runs."""
+
+from __future__ import annotations
+
+from typing import ClassVar, NamedTuple
+
+from meshcron.domain.model import Job, has_tags, without_counts
+from meshcron.errors import NotFound
+from meshcron.pacing import paced
+from meshcron.service.actions.pauses import pause_schedules, resume_schedules
+from meshcron.service.cluster_views import MemberView
+from meshcron.service.sources import JobAttributes
+from meshcron.service.timeline import RunSummary, run_of
+from meshcron.web.page import Page, unknown_action
+from meshcron.web.pages.history import Filter, RunSearch
+from meshcron.web.pages.machines import host_tag, machine_states, pauses_of
+from meshcron.web.widgets import links, where
+from meshcron.web.widgets.text import end_of_pause, schedule_words
+
+JOBS_SHOWN = 100
+RUNS_SHOWN = 15
+
+
+class MachineJob(NamedTuple):
+    """A job that matches the machine."""
+
+    job: Job
+    schedule: str
+    selector: str
+    last: RunSummary | None
+    """The part of its latest run that was on this machine."""
+
+
+class MachinePage(Page):
+    """`/ui/machines/{name}`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
+    HERE = "Machines"
+
+    async def get(self, name: str) -> None:
+        service, now_us, member = self.context.service, self.context.wall_clock_us(), self._member(name)
+        attributes = host_tag(member) | member.facts
+        matching = [
+            one
+            async for one in paced(self.job_cache.jobs())
+            if has_tags(without_counts(one.job.tags), member.tags, attributes)
+        ]
+        search = RunSearch(service, self.job_cache, Filter(machine=name, until_us=now_us), now_us)
+        self.show_page(
+            "machine.html",
+            name,
+            member=member,
+            own_tag=_own_tag(member),
+            pauses=[*filter(None, service.pauses()[:1]), *pauses_of(service, member, now_us)],
+            jobs=[self._job(one, name, now_us) async for one in paced(matching[:JOBS_SHOWN])],
+            offline_ids=service.offline(),
+            job_count=len(matching),
+            listed=await search.page(RUNS_SHOWN),
+            **machine_states(service, now_us),
+        )
+
+    async def post(self, name: str) -> None:
+        """Pauses or resumes the machine, or removes it after confirmation."""
+        service, form, member = self.context.service, self.form(), self._member(name)
+        match form.get("do"):
+            case "pause":
+                end_us = end_of_pause(form["until"], self.times()) if form.get("until") else 0
+                await pause_schedules(service, self.caller, end_us, tag=_own_tag(member), allow_new_jobs=False)
+                self.go(links.machine_url(name))
+            case "resume":
+                await resume_schedules(service, self.caller, tag=_own_tag(member))
+                self.go(links.machine_url(name))
+            case "ask-remove":
+                self.check_role("admin")
+                effect = (
+                    "It gets no new runs and leaves the cluster permanently. If it is a voter, another machine takes "
+                    "its place. To join again, it needs an empty data directory."
+                )
+                self.confirm(f"Remove {name}?", effect, "Remove", links.machine_url(name), {"do": "remove"})
+            case "remove":
+                self.check_role("admin")
+                await self.context.members.remove(self.caller, name)
+                self.go(links.page_url("machines"))
+            case _:
+                raise unknown_action()
+
+    def _member(self, name: str) -> MemberView:
+        found = next((one for one in self.context.service.members() if one.name == name), None)
+        if found is None:
+            raise NotFound("machine", name)
+        return found
+
+    def _job(self, attributes: JobAttributes, machine: str, now_us: int) -> MachineJob:
+        job, job_cache = attributes.job, self.job_cache
+        filters = {"uid": attributes.uid, "agent": machine, "until_wall_us": now_us}
+        newest = self.context.service.history(filters=filters, limit=1)
+        last = job_cache.mended(run_of(job_cache.whole_run(newest, machine), now_us), job.name) if newest else None
+        return MachineJob(job, schedule_words(job_cache.ahead(job, 0).words, job), where.wanted(job), last)
+
+
+def _own_tag(member: MemberView) -> str:
+    """The tag of a pause of only this machine, as `meshcron pause --agent` sends it."""
+    return "=".join(*host_tag(member).items())

@@ -1,0 +1,197 @@
+"""The Machines page: the health of the cluster, a list of its machines and their activity, and invitations."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from itertools import groupby
+from math import cos, pi, sin
+from typing import ClassVar
+
+from meshcron.domain.model import FACT_PREFIX, MINUTE_US, Execution, Status
+from meshcron.domain.pauses import Paused
+from meshcron.domain.results import FAILURES
+from meshcron.formats.invitation_code import COMMAND
+from meshcron.pacing import paced
+from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
+from meshcron.service.service import Service
+from meshcron.service.timeline import PAST_US, RunSummary, run_of
+from meshcron.web.page import Page, unknown_action
+from meshcron.web.widgets import day, links, text
+from meshcron.web.widgets.markup import Markup, join, tag
+
+SKEW_MS_SHOWN = 250
+"""The page reports a clock offset above this."""
+
+NEWEST_MAX = 400
+"""How many executions are read for a machine's row in the timeline. Failures are read separately, further back."""
+
+LONG_US = MINUTE_US
+"""A machine's row shows a successful run only if it took at least this long."""
+
+MARKED = FAILURES | {"killed"}
+"""A machine's row shows runs with these results, however short they were."""
+
+RADIUS, WIDTH, HEIGHT = 80, 400, 270
+GAP = 0.06
+"""The gap at each end of a machine's arc, in radians."""
+
+LABELS_MAX, LABEL_CHARS_MAX = 8, 12
+"""The ring has room for this many names of this length."""
+
+
+class MachinesPage(Page):
+    """`/ui/machines`."""
+
+    NEEDS: ClassVar = {"GET": "viewer", "POST": "admin"}
+    HERE = "Machines"
+
+    async def get(self) -> None:
+        service, times = self.context.service, self.times()
+        members, problem, agent = service.members(), service.why_not_ready(), service.agent()
+        issued = self.context.members.invitations() if self.may("admin") else ()
+        self.show_page(
+            "machines.html",
+            "Machines",
+            members=members,
+            problem=problem,
+            ring=ring(members),
+            skewed=[one for one in members if one.status != FAILED and abs(one.clock_skew_ms) > SKEW_MS_SHOWN],
+            invitations=[one for one in issued if one.state(agent.fingerprint, times.now_us) == "open"],
+            activity={
+                one.name: day.row(self._runs(one.name, times.now_us), (), 0, times) async for one in paced(members)
+            },
+            axis=day.axis(times),
+            grid=day.grid(times),
+            **summary(members, problem),
+            **machine_states(service, times.now_us),
+        )
+
+    async def post(self) -> None:
+        """Creates an invitation and shows its code once, or revokes an invitation."""
+        form = self.form()
+        match form.get("do"):
+            case "invite":
+                invitation, code = await self.context.members.invite(self.caller)
+                self.show_page("invitation.html", "Add a machine", invitation=invitation, command=f"{COMMAND} {code}")
+            case "revoke":
+                await self.context.members.revoke_invitation(self.caller, form.get("id", ""))
+                self.go(links.page_url("machines"))
+            case _:
+                raise unknown_action()
+
+    def _runs(self, machine: str, now_us: int) -> list[RunSummary]:
+        """The runs that were long, failed or were killed on a machine, newest first."""
+        service = self.context.service
+        since = {"agent": machine, "since_wall_us": now_us - PAST_US}
+        newest = {one.id: one for one in service.history(filters=since, limit=NEWEST_MAX)}
+        found = dict(newest)
+        for status in MARKED:
+            marked = service.history(filters=since | {"status": Status(status)}, limit=NEWEST_MAX)
+            found |= {one.id: one for one in marked}
+        runs = []
+        ordered = sorted(found.values(), key=lambda one: (-one.scheduled_wall_us, one.run_id))
+        for _, group in groupby(ordered, key=lambda one: one.run_id):
+            executions: Sequence[Execution] = list(group)
+            is_long, name = any(_is_long(one, now_us) for one in executions), service.job_name(executions[0].uid)
+            if not is_long and all(one.status not in MARKED for one in executions):
+                continue
+            if any(one.id not in newest for one in executions) and self._is_retried(name):
+                executions = self.job_cache.whole_run(executions, machine)
+            run = run_of(executions, now_us)
+            if is_long or run.status in MARKED:
+                runs.append(self.job_cache.mended(run, name))
+        return runs
+
+    def _is_retried(self, name: str) -> bool:
+        facts = self.context.service.job_attributes(name)
+        return facts is not None and (facts.job.retries > 0 or facts.job.on_lost == "rerun")
+
+
+def _is_long(one: Execution, now_us: int) -> bool:
+    return bool(one.started_wall_us) and (one.finished_wall_us or now_us) - one.started_wall_us >= LONG_US
+
+
+def summary(members: Sequence[MemberView], problem: str | None) -> dict[str, str]:
+    """The health of the cluster in words. `problem`: why it accepts no writes."""
+    online = [one for one in members if one.status != FAILED]
+    voters = [one.name for one in online if one.voter]
+    spare = len(voters) - (sum(one.voter for one in members) // 2 + 1)
+    state = "Unavailable" if problem else "Healthy" if len(online) == len(members) else "Degraded"
+    leader = next((one.name for one in members if one.leader), "")
+    if problem:
+        outlook, explanation = "No new runs start.", f"{problem[:1].upper()}{problem[1:]}."
+    elif spare > 0:
+        count = {1: "one", 2: "two"}.get(spare, spare)
+        outlook = f"The cluster survives the loss of {count}{' more' if state == 'Degraded' else ''}."
+        explanation = f"The leader is {leader}. Jobs that can run on several machines use those that are online."
+    else:
+        outlook = f"The cluster stops if {' or '.join(voters)} goes offline."
+        explanation = "It needs a majority of its voters. With three voters online, it survives the loss of one."
+    headline = f"{state}: {len(online)} of {text.plural(len(members), 'machine')} online."
+    return {"headline": headline, "outlook": outlook, "explanation": explanation}
+
+
+def machine_states(service: Service, now_us: int) -> dict[str, object]:
+    """The variables of machine_state.html, and the function `role`."""
+    members = service.members()
+    return {
+        "offline": {one.name for one in members if one.status == FAILED},
+        "leaving": {one.name for one in members if one.status not in {ALIVE, FAILED}},
+        "paused": {one.name for one in members if pauses_of(service, one, now_us)},
+        "role": role,
+    }
+
+
+def host_tag(member: MemberView) -> dict[str, str]:
+    """The built-in tag that selects only this machine. It is known even if the machine has not reported its tags."""
+    return {f"{FACT_PREFIX}host": member.name}
+
+
+def pauses_of(service: Service, member: MemberView, now_us: int) -> list[Paused]:
+    """The active pauses of tags that select a machine."""
+    attributes = host_tag(member) | member.facts
+    return [one for one in service.pauses()[1] if one.covers(now_us) and one.selects(member.tags, attributes)]
+
+
+def role(member: MemberView) -> str:
+    """`leader`, `voter` or `worker`."""
+    return "leader" if member.leader else "voter" if member.voter else "worker"
+
+
+def ring(members: Sequence[MemberView]) -> Markup:
+    """Draws each machine as an arc of a ring, with the leader on top. Voters have a wider arc than workers."""
+    ordered = sorted(members, key=lambda one: (not one.leader, not one.voter))
+    has_labels = len(members) <= LABELS_MAX and all(len(one.name) <= LABEL_CHARS_MAX for one in members)
+    online = f"{sum(one.status != FAILED for one in members)} of {len(members)}"
+    marks = [_arc(one, at, len(ordered), has_label=has_labels) for at, one in enumerate(ordered)]
+    marks.append(_label("big", WIDTH / 2, HEIGHT / 2, "middle", online))
+    marks.append(_label("", WIDTH / 2, HEIGHT / 2 + 19, "middle", "online"))
+    return tag("svg", marks, class_="ring", viewBox=f"0 0 {WIDTH} {HEIGHT}", role="img", aria_label=f"{online} online")
+
+
+def _arc(member: MemberView, at: int, count: int, *, has_label: bool) -> Markup:
+    share = 2 * pi / count
+    angle, half = at * share, share / 2 - min(GAP, share / 8)
+    (x1, y1), (x2, y2) = _point(angle - half, RADIUS), _point(angle + half, RADIUS)
+    path = f"M{x1:.1f} {y1:.1f}A{RADIUS} {RADIUS} 0 {int(half > pi / 2)} 1 {x2:.1f} {y2:.1f}"
+    is_offline = member.status == FAILED
+    state = "offline" if is_offline else role(member)
+    kind = ("voter" if member.voter else "worker") + (" offline" if is_offline else "")
+    arc = tag("path", tag("title", f"{member.name}: {state}"), class_=kind, d=path)
+    if not has_label:
+        return arc
+    x, y = _point(angle, RADIUS + 18)
+    anchor = "middle" if abs(sin(angle)) < 0.3 else "start" if sin(angle) > 0 else "end"
+    y -= 3 + 13 * cos(angle)  # keeps both lines outside the ring
+    return join(
+        arc, _label("who", x, y, anchor, member.name), _label("act" if is_offline else "", x, y + 15, anchor, state)
+    )
+
+
+def _point(angle: float, radius: float) -> tuple[float, float]:
+    """A point on a circle around the centre; angle 0 is on top."""
+    return WIDTH / 2 + radius * sin(angle), HEIGHT / 2 - radius * cos(angle)
+
+
+def _label(kind: str, x: float, y: float, anchor: str, content: str) -> Markup:
+    return tag("text", content, class_=kind or None, x=f"{x:.1f}", y=f"{y:.1f}", text_anchor=anchor)

@@ -1,0 +1,125 @@
+"""The Machines page and the page of one machine."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.commands import RemoveMember
+from meshcron.domain.model import HOUR_US, Status
+from meshcron.web.pages.machines import ring, summary
+from tests.unit.api.api_fake import NOW_US, FakeCluster
+from tests.unit.web.test_pages import EVIL, page, words
+
+
+def members(kinds):
+    """One machine for each letter: v is a voter, w a worker. A capital letter is offline."""
+    model = FakeCluster().member_views()[0]
+    return [
+        replace(model, name=f"m{at}", voter=kind in "vV", leader=at == 0, status=4 if kind.isupper() else 1)
+        for at, kind in enumerate(kinds)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("kinds", "expected"),
+    [
+        ("vvvw", "Healthy: 4 of 4 machines online. The cluster survives the loss of one."),
+        ("vvvvv", "Healthy: 5 of 5 machines online. The cluster survives the loss of two."),
+        ("vvvW", "Degraded: 3 of 4 machines online. The cluster survives the loss of one more."),
+        ("vvVw", "Degraded: 3 of 4 machines online. The cluster stops if m0 or m1 goes offline."),
+        ("vw", "Healthy: 2 of 2 machines online. The cluster stops if m0 goes offline."),
+        ("v", "Healthy: 1 of 1 machine online. The cluster stops if m0 goes offline."),
+    ],
+)
+def test_headline_counts_all_machines(kinds, expected):
+    found = summary(members(kinds), None)
+    assert f"{found['headline']} {found['outlook']}" == expected
+
+
+@pytest.mark.parametrize("kinds", ["v", "vvVwW", "vvv" + "w" * 200])
+def test_ring_has_an_arc_for_every_machine(kinds):
+    classes = re.findall(r'<path class="([\w ]+)"', ring(members(kinds)))
+    names = {"v": "voter", "V": "voter offline", "w": "worker", "W": "worker offline"}
+    assert classes == [names[kind] for kind in kinds]
+
+
+def test_without_a_majority(admin, cluster):
+    cluster.failed = {"agent2"}
+    cluster.leader, cluster.not_ready = "", "no majority of the voters"
+    html = page(admin, "/ui/machines")
+    assert "Unavailable: 1 of 2 machines online. No new runs start. No majority of the voters." in words(html)
+    assert "agent2 10.0.0.2 offline voter" in words(html)
+    assert "Add a machine" not in html
+
+
+def test_the_link_in_notifications_still_works(admin):
+    assert "2 of 2 machines online" in page(admin, "/ui/agents")
+
+
+def test_load_is_shown_if_the_machine_reports_it(admin):
+    """agent2 has an older version."""
+    text = words(page(admin, "/ui/machines"))
+    assert "agent1 10.0.0.1 online leader role= web 0 / 8 0.42 / 4 0 ms" in text
+    assert "agent2 10.0.0.2 online voter role= web 0 0 ms" in text
+
+
+def test_an_invitation_is_shown_once_and_can_be_revoked(visit, cluster):
+    admin = visit(gate_key=lambda: b"g" * 32).sign_in("admin")
+    code = re.search(r"meshcron install --invite (\S+)</pre>", admin.send("/ui/machines", do="invite").body.decode())[1]
+    (invitation,) = admin.get("/v1/invitations").json
+    assert (invitation["state"], invitation["uses"], invitation["created_by"]) == ("open", 1, "admin@127.0.0.1")
+    html = page(admin, "/ui/machines")
+    assert (f"{invitation['id']} 0 of 1 in 1 h" in words(html), code in html) == (True, False)
+    assert invitation["id"] not in page(visit().sign_in("editor"), "/ui/machines")
+    assert admin.send("/ui/machines", do="revoke", id=invitation["id"]).status == 303
+    assert admin.get("/v1/invitations").json == []
+
+
+def test_a_machine_shows_its_jobs_runs_and_tags(admin, cluster):
+    cluster.step_us = HOUR_US
+    cluster.add_job("everywhere")
+    cluster.add_job("pinned", tags={"meshcron.host": "agent2"})
+    cluster.add_job("other", tags={"role": "db"})
+    cluster.add_execution("everywhere", run_id="r1")
+    cluster.add_execution("everywhere", Status.FAILED, run_id="r1", agent="agent2", node_id="node-2", exit_code=11)
+    cluster.wall_us += HOUR_US
+    first, second = (words(page(admin, f"/ui/machines/{name}")) for name in ("agent1", "agent2"))
+    assert ("everywhere OK" in first, "failed" in first, "pinned" in first) == (True, False, False)
+    assert ("everywhere failed exit 11" in second, "pinned" in second, "other" in second) == (True, True, False)
+    assert "Tags role= web meshcron.os= linux built-in" in second
+    assert 'href="http://10.0.0.2:8080/ui/"' in page(admin, "/ui/machines/agent2")
+    assert admin.get("/ui/machines/gone").status == 404
+
+
+def test_pausing_a_machine(visit, cluster):
+    """It is the same pause as that of `meshcron pause --agent`."""
+    operator, path = visit().sign_in("operator"), "/ui/machines/agent2"
+    assert operator.send(path, do="pause", until="").headers["Location"] == path
+    expected = [{"tag": "meshcron.host=agent2", "until": None, "by": "operator"}]
+    assert operator.get("/v1/pause").json["tags"] == expected
+    assert "This machine is paused by operator." in words(page(operator, path))
+    assert words(page(operator, "/ui/machines")).count("paused") == 1
+    assert "paused" not in words(page(operator, "/ui/machines/agent1"))
+    operator.send(path, do="resume")
+    assert cluster.paused_parts == {}
+    assert operator.send(path, do="pause", until="2001-01-01T00:00").status == 400
+    operator.send(path, do="pause", until="2030-02-01T00:00")
+    assert cluster.paused_parts["meshcron.host=agent2"].until_wall_us > NOW_US
+
+
+def test_removing_a_machine_asks_first(admin, cluster):
+    assert "Remove agent2?" in words(admin.send("/ui/machines/agent2", do="ask-remove").body.decode())
+    assert not cluster.commands
+    assert admin.send("/ui/machines/agent2", do="remove").headers["Location"] == "/ui/machines"
+    assert cluster.commands[0][0] == RemoveMember(name="agent2", actor="admin@127.0.0.1")
+
+
+def test_the_name_of_a_machine_is_text(admin, cluster):
+    cluster.names["node-2"] = EVIL
+    html = page(admin, "/ui/machines")
+    path = re.search(r'href="(/ui/machines/%3C[^"]*)"', html)[1]
+    for shown in (html, page(admin, path), admin.send(path, do="ask-remove").body.decode()):
+        assert ("&lt;script&gt;" in shown, "<script>" in shown) == (True, False)

@@ -1,0 +1,153 @@
+"""The Job and Run pages: the command that ran, killing, retrying and deleting."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.audit import Note, Record
+from meshcron.domain.model import Job, Status
+from tests.unit.web.test_pages import EVIL, page, words
+
+BLANK = Job(name="", schedule="")
+
+
+def edit(cluster, *, recorded=True, **changes):
+    """Edits the job `a` as the catalog does: the revision is the index of the entry, and so is that of its record."""
+    view = cluster.views["a"]
+    cluster.index += 1
+    cluster.views["a"] = replace(view, job=replace(view.job, **changes), revision=cluster.index)
+    old = replace(BLANK, **{key: getattr(view.job, key) for key in changes})
+    if recorded:
+        note = Note("admin@::1 via agent1", cluster.wall_us, "job.change", "a")
+        cluster.audited.append(Record(cluster.index, note, old, replace(BLANK, **changes), view.revision))
+
+
+def command(browser, execution):
+    section = page(browser, f"/ui/runs/{execution.run_id}").partition('data-part="command">')[2]
+    return words('<main id="main">' + section.partition("</section>")[0])
+
+
+def test_each_run_shows_the_command_that_it_ran(admin, cluster):
+    cluster.add_job("a", command="echo one")
+    first = cluster.add_execution("a")
+    edit(cluster, disabled=True)
+    assert command(admin, first) == "Command echo one"
+    edit(cluster, command="echo two")
+    second = cluster.add_execution("a")
+    edit(cluster, command="", executor="http", executor_config={"url": "https://example.org"})
+    third = cluster.add_execution("a")
+    assert [command(admin, one) for one in (first, second, third)] == [
+        "Command echo one The job has a different command now.",
+        "Command echo two The job has a different command now.",
+        "Request GET https://example.org",
+    ]
+
+
+@pytest.mark.parametrize("gap", ["first", "middle", "last", "older protocol", "too large"])
+def test_a_gap_in_the_audit_log_is_admitted(admin, cluster, gap):
+    cluster.add_job("a", command="echo 0")
+    execution = cluster.add_execution("a")
+    for number, place in enumerate(("first", "middle", "last"), 1):
+        edit(cluster, command=f"echo {number}", recorded=place != gap)
+    if damage := {"older protocol": {"replaced": 0}, "too large": {"old": None, "new": None}}.get(gap):
+        cluster.audited[1] = replace(cluster.audited[1], **damage)
+    assert command(admin, execution).startswith("Command The command of this run is not recorded.")
+    assert "echo" not in page(admin, f"/ui/runs/{execution.run_id}")
+
+
+def on(cluster, machine, status, **more):
+    node_id = next(key for key, name in cluster.names.items() if name == machine)
+    return cluster.add_execution("a", Status(status), **{"run_id": "r", "agent": machine, "node_id": node_id, **more})
+
+
+def test_kill_asks_first_and_names_offline_machines(admin, cluster):
+    cluster.add_job("a")
+    on(cluster, "agent1", "running")
+    on(cluster, "agent2", "running")
+    assert re.findall(r'name="do" value="([\w-]+)"', page(admin, "/ui/runs/r")) == ["ask-kill"]
+    question = words(admin.send("/ui/runs/r", do="ask-kill").body.decode())
+    assert question.startswith("Kill this run of a? Its processes on agent1, agent2 get SIGTERM")
+    cluster.failed = {"agent2"}
+    question = words(admin.send("/ui/runs/r", do="ask-kill").body.decode())
+    assert "agent2 is offline and cannot be signalled now." in question
+    assert "Its processes on agent1 get" in question
+    assert cluster.commands == []
+
+
+def test_a_run_that_ends_during_the_question_is_not_reported_as_killed(admin, cluster):
+    cluster.add_job("a")
+    on(cluster, "agent1", "success")
+    response = admin.send("/ui/runs/r", do="kill")
+    assert (response.status, cluster.commands) == (409, [])
+    assert "run ended before it could be killed" in words(response.body.decode())
+
+
+def test_a_run_on_an_offline_machine_is_not_shown_as_running(admin, cluster):
+    cluster.add_job("a")
+    cluster.wall_us = on(cluster, "agent2", "running").started_wall_us
+    cluster.failed = {"agent2"}
+    for path in ("/ui/runs/r", "/ui/jobs/a", "/ui/history", "/ui/machines/agent2"):
+        assert "machine offline" in words(page(admin, path)), path
+
+
+def test_retry_runs_only_where_the_last_attempt_failed(admin, cluster):
+    """agent1 recovered in its second attempt. The variables of the run are kept."""
+    cluster.names |= {"node-3": "agent3", "node-4": "agent4"}
+    cluster.add_job("a")
+    manual = {"trigger": "manual", "env": {"DRY_RUN": "hidden value"}}
+    for machine, status in {"agent1": "failed", "agent2": "timeout", "agent3": "success", "agent4": "lost"}.items():
+        on(cluster, machine, status, **manual)
+    on(cluster, "agent1", "success", attempt=2)
+    for path in ("/ui/runs/r", "/ui/jobs/a"):
+        assert ("Retry failed machines" in page(admin, path), "hidden value" in page(admin, path)) == (True, False)
+    assert admin.send("/ui/runs/r", do="retry").status == admin.send("/ui/runs/r", do="run").status == 303
+    sent = [(one.on, one.env) for one, _ in cluster.commands]
+    assert sent == [(("agent2", "agent4"), manual["env"]), ((), manual["env"])]
+
+
+@pytest.mark.parametrize("statuses", [("success", "success"), ("failed", "running"), ("killed", "success")])
+def test_retry_without_a_failed_run_starts_nothing(admin, cluster, statuses):
+    cluster.add_job("a")
+    for machine, status in zip(("agent1", "agent2"), statuses, strict=True):
+        on(cluster, machine, status)
+    assert "Retry failed" not in page(admin, "/ui/runs/r")
+    assert (admin.send("/ui/runs/r", do="retry").status, cluster.commands) == (409, [])
+
+
+def test_an_operator_cannot_repeat_what_only_an_editor_may_start(visit, cluster):
+    cluster.add_job("a")
+    on(cluster, "agent1", "failed", trigger="manual", env={"LD_PRELOAD": "x"})
+    operator = visit().sign_in("operator")
+    assert [operator.send("/ui/runs/r", do=action).status for action in ("retry", "run")] == [403, 403]
+    assert cluster.commands == []
+
+
+def test_run_again_stays_on_the_chosen_machine(admin, cluster):
+    cluster.add_job("a")
+    on(cluster, "agent2", "success", run_id="7-n9", trigger="manual")
+    admin.send("/ui/runs/7-n9", do="run")
+    assert cluster.commands[0][0].on == ("agent2",)
+
+
+def test_delete_asks_first(admin, cluster):
+    cluster.add_job("a")
+    assert words(admin.send("/ui/jobs/a", do="ask-delete").body.decode()).startswith("Delete the job a?")
+    assert cluster.commands == []
+    assert admin.send("/ui/jobs/a", do="delete").headers["Location"] == "/ui/jobs"
+    assert cluster.views == {}
+
+
+def test_a_parent_cannot_be_deleted(admin, cluster):
+    cluster.views["a"] = replace(cluster.add_job("a"), dependents=("b",))
+    response = admin.send("/ui/jobs/a", do="ask-delete")
+    assert (response.status, "jobs run after &#x27;a&#x27;: b" in words(response.body.decode())) == (409, True)
+
+
+def test_an_old_command_is_text(admin, cluster):
+    cluster.add_job("a", command=EVIL)
+    execution = cluster.add_execution("a")
+    edit(cluster, command="true")
+    assert "&lt;script&gt;" in command(admin, execution)
