@@ -14,7 +14,7 @@ from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.jobs.advice import say_stored, warn
-from meshcron.cli.jobs.job_options import command_line, default_zone, given_fields, one_of, settings
+from meshcron.cli.jobs.job_options import arguments, command_line, default_zone, given_fields, one_of, settings
 from meshcron.cli.jobs.jobs import Job, find_job
 from meshcron.cli.jobs.request_options import (
     PREFIX,
@@ -181,11 +181,8 @@ def _as_options(typed: Job, stored: Job) -> str:
         flag = "--schedule" if field == "schedule" else param.opts[0]
         if isinstance(value, bool):
             words.append(flag if value else param.secondary_opts[0])
-        elif isinstance(value, dict):
-            words += [word for key, each in value.items() for word in (flag, f"{key}={each}")]
         else:
-            values = value if isinstance(value, tuple) else [value]
-            words += [word for each in values for word in (flag, str(each))]
+            words += [word for argument in arguments(field, value) for word in (flag, argument)]
     if typed["command"] and typed["command"] != stored.get("command"):
         words += ["--", typed["command"]]
     return shlex.join(words)

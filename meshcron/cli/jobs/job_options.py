@@ -70,6 +70,17 @@ def _parsing(kind: FieldType) -> dict[str, Any]:
             return {}
 
 
+def arguments(key: str, value: object) -> list[str]:
+    """The arguments of an option that give a field this value, one for each time that the option is repeated."""
+    if not isinstance(value, dict):
+        return [str(item) for item in (value if isinstance(value, tuple) else [value])]
+    if key == "secrets":
+        return [name if form == "variable" else f"{name}:{form}" for name, form in value.items()]
+    return [
+        f"{name}={(','.join(item) or NO_RECEIVERS) if isinstance(item, list) else item}" for name, item in value.items()
+    ]
+
+
 def option(field: Field) -> Callable[..., Any]:
     """The option that sets a field. Its parameter is named after the key."""
     name, parsing = field.key, _parsing(field.type)

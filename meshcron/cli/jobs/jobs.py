@@ -16,6 +16,8 @@ from meshcron.cli.base.options import NAME, filled, job_names, pair, with_client
 from meshcron.cli.base.screen import NOTHING, Screen, pairs
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.pauses import paused_job
+from meshcron.domain.field_types import Time
+from meshcron.domain.job_fields import FIELDS, default_of, keys_of
 from meshcron.domain.results import FAILURES
 from meshcron.formats.api_constants import MANUALLY, UNTRIGGERED
 from meshcron.text.times import NEVER
@@ -55,8 +57,11 @@ SHOWN_ELSEWHERE = frozenset(
 )
 """Keys of a job that `show` prints in a special form, or that repeat another key."""
 
-TIMES = frozenset({"next", "last_success", "last_error", "starts_at", "expires_at", "created_at"})
+TIMES = keys_of(Time) - {"paused_until"} | {"next", "last_success", "last_error", "created_at"}
 """Keys of a job that hold an instant."""
+
+TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) is True)
+"""Boolean keys that `show` also prints when they are false."""
 
 
 @click.command()
@@ -217,7 +222,7 @@ def show(client: Client, screen: Screen, name: str) -> None:
     request = []
     if job.get("executor") == "http":
         request = [(key, value) for key, value in job["executor_config"].items() if value and key not in job]
-        job["shell"] = False
+        job["shell"] = None
     screen.fields([("name", job["name"]), ("where", where(job)), *request, *_details(screen, job), ("runs", runs)])
 
 
@@ -225,6 +230,8 @@ def _details(screen: Screen, job: Job) -> list[tuple[str, object]]:
     """Every key that has a value, in the order of the API: the keys that a user sets come first."""
     rows: list[tuple[str, object]] = []
     for key, value in job.items():
+        if key in TRUE_BY_DEFAULT and value is False:
+            rows.append((key, "no"))
         if key in SHOWN_ELSEWHERE or _is_empty(value):
             continue
         if key in TIMES:

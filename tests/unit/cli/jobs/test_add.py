@@ -550,3 +550,12 @@ def test_the_agent_warns_of_a_tag_too(cli: Any, agent: Any) -> None:
         "warning: another",
         "warning: no agent has rol=web",
     ]
+
+
+@pytest.mark.parametrize(
+    "options", ["--secret A --secret B:file", "--notify to=a,b --notify on=late --notify after=2", "--notify to=none"]
+)
+def test_the_suggested_command_has_valid_options(cli: Any, agent: Any, options: str) -> None:
+    """The job exists, and the error suggests `set` with options whose syntax is not K=V."""
+    agent.jobs["a"] = make_job("a", schedule="@daily", command="true")
+    assert f"meshcron set a {options} (" in cli("add", "a", "@daily", *options.split(), "--", "true").stderr

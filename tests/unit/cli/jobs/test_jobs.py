@@ -353,3 +353,10 @@ def test_an_offline_machine_does_not_hide_a_failure(cli: Any, agent: Any, status
 def test_show_prints_the_lists_of_a_notify_rule_as_words(cli: Any, agent: Any) -> None:
     with_jobs(agent, "a", notify={"after": 1, "to": ["check", "hook"], "on": ["failure"]})
     assert "  after=1, on=failure, to=check,hook\n" in cli("show", "a").stdout
+
+
+@pytest.mark.parametrize(("shell", "word"), [(True, "yes"), (False, "no")])
+def test_show_prints_a_boolean_that_is_true_by_default(cli: Any, agent: Any, shell: bool, word: str) -> None:
+    agent.jobs["a"] = make_job("a", shell=shell, ephemeral=False)
+    rows = [line.replace(":", " ").split() for line in cli("show", "a").stdout.splitlines()]
+    assert [row for row in rows if row[0] in {"shell", "ephemeral"}] == [["shell", word]]
