@@ -1,8 +1,8 @@
 """The Tornado application. It checks each request before its body is buffered, then passes the request to its handler.
 
-Tornado would buffer every body, parse forms itself, and answer an oversized body with an empty 400. The guard keeps a
-body only for an admitted caller. It reads and drops a refused body, within limits of size and time. Closing with unread
-data would reset the connection, and a client that is still sending would never see the answer.
+Tornado would buffer every body, parse forms itself, and respond to an oversized body with an empty 400. The guard
+keeps a body only for an authenticated caller. It reads and discards a rejected body, within size and time limits.
+Closing with unread data would reset the connection, and a client that is still sending would miss the response.
 """
 
 from __future__ import annotations
@@ -45,7 +45,7 @@ from meshcron.errors import InvalidRequest, MeshcronError, TooLarge
 from meshcron.service.admin.resources import KINDS
 from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
 
-OWN_LIMITS = {
+SIZE_HINTS = {
     **dict.fromkeys(("jobs", "exec"), f"a job has at most {JOB_BYTES_MAX} bytes, including its command and payload"),
     "import": "split the crontab",
     **{f"{name}s": kind.size.hint for name, kind in KINDS.items() if kind.size},
@@ -53,10 +53,10 @@ OWN_LIMITS = {
 """The hint for a body that is too large, by the resource that it was sent to."""
 
 DRAIN_BYTES_MAX = 1024**3
-"""The most bytes of a refused body that are read and dropped. This costs no memory. A longer body is cut off."""
+"""How much of a rejected body is read and discarded. This uses no memory. A longer body closes the connection."""
 
 DRAIN_SECONDS = 5.0
-"""How long a refused body may take to arrive."""
+"""How long a rejected body may take to arrive."""
 
 _ABSOLUTE = re.compile(r"https?://([^/?#]*)", re.IGNORECASE)
 
@@ -70,18 +70,17 @@ class RequestGuard(HTTPMessageDelegate):
         self._connection = connection
         self._handler: HTTPMessageDelegate | None = None
         self._keep_body = False
-        self._answered = False
+        self._responded = False
         self._received_bytes = 0
         self._resource = ""
         """The first part of the path after /v1/."""
         self._head = False
-        """True for HEAD, whose answer has no body."""
+        """True for HEAD, whose response has no body."""
         self._headers = HTTPHeaders()
-        """The headers of the request."""
 
     def headers_received(self, start_line: object, headers: HTTPHeaders) -> None:
-        """Checks the caller, origin and size of the request. Some refusals are sent before the body arrives."""
-        assert isinstance(start_line, RequestStartLine)  # ours: this is the server's end
+        """Checks the caller, origin and size of the request. Some errors are sent before the body arrives."""
+        assert isinstance(start_line, RequestStartLine)  # this is the server side
         self._head = start_line.method == "HEAD"
         self._headers = headers
         start_line = _without_host(start_line, headers)
@@ -95,19 +94,19 @@ class RequestGuard(HTTPMessageDelegate):
                 headers=headers,
             )
         except HTTPInputError as error:
-            self._answer(InvalidRequest("request", str(error)), at_once=True)
+            self._reject(InvalidRequest("request", str(error)), close=True)
             return
         self._resource = request.path.removeprefix("/v1/").partition("/")[0]
         found = self._api.router.find(request.path)
         handler = found.handler if found else NoSuchPathHandler
         clearance = self._admit(request, handler)
-        # Only the content of a body counts. With a form type, Tornado would refuse other content.
+        # Only the content of a body counts. With a form type, Tornado would reject other content.
         if "Content-Type" in headers:
             del headers["Content-Type"]
-        early = self._early_refusal(request, headers, clearance) or _garbled(found, clearance)
+        early = self._early_error(request, headers, clearance) or _encoding_error(found, clearance)
         if early is not None:
-            # Close at once if the client waits for "100 Continue" (no body follows), or if the body is far too large.
-            self._answer(early, at_once="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
+            # Close if the client waits for "100 Continue" (no body follows), or if the body is far too large.
+            self._reject(early, close="Expect" in headers or _declared_bytes(headers) > DRAIN_BYTES_MAX)
             return
         self._keep_body = clearance.error is None
         self._handler = self._api.get_handler_delegate(
@@ -118,24 +117,24 @@ class RequestGuard(HTTPMessageDelegate):
         )
 
     def data_received(self, chunk: bytes) -> None:
-        """Keeps a piece of the body, or drops it where nobody will read it."""
-        if self._answered:
+        """Buffers a chunk of the body, or discards it if no handler will read it."""
+        if self._responded:
             return
         self._received_bytes += len(chunk)
         if self._received_bytes > self._api.context.settings.body_bytes_max:
-            self._answer(self._too_large())
+            self._reject(self._too_large())
         elif self._keep_body and self._handler is not None:
             self._handler.data_received(chunk)
 
     def finish(self) -> None:
         """Runs the handler once the body is complete."""
-        if self._answered:
+        if self._responded:
             self._connection.finish()
         elif self._handler is not None:
             self._handler.finish()
 
     def on_connection_close(self) -> None:
-        """The client went away before its request was whole."""
+        """Handles a client that disconnects before its request is complete."""
         if self._handler is not None:
             self._handler.on_connection_close()
 
@@ -143,13 +142,13 @@ class RequestGuard(HTTPMessageDelegate):
         context = self._api.context
         need = handler.need(request.method)
         via = context.authenticator.via(request.headers.get(VIA_HEADER))
-        judges = context.forwarder is None or context.forwarder.knows_tokens()
+        can_verify = context.forwarder is None or context.forwarder.knows_tokens()
         try:
             if context.authenticator.proxies.sent(request.remote_ip or ""):
                 request.protocol = scheme(request.headers) or request.protocol
             check_origin(request, context.settings)
             caller = None
-            if need is not None and need != "open" and judges:
+            if need is not None and need != "open" and can_verify:
                 authorization, session = request.headers.get("Authorization"), _session(request, context.authenticator)
                 if authorization is None:
                     caller = context.authenticator.from_proxy(request.headers, request.remote_ip or "", via)
@@ -160,12 +159,10 @@ class RequestGuard(HTTPMessageDelegate):
                 check_media_type(request.headers, auth_on=context.settings.auth_on)
         except MeshcronError as error:
             return AuthResult(error=error, via=via)
-        return AuthResult(caller=caller, via=via, judged=judges)
+        return AuthResult(caller=caller, via=via, is_verified=can_verify)
 
-    def _early_refusal(
-        self, request: HTTPServerRequest, headers: HTTPHeaders, clearance: AuthResult
-    ) -> Exception | None:
-        """Why this request is answered before its body came, None where it is not."""
+    def _early_error(self, request: HTTPServerRequest, headers: HTTPHeaders, clearance: AuthResult) -> Exception | None:
+        """The error to send before the body arrives, or None."""
         if len(request.uri or "") > HEADER_BYTES_MAX:
             return HTTPError(HTTPStatus.REQUEST_URI_TOO_LONG)
         if sum(len(name) + len(value) for name, value in headers.get_all()) > HEADER_BYTES_MAX:
@@ -176,18 +173,18 @@ class RequestGuard(HTTPMessageDelegate):
 
     def _too_large(self) -> TooLarge:
         most = self._api.context.settings.body_bytes_max
-        return TooLarge("body", f"is larger than {most} bytes", OWN_LIMITS.get(self._resource, f"at most {most}"))
+        return TooLarge("body", f"is larger than {most} bytes", SIZE_HINTS.get(self._resource, f"at most {most}"))
 
-    def _answer(self, error: Exception, *, at_once: bool = False) -> None:
-        """Sends an error without a handler, and drops the rest of the body. `at_once` also closes the connection."""
-        self._answered = True
+    def _reject(self, error: Exception, *, close: bool = False) -> None:
+        """Sends an error without a handler, and drops the rest of the body. `close` closes the connection instead."""
+        self._responded = True
         self._handler = None
-        status, headers, body = self._api.plain_refusal(error, self._headers)
-        if at_once:
+        status, headers, body = self._api.render_error(error, self._headers)
+        if close:
             headers["Connection"] = "close"
         line = ResponseStartLine("HTTP/1.1", status, HTTPStatus(status).phrase)
         self._connection.write_headers(line, headers, None if self._head else body)
-        if at_once:
+        if close:
             self._connection.finish()
         else:
             self._connection.set_max_body_size(DRAIN_BYTES_MAX)
@@ -205,8 +202,8 @@ def _without_host(start_line: RequestStartLine, headers: HTTPHeaders) -> Request
     return start_line._replace(path=path if path.startswith("/") else f"/{path}")
 
 
-def _garbled(found: RouteMatch | None, clearance: AuthResult) -> MeshcronError | None:
-    """The error for a path that is not UTF-8, or None. A refused caller gets that refusal instead."""
+def _encoding_error(found: RouteMatch | None, clearance: AuthResult) -> MeshcronError | None:
+    """The error for a path that is not UTF-8, or None. An authentication error takes precedence."""
     for name, argument in zip(found.names, found.arguments, strict=True) if found else ():
         try:
             argument.decode()
@@ -216,7 +213,7 @@ def _garbled(found: RouteMatch | None, clearance: AuthResult) -> MeshcronError |
 
 
 def _session(request: HTTPServerRequest, authenticator: Authenticator) -> str:
-    """The cookie of somebody who is signed in at the web page, "" where there is none."""
+    """The session cookie of the web UI, or ""."""
     found = request.cookies.get(authenticator.tickets.cookie) if "Cookie" in request.headers else None
     return found.value if found else ""
 
@@ -227,14 +224,14 @@ def _has_body(headers: HTTPHeaders) -> bool:
 
 def _declared_bytes(headers: HTTPHeaders) -> int:
     declared = headers.get("Content-Length", "")
-    # Tornado refuses a length that is not a number. No real length has more than nineteen digits.
+    # Tornado rejects a length that is not a number. No real length has more than nineteen digits.
     return int(declared) if declared.isdecimal() and declared.isascii() and len(declared) < 20 else 0
 
 
 log = logging.getLogger("meshcron.api")
 
 LOGGED_CHARS_MAX = 200
-"""Characters of a path in the access log."""
+"""The maximum length of a path in the access log."""
 
 NO_HEADERS: Mapping[str, str] = MappingProxyType({})
 
@@ -251,8 +248,8 @@ class Api(Application):
             self.add_transform(cast("type[AddPrefix]", partial(AddPrefix, prefix=self.prefix)))
 
     def start_request(self, server_conn: object, request_conn: HTTPConnection) -> HTTPMessageDelegate:
-        """Every request comes in here."""
-        assert isinstance(request_conn, HTTP1Connection | LocalConnection)  # ours: serve() speaks HTTP/1 only
+        """The entry point of every request."""
+        assert isinstance(request_conn, HTTP1Connection | LocalConnection)  # serve() supports only HTTP/1
         return RequestGuard(self, server_conn, request_conn)
 
     def log_request(self, handler: RequestHandler) -> None:
@@ -269,15 +266,15 @@ class Api(Application):
                 milliseconds,
             )
 
-    def plain_refusal(
-        self, error: BaseException, asked: Mapping[str, str] = NO_HEADERS
+    def render_error(
+        self, error: BaseException, request_headers: Mapping[str, str] = NO_HEADERS
     ) -> tuple[int, HTTPHeaders, bytes]:
-        """Turns an error into status, headers and body without a handler. `asked`: the request headers."""
-        refused = self.context.refusal(error, asked)
-        body = encode(refused.body)
+        """Converts an error to a status, headers and a body, without a handler."""
+        response = self.context.refusal(error, request_headers)
+        body = encode(response.body)
         now = format_timestamp(self.context.wall_clock_us() // SECOND_US)
         own = {"Date": now, "Content-Length": str(len(body))}
-        return refused.status, HTTPHeaders(dict(self.context.headers) | refused.headers | own), body
+        return response.status, HTTPHeaders(dict(self.context.headers) | response.headers | own), body
 
 
 FRAMING = frozenset({"host", "connection", "content-length", "transfer-encoding", "expect"})
@@ -290,17 +287,17 @@ WITH_BODY = frozenset({"POST", "PUT", "PATCH"})
 async def ask_inside(
     api: Api, method: str, uri: str, headers: Mapping[str, str], body: bytes, *, most: int
 ) -> ForwardedResponse | None:
-    """Sends a request to the API and returns the answer. The request is checked like one from a socket.
+    """Sends a request to the API and returns the response. The request is checked like one from a socket.
 
-    Returns None if the answer has more than `most` bytes or was aborted. If this call is cancelled, the handler sees a
-    closed connection.
+    Returns None if the response has more than `most` bytes or was aborted. If this call is cancelled, the handler sees
+    a closed connection.
     """
     connection = LocalConnection(most)
     try:
         start_line = parse_request_start_line(f"{method} {uri} HTTP/1.1")
         checked = _checked(method, headers, body)
     except HTTPInputError:
-        status, own, text = api.plain_refusal(InvalidRequest("request", "is not well-formed HTTP/1.1"))
+        status, own, text = api.render_error(InvalidRequest("request", "is not well-formed HTTP/1.1"))
         return ForwardedResponse(status, dict(own.get_all()), text)
     guard = api.start_request(None, connection)
     try:
@@ -308,13 +305,13 @@ async def ask_inside(
         if body:
             guard.data_received(body)
         guard.finish()
-        return await connection.told
+        return await connection.response
     finally:
         connection.close()
 
 
 def _checked(method: str, headers: Mapping[str, str], body: bytes) -> HTTPHeaders:
-    """Builds the headers. Raises HTTPInputError for names and values that Tornado would refuse on a socket."""
+    """Builds the headers. Raises HTTPInputError for names and values that Tornado would reject on a socket."""
     checked = HTTPHeaders({"Host": HOST})
     for name, value in headers.items():
         if name.lower() not in FRAMING:

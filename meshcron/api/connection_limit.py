@@ -8,25 +8,25 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 CONNECTIONS_MAX = 2000
-"""The most open HTTP connections. Nobody needs more, and their header buffers of 64 KiB already take 128 MiB."""
+"""The limit on open HTTP connections. Their header buffers of 64 KiB can take 128 MiB in total."""
 
 ACCEPTED_AT_ONCE = 128
-"""Connections accepted in one turn of the loop, as Tornado does it: the length of the kernel's queue."""
+"""Connections accepted in one iteration of the event loop, as in Tornado: the length of the kernel's backlog."""
 
 RETRY_SECONDS = 1.0
 """The pause after a failed accept, like asyncio's ACCEPT_RETRY_DELAY. A shortage of descriptors lasts a while."""
 
-Say = Callable[[str, str, str], None]
-"""Logs a problem: what is wrong, the sender ("" = none), and why. The same call may come very often."""
+LogProblem = Callable[[str, str, str], None]
+"""Logs a problem: what is wrong, the sender ("" = none), and why. The same problem may be reported very often."""
 
 
 class ConnectionLimit:
     """Accepts connections from listening sockets while fewer than `most` are open; others wait in the kernel's queue.
 
-    `take` gets each connection and its address. The server calls `came` when a connection opens, `went` when it closes.
+    `take` gets each connection and its address. The server calls `opened` and `closed` for each connection.
     """
 
-    def __init__(self, take: Callable[[socket.socket, Any], None], *, most: int, say: Say) -> None:
+    def __init__(self, take: Callable[[socket.socket, Any], None], *, most: int, say: LogProblem) -> None:
         self._take = take
         self._most = most
         self._say = say
@@ -34,7 +34,6 @@ class ConnectionLimit:
         self._listening = False
         self._retry: asyncio.TimerHandle | None = None
         self.connections = 0
-        """The number of open connections."""
 
     def open(self, sockets: Sequence[socket.socket]) -> None:
         """Accepts connections on these sockets until `close`."""
@@ -43,14 +42,14 @@ class ConnectionLimit:
 
     def close(self) -> None:
         """Stops accepting. The caller closes the sockets."""
-        self._stand_still()
+        self._pause()
         self._sockets = ()
 
-    def came(self) -> None:
+    def opened(self) -> None:
         """Counts a new connection."""
         self.connections += 1
 
-    def went(self) -> None:
+    def closed(self) -> None:
         """Counts a closed connection, and accepts again."""
         self.connections -= 1
         if self._retry is None:  # after a failed accept, wait for the timer
@@ -63,8 +62,8 @@ class ConnectionLimit:
             for one in self._sockets:
                 asyncio.get_running_loop().add_reader(one, self._accept, one)
 
-    def _stand_still(self) -> None:
-        """Stops watching the sockets. Otherwise a waiting connection would wake the loop in every turn."""
+    def _pause(self) -> None:
+        """Stops watching the sockets. Otherwise a waiting connection would wake the loop in every iteration."""
         self._listening = False
         for one in self._sockets:
             asyncio.get_running_loop().remove_reader(one)
@@ -75,8 +74,8 @@ class ConnectionLimit:
     def _accept(self, listening: socket.socket) -> None:
         for _ in range(ACCEPTED_AT_ONCE):
             if self.connections >= self._most:
-                self._stand_still()
-                self._say("no HTTP connection is accepted until one closes", "", f"{self._most} are open")
+                self._pause()
+                self._say("not accepting HTTP connections until one closes", "", f"{self._most} are open")
                 return
             try:
                 connection, address = listening.accept()
@@ -85,8 +84,8 @@ class ConnectionLimit:
             except ConnectionAbortedError:
                 continue
             except OSError as error:
-                self._stand_still()
+                self._pause()
                 self._retry = asyncio.get_running_loop().call_later(RETRY_SECONDS, self._listen)
-                self._say("no HTTP connection can be accepted for now", "", str(error.strerror))
+                self._say("temporarily unable to accept HTTP connections", "", str(error.strerror))
                 return
             self._take(connection, address)

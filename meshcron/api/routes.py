@@ -1,4 +1,4 @@
-"""Builds the API application: maps each path to its handler, and each error to its HTTP answer."""
+"""Builds the API application: maps each path to its handler, and each error to its HTTP response."""
 
 from __future__ import annotations
 
@@ -116,7 +116,7 @@ ROUTES = (
     Route("/health", status.HealthHandler),
     Route("/ready", status.ReadyHandler),
 )
-"""Every path, with or without a slash at its end."""
+"""Every path, with or without a trailing slash."""
 
 STATUS: Mapping[type[BaseException], int] = MappingProxyType(
     {
@@ -141,11 +141,15 @@ STATUS: Mapping[type[BaseException], int] = MappingProxyType(
 HTTP_ERRORS: Mapping[int, tuple[str, str, str]] = MappingProxyType(
     {
         HTTPStatus.BAD_REQUEST: ("invalid_request", "the request is malformed", "percent-encode UTF-8 in the URL"),
-        HTTPStatus.NOT_FOUND: ("no_such_path", "there is nothing at this path", "the paths are like /v1/jobs"),
-        HTTPStatus.METHOD_NOT_ALLOWED: ("method_not_allowed", "this path has no such method", "see Allow"),
-        HTTPStatus.LENGTH_REQUIRED: ("length_required", "this needs a body", "send JSON with Content-Length"),
+        HTTPStatus.NOT_FOUND: ("no_such_path", "this path does not exist", "see /v1/openapi.json for all paths"),
+        HTTPStatus.METHOD_NOT_ALLOWED: (
+            "method_not_allowed",
+            "this path does not support the method",
+            "see the Allow header",
+        ),
+        HTTPStatus.LENGTH_REQUIRED: ("length_required", "the request needs a body", "send JSON with Content-Length"),
         HTTPStatus.REQUEST_URI_TOO_LONG: ("uri_too_long", "the URL is too long", "shorten it"),
-        HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE: ("headers_too_large", "the headers are too large", "send less"),
+        HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE: ("headers_too_large", "the headers are too large", "shorten them"),
     }
 )
 """Errors at the HTTP level: status -> code, message, hint."""
@@ -156,7 +160,7 @@ BASIC = 'Basic realm="meshcron"'
 """The two ways to send a token, as a 401 offers them."""
 
 BROWSER = "Mozilla/"
-"""How the User-Agent of every browser begins."""
+"""The prefix of every browser's User-Agent."""
 
 RETRY_SECONDS = 1
 """`Retry-After` while there is no leader. A failover takes at most 1.3 s."""
@@ -166,18 +170,18 @@ SECURITY_HEADERS = (
     ("X-Content-Type-Options", "nosniff"),
     ("X-Frame-Options", "DENY"),
     ("Content-Security-Policy", "default-src 'none'; frame-ancestors 'none'"),
-    # A job's ETag is its revision: counters change without it, so no answer may be taken from a cache.
+    # A job's ETag is its revision: counters change without it, so responses must not be cached.
     ("Cache-Control", "no-store"),
 )
-"""Sent with every answer. There are no CORS headers, because pages of other sites must not call the API."""
+"""Sent with every response. There are no CORS headers, because pages of other sites must not call the API."""
 
 
-async def nobody_sends(message: Message, receiver: Receiver) -> Sequence[ReceiverTestResult]:  # noqa: ARG001
+async def _send_nothing(message: Message, receiver: Receiver) -> Sequence[ReceiverTestResult]:  # noqa: ARG001
     """Sends nothing: the default `try_receiver` for an API without a cluster."""
     return ()
 
 
-async def no_diagnosis() -> Diagnosis:
+async def _empty_diagnosis() -> Diagnosis:
     """The default `diagnose` for an API without a cluster."""
     return Diagnosis(id="", name="", version="", fingerprint="")
 
@@ -190,16 +194,16 @@ def make_app(
     monotonic: Callable[[], float],
     more_routes: Sequence[Route] = (),
     forwarder: Forwarder | None = None,
-    try_receiver: TryReceiver = nobody_sends,
-    diagnose: Diagnose = no_diagnosis,
+    try_receiver: TryReceiver = _send_nothing,
+    diagnose: Diagnose = _empty_diagnosis,
     vault: Vault | None = None,
     rotator: Rotator | None = None,
     backup: StreamBackup | None = None,
 ) -> Api:
     """Builds the API of one agent.
 
-    `more_routes` are the routes of the web page; their callers are checked in the same way. `forwarder` passes on the
-    requests that this agent cannot answer. `try_receiver` sends test messages. `wall_clock_us` gives microseconds since
+    `more_routes` are the routes of the web UI; their callers are checked in the same way. `forwarder` forwards the
+    requests that this agent cannot handle. `try_receiver` sends test messages. `wall_clock_us` gives microseconds since
     1970, and `monotonic` gives seconds that never jump. `vault` is the agent's, which follows key rotations.
     """
     changes = Changes(service, wall_clock_us)
@@ -218,7 +222,7 @@ def make_app(
         service=service,
         settings=settings,
         authenticator=Authenticator(settings, service.token_by_hash, wall_clock_us, monotonic),
-        refusal=refusal,
+        refusal=error_response,
         wall_clock_us=wall_clock_us,
         monotonic=monotonic,
         job_lists=JobLists(service, last_runs, monotonic, wall_clock_us),
@@ -245,38 +249,36 @@ def make_app(
     return Api(context, router)
 
 
-def refusal(error: BaseException, asked: Mapping[str, str] = NO_HEADERS) -> ErrorResponse:
-    """Turns an error into its answer. `asked`: the request headers."""
+def error_response(error: BaseException, request_headers: Mapping[str, str] = NO_HEADERS) -> ErrorResponse:
+    """Converts an error to its response."""
     if isinstance(error, HTTPError):
-        return _http_refusal(error.status_code)
+        return _http_error(error.status_code)
     for kind in type(error).__mro__:
         if kind in STATUS and isinstance(error, errors.MeshcronError):
-            return ErrorResponse(STATUS[kind], _shape(error), _headers(error, asked))
-    return _http_refusal(HTTPStatus.INTERNAL_SERVER_ERROR)
+            return ErrorResponse(STATUS[kind], _error_json(error), _headers(error, request_headers))
+    return _http_error(HTTPStatus.INTERNAL_SERVER_ERROR)
 
 
-def _http_refusal(status_code: int) -> ErrorResponse:
-    code, message, hint = HTTP_ERRORS.get(
-        status_code, ("internal", "the agent failed at this request", "its log says why")
-    )
+def _http_error(status_code: int) -> ErrorResponse:
+    code, message, hint = HTTP_ERRORS.get(status_code, ("internal", "internal error", "see the agent's log"))
     known = status_code if status_code in HTTP_ERRORS else int(HTTPStatus.INTERNAL_SERVER_ERROR)
     return ErrorResponse(known, {"code": code, "message": message, "field": "", "hint": hint}, {})
 
 
-def _shape(error: errors.MeshcronError) -> dict[str, object]:
-    """`{code, message, field, hint}`, and the column of a wrong schedule."""
+def _error_json(error: errors.MeshcronError) -> dict[str, object]:
+    """`{code, message, field, hint}`, and the column of an invalid schedule."""
     why = getattr(error, "why", str(error))
     # A schedule error is a full sentence. Other errors need the name of the field in front.
     named = isinstance(error, errors.InvalidRequest) and not isinstance(error, errors.InvalidSchedule)
-    shape: dict[str, object] = {
+    result: dict[str, object] = {
         "code": getattr(error, "code", "internal"),
         "message": f"{getattr(error, 'field', '')}: {why}" if named else why,
         "field": getattr(error, "field", ""),
         "hint": _hint(error),
     }
     if isinstance(error, errors.InvalidSchedule) and error.column:
-        shape["column"] = error.column
-    return shape
+        result["column"] = error.column
+    return result
 
 
 def _hint(error: errors.MeshcronError) -> str:
@@ -285,12 +287,12 @@ def _hint(error: errors.MeshcronError) -> str:
     return str(getattr(error, "hint", ""))
 
 
-def _headers(error: errors.MeshcronError, asked: Mapping[str, str]) -> dict[str, str]:
+def _headers(error: errors.MeshcronError, request_headers: Mapping[str, str]) -> dict[str, str]:
     match error:
         case errors.Unauthenticated():
             # wget and Python's urllib send a password only once Basic is offered. A browser would ask its user for a
             # password, and then send it with every request that any page makes. Ansible reads only the first scheme.
-            browser = asked.get("User-Agent", "").startswith(BROWSER) or "Sec-Fetch-Mode" in asked
+            browser = request_headers.get("User-Agent", "").startswith(BROWSER) or "Sec-Fetch-Mode" in request_headers
             return {"WWW-Authenticate": BEARER if browser else f"{BASIC}, {BEARER}"}
         case errors.TooManyAttempts():
             return {"Retry-After": str(error.retry_after_seconds)}

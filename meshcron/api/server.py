@@ -16,15 +16,15 @@ from tornado.netutil import bind_sockets, ssl_wrap_socket
 
 from meshcron.api.application import DRAIN_BYTES_MAX, Api
 from meshcron.api.base.streams import ApiStream, ApiTlsStream
-from meshcron.api.connection_limit import CONNECTIONS_MAX, ConnectionLimit, Say
+from meshcron.api.connection_limit import CONNECTIONS_MAX, ConnectionLimit, LogProblem
 from meshcron.errors import PortInUse, StartRefused, WrongConfiguration
 from meshcron.text.values import Address
 
 IDLE_SECONDS = 60.0
-"""How long a connection may be silent between requests, and take for its headers (slowloris)."""
+"""How long a connection may be idle between requests or take to send its headers (against slowloris)."""
 
 BODY_SECONDS = 30.0
-"""How long a body may take: 1 MiB in 30 s is a slow modem."""
+"""How long a body may take: 1 MiB in 30 s is about 280 kbit/s."""
 
 HEADER_BUFFER_BYTES = 64 * 1024
 """Reading stops after this many bytes of headers. Headers over settings.HEADER_BYTES_MAX already get 431."""
@@ -37,66 +37,66 @@ class ApiServer(HTTPServer):
     _listening: Sequence[socket.socket]
     _connection_limit: ConnectionLimit
 
-    def admit(self, sockets: Sequence[socket.socket], most: int, say: Say) -> None:
+    def admit(self, sockets: Sequence[socket.socket], most: int, say: LogProblem) -> None:
         """Listens on these sockets, with at most `most` connections at a time. This replaces `add_sockets`, which uses
         up all file descriptors and then logs a traceback in each turn of the loop."""
         self.port = int(sockets[0].getsockname()[1])
         self._listening = sockets
-        self._connection_limit = ConnectionLimit(self._take, most=most, say=say)
+        self._connection_limit = ConnectionLimit(self._accept, most=most, say=say)
         self._connection_limit.open(sockets)
 
     @property
     def api(self) -> Api:
         """The application that this server serves."""
         api = self.request_callback
-        assert isinstance(api, Api)  # ours: serve() made this server
+        assert isinstance(api, Api)  # serve_on() created this server
         return api
 
     def stop(self) -> None:
-        """Take no more connections, and give the port back."""
+        """Stops accepting connections, and releases the port."""
         self._connection_limit.close()
         for one in self._listening:
             one.close()
 
     def handle_stream(self, stream: IOStream, address: tuple[Any, ...]) -> None:
         """Counts and serves a new connection."""
-        self._connection_limit.came()
+        self._connection_limit.opened()
         super().handle_stream(stream, address)
 
     def on_close(self, server_conn: object) -> None:
         """Counts a closed connection."""
         super().on_close(server_conn)
-        self._connection_limit.went()
+        self._connection_limit.closed()
 
-    def _take(self, connection: socket.socket, address: tuple[Any, ...]) -> None:
-        """Wraps an accepted connection in our stream class. Tornado's class closes some without an answer."""
+    def _accept(self, connection: socket.socket, address: tuple[Any, ...]) -> None:
+        """Wraps an accepted connection in our stream class. Tornado's class closes some without a response."""
         if self.ssl_options is None:
-            self.handle_stream(ApiStream(connection, self._refusal), address)
+            self.handle_stream(ApiStream(connection, self._error_bytes), address)
             return
         try:
             secured = ssl_wrap_socket(connection, self.ssl_options, server_side=True, do_handshake_on_connect=False)
-        except OSError:  # the client is gone already, as after a port scan
+        except OSError:  # the client has already disconnected, as after a port scan
             connection.close()
             return
-        self.handle_stream(ApiTlsStream(secured, self._refusal), address)
+        self.handle_stream(ApiTlsStream(secured, self._error_bytes), address)
 
-    def _refusal(self, error: Exception) -> bytes:
-        """An error as a complete HTTP answer with `Connection: close`."""
-        status, headers, body = self.api.plain_refusal(error)
+    def _error_bytes(self, error: Exception) -> bytes:
+        """An error as a complete HTTP response with `Connection: close`."""
+        status, headers, body = self.api.render_error(error)
         headers["Connection"] = "close"
         lines = "".join(f"{name}: {value}\r\n" for name, value in headers.get_all())
         return f"HTTP/1.1 {status} {HTTPStatus(status).phrase}\r\n{lines}\r\n".encode("latin-1") + body
 
 
-def _say_nothing(what: str, sender: str, why: str) -> None:
+def _log_nothing(what: str, sender: str, why: str) -> None:
     pass
 
 
 def serve(app: Api, address: str, port: int, ssl_context: ssl.SSLContext | None = None) -> ApiServer:
-    """Listens on an address and answers from the running event loop. Port 0 takes any free one; see `port`.
+    """Listens on an address and serves from the running event loop. Port 0 selects a free port; see `port`.
 
-    Raises OSError where the address is in use or not this machine's. `await server.close_all_connections()` after
-    `server.stop()` ends it.
+    Raises OSError if the address is in use or not local. `await server.close_all_connections()` after
+    `server.stop()` shuts it down.
     """
     return serve_on(app, bind_sockets(port, address), ssl_context)
 
@@ -107,16 +107,16 @@ def serve_on(
     ssl_context: ssl.SSLContext | None = None,
     *,
     connections_max: int = CONNECTIONS_MAX,
-    say: Say = _say_nothing,
+    say: LogProblem = _log_nothing,
 ) -> ApiServer:
-    """Serve on sockets that listen already. `say` may be called for each connection beyond the limit."""
+    """Serves on listening sockets. `say` may be called for each connection beyond the limit."""
     server = ApiServer(
         app,
         ssl_options=ssl_context,
         idle_connection_timeout=IDLE_SECONDS,
         body_timeout=BODY_SECONDS,
         max_header_size=HEADER_BUFFER_BYTES,
-        # RequestGuard refuses bodies over settings.body_bytes_max. This limits how much it then reads and drops.
+        # RequestGuard rejects bodies over settings.body_bytes_max. This limits how much it then reads and drops.
         max_body_size=DRAIN_BYTES_MAX,
     )
     changes = app.context.changes
@@ -131,18 +131,20 @@ def listen(http: Address) -> list[socket.socket]:
         return bind_sockets(http.port, http.host)
     except OSError as error:
         raise (PortInUse if error.errno == errno.EADDRINUSE else StartRefused)(
-            f"cannot listen on {http}: {error.strerror}; end what uses it or choose another with --http"
+            f"cannot listen on {http}: {error.strerror}; free this port or choose another with --http"
         ) from None
 
 
 def tls(certificate: Path, key: Path | None) -> ssl.SSLContext:
-    """TLS with a certificate and its key, in files. Raises StartRefused."""
+    """Loads a certificate and its key. Raises StartRefused."""
     context = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
     try:
         context.load_cert_chain(certificate, key)
     except (OSError, ssl.SSLError) as error:
-        refusal = WrongConfiguration if isinstance(error, ssl.SSLError) else StartRefused  # a missing file may appear
-        raise refusal(f"tls_cert {certificate}: cannot be used: {error}") from None
+        error_type = (
+            WrongConfiguration if isinstance(error, ssl.SSLError) else StartRefused
+        )  # a missing file may appear
+        raise error_type(f"tls_cert {certificate}: cannot be used: {error}") from None
     return context
 
 

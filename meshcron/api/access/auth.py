@@ -1,4 +1,4 @@
-"""Authenticates requests by token, cookie or proxy. Also limits wrong guesses, and generates token secrets."""
+"""Authenticates requests by token, cookie or proxy. Also limits the rate of invalid tokens."""
 
 from __future__ import annotations
 
@@ -30,13 +30,13 @@ WINDOW_SECONDS = 60.0
 """An address may send this many wrong tokens within this time."""
 
 ADDRESSES_MAX = 4096
-"""How many addresses the throttle remembers. It first forgets the address that has been quiet the longest."""
+"""How many addresses the throttle remembers. The least recently seen address is evicted first."""
 
 KNOWN_MAX = 1024
 """How many valid pairs of address and token are remembered. Wrong guesses from the same address do not block them."""
 
 SECRET_CHARS_MAX = 512
-"""Longer secrets are refused unread; ours have 46 characters."""
+"""Longer secrets are rejected without being decoded. Generated secrets have 46 characters."""
 
 IPV6_SITE_BITS = 64
 """An IPv6 host owns its whole /64, so that is what counts as one address."""
@@ -78,7 +78,7 @@ class Throttle:
 
 
 class Authenticator:
-    """Decides who a request comes from. The only place that reads a secret."""
+    """Identifies the caller of a request."""
 
     def __init__(
         self,
@@ -97,25 +97,25 @@ class Authenticator:
         """The number of wrong tokens since the agent started."""
 
     def admit(self, authorization: str | None, remote_ip: str, via: str = "", session: str = "") -> Caller:
-        """Identifies the caller by `Authorization`, or else by `session`, the cookie of the web page.
+        """Identifies the caller by `Authorization`, or else by `session`, the cookie of the web UI.
 
-        `via` is the node id of the agent that forwarded the request. A forwarded request always needs a token, and that
+        `via` is the node ID of the agent that forwarded the request. A forwarded request always needs a token, and that
         agent's own token is valid for it. Raises Unauthenticated, TooManyAttempts, Forbidden.
         """
         if not self._settings.auth_on and not via:
-            return self._anybody(remote_ip)
+            return self._anonymous(remote_ip)
         if authorization is None and session:
             return self._signed_in(session, via or remote_ip)
         if authorization is None:
             raise Unauthenticated("no token: send Authorization: Bearer, or the token as Basic password")
         digest = token_hash(secret_of(authorization))
-        address = via or _site(remote_ip)
+        address = via or _throttle_key(remote_ip)
         self._throttle.check(address, digest)
         token = self._token(digest, via or self._settings.node_id)
         if token is None:
             self._throttle.wrong(address)
             self.wrong_tokens += 1
-            raise Unauthenticated("this token is not valid here, or no longer")
+            raise Unauthenticated("the token is invalid, has expired, or belongs to another agent")
         self._throttle.right(address, digest)
         return Caller(role=token.role, token_id=token.id, actor=f"{token.name}@{via[:8] or remote_ip}")
 
@@ -123,16 +123,16 @@ class Authenticator:
         """The user that a reverse proxy has signed in, at this agent or at the forwarding agent `via`. Raises
         Forbidden, Unauthenticated."""
         if via:
-            return self._vouched_for(headers[USER_HEADER], via) if USER_HEADER in headers else None
+            return self._forwarded_user(headers[USER_HEADER], via) if USER_HEADER in headers else None
         user = self.proxies.user(headers, remote_ip) if self._settings.auth_on else None
         return _proxied(user.name, user.role, remote_ip) if user else None
 
-    def _vouched_for(self, said: str, via: str) -> Caller:
-        secret, _, rest = said.partition(" ")
+    def _forwarded_user(self, header: str, via: str) -> Caller:
+        secret, _, rest = header.partition(" ")
         role, _, name = rest.partition(" ")
         token = self._token(token_hash(secret), via)
         if token is None or token.node_id != via or role not in RANKS:
-            raise Unauthenticated("the agent that passed this on cannot vouch for its sender")
+            raise Unauthenticated("the forwarding agent is not authorized to identify this user")
         return _proxied(name, min(token.role, role, key=RANKS.index), via[:8])
 
     def _signed_in(self, session: str, remote: str) -> Caller:
@@ -143,16 +143,18 @@ class Authenticator:
         ticket = self.tickets.read_session(session, self._wall_clock_us())
         token = self._token_by_hash(ticket.token_sha256) if ticket else None
         if token is None or self._has_expired(token):
-            raise Unauthenticated("you are no longer signed in")
+            raise Unauthenticated("your session has expired; sign in again")
         return Caller(role=token.role, token_id=token.id, actor=f"{token.name}@{remote}")
 
-    def _anybody(self, remote_ip: str) -> Caller:
+    def _anonymous(self, remote_ip: str) -> Caller:
         if not self._settings.trust_lan and not is_loopback(remote_ip):
-            raise Forbidden("authentication is off, so only this machine may call; --trust-lan opens it to all")
+            raise Forbidden(
+                "authentication is off, so only local requests are allowed; --trust-lan allows other machines"
+            )
         return Caller(role="admin", token_id="", actor=f"{ANONYMOUS}@{remote_ip}")
 
     def via(self, header: str | None) -> str:
-        """The node id of the agent that forwarded a request, or "" for a direct request. A VIA_HEADER without our
+        """The node ID of the agent that forwarded a request, or "" for a direct request. A VIA_HEADER without our
         secret is ignored."""
         secret, _, node_id = (header or "").partition(" ")
         ours = self._settings.passing_secret
@@ -175,7 +177,7 @@ def _proxied(name: str, role: Role, remote: str) -> Caller:
 
 
 def secret_of(authorization: str) -> str:
-    """The secret in an `Authorization` header: Bearer, or the password of Basic. "" where there is none."""
+    """The secret in an `Authorization` header: Bearer, or the password of Basic. "" if there is none."""
     scheme, _, rest = authorization.partition(" ")
     rest = rest.strip()
     if len(rest) > SECRET_CHARS_MAX:
@@ -192,8 +194,8 @@ def secret_of(authorization: str) -> str:
             return ""
 
 
-def _site(remote_ip: str) -> str:
-    """What counts as one address: an IPv4 address, or the /64 an IPv6 address lies in."""
+def _throttle_key(remote_ip: str) -> str:
+    """An IPv4 address, or the /64 network of an IPv6 address."""
     if ":" not in remote_ip:
         return remote_ip
     address = ip_address(remote_ip)

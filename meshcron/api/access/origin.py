@@ -1,4 +1,4 @@
-"""Refuses requests that a page of another site makes through a user's browser.
+"""Rejects requests that a page of another site makes through a user's browser.
 
 Such a page has three ways to reach an agent on the LAN or on loopback. Against DNS rebinding, `Host` must be one of our
 names, or the address that the request was sent to. Against a cross-site form or fetch, `Origin` and `Sec-Fetch-Site`
@@ -27,19 +27,19 @@ def check_origin(request: HTTPServerRequest, settings: ApiSettings) -> None:
     """Raises Forbidden for a request under a foreign name or from a foreign page."""
     hosts = settings.allowed_hosts
     named = request.host.lower() in hosts or request.host_name.rstrip(".") in hosts
-    if not named and not _says_where_it_was_sent(request):
+    if not named and not _host_is_local_address(request):
         name = request.host_name or "NAME"
         raise Forbidden(f"{name!r} is not a name or address of this agent. Try: meshcron up --api-names {name}")
     headers = request.headers
     origin = headers.get("Origin")
     if origin is not None and not _is_own(origin, request) and not _is_public(origin, settings):
         raise Forbidden(
-            "Origin is not this agent: pages of other sites may not call it. "
+            "Origin does not match this agent: cross-origin requests are not allowed. "
             "Behind a reverse proxy, set public_url to the address that users open"
         )
     site = headers.get("Sec-Fetch-Site")
     if site is not None and site not in OWN_SITES and not _is_link(request):
-        raise Forbidden("Sec-Fetch-Site says that another site's page made this request")
+        raise Forbidden("Sec-Fetch-Site indicates a cross-site request, which is not allowed")
 
 
 def check_signed_in(request: HTTPServerRequest) -> None:
@@ -47,7 +47,7 @@ def check_signed_in(request: HTTPServerRequest) -> None:
     requests from other sites, but they always name the origin of a write."""
     headers = request.headers
     if request.method not in ("GET", "HEAD") and "Origin" not in headers and "Sec-Fetch-Site" not in headers:
-        raise Forbidden("a write with a cookie needs an Origin; programs send a token instead")
+        raise Forbidden("a write with a cookie requires an Origin header; scripts should send a token instead")
 
 
 def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
@@ -57,7 +57,7 @@ def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
     authentication off, any type is allowed only without a cookie and without `Origin`.
     """
     if headers.get("Content-Encoding", "identity").lower() != "identity":
-        raise Unsupported("Content-Encoding", "compressed bodies are not supported", "send the JSON as it is")
+        raise Unsupported("Content-Encoding", "compressed bodies are not supported", "send uncompressed JSON")
     if auth_on or ("Cookie" not in headers and "Origin" not in headers):
         return
     media_type = headers.get("Content-Type", "").partition(";")[0].strip().lower()
@@ -65,7 +65,7 @@ def check_media_type(headers: HTTPHeaders, *, auth_on: bool) -> None:
         raise Unsupported("Content-Type", f"a body without a token must be {JSON_TYPE}", f"Content-Type: {JSON_TYPE}")
 
 
-def _says_where_it_was_sent(request: HTTPServerRequest) -> bool:
+def _host_is_local_address(request: HTTPServerRequest) -> bool:
     """Whether `Host` is the local address of the connection. That address is allowed without configuration.
 
     DNS rebinding cannot use this, because the browser sends the attacker's host name, whatever it resolves to. A
@@ -77,8 +77,8 @@ def _says_where_it_was_sent(request: HTTPServerRequest) -> bool:
     if not isinstance(connection, HTTP1Connection) or connection.stream.socket is None:
         return False
     try:
-        said = ip_address(request.host_name.removeprefix("[").removesuffix("]"))
-        return said == ip_address(connection.stream.socket.getsockname()[0])
+        host = ip_address(request.host_name.removeprefix("[").removesuffix("]"))
+        return host == ip_address(connection.stream.socket.getsockname()[0])
     except (ValueError, OSError):
         return False
 
@@ -97,7 +97,7 @@ def _is_public(origin: str, settings: ApiSettings) -> bool:
 
 
 def _is_link(request: HTTPServerRequest) -> bool:
-    """Whether a user followed a link to us. Such a request changes nothing, and no other page can read the answer."""
+    """Whether a user followed a link to us. Such a request changes nothing, and no other page can read the response."""
     headers = request.headers
     return (
         request.method in ("GET", "HEAD")

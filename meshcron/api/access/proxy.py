@@ -18,14 +18,13 @@ from meshcron.domain.model import RANKS, Role
 from meshcron.errors import Forbidden
 
 NAME_CHARS_MAX = 128
-"""The most characters of a user's name. The name goes into the audit log."""
+"""The maximum length of a user name in the audit log."""
 
-_BETWEEN = re.compile(r"[,;|]")
-"""The separators that proxies put between groups."""
+_GROUP_SEPARATOR = re.compile(r"[,;|]")
 
 
 class ProxyUser(Struct, frozen=True):
-    """Somebody whom a proxy has signed in."""
+    """A user whom a proxy has authenticated."""
 
     name: str
     role: Role
@@ -50,14 +49,14 @@ class Proxies:
         return any(mapped in network for network in self._networks)
 
     def user(self, headers: HTTPHeaders, remote_ip: str) -> ProxyUser | None:
-        """The user that a trusted proxy names, or None. Raises Forbidden if the user has no role, or if a header comes
-        twice: the caller may have forged one of the two."""
+        """The user that a trusted proxy names, or None. Raises Forbidden if the user has no role, or if a header is
+        sent twice: the caller may have forged one of the two."""
         if not self.sent(remote_ip):
             return None
         name = _only(headers, self._settings.user_header)
         if not name:
             return None
-        groups = map(str.strip, _BETWEEN.split(_only(headers, self._settings.groups_header)))
+        groups = map(str.strip, _GROUP_SEPARATOR.split(_only(headers, self._settings.groups_header)))
         roles = [self._settings.roles[group] for group in groups if group in self._settings.roles]
         if not roles:
             raise Forbidden(
@@ -68,12 +67,12 @@ class Proxies:
 
 def scheme(headers: HTTPHeaders) -> str:
     """The scheme that the client used to reach the proxy: `http`, `https`, or "" if unknown."""
-    said = headers.get("X-Forwarded-Proto", "").lower()
-    return said if said in {"http", "https"} else ""
+    value = headers.get("X-Forwarded-Proto", "").lower()
+    return value if value in {"http", "https"} else ""
 
 
 def _only(headers: HTTPHeaders, name: str) -> str:
     found = headers.get_list(name)
     if len(found) > 1:
-        raise Forbidden(f"{name} came twice: the proxy must replace what its callers send")
+        raise Forbidden(f"{name} was sent twice: the proxy must overwrite the client's header")
     return found[0].encode("latin-1", "replace").decode("utf-8", "replace").strip() if found else ""

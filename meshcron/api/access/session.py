@@ -1,4 +1,4 @@
-"""Signs and checks the tickets of the web page: session cookies and one-time login links.
+"""Signs and checks the tickets of the web UI: session cookies and one-time login links.
 
 No agent stores a session. A ticket names its token, and is signed with a key that every member derives from the cluster
 key. So a session is valid on every agent, and ends with its token.
@@ -22,23 +22,23 @@ LINK_US = 60 * SECOND_US
 """How long the link of `meshcron ui` is valid: long enough to copy it into a browser."""
 
 TICKET_CHARS_MAX = 1024
-"""A longer ticket is not ours, and is not read."""
+"""A longer ticket is rejected without being decoded."""
 
 USED_LINKS_MAX = 4096
-"""Links remembered as used. Each can be forgotten after LINK_US, so nobody reaches this number by clicking."""
+"""The maximum number of used links that are tracked. Each expires after LINK_US, so normal use stays far below."""
 
 MAC_BYTES = 16
 """128 bits of a signature are enough, and make the link short."""
 
 
 class Ticket(Struct, frozen=True, array_like=True):
-    """What a ticket says."""
+    """The signed content of a session cookie or a sign-in link."""
 
     token_digest: bytes
-    """SHA-256 of the token that it stands for. Nobody can sign in with this alone."""
+    """The SHA-256 of the token. It is not sufficient to sign in."""
     expires_wall_us: int
     nonce: bytes = b""
-    """A random part that makes a link different from all others."""
+    """Makes each link unique."""
 
     @property
     def token_sha256(self) -> str:
@@ -47,17 +47,17 @@ class Ticket(Struct, frozen=True, array_like=True):
 
 
 class Tickets:
-    """Signs and checks tickets. Without a key it signs nothing and refuses every ticket."""
+    """Signs and checks tickets. Without a key it signs nothing and rejects every ticket."""
 
     def __init__(self, key: bytes) -> None:
         self._key = key
         self._used: dict[bytes, int] = {}
         """Nonces of used links, and when each link expires."""
         self.cookie = f"meshcron-{self._mac('name').hex()[:8]}"
-        """Name of the cookie. Browsers share cookies among the ports of a machine, and two clusters may live there."""
+        """Name of the cookie. Browsers share cookies among the ports of a machine, which may run two clusters."""
 
     def session(self, token_sha256: str, now_wall_us: int) -> str:
-        """The cookie of somebody who has signed in with a token."""
+        """The session cookie for a token."""
         return self._sign("session", Ticket(bytes.fromhex(token_sha256), now_wall_us + SESSION_US))
 
     def read_session(self, text: str, now_wall_us: int) -> Ticket | None:
@@ -69,7 +69,7 @@ class Tickets:
         return self._sign(f"link {node_id}", Ticket(bytes.fromhex(token_sha256), now_wall_us + LINK_US, nonce))
 
     def use_link(self, text: str, node_id: str, now_wall_us: int) -> Ticket | None:
-        """Uses up a link and returns its ticket; None if the link was already used or is not valid here."""
+        """Consumes a link and returns its ticket; None if the link was already used or is not valid here."""
         ticket = self._read(f"link {node_id}", text, now_wall_us)
         self._used = {nonce: expires for nonce, expires in self._used.items() if expires > now_wall_us}
         if ticket is None or ticket.nonce in self._used or len(self._used) >= USED_LINKS_MAX:
@@ -103,5 +103,5 @@ class Tickets:
 
 
 def _text(content: bytes) -> str:
-    """Bytes in letters that need no quoting in a URL or cookie."""
+    """Unpadded URL-safe base64, which needs no quoting in a URL or cookie."""
     return base64.urlsafe_b64encode(content).decode().rstrip("=")

@@ -20,7 +20,7 @@ EVERY_ADDRESS = frozenset({"", "0.0.0.0", "::", "[::]", "*"})
 
 
 class ProxySettings(Struct, frozen=True):
-    """Reverse proxies that sign people in (proxy.py)."""
+    """Reverse proxies that authenticate users (proxy.py)."""
 
     networks: tuple[str, ...] = ()
     """The networks of the proxies. If empty, no proxy header is trusted."""
@@ -31,25 +31,25 @@ class ProxySettings(Struct, frozen=True):
 
 
 class ApiSettings(Struct, frozen=True, kw_only=True):
-    """Everything about the API that does not change while the agent runs."""
+    """The settings that do not change while the agent runs."""
 
     agent: str
     """Name of this agent, sent as `X-Whom`."""
     allowed_hosts: frozenset[str]
-    """What a `Host` header may say, lower case, with or without port (see `allowed_hosts`)."""
+    """The allowed values of `Host`, in lower case, with or without port (see `allowed_hosts`)."""
     public_url: str = ""
-    """Where users open the web page through a reverse proxy; "" = not set. Its origin counts as our own."""
+    """Where users open the web UI through a reverse proxy; "" = not set. Its origin counts as our own."""
     node_id: str = ""
-    """This agent's node id. A token with another node id is not valid here."""
+    """This agent's node ID. A token with another node ID is not valid here."""
     auth_on: bool = True
-    """False: everybody is admin. Host, Origin and media type are checked all the same."""
+    """If false, every caller is an admin. Host, Origin and media type are still checked."""
     trust_lan: bool = False
     """With `auth_on` False, also admits callers from other machines."""
     body_bytes_max: int = BODY_BYTES_MAX
     passing_secret: str = ""
     """The secret in VIA_HEADER when this agent hands a forwarded request to its own API; "" = it accepts none."""
     session_key: bytes = b""
-    """The key that signs the cookies of the web page, the same on every member; empty = nobody can sign in there."""
+    """The key that signs the cookies of the web UI, the same on every member; empty disables sign-in."""
     secrets_key: bytes = b""
     """The key that protects the secrets (vault.py). A rotation replaces both keys, but not here."""
     gate_key: Callable[[], bytes] = bytes
@@ -62,7 +62,7 @@ class ApiSettings(Struct, frozen=True, kw_only=True):
     """The time zone that the page suggests for a new job; "" = UTC."""
     proxy: ProxySettings = ProxySettings()
     access_log: bool = False
-    """True: one log line a request. Formatting it costs about 10 % of the request rate."""
+    """Whether to log each request. Formatting the line costs about 10 % of the request rate."""
 
     @property
     def prefix(self) -> str:

@@ -25,7 +25,7 @@ from meshcron.service.service import Service
 
 
 class ErrorResponse(Struct, frozen=True):
-    """An error as an answer: status, headers of its own, and the object under `error`."""
+    """The status, the `error` object and the additional headers of an error response."""
 
     status: int
     error: dict[str, object]
@@ -33,15 +33,15 @@ class ErrorResponse(Struct, frozen=True):
 
     @property
     def body(self) -> dict[str, object]:
-        """The answer's JSON. `message` stands at the top, too, where the clients of Dkron look for it."""
+        """The JSON body. `message` is repeated at the top level, where Dkron clients expect it."""
         return {"error": self.error, "message": self.error["message"]}
 
 
 Diagnose = Callable[[], Awaitable[Diagnosis]]
-"""Probes the connections of this agent."""
+"""Tests the connections of this agent."""
 
 StreamBackup = Callable[[], AsyncGenerator[bytes]]
-"""Begins a backup of this agent's data, and yields the bytes of the file."""
+"""Starts a backup of this agent's data, and yields the bytes of the file."""
 
 
 class Context(Struct, frozen=True, kw_only=True):
@@ -51,7 +51,7 @@ class Context(Struct, frozen=True, kw_only=True):
     settings: ApiSettings
     authenticator: Authenticator
     refusal: Callable[[BaseException, Mapping[str, str]], ErrorResponse]
-    """Turns an error and the request headers into an answer (routes.py)."""
+    """Converts an error and the request headers to a response (routes.py)."""
     wall_clock_us: Callable[[], int]
     monotonic: Callable[[], float]
     """Seconds."""
@@ -60,7 +60,7 @@ class Context(Struct, frozen=True, kw_only=True):
     job_cache: JobCache
     shared: SharedAnswers
     headers: tuple[tuple[str, str], ...]
-    """Sent with every answer."""
+    """Sent with every response."""
     keyring: Keyring
     """Encrypts secrets and the credentials of receivers."""
     rotator: Rotator

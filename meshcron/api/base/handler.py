@@ -1,4 +1,4 @@
-"""The base class of all handlers. It denies access by default, forwards requests, reads bodies and writes answers."""
+"""The base class of all handlers. It denies access by default, forwards requests, reads bodies and writes responses."""
 
 from __future__ import annotations
 
@@ -36,9 +36,9 @@ if TYPE_CHECKING:
 log = logging.getLogger("meshcron.api")
 
 LIST_SLICE = 200
-"""Items of a list made and sent in one turn of the loop, which also schedules: about 2 ms."""
+"""The items of a table that are sent in one iteration of the event loop. Encoding them takes about 2 ms."""
 
-PASSED_ON = (
+FORWARDED_HEADERS = (
     "Authorization",
     "Accept",
     "Cookie",
@@ -49,26 +49,25 @@ PASSED_ON = (
     "Prefer",
     "User-Agent",
 )
-"""The headers that are forwarded with a request."""
 
 ADDRESS = re.compile(r"[\w.:%-]{1,64}")
 
-JUDGED_BY = "/v1/leader"
+VERIFY_PATH = "/v1/leader"
 """The path that is used to check a token at the leader. Every role may read it, like the status of an agent."""
 
-UNJUDGED = "this agent did not know the tokens when the request came; try again"
+NOT_VERIFIED = "this agent could not verify the token when the request arrived; try again"
 
 JSON_HEADER = "application/json; charset=UTF-8"
 
 
 class AuthResult(Struct, frozen=True):
-    """What `RequestGuard` learned from the headers of a request: who sent it, or why it is refused."""
+    """What `RequestGuard` learned from the headers of a request: its caller, or why it is rejected."""
 
     caller: Caller | None = None
     error: MeshcronError | None = None
     via: str = ""
-    """The node id of the agent that forwarded the request; "" for a direct request."""
-    judged: bool = True
+    """The node ID of the agent that forwarded the request; "" for a direct request."""
+    is_verified: bool = True
     """False: this agent does not know the cluster's tokens, so another agent must check the token."""
 
 
@@ -104,86 +103,86 @@ class Handler(RequestHandler):
         """Stores the shared context and the result of `RequestGuard`."""
         self.context = context
         self.clearance = clearance
-        self._gone: asyncio.Event | None = None
+        self._disconnected: asyncio.Event | None = None
 
     def set_default_headers(self) -> None:
-        """Sets the headers of every answer. Tornado calls this again for an error."""
+        """Sets the headers of every response. Tornado calls this again for an error."""
         for name, value in self.application.settings["default_headers"]:
             self._headers[name] = value
 
     def prepare(self) -> Awaitable[None] | None:
-        """Checks the caller's role before any method runs. Forwards the request if another agent must answer it."""
+        """Checks the caller's role before any method runs. Forwards the request if another agent must handle it."""
         need = self.need(self.request.method)
         if need is None:
             raise HTTPError(HTTPStatus.METHOD_NOT_ALLOWED)
         if self.clearance.error is not None:
             raise self.clearance.error
-        judged = need == "open" or self.clearance.judged
-        if judged:
+        is_verified = need == "open" or self.clearance.is_verified
+        if is_verified:
             if need != "open" and not (self.clearance.caller and self.clearance.caller.may(need)):
                 raise Forbidden(f"this needs a token with the role {need}")
             if self.request.method in {"GET", "HEAD"}:
                 return None
         forwarder = self.context.forwarder
-        if judged and (forwarder is None or self.LOCAL or self.clearance.via):
+        if is_verified and (forwarder is None or self.LOCAL or self.clearance.via):
             return None
         if forwarder is None or self.clearance.via:
-            raise NoLeader(UNJUDGED)
+            raise NoLeader(NOT_VERIFIED)
         if self.LOCAL:
-            return self.judged_by(forwarder)
+            return self.verify_token(forwarder)
         to = forwarder.where()
-        if not to and not judged:
-            raise NoLeader(UNJUDGED)  # this agent became leader after the headers arrived
+        if not to and not is_verified:
+            raise NoLeader(NOT_VERIFIED)  # this agent became leader after the headers arrived
         return self.pass_on(forwarder, to, *self.asked_as()) if to else None
 
     def asked_as(self) -> tuple[str, str]:
         """The method and path to use when this request is forwarded."""
         return self.request.method or "", self.request.uri or "/"
 
-    async def judged_by(self, forwarder: Forwarder) -> None:
+    async def verify_token(self, forwarder: Forwarder) -> None:
         """Lets the leader check the token of a LOCAL request, because this agent does not know the tokens. If the
-        leader refuses JUDGED_BY with this token, the caller gets that refusal."""
+        leader rejects the token, the caller gets that error."""
         to = forwarder.where()
         if not to:
-            raise NoLeader(UNJUDGED)
-        told = await forwarder.ask(to, "GET", JUDGED_BY, self._passed_on(), b"")
-        if told is None:
-            raise NoLeader(UNJUDGED)
-        if told.status != HTTPStatus.OK:
-            self._tell(told)
+            raise NoLeader(NOT_VERIFIED)
+        response = await forwarder.ask(to, "GET", VERIFY_PATH, self._forwarded_headers(), b"")
+        if response is None:
+            raise NoLeader(NOT_VERIFIED)
+        if response.status != HTTPStatus.OK:
+            self._relay(response)
 
     async def pass_on(self, forwarder: Forwarder, to: str, method: str, uri: str) -> None:
         """Forwards the request to another agent, which checks the token again. If this agent has become leader in the
-        meantime, nothing is answered here and the handler continues."""
-        told = await forwarder.ask(to, method, uri, self._passed_on(), self.request.body)
-        if told is not None:
-            self._tell(told)
-        elif not self.clearance.judged:
-            raise NoLeader(UNJUDGED) if method in {"GET", "HEAD"} else OutcomeUnknown(UNJUDGED)
+        meantime, nothing is sent and the handler continues."""
+        response = await forwarder.ask(to, method, uri, self._forwarded_headers(), self.request.body)
+        if response is not None:
+            self._relay(response)
+        elif not self.clearance.is_verified:
+            raise NoLeader(NOT_VERIFIED) if method in {"GET", "HEAD"} else OutcomeUnknown(NOT_VERIFIED)
 
-    def _passed_on(self) -> dict[str, str]:
+    def _forwarded_headers(self) -> dict[str, str]:
         given, caller = self.request.headers, self.clearance.caller
-        passed = {name: given[name] for name in PASSED_ON if name in given}
+        passed = {name: given[name] for name in FORWARDED_HEADERS if name in given}
         passed[ADDRESS_HEADER] = self.request.remote_ip or ""
         return passed | ({USER_HEADER: f"{caller.role} {caller.user}"} if caller and caller.user else {})
 
-    def _tell(self, told: ForwardedResponse) -> None:
-        self.set_status(told.status)
-        for name, value in told.headers.items():
+    def _relay(self, response: ForwardedResponse) -> None:
+        self.set_status(response.status)
+        for name, value in response.headers.items():
             self.set_header(name, value)
-        self.finish(told.body)
+        self.finish(response.body)
 
     def head(self, *args: str) -> Awaitable[None] | None:
-        """Answers HEAD like GET; Tornado leaves the body out."""
+        """Handles HEAD like GET. Tornado omits the body."""
         return self.get(*args)
 
     def compute_etag(self) -> None:
-        """Turns off Tornado's hash of each answer. Our ETag is a job's revision, and is set when a job is shown."""
+        """Disables Tornado's hash of each response. The only ETag is a job's revision."""
 
     def on_connection_close(self) -> None:
-        """Notes that the caller is gone, so that any current or later `pause` returns at once."""
-        self._gone = self._gone or asyncio.Event()
-        self._gone.set()
+        """Records the disconnect, so that any current or later `pause` returns immediately."""
+        self._disconnected = self._disconnected or asyncio.Event()
+        self._disconnected.set()
 
     def log_exception(
         self, _typ: type[BaseException] | None, value: BaseException | None, _tb: TracebackType | None
@@ -193,14 +192,14 @@ class Handler(RequestHandler):
             log.error("unexpected error at %s %s", self.request.method, printable(self.request.path), exc_info=value)
 
     def send_error(self, status_code: int = 500, **kwargs: object) -> None:
-        """Sends an error, or closes the connection if the answer has already begun. Tornado would end that answer
-        normally, and half an output or list would look complete."""
+        """Sends an error, or closes the connection if the response has already started. Tornado would end that response
+        normally, and a partial output or list would look complete."""
         if not self._headers_written:
             super().send_error(status_code, **kwargs)
             return
         self._finished = True
         connection = self.request.connection
-        assert isinstance(connection, HTTP1Connection | LocalConnection)  # ours: as in routes.py
+        assert isinstance(connection, HTTP1Connection | LocalConnection)  # see Api.start_request
         connection.close()
         self._log()
 
@@ -208,19 +207,19 @@ class Handler(RequestHandler):
         """Writes an error in the common JSON format."""
         info = kwargs.get("exc_info")
         error = info[1] if isinstance(info, tuple) else HTTPError(status_code)
-        refusal = self.context.refusal(error, self.request.headers)
-        self.set_status(refusal.status)
-        for name, value in refusal.headers.items():
+        response = self.context.refusal(error, self.request.headers)
+        self.set_status(response.status)
+        for name, value in response.headers.items():
             self.set_header(name, value)
-        if refusal.status == HTTPStatus.METHOD_NOT_ALLOWED:
+        if response.status == HTTPStatus.METHOD_NOT_ALLOWED:
             self.set_header("Allow", ", ".join(self.methods()))
-        self.finish(encode(refusal.body, self.pretty))
+        self.finish(encode(response.body, self.pretty))
 
     # For the handlers
 
     @classmethod
     def methods(cls) -> list[str]:
-        """The methods of this path."""
+        """The supported HTTP methods."""
         return sorted(cls.NEEDS.keys() | ({"HEAD"} if "GET" in cls.NEEDS else set()))
 
     @classmethod
@@ -230,12 +229,11 @@ class Handler(RequestHandler):
 
     @property
     def query(self) -> Query:
-        """The query parameters."""
         return Query(self.request.query_arguments)
 
     @property
     def pretty(self) -> bool:
-        """Whether to indent the answer: `?pretty`, with any value."""
+        """Whether to indent the response: `?pretty`, with any value."""
         return "pretty" in self.request.query_arguments
 
     @property
@@ -260,28 +258,30 @@ class Handler(RequestHandler):
         """The key that identifies a repeated write; "" without `Idempotency-Key`.
 
         It is a digest of caller, method, path and header. So another caller or path with the same header never gets
-        this request's answer.
+        this request's response.
         """
         given = self.request.headers.get("Idempotency-Key")
         if not given:
             return ""
         if len(given) > KEY_CHARS_MAX:
-            raise InvalidRequest("Idempotency-Key", f"is longer than {KEY_CHARS_MAX} characters", "a UUID will do")
+            raise InvalidRequest(
+                "Idempotency-Key", f"is longer than {KEY_CHARS_MAX} characters", "use a shorter key, such as a UUID"
+            )
         # With authentication off, all callers count as one. A token then only identifies the forwarding agent.
-        asks = self.clearance.caller if self.context.settings.auth_on else None
-        caller = asks.token_id if asks else ""
+        identity = self.clearance.caller if self.context.settings.auth_on else None
+        caller = identity.token_id if identity else ""
         parts = "\n".join((caller, self.request.method or "", self.request.path.rstrip("/"), given))
         return hashlib.sha256(parts.encode("utf-8", "replace")).hexdigest()[:32]
 
     def body(self) -> JsonObject:
-        """The request's JSON object. Raises InvalidRequest; 411 where there is no body at all."""
+        """The request's JSON object. Raises InvalidRequest; 411 if there is no body at all."""
         headers = self.request.headers
         if not self.request.body and "Content-Length" not in headers and "Transfer-Encoding" not in headers:
             raise HTTPError(HTTPStatus.LENGTH_REQUIRED)
         return parse_object(self.request.body)
 
     def optional_body(self) -> JsonObject:
-        """The JSON object of the body; empty where there is no body."""
+        """The JSON object of the body; empty if there is no body."""
         return parse_object(self.request.body) if self.request.body.strip() else {}
 
     def respond(self, value: object) -> Awaitable[None] | None:
@@ -298,19 +298,19 @@ class Handler(RequestHandler):
         return Listing((chosen[at : at + LIST_SLICE] for at in range(0, len(chosen), LIST_SLICE)), len(rows))
 
     async def _send_list(self, slices: Iterable[Sequence[object]], total: int | None = None) -> None:
-        """Answers with an array, slice by slice, so that a long list neither blocks the loop nor fills the memory."""
+        """Sends a JSON array, and yields to the event loop between its slices."""
         if total is not None:
             self.set_header("X-Total-Count", str(total))
-        opening, joint, closing = (b"[\n", b",\n", b"\n]") if self.pretty else (b"[", b",", b"]")
-        begun = False
+        opening, separator, closing = (b"[\n", b",\n", b"\n]") if self.pretty else (b"[", b",", b"]")
+        started = False
         for each in slices:
-            if begun and not await self.sent():
+            if started and not await self.sent():
                 return
             if each:
                 rows = to_builtins(each) if isinstance(each[0], Struct) else each
-                self.write((joint if begun else opening) + encode(rows, self.pretty)[1:-1].strip(b"\n"))
-                begun = True
-        self.finish(closing if begun else b"[]")
+                self.write((separator if started else opening) + encode(rows, self.pretty)[1:-1].strip(b"\n"))
+                started = True
+        self.finish(closing if started else b"[]")
 
     def stream_as(self, media_type: str) -> None:
         """Sets the headers of a response that is sent as it is produced. By default nginx waits for a full buffer."""
@@ -318,7 +318,7 @@ class Handler(RequestHandler):
         self.set_header("X-Accel-Buffering", "no")
 
     async def sent(self) -> bool:
-        """Flushes the output, as fast as the client reads. Returns False if the client is gone."""
+        """Flushes the output, as fast as the client reads. Returns False if the client has disconnected."""
         try:
             await self.flush()
             await asyncio.sleep(0)
@@ -327,25 +327,25 @@ class Handler(RequestHandler):
         return True
 
     async def pause(self, seconds: float) -> bool:
-        """Waits for `seconds`. Returns True at once if the caller disconnects."""
-        self._gone = self._gone or asyncio.Event()
+        """Waits for `seconds`. Returns True immediately if the caller disconnects."""
+        self._disconnected = self._disconnected or asyncio.Event()
         try:
-            await asyncio.wait_for(self._gone.wait(), seconds)
+            await asyncio.wait_for(self._disconnected.wait(), seconds)
         except TimeoutError:
             return False
         return True
 
 
 class NoSuchPathHandler(Handler):
-    """Answers for every path that has no handler."""
+    """Handles every path that has no route."""
 
-    def prepare(self) -> None:  # nothing here is ever passed on
-        """Answers 404 for every method. A refusal by `RequestGuard` comes first."""
+    def prepare(self) -> None:  # never forwards
+        """Returns 404 for every method. An error from `RequestGuard` comes first."""
         if self.clearance.error is not None:
             raise self.clearance.error
         raise HTTPError(HTTPStatus.NOT_FOUND)
 
     def write_error(self, status_code: int, **_: object) -> None:  # noqa: ARG002 - Tornado's signature
-        """Gives the same answer when Tornado refuses an unknown method before it calls `prepare`."""
+        """Sends the same response when Tornado rejects an unknown method before it calls `prepare`."""
         error = self.clearance.error or HTTPError(HTTPStatus.NOT_FOUND)
         super().write_error(HTTPStatus.NOT_FOUND, exc_info=(type(error), error, None))

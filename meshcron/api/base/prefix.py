@@ -1,4 +1,4 @@
-"""Serves the API and the web page under the path of `public_url`.
+"""Serves the API and the web UI under the path of `public_url`.
 
 Handlers and templates use paths from the root. The agent that receives a request removes the prefix from it, and adds
 the prefix to the response. So a page that another agent has rendered gets the right prefix too. Requests without the

@@ -1,4 +1,4 @@
-"""Finds the handler of a path in one walk through a tree of segments. Literal segments win over variable ones."""
+"""Finds the handler of a path in a tree of path segments. Literal segments take precedence over variables."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ if TYPE_CHECKING:
 
 
 class Route(NamedTuple):
-    """A path, its variable segments in braces (`/v1/jobs/{name}`), and the class that answers it."""
+    """A path, its variable segments in braces (`/v1/jobs/{name}`), and its handler."""
 
     path: str
     handler: type[Handler]
@@ -38,7 +38,7 @@ class _Node:
 
 
 class Router:
-    """Finds the handler of a path, with or without a slash at its end. `routes` lists them, for tests and docs."""
+    """Finds the handler of a path, with or without a trailing slash. `routes` lists them, for tests and docs."""
 
     def __init__(self, routes: Iterable[Route]) -> None:
         self.routes = tuple(routes)
@@ -47,7 +47,7 @@ class Router:
             self._add(route)
 
     def find(self, path: str) -> RouteMatch | None:
-        """The handler of a path as it stands in the request line, None where there is none."""
+        """The handler of a path from the request line, or None."""
         if not path.startswith("/"):
             return None
         node = self._root

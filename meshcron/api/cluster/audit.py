@@ -41,7 +41,7 @@ class AuditEntry(Struct, frozen=True):
     name: str
     detail: str
     fields: dict[str, list[Any]]
-    """Key of a job -> its value before and after; None = the default."""
+    """Job field -> its old and new value; null is the default value."""
 
 
 class AuditHandler(Handler):

@@ -45,7 +45,7 @@ class BackupHandler(Handler):
     async def get(self) -> None:
         """Streams the file. The response is aborted if the backup fails, so it never looks complete."""
         context = self.context
-        is_replica = self.clearance.judged and (context.forwarder is None or context.forwarder.knows_tokens())
+        is_replica = self.clearance.is_verified and (context.forwarder is None or context.forwarder.knows_tokens())
         if not is_replica or context.backup is None:
             raise self._use_a_voter()
         if reason := context.service.why_not_ready():
@@ -62,7 +62,7 @@ class BackupHandler(Handler):
                         if not await self.sent():
                             return
                 except TimeoutError:
-                    log.warning("ended a backup: its client has read nothing for %g s", STALL_SECONDS)
+                    log.warning("aborted a backup: the client has not read any data for %g s", STALL_SECONDS)
                     raise OutcomeUnknown("the client stopped reading") from None
         log.info("sent a backup to %s", self.actor)
 

@@ -1,4 +1,4 @@
-"""`GET /v1/events`: a stream that says what has changed, so that nobody has to ask every few seconds."""
+"""Streams change events, so that clients do not have to poll."""
 
 from __future__ import annotations
 
@@ -15,48 +15,49 @@ from meshcron.errors import NoEvents
 if TYPE_CHECKING:
     from meshcron.api.base.context import Context
 
-BEGIN = b": each event names what changed\n\n"
-"""Sent at once, so that the client knows that the stream is open."""
+BEGIN = b": each event identifies what changed\n\n"
+"""Sent immediately, so that the client knows that the stream is open."""
 
 UNSENT_BYTES_MAX = 64 * 1024
 """A client with more unsent bytes than this has stopped reading: the much larger kernel buffer is already full."""
 
 
 class EventsHandler(Handler):
-    """One client that follows the events."""
+    """One subscriber."""
 
     def initialize(self, context: Context, clearance: AuthResult) -> None:
-        """Takes what all handlers share."""
         super().initialize(context, clearance)
-        self._over = asyncio.Event()
+        self._ended = asyncio.Event()
 
     @operation(
         Section.MONITORING, "viewer", "Stream changes to jobs, runs, members and the leader", produces={EVENTS: Any}
     )
     async def get(self) -> None:
-        """Goes on until the client leaves or the agent stops. Raises NoEvents."""
-        if self.clearance.via:  # forwarding waits for the whole answer, so it cannot stream
+        """Streams until the client disconnects or the agent stops. Raises NoEvents."""
+        if self.clearance.via:  # forwarding waits for the whole response, so it cannot stream
             here = self.context.settings.agent
-            raise NoEvents("the agent that you asked does not hold the log, and has no events", f"ask {here}")
+            raise NoEvents(
+                "the agent that you contacted is not a replica, so it cannot stream events", f"connect to {here}"
+            )
         self.stream_as(EVENTS)
         if self.request.method == "HEAD":
             return
         self.context.changes.add(self)
         try:
             self.tell(BEGIN)
-            await self._over.wait()
+            await self._ended.wait()
         finally:
             self.context.changes.remove(self)
 
     @property
     def token_id(self) -> str:
-        """The id of the client's token, "" where none is needed."""
+        """The ID of the client's token, or "" if authentication is off."""
         return self.clearance.caller.token_id if self.clearance.caller else ""
 
     def tell(self, data: bytes) -> None:
-        """Sends this, or closes the connection of a client that does not read."""
+        """Sends data, or closes the connection of a client that does not read."""
         connection = self.request.connection
-        assert isinstance(connection, HTTP1Connection)  # forwarded requests were refused in get()
+        assert isinstance(connection, HTTP1Connection)  # forwarded requests were rejected in get()
         stream = connection.stream
         if isinstance(stream, ApiStream) and stream.unsent_bytes > UNSENT_BYTES_MAX:
             stream.close()
@@ -65,10 +66,8 @@ class EventsHandler(Handler):
         self.flush()
 
     def end(self) -> None:
-        """Ends the stream."""
-        self._over.set()
+        self._ended.set()
 
     def on_connection_close(self) -> None:
-        """The client has left."""
         super().on_connection_close()
         self.end()

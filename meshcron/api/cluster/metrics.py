@@ -77,7 +77,7 @@ class MetricsHandler(Handler):
     async def get(self) -> None:
         metrics, caller = Exposition(), self.clearance.caller
         _add_agent(metrics, self.context)
-        if self.clearance.judged and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
+        if self.clearance.is_verified and caller and caller.may("viewer") and self.query.flag("jobs") is not False:
             await _add_jobs(metrics, self.context)
         self.set_header("Content-Type", MEDIA_TYPE)
         self.finish(bytes(metrics))

@@ -65,7 +65,7 @@ def _receiver(body: JsonObject, stored: Receiver | None = None) -> Receiver:
     to = fields.line(ADDRESS_CHARS_MAX)(given.get("to", ""), "to").strip()
     if not to and given.get("kind") != "mail":
         raise InvalidRequest(
-            "to", "is missing", 'an address or a URL; the kind "mail" alone tells the owner of each job'
+            "to", "is missing", 'specify an address or a URL, or only the kind "mail" to notify the owner of each job'
         )
     kind: Any = fields.choice(*RECEIVER_KINDS)(given.get("kind") or receivers.kind_of(to), "kind")
     if stored and stored.kind == kind and to == receivers.redacted_address(stored):
@@ -121,22 +121,22 @@ def _timezone(value: object) -> str:
 
 
 def _check(receiver: Receiver) -> None:
-    """Refuse what could never be sent, or would do nothing. Raises InvalidRequest."""
+    """Rejects settings that could never be delivered or would have no effect. Raises InvalidRequest."""
     checks: Mapping[str, Any] = {"mail": _check_mail, "webhook": _check_webhook, "ping": _check_ping}
     checks.get(receiver.kind, _check_apprise)(receiver)
     if receiver.kind != "mail" and (receiver.server or receiver.sender):
         field = "server" if receiver.server else "sender"
-        raise InvalidRequest(field, f"is for mail, and this is a receiver of the kind {receiver.kind}", "leave it out")
+        raise InvalidRequest(field, f"applies only to mail, but this receiver's kind is {receiver.kind}", "remove it")
     if receiver.kind != "webhook" and (receiver.template or receiver.format):
-        raise InvalidRequest("template" if receiver.template else "format", "is for webhooks", "leave it out")
+        raise InvalidRequest("template" if receiver.template else "format", "applies only to webhooks", "remove it")
     if receiver.kind not in {"webhook", "ping"} and receiver.headers:
-        raise InvalidRequest("headers", "is for webhooks and pings", "leave it out")
+        raise InvalidRequest("headers", "applies only to webhooks and pings", "remove it")
     if receiver.kind == "apprise" and receiver.ca:
         raise InvalidRequest("ca", "is not used by Apprise", "set REQUESTS_CA_BUNDLE in the agent's environment")
 
 
 def recipients(value: object) -> str:
-    """The field `to` of a mail; "" is fine. Raises InvalidRequest."""
+    """Validates mail recipients, which may be empty. Raises InvalidRequest."""
     text = fields.line()(value, "to").strip()
     receivers.recipients(text)
     return text
@@ -146,9 +146,9 @@ def _check_mail(receiver: Receiver) -> None:
     recipients(receiver.to)
     server = receivers.mail_server(receiver.server)
     if receiver.password and not server.user:
-        raise InvalidRequest("server", "names no user for the password", "smtp://USER@mail.example.org:587")
+        raise InvalidRequest("server", "has no user name for the password", "smtp://USER@mail.example.org:587")
     if receiver.digest and not receiver.to:
-        raise InvalidRequest("digest", "needs an address: the owners of jobs get no summary", "give an address")
+        raise InvalidRequest("digest", "needs an address: the owners of jobs get no summary", "specify an address")
 
 
 def _check_webhook(receiver: Receiver) -> None:
@@ -164,9 +164,11 @@ def _check_ping(receiver: Receiver) -> None:
     receivers.check_web_url(receiver.to)
     if "output" in receiver.on or receiver.digest:
         field = "digest" if receiver.digest else "on"
-        raise InvalidRequest(field, "does not suit a ping, which only says good or bad", "success, failure, missed")
+        raise InvalidRequest(
+            field, "is not supported by a ping, which only reports success or failure", "success, failure, missed"
+        )
 
 
 def _check_apprise(receiver: Receiver) -> None:
     if "://" not in receiver.to:
-        raise InvalidRequest("to", "is not a URL of Apprise", "such as tgram://TOKEN/CHAT")
+        raise InvalidRequest("to", "is not an Apprise URL", "such as tgram://TOKEN/CHAT")

@@ -72,7 +72,7 @@ class SecretsKeyHandler(Handler):
         except ValueError:
             key = b""
         if len(key) != KEY_BYTES:
-            raise InvalidRequest("key", "is not a key of 32 bytes in base64", "use meshcron key rotate")
+            raise InvalidRequest("key", "is not a 32-byte key in base64", "use meshcron key rotate")
         keys, others = await self.context.secrets.add_cluster_key(self.caller, Vault(key))
         return {"keys": keys, "others": others}
 

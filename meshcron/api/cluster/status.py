@@ -82,10 +82,10 @@ class StatusHandler(Handler):
 class DiagnosisHandler(Handler):
     LOCAL: ClassVar = True
 
-    async def judged_by(self, forwarder: Forwarder) -> None:
+    async def verify_token(self, forwarder: Forwarder) -> None:
         """Accepts this agent's own token without asking the leader, which may be unreachable."""
         if not forwarder.is_own_token(secret_of(self.request.headers.get("Authorization", ""))):
-            await super().judged_by(forwarder)
+            await super().verify_token(forwarder)
 
     @operation(Section.CLUSTER, "local", "Test the connections of this agent")
     async def get(self) -> Diagnosis:

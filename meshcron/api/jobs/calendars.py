@@ -66,7 +66,7 @@ def calendar_json(calendar: Resource, users: Mapping[str, Sequence[str]]) -> Cal
     """A calendar with its days. `users` has the jobs that use each calendar."""
     days: list[list[str]] = msgspec.json.decode(calendar.body)
     if any(len(day) != 3 for day in days):
-        raise InvalidRequest("name", "is not a calendar that this version can read", "set it again")
+        raise InvalidRequest("name", "is not a calendar that this version can read", "store it again")
     return {
         "id": calendar.name,
         "name": calendar.name,

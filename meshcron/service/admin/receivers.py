@@ -49,7 +49,9 @@ class Receivers(Resources):
         if stored := self._service.receivers().get(name):
             old = self._keyring.decrypted(name, stored)
             if old not in variants:  # a repeated request is not a conflict
-                raise Conflict("name", f"there is a receiver named {name!r}", "choose another name, or replace it")
+                raise Conflict(
+                    "name", f"a receiver named {name!r} already exists", "choose another name, or replace it"
+                )
             variants = [old]
         return await self.put(caller, name, variants, key)
 
@@ -71,8 +73,8 @@ class Receivers(Resources):
         self.require_replica()
         receiver = receiver_of(self.get(name))
         if receiver.kind == "mail" and not (to or receiver.to):
-            why = f"{name} has no address of its own: the owner of each job gets the mail"
-            raise InvalidRequest("to", why, "name an address for the test")
+            why = f"{name} has no address: it sends mail to the owner of each job"
+            raise InvalidRequest("to", why, "specify an address for the test")
         notice = Notice(occasion="test", job="", at_wall_us=self._wall_clock_us(), agent=self._agent)
         message = Message(id=new_id(), receiver=name, to=to, notices=(notice,))
         return await self._send(message, self._keyring.decrypted(name, receiver))
@@ -81,7 +83,9 @@ class Receivers(Resources):
         """Raises Conflict unless this agent is a replica. Other agents do not know the receivers."""
         if self._forwarder is not None and not self._forwarder.knows_tokens():
             leader = self._service.agent().leader or "another agent"
-            raise Conflict("agent", f"{self._agent} does not hold the log, and sends nothing", f"ask {leader}")
+            raise Conflict(
+                "agent", f"{self._agent} is not a replica, so it cannot send notifications", f"connect to {leader}"
+            )
 
     def warnings(self, name: str, stored: Receiver) -> list[str]:
         """The problems of a stored receiver."""

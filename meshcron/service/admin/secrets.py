@@ -43,10 +43,12 @@ class Secrets(Resources):
 
     def _valid_value(self, value: object) -> str:
         if not isinstance(value, str):
-            raise InvalidRequest("value", "is missing, or is not a text", '{"value": "..."}; write bytes in base64')
+            raise InvalidRequest(
+                "value", "is missing, or is not a string", '{"value": "..."}; encode binary data as base64'
+            )
         if len(value.strip()) < VALUE_CHARS_MIN:
             why = f"has fewer than {VALUE_CHARS_MIN} characters, so it could not be masked in the output of jobs"
-            raise InvalidRequest("value", why, "use a longer one")
+            raise InvalidRequest("value", why, "use a longer value")
         self._check_size(len(value.encode("utf-8", "surrogatepass")))
         return value
 

@@ -37,6 +37,6 @@ def test_at_an_agent_without_the_log(agent: RealAgent, tmp_path: Path) -> None:
         wait_for(lambda: worker.client("GET", "/ready").status == 200, "its leader")
         token = {"Authorization": f"Bearer {(agent.folder / 'admin.token').read_text().strip()}"}
         answer = worker.client("GET", "/v1/events", headers=token)
-        assert (answer.status, answer.error["code"], answer.error["hint"]) == (503, "no_events", "ask one")
+        assert (answer.status, answer.error["code"], answer.error["hint"]) == (503, "no_events", "connect to one")
     finally:
         worker.stop()

@@ -35,7 +35,7 @@ def test_26_a_flood_of_silent_connections_leaves_descriptors_for_runs(tmp_path: 
                 caller = flood.enter_context(socket.socket())
                 caller.setblocking(False)
                 caller.connect_ex(("127.0.0.1", port))
-            wait_for(lambda: "no HTTP connection is accepted" in agent.log, "accepting pauses")
+            wait_for(lambda: "not accepting HTTP connections" in agent.log, "accepting pauses")
             began, cpu = time.monotonic(), agent.cpu_seconds
             wait_for(lambda: time.monotonic() > began + 4)
             assert agent.cpu_seconds - cpu < CPU_SHARE_MAX * 4
@@ -44,7 +44,7 @@ def test_26_a_flood_of_silent_connections_leaves_descriptors_for_runs(tmp_path: 
         done = [one for one in agent.executions("each-second") if one["status"] not in ("armed", "running")]
         assert len(done) >= 3
         assert {one["status"] for one in done} == {"success"}
-        assert agent.log.count("no HTTP connection is accepted") == 1
+        assert agent.log.count("not accepting HTTP connections") == 1
         assert "Traceback" not in agent.log
     finally:
         agent.stop()

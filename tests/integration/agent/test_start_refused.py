@@ -118,7 +118,7 @@ def test_the_port_is_in_use(stopped: RealAgent) -> None:
     with socket.create_server(("127.0.0.1", 0)) as other:
         address = f"127.0.0.1:{other.getsockname()[1]}"
         line = refused_unchanged(stopped, "--http", address)
-    assert line == f"cannot listen on {address}: Address already in use; end what uses it or choose another with --http"
+    assert line == f"cannot listen on {address}: Address already in use; free this port or choose another with --http"
 
 
 def test_an_address_of_another_machine(stopped: RealAgent) -> None:

@@ -29,7 +29,7 @@ class Building:
 
     def _take(self, connection: socket.socket, address: Any) -> None:
         self.inside.append(connection)
-        self.entrance.came()
+        self.entrance.opened()
 
     def knock(self) -> socket.socket:
         return socket.create_connection(self.listening.getsockname())
@@ -61,8 +61,8 @@ def test_no_more_than_there_is_room_for(listening: socket.socket) -> None:
         guests = [building.knock() for _ in range(3)]
         await turns()
         assert len(building.inside) == building.entrance.connections == 2
-        assert building.said == [("no HTTP connection is accepted until one closes", "", "2 are open")]
-        building.entrance.went()
+        assert building.said == [("not accepting HTTP connections until one closes", "", "2 are open")]
+        building.entrance.closed()
         await turns()
         assert len(building.inside) == 3
         building.close(*guests)
@@ -92,11 +92,11 @@ def test_without_descriptors_it_tries_again_later(listening: socket.socket, monk
         building.entrance.open([short])
         guest = building.knock()
         await turns()
-        building.entrance.came()
-        building.entrance.went()
+        building.entrance.opened()
+        building.entrance.closed()
         await turns()
         assert short.failures == 1
-        assert building.said == [("no HTTP connection can be accepted for now", "", "Too many open files")]
+        assert building.said == [("temporarily unable to accept HTTP connections", "", "Too many open files")]
         building.entrance.close()
         short.failing = False
         building.entrance.open([short])

@@ -22,7 +22,7 @@ from meshcron.api.access.settings import ApiSettings
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Section, operation
 from meshcron.api.base.router import Route
-from meshcron.api.routes import HTTP_ERRORS, ROUTES, STATUS, make_app, refusal
+from meshcron.api.routes import HTTP_ERRORS, ROUTES, STATUS, error_response, make_app
 from meshcron.api.runs.execution_list import COLUMNS as EXECUTION_COLUMNS
 from meshcron.api.server import ApiServer, serve
 from meshcron.domain.invitations import Invitation
@@ -254,7 +254,7 @@ ERRORS = [
 @pytest.mark.parametrize(("error", "status", "code"), ERRORS)
 def test_error(error: Exception, status: int, code: str) -> None:
     """One shape: code, message, field, hint; never a detail of what is our own fault."""
-    found = refusal(error)
+    found = error_response(error)
     assert (found.status, found.error["code"]) == (status, code)
     assert {"code", "message", "field", "hint"} <= found.error.keys()
     assert found.error["message"]
@@ -263,10 +263,10 @@ def test_error(error: Exception, status: int, code: str) -> None:
 
 def test_error_headers() -> None:
     """When to come back, and the column of a wrong schedule."""
-    assert refusal(errors.TooManyAttempts(7)).headers == {"Retry-After": "7"}
-    assert refusal(errors.TooManyAttempts(7)).error["hint"] == "send a valid token in 7 s"
-    assert refusal(errors.OutcomeUnknown("x")).headers == {"Retry-After": "1"}
-    assert refusal(errors.InvalidSchedule("minute 60 is above 59", "0-59", 3)).error["column"] == 3
+    assert error_response(errors.TooManyAttempts(7)).headers == {"Retry-After": "7"}
+    assert error_response(errors.TooManyAttempts(7)).error["hint"] == "send a valid token in 7 s"
+    assert error_response(errors.OutcomeUnknown("x")).headers == {"Retry-After": "1"}
+    assert error_response(errors.InvalidSchedule("minute 60 is above 59", "0-59", 3)).error["column"] == 3
 
 
 def test_an_error_has_its_message_at_the_top_too(admin: Client) -> None:

@@ -67,7 +67,7 @@ def test_header_that_came_twice() -> None:
     for name in ANNA:
         headers = HTTPHeaders(ANNA)
         headers.add(name, "admins")
-        with pytest.raises(Forbidden, match="came twice"):
+        with pytest.raises(Forbidden, match="was sent twice"):
             authenticator(FakeCluster()).from_proxy(headers, "10.0.0.5")
 
 

@@ -127,5 +127,5 @@ def test_passed_on(start: Serve) -> None:
     admin = Client(start(replace(SETTINGS, passing_secret="ours")), SECRETS["admin"])
     answer = admin("GET", "/v1/events", headers={VIA_HEADER: "ours node-2"})
     assert (answer.status, answer.error["code"]) == (503, "no_events")
-    assert answer.error["message"] == "the agent that you asked does not hold the log, and has no events"
-    assert answer.error["hint"] == "ask agent1"
+    assert answer.error["message"] == "the agent that you contacted is not a replica, so it cannot stream events"
+    assert answer.error["hint"] == "connect to agent1"

@@ -61,7 +61,7 @@ def test_send_a_test(admin: Browser, cluster: FakeCluster) -> None:
     path = "/ui/receivers/owner"
     admin.send(PATH, do="tell", receiver="owner", to="", kind="mail", server="", password="")
     assert "To the owner of each job Events failures" in words(page(admin, path))
-    assert "has no address of its own" in words(admin.send(path, form_on=PATH, to="").body.decode())
+    assert "has no address: it sends mail" in words(admin.send(path, form_on=PATH, to="").body.decode())
     cluster.trials = [
         ReceiverTestResult(agent="one", said="", took_ms=84),
         ReceiverTestResult(agent="two", said="<it> is down"),
