@@ -27,7 +27,7 @@ from tornado.httputil import (
     format_timestamp,
     parse_request_start_line,
 )
-from tornado.web import Application, HTTPError, RequestHandler
+from tornado.web import Application, HTTPError, OutputTransform, RequestHandler
 
 from meshcron.api.access.auth import Authenticator
 from meshcron.api.access.origin import check_media_type, check_origin, check_signed_in
@@ -36,7 +36,6 @@ from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.api.base.context import Context
 from meshcron.api.base.handler import AuthResult, Handler, NoSuchPathHandler
 from meshcron.api.base.local import HOST, LocalConnection
-from meshcron.api.base.prefix import AddPrefix, without_prefix
 from meshcron.api.base.router import RouteMatch, Router
 from meshcron.api.schema.bodies import printable
 from meshcron.api.schema.views import encode
@@ -226,6 +225,50 @@ def _declared_bytes(headers: HTTPHeaders) -> int:
     declared = headers.get("Content-Length", "")
     # Tornado rejects a length that is not a number. No real length has more than nineteen digits.
     return int(declared) if declared.isdecimal() and declared.isascii() and len(declared) < 20 else 0
+
+
+_LINK = re.compile(rb'(\s(?:href|src|action|formaction|data-follow)=")(?=/)')
+"""An attribute whose value is a path from the root. Text from users cannot match, because its quotes are escaped."""
+
+_COOKIE_PATH = re.compile(r"(?<=; Path=)/(?=;|$)")
+
+
+def without_prefix(uri: str, prefix: str) -> str:
+    """The path and query of a request, as the routes expect them."""
+    rest = uri.removeprefix(prefix)
+    if rest == uri or rest[:1] not in {"", "/", "?"}:
+        return uri
+    return rest if rest.startswith("/") else f"/{rest}"
+
+
+class AddPrefix(OutputTransform):
+    """Adds the path of `public_url` to the redirect, the links and a forwarded cookie of one response.
+
+    Handlers and templates use paths from the root. The agent that receives a request removes the prefix from it and
+    adds it to the response, so a page that another agent has rendered gets the right prefix too. Requests without the
+    prefix also work, because a proxy may already have removed it.
+    """
+
+    def __init__(self, request: HTTPServerRequest, prefix: str) -> None:
+        self._prefix = prefix
+        self._is_forwarded = isinstance(request.connection, LocalConnection)
+
+    def transform_first_chunk(
+        self, status_code: int, headers: HTTPHeaders, chunk: bytes, finishing: bool
+    ) -> tuple[int, HTTPHeaders, bytes]:
+        """Rewrites the response. A page is always sent as one chunk."""
+        if self._is_forwarded:
+            return status_code, headers, chunk
+        if headers.get("Location", "").startswith("/"):
+            headers["Location"] = self._prefix + headers["Location"]
+        if cookies := headers.get_list("Set-Cookie"):  # from another agent: Tornado adds our own cookies later
+            del headers["Set-Cookie"]
+            for cookie in cookies:
+                headers.add("Set-Cookie", _COOKIE_PATH.sub(self._prefix, cookie))
+        if finishing and chunk and headers.get("Content-Type", "").startswith("text/html"):
+            chunk = _LINK.sub(rb"\g<1>" + self._prefix.encode(), chunk)
+            headers["Content-Length"] = str(len(chunk))
+        return status_code, headers, chunk
 
 
 log = logging.getLogger("meshcron.api")
