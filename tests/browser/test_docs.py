@@ -17,7 +17,7 @@ pytestmark = pytest.mark.browser
 def test_from_a_request_to_its_type(page: Page, agent: RealAgent) -> None:
     """A request unfolds, and its body leads to its fields. The fixture fails if the page asks another host."""
     page.goto(f"{agent.url}/docs")
-    page.get_by_text("Make a token").click()
+    page.get_by_text("Create a token").click()
     assert "Requires the role admin." in page.locator("details[open]").inner_text()
     page.get_by_role("link", name="TokenInput").click()
     page.locator("#TokenInput:target").wait_for()

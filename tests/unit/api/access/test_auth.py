@@ -138,8 +138,8 @@ def test_ipv6_guessers_share_their_network() -> None:
         checker.admit("Bearer x", "2001:db8::ffff:1")
     with pytest.raises(Unauthenticated):
         checker.admit("Bearer x", "2001:db8:1::1")
-    assert auth._site("::ffff:10.0.0.9") == "10.0.0.9"
-    assert auth._site("fe80::1%eth0")
+    assert auth._throttle_key("::ffff:10.0.0.9") == "10.0.0.9"
+    assert auth._throttle_key("fe80::1%eth0")
 
 
 def test_memory_is_bounded(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -121,7 +121,7 @@ def test_format_headers_and_ca(admin: Browser, cluster: FakeCluster, tmp_path: P
         ({"headers": "A: hunter2\na: hunter2"}, "Header 2 repeats the name of an earlier one"),
         ({"headers": "Host: hunter2"}, "Host is set by meshcron"),
         ({"ca": "</textarea>", "headers": "A: hunter2"}, "Is not a certificate in PEM format"),
-        ({"to": "me@example.org", "format": "slack", "headers": "A: hunter2"}, "Is for webhooks"),
+        ({"to": "me@example.org", "format": "slack", "headers": "A: hunter2"}, "Applies only to webhooks"),
     ],
 )
 def test_wrong_options_are_explained(admin: Browser, cluster: FakeCluster, typed: dict[str, str], error: str) -> None:
