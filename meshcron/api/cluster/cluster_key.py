@@ -47,7 +47,7 @@ class NoMachines:
 
 
 class ClusterKeyHandler(Handler):
-    @operation(Section.SECRETS, "admin", "Get the cluster key status of each machine")
+    @operation(Section.SECRETS, "admin", "Show the cluster key status of each machine")
     async def get(self) -> KeyStatus:
         found = await self.context.rotator.machines()
         machines = [KeyOfMachine(one.name, bool(one.key), **asdict(one.key or KeyReport())) for one in found]

@@ -93,7 +93,7 @@ class LeaveHandler(Handler):
 
 
 class LeaderHandler(Handler):
-    @operation(Section.CLUSTER, "local", "Get the leader")
+    @operation(Section.CLUSTER, "local", "Show the leader")
     def get(self) -> MemberJson:
         return member_json(self.context.service.leader())
 

@@ -70,7 +70,7 @@ class MetricsHandler(Handler):
     @operation(
         Section.MONITORING,
         "local",
-        "Get metrics for Prometheus",
+        "Show metrics for Prometheus",
         Parameter("jobs", Annotated[bool, about("false omits the metrics of individual jobs.")]),
         produces={TEXT: str},
     )

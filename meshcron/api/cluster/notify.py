@@ -89,7 +89,7 @@ class ReceiversHandler(Handler):
 
 
 class ReceiverHandler(Handler):
-    @operation(Section.NOTIFICATIONS, "viewer", "Get a receiver")
+    @operation(Section.NOTIFICATIONS, "viewer", "Show a receiver")
     def get(self, name: str) -> ReceiverJson:
         return self._current(name, receiver_of(self.context.receivers.get(name)))
 

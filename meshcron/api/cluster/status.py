@@ -74,7 +74,7 @@ class Health(TypedDict):
 class StatusHandler(Handler):
     LOCAL: ClassVar = True
 
-    @operation(Section.CLUSTER, "local", "Get the status of this agent")
+    @operation(Section.CLUSTER, "local", "Show the status of this agent")
     def get(self) -> StatusJson:
         return status_json(self.context.service.agent(), self.context.service.members())
 
@@ -95,7 +95,7 @@ class DiagnosisHandler(Handler):
 class VariablesHandler(Handler):
     LOCAL: ClassVar = True
 
-    @operation(Section.MONITORING, "local", "Get the status in the format of Go's expvar")
+    @operation(Section.MONITORING, "local", "Show the status in the format of Go's expvar")
     def get(self) -> Variables:
         """`cmdline` omits the arguments, because every role may read it."""
         return {
@@ -128,7 +128,7 @@ class ReadyHandler(Handler):
 class OpenApiHandler(Handler):
     LOCAL: ClassVar = True
 
-    @operation(Section.CLUSTER, "local", "Get this OpenAPI document")
+    @operation(Section.CLUSTER, "local", "Show this OpenAPI document")
     def get(self) -> dict[str, Any]:
         from meshcron.api.openapi import document  # noqa: PLC0415 - loaded on first use
 

@@ -36,7 +36,7 @@ class CalendarsHandler(Handler):
 
 
 class CalendarHandler(Handler):
-    @operation(Section.SCHEDULES, "viewer", "Get a calendar")
+    @operation(Section.SCHEDULES, "viewer", "Show a calendar")
     def get(self, name: str) -> CalendarJson:
         return calendar_json(self.context.calendars.get(name), self.context.calendars.users())
 

@@ -13,6 +13,7 @@ import pytest
 from meshcron.api import routes as app
 from meshcron.api.schema import forms
 from meshcron.api.schema.job_schema import JobInput
+from tests import api_reference
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import FakeCluster
 from tests.unit.api.described import ROUTES, check, strict_document
@@ -24,6 +25,11 @@ def test_every_route_is_described_once() -> None:
         f"{method.upper()} {path}" for path, methods in strict_document()["paths"].items() for method in methods
     ]
     assert sorted(described) == sorted(f"{method} {path}" for path, handler in ROUTES for method in handler.NEEDS)
+
+
+def test_the_table_of_routes_is_current() -> None:
+    """Update docs/api.md with `python -m tests.api_reference`."""
+    assert api_reference.PAGE.read_text(encoding="utf-8") == api_reference.page()
 
 
 def test_every_parameter_and_field_is_described() -> None:

@@ -91,7 +91,7 @@ NEEDED = {
     ("/debug/vars", "GET"): "local",
     ("/v1/restore", "POST"): "editor",
 }
-"""api.md, Who may: local (agents, leader) < viewer < operator (run, kill, toggle) < editor (jobs) < admin (tokens).
+"""api.md, Permissions: local (agents, leader) < viewer < operator (run, kill, toggle) < editor (jobs) < admin (tokens).
 All else is looking."""
 
 

@@ -1,0 +1,34 @@
+"""Generates the table of routes in docs/api.md from the handlers. `python -m tests.api_reference` rewrites it."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from meshcron.api import routes as api
+from meshcron.api.base.operation import Section
+from meshcron.web import routes as web
+
+PAGE = Path(__file__).parents[1] / "docs" / "api.md"
+MARK = "<!-- The rest of this page is generated: python -m tests.api_reference -->\n"
+
+
+def reference() -> str:
+    """One table, grouped by section."""
+    rows: dict[Section, list[str]] = {section: [] for section in Section}
+    for path, handler in (*api.ROUTES, *web.ROUTES):
+        for method, one in handler.OPERATIONS.items():
+            role = "none" if one.role == "open" else f"`{one.role}`"
+            rows[one.section].append(f"| `{method} {path}` | {role} | {one.summary} |")
+    lines = ["", "| route | role | description |", "|---|---|---|"]
+    for section, found in rows.items():
+        lines += [f"| **{section}** | | |", *found]
+    return "\n".join(lines) + "\n"
+
+
+def page() -> str:
+    """The expected content of the page."""
+    return PAGE.read_text(encoding="utf-8").partition(MARK)[0] + MARK + reference()
+
+
+if __name__ == "__main__":
+    PAGE.write_text(page(), encoding="utf-8")
