@@ -16,7 +16,7 @@ from click.shell_completion import CompletionItem
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.local import ConnectionOptions, find, find_again, local_agent
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.screen import Screen, clean
 from meshcron.errors import MeshcronError
 
 P = ParamSpec("P")
@@ -41,10 +41,11 @@ def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P],
 
     @wraps(command)
     def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
+        values: dict[str, Any] = kwargs
         given = ConnectionOptions(
-            url=_taken(kwargs, "url"),
-            token_file=_taken(kwargs, "token_file"),
-            data_dir=_taken(kwargs, "data_dir"),
+            url=values.pop("url"),
+            token_file=values.pop("token_file"),
+            data_dir=values.pop("data_dir"),
             environment=os.environ,
         )
         command(lambda: Client(find(given), partial(find_again, given), partial(local_agent, given)), *args, **kwargs)
@@ -65,8 +66,8 @@ def with_screen(command: Callable[Concatenate[Screen, P], None]) -> Callable[P, 
     @wraps(command)
     def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
         screen = Screen(
-            as_json=bool(_taken(kwargs, "as_json")),
-            utc=bool(_taken(kwargs, "utc")),
+            as_json=bool(kwargs.pop("as_json")),
+            utc=bool(kwargs.pop("utc")),
             now_us=time.time_ns() // 1000,
         )
         command(screen, *args, **kwargs)
@@ -108,27 +109,36 @@ def filled(ctx: click.Context, param: click.Parameter, value: Any) -> Any:
     return value
 
 
-def job_names(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[CompletionItem]:  # noqa: ARG001
-    """Shell completion: the jobs of the cluster; nothing where no agent answers."""
+def job_names(ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Shell completion for the names of jobs."""
+    return _complete(ctx, incomplete, "jobs", "name", "schedule")
+
+
+def machine_names(ctx: click.Context, _param: click.Parameter, incomplete: str) -> list[CompletionItem]:
+    """Shell completion for the names of machines."""
+    return _complete(ctx, incomplete, "members", "Name", "statusText")
+
+
+def _complete(ctx: click.Context, incomplete: str, path: str, name: str, description: str) -> list[CompletionItem]:
+    """The matching items of a list in the API. Empty if the agent or the leader is unavailable."""
     given = ConnectionOptions(
         ctx.params.get("url"), ctx.params.get("token_file"), ctx.params.get("data_dir"), os.environ
     )
     try:
-        jobs = Client(find(given)).get(url_path("jobs"))
+        items = Client(find(given)).get(url_path(path), wait_for_leader=False)
     except (Failure, MeshcronError):
         return []
     return [
-        CompletionItem(job["name"], help=str(job["schedule"])) for job in jobs if job["name"].startswith(incomplete)
+        CompletionItem(item[name], help=clean(str(item.get(description, ""))))
+        for item in items
+        if item[name].startswith(incomplete)
     ]
 
 
+WIDE = click.option("--wide", is_flag=True, help="Show all columns, even if they exceed the terminal's width.")
 RAW = click.option("--raw", is_flag=True, help="Let the job control the terminal; else only its colours pass.")
 NAME = click.argument("name", callback=filled, shell_complete=job_names)
 ID = click.argument("execution_id", metavar="[ID]", required=False, callback=filled)
-
-
-def _taken(kwargs: dict[str, Any], name: str) -> Any:
-    return kwargs.pop(name)
 
 
 def _all(
@@ -140,7 +150,13 @@ def _all(
 
 
 ON = click.option(
-    "--on", "agents", metavar="AGENT", multiple=True, callback=filled, help="Run it on this agent (repeatable)."
+    "--on",
+    "agents",
+    metavar="AGENT",
+    multiple=True,
+    callback=filled,
+    shell_complete=machine_names,
+    help="Run it on this agent (repeatable).",
 )
 
 

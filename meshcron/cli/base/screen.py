@@ -7,20 +7,14 @@ import shutil
 import sys
 import threading
 import time
-import unicodedata
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
 import click
 
-from meshcron.cli.base import times
-
-GAP = "  "
-"""Between two columns."""
-
-NOTHING = "-"
-"""What a cell without a value shows, so that columns can still be counted."""
+from meshcron.cli.base import tables, times
+from meshcron.cli.base.tables import EMPTY, GAP, INDENT, Cell, Layout, pad, width, wrap
 
 COLORS = {
     "success": "green",
@@ -45,7 +39,10 @@ STATES = frozenset({"STATE", "state", "status"})
 
 
 class Screen:
-    """Where one command prints. `as_json` and `utc` are its options, `now_us` the time it began."""
+    """The output of one command. `as_json` and `utc` are its options, and `now_us` is its start time.
+
+    With --json, only `result`, `listing` and `data` write to stdout, so that stdout stays valid JSON.
+    """
 
     def __init__(self, *, as_json: bool, utc: bool, now_us: int) -> None:
         self.as_json = as_json
@@ -64,44 +61,83 @@ class Screen:
         elif text:
             self.line(text)
 
+    def listing(
+        self,
+        value: Any,
+        titles: Sequence[str],
+        rows: Iterable[Sequence[object]],
+        empty: str,
+        layout: Layout | None = None,
+    ) -> None:
+        """Print a list: `value` with --json, otherwise a table, or the message `empty` if `value` is empty."""
+        self.result(value, lambda: self.table(titles, rows, layout) if value else self.note(empty))
+
     def data(self, value: Any) -> None:
         """Print indented JSON."""
         click.echo(json.dumps(value, indent=2, ensure_ascii=not _prints_unicode()))
 
     def line(self, text: str) -> None:
-        """Print a line on stdout. Prints nothing with --json, so that stdout stays valid JSON."""
+        """Print a line on stdout."""
         if not self.as_json:
             click.echo(clean(text))
 
+    def write(self, chunk: bytes) -> None:
+        """Write a job's output to stdout, unchanged and unbuffered."""
+        if not self.as_json:
+            click.echo(chunk, nl=False)
+
     def note(self, text: str) -> None:
-        """A line that is not the command's output: on stderr, so that a pipe never sees it."""
+        """Print a line on stderr."""
         click.echo(clean(text), err=True)
 
-    def warning(self, text: str) -> None:
-        """A line about a danger, on stderr, in red."""
-        click.echo(click.style(f"warning: {clean(text)}", fg="red"), err=True)
+    def hint(self, text: str) -> None:
+        """Print advice for interactive users on stderr, except with --json."""
+        if not self.as_json:
+            self.note(text)
 
-    def table(self, titles: Sequence[str], rows: Iterable[Sequence[object]]) -> None:
-        """Aligned columns under their titles; columns in which every cell is a number are set to the right."""
+    def warning(self, text: str) -> None:
+        """Print a warning on stderr."""
+        warn(text)
+
+    def table(self, titles: Sequence[str], rows: Iterable[Sequence[object]], layout: Layout | None = None) -> None:
+        """Print aligned columns. On a terminal, the table is fitted to the width as `layout` specifies."""
+        if self.as_json:
+            return
+        limit = terminal_width()
         cells = [[_cell(value) for value in row] for row in rows]
-        right = [_all_numbers([row[at] for row in cells]) for at in range(len(titles))]
-        lines = [list(titles), *cells]
-        widths = [max(width(line[at]) for line in lines) for at in range(len(titles))]
-        for number, line in enumerate(lines):
-            padded = [_pad(cell, widths[at], right=right[at]) for at, cell in enumerate(line)]
-            click.echo(_title(padded) if number == 0 else _colored(titles, line, padded))
+        table = tables.fitted(titles, cells, limit, layout or Layout()) if limit else tables.unlimited(titles, cells)
+        header, *body = table.rows()
+        for line in header:
+            click.echo(click.style(GAP.join(line).rstrip(), bold=True))
+        for number, lines in enumerate(body):
+            for line in lines:
+                parts = zip(table.columns, line, strict=True)
+                click.echo(GAP.join(_colored(one.title, one.cells[number], part) for one, part in parts).rstrip())
+            if table.details and table.details[number]:
+                for text in wrap(table.details[number], limit - len(INDENT)):
+                    click.echo(INDENT + text)
+        if table.hidden:
+            for text in wrap(f"Hidden columns: {', '.join(table.hidden)}. Add --wide to show them.", limit):
+                click.echo(click.style(text, dim=True))
 
     def fields(self, rows: Iterable[tuple[str, object]]) -> None:
-        """Names and values, one a line; those without a value are left out."""
+        """Print one name and value per line, and omit empty values."""
+        if self.as_json:
+            return
         shown = [(name, clean(str(value))) for name, value in rows if value not in (None, "", (), [], {})]
         longest = max((width(name) for name, _ in shown), default=0)
         for name, value in shown:
-            click.echo(click.style(_pad(name, longest), bold=True) + GAP + _colored([name], [value], [value]))
+            click.echo(click.style(pad(name, longest), bold=True) + GAP + _colored(name, value, value.rstrip()))
+
+    def time_cell(self, text: object) -> Cell:
+        """A timestamp of the API as a table cell. Its short form is that of `ago`."""
+        instant_us = times.read(text)
+        return Cell(EMPTY, EMPTY) if instant_us is None else Cell(self.moment(instant_us), self.ago(instant_us))
 
     def when(self, text: object) -> str:
         """An instant of the API: `2026-01-31 14:05:00 (in 3m)`, or "-" for never."""
         instant_us = times.read(text)
-        return NOTHING if instant_us is None else self.moment(instant_us)
+        return EMPTY if instant_us is None else self.moment(instant_us)
 
     def ago(self, instant_us: int) -> str:
         """An instant in microseconds relative to now; in UTC and absolute where that was asked for."""
@@ -141,7 +177,8 @@ def progress(text: str) -> Iterator[Callable[[str], None]]:
     def draw() -> None:
         while not done.wait(PROGRESS_SECONDS):
             line = f"[{time.monotonic() - began:.0f} s] {clean(text)}"
-            click.echo(f"\r{line[: shutil.get_terminal_size().columns - 1]}\x1b[K", nl=False, err=True, color=True)
+            line = wrap(line, shutil.get_terminal_size().columns - 1)[0]
+            click.echo(f"\r{line}\x1b[K", nl=False, err=True, color=True)
         click.echo("\r\x1b[K", nl=False, err=True, color=True)
 
     if sys.stderr is None or not sys.stderr.isatty():
@@ -156,13 +193,14 @@ def progress(text: str) -> Iterator[Callable[[str], None]]:
         thread.join()
 
 
-def width(text: str) -> int:
-    """Columns a text takes on a terminal: two for a wide letter of East Asia, none for a combining mark."""
-    if text.isascii():
-        return len(text)
-    return sum(
-        0 if unicodedata.combining(char) else 2 if unicodedata.east_asian_width(char) in "WF" else 1 for char in text
-    )
+def terminal_width() -> int:
+    """The width of the terminal on stdout, or 0 if stdout is not a terminal. COLUMNS overrides the width."""
+    return shutil.get_terminal_size().columns if sys.stdout is not None and sys.stdout.isatty() else 0
+
+
+def warn(text: str) -> None:
+    """Print a warning on stderr, in red."""
+    click.echo(click.style(f"warning: {clean(text)}", fg="red"), err=True)
 
 
 def clean(text: str) -> str:
@@ -178,37 +216,27 @@ def pairs(values: object) -> str:
     return ", ".join(f"{key}={value}" for key, value in sorted(words.items()))
 
 
-def write(chunk: bytes) -> None:
-    """A job's own bytes, unchanged, at once."""
-    click.echo(chunk, nl=False)
-
-
 def _prints_unicode() -> bool:
     return sys.stdout is not None and (sys.stdout.encoding or "").lower().replace("-", "") == "utf8"
 
 
-def _cell(value: object) -> str:
-    return clean(" ".join(str(value).split())) if value not in (None, "") else NOTHING
+def _cell(value: object) -> Cell:
+    if isinstance(value, Cell):
+        return Cell(*map(_cell_text, value))
+    text = _cell_text(value)
+    return Cell(text, text)
 
 
-def _all_numbers(column: Sequence[str]) -> bool:
-    return any(cell.isdecimal() for cell in column) and all(cell.isdecimal() or cell == NOTHING for cell in column)
+def _cell_text(value: object) -> str:
+    if value in (None, ""):
+        return EMPTY
+    text = clean(" ".join(str(value).split()))
+    if not text.isascii() and terminal_width():  # an escape for an unsupported character counts toward the width
+        return text.encode(sys.stdout.encoding, "backslashreplace").decode(sys.stdout.encoding)
+    return text
 
 
-def _pad(cell: str, columns: int, *, right: bool = False) -> str:
-    blanks = " " * (columns - width(cell))
-    return blanks + cell if right else cell + blanks
-
-
-def _title(padded: Sequence[str]) -> str:
-    return click.style(GAP.join(padded).rstrip(), bold=True)
-
-
-def _colored(names: Sequence[str], cells: Sequence[str], padded: Sequence[str]) -> str:
-    styled = [
-        click.style(shown, fg=COLORS[word])
-        if name in STATES and (word := cell.partition(" ")[0].rstrip(":,")) in COLORS
-        else shown
-        for name, cell, shown in zip(names, cells, padded, strict=True)
-    ]
-    return GAP.join(styled).rstrip()
+def _colored(title: str, value: str, text: str) -> str:
+    """`text` in the color of `value`, if `title` is a column or field with states."""
+    color = COLORS.get(value.partition(" ")[0].rstrip(":,")) if title in STATES else None
+    return click.style(text, fg=color) if color and text.strip() else text

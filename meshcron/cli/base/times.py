@@ -28,6 +28,8 @@ _ZONE = re.compile(r"[A-Z][A-Za-z_]+(/[A-Za-z0-9_+-]+)+")
 LOCALTIME = Path("/etc/localtime")
 """A link to the file of the machine's zone (localtime(5))."""
 
+HALF_A_YEAR_US = 182 * DAY_US
+
 
 def read(text: object) -> int | None:
     """An instant of the API in microseconds since 1970. None for "never", and for a value that is not an instant."""
@@ -110,16 +112,20 @@ def absolute(instant_us: int, *, utc: bool) -> str:
     return f"{moment:%Y-%m-%d %H:%M:%S}Z"
 
 
+def short(instant_us: int, now_us: int, *, utc: bool) -> str:
+    """`Jan 31 14:05:00` within half a year of now, otherwise the same as `absolute`."""
+    if abs(instant_us - now_us) > HALF_A_YEAR_US:
+        return absolute(instant_us, utc=utc)
+    return f"{local(instant_us, 'UTC'):%b %d %H:%M:%S}Z" if utc else f"{local(instant_us):%b %d %H:%M:%S}"
+
+
 def relative(instant_us: int, now_us: int) -> str:
     """`in 3m`, `2h 5m ago`, `now` within half a second."""
     distance_us = instant_us - now_us
     if abs(distance_us) < SECOND_US // 2:
         return "now"
-    span = duration(abs(distance_us))
+    span = durations.compact(abs(distance_us))
     return f"in {span}" if distance_us > 0 else f"{span} ago"
-
-
-duration = durations.compact
 
 
 def iso(instant_us: int) -> str:

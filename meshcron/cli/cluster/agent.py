@@ -93,10 +93,7 @@ def recover(screen: Screen, /, salvage: bool, **flags: Any) -> None:
     from meshcron.main import salvage as salvage_files  # noqa: PLC0415 - as in `up`
 
     report = salvage_files(settings) if salvage else recover_cluster(settings)
-    if screen.as_json:
-        screen.data({"report": report.splitlines()})
-    else:
-        click.echo(report)
+    screen.result({"report": report.splitlines()}, lambda: click.echo(report))
 
 
 _with_keys(up, KEYS.values())

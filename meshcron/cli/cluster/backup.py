@@ -73,10 +73,8 @@ def backup(client: Client, screen: Screen, file: Path, passphrase_file: str | No
             raise Failure(f"{why}; see the agent's log, and try again", JOB_FAILED) from None
     taken_at = instant_text(header.taken_wall_us)
     recorded = _record(client, screen, taken_at)
-    if screen.as_json:
-        details = {"file": str(file), "bytes": size, "taken_at": taken_at, "fingerprint": header.fingerprint}
-        screen.data(details | {"has_key": passphrase is not None, "recorded": recorded})
-        return
+    details = {"file": str(file), "bytes": size, "taken_at": taken_at, "fingerprint": header.fingerprint}
+    screen.result(details | {"has_key": passphrase is not None, "recorded": recorded})
     screen.line(f"Saved the backup in {file} ({size:,} bytes).")
     if passphrase is None:
         screen.line(f"A restore needs the cluster key {header.fingerprint}, which is not in the file.")

@@ -11,8 +11,9 @@ import click
 from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure, nearest
 from meshcron.cli.base.groups import Group
-from meshcron.cli.base.options import filled, with_client, with_optional_client, with_screen
+from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.base.tables import Layout
 from meshcron.cli.jobs.pauses import paused_members, paused_parts
 from meshcron.domain.model import DEFAULT_UMASK
 from meshcron.formats.api_constants import MEMBER_STATUS
@@ -21,6 +22,8 @@ from meshcron.text.cron_environment import UMASK, lacks_umask
 Member = dict[str, Any]
 """A member as the API answers it."""
 
+
+LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
 
 NAMES_SHOWN = 5
 """The most job names in a warning."""
@@ -46,10 +49,9 @@ def status(ctx: click.Context, client: Client, screen: Screen) -> None:
         if not reason or error.code not in TRANSIENT_CODES:
             raise
         raise Failure(f"not ready: {reason}", NO_AGENT) from None  # without the log it knows no token
-    if screen.as_json:
-        screen.data({**overview, "ready": not reason, "reason": reason})
-    else:
-        _show(client, screen, overview, members, reason)
+    screen.result(
+        {**overview, "ready": not reason, "reason": reason}, lambda: _show(client, screen, overview, members, reason)
+    )
     ctx.exit(NO_AGENT if reason else 0)
 
 
@@ -162,29 +164,31 @@ def why_not_ready(client: Client) -> str:
 
 
 @click.group(cls=Group, invoke_without_command=True)
+@WIDE
 @click.pass_context
 @with_screen
 @with_optional_client
-def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context) -> None:
+def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context, wide: bool) -> None:
     """List the agents of the cluster.
 
     `members rm NAME` takes one out for good: its seat as a voter goes to another agent, and what runs there may end
     within 10 minutes.
     """
     if ctx.invoked_subcommand is None:
-        _list(connect(), screen)
+        _list(connect(), screen, wide=wide)
 
 
 @members.command("ls")
+@WIDE
 @with_screen
 @with_client
-def list_members(client: Client, screen: Screen) -> None:
+def list_members(client: Client, screen: Screen, wide: bool) -> None:
     """List the agents of the cluster (the default)."""
-    _list(client, screen)
+    _list(client, screen, wide=wide)
 
 
 @members.command("rm")
-@click.argument("name", callback=filled)
+@click.argument("name", callback=filled, shell_complete=machine_names)
 @with_screen
 @with_client
 def remove(client: Client, screen: Screen, name: str) -> None:
@@ -194,8 +198,7 @@ def remove(client: Client, screen: Screen, name: str) -> None:
     except ApiFailure as error:
         raise _with_nearest(client, name, error) from None
     _left(screen, response.value)
-    if not screen.as_json:
-        screen.line("Its machine still knows the cluster key, and may join again with it.")
+    screen.line("Its machine still knows the cluster key, and may join again with it.")
     _warn_of_stranded(client, screen)
 
 
@@ -230,18 +233,17 @@ def leave(client: Client, screen: Screen) -> None:
 
 
 def _left(screen: Screen, response: Member) -> None:
-    if screen.as_json:
-        screen.data(response)
-        return
+    screen.result(response)
     name = response["name"]  # a removed agent is cut off, so it learns of its removal last
     screen.line(f'{name} is leaving; once it is gone from "meshcron members" on another machine, end its agent')
 
 
-def _list(client: Client, screen: Screen) -> None:
+def _list(client: Client, screen: Screen, *, wide: bool) -> None:
     found: list[Member] = client.get(url_path("members"))
-    if screen.as_json:
-        screen.data(found)
-        return
+    screen.result(found, lambda: _print_members(client, screen, found, LAYOUT._replace(wide=wide)))
+
+
+def _print_members(client: Client, screen: Screen, found: list[Member], layout: Layout) -> None:
     paused = paused_members(client, screen, found)
     screen.table(
         ("NAME", "STATE", "ROLE", "ADDRESS", "RUNNING", "CLOCK", "VERSION", "TAGS"),
@@ -249,6 +251,7 @@ def _list(client: Client, screen: Screen) -> None:
             _row(member, paused=member["Name"] in paused)
             for member in sorted(found, key=lambda member: str(member["Name"]))
         ],
+        layout,
     )
     if len(found) == 1:
         screen.note('one agent only: add the next machine with "meshcron invite"')

@@ -64,12 +64,11 @@ def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
         raise Failure(
             f'no cluster key in {settings.data_dir}; a first "meshcron up" makes one, "meshcron key new" too', NOT_FOUND
         )
-    if screen.as_json:
-        more = {"key": found.key.text} if secret else {}
-        screen.data({"fingerprint": found.key.fingerprint, "source": found.source, **more})
-    elif secret:
-        screen.line(found.key.text)
+    value = {"fingerprint": found.key.fingerprint, "source": found.source}
+    if secret:
+        screen.result(value | {"key": found.key.text}, found.key.text)
     else:
+        screen.result(value)
         screen.fields([("fingerprint", found.key.fingerprint), ("read from", found.source)])
 
 
@@ -98,15 +97,14 @@ def new(screen: Screen, file: Path | None) -> None:
     It is not put to use: give it to each machine as MESHCRON_KEY or --key-file.
     """
     created = ClusterKey(secrets.token_bytes(SECRET_BYTES))
-    if file is not None:
-        _write(file, created)
-    if screen.as_json:
-        where = {"file": str(file)} if file else {"key": created.text}
-        screen.data({"fingerprint": created.fingerprint, **where})
-    elif file is not None:
-        screen.line(f"wrote {file} (fingerprint {created.fingerprint}); meshcron up --key-file {file}")
-    else:
-        screen.line(created.text)
+    if file is None:
+        screen.result({"fingerprint": created.fingerprint, "key": created.text}, created.text)
+        return
+    _write(file, created)
+    screen.result(
+        {"fingerprint": created.fingerprint, "file": str(file)},
+        f"wrote {file} (fingerprint {created.fingerprint}); meshcron up --key-file {file}",
+    )
 
 
 @key.command()
@@ -134,10 +132,10 @@ def rotate(client: Client, screen: Screen, file: Path | None, yes: bool) -> None
         fingerprint = client.call("POST", url_path("cluster-key", "rotate"), body=body).value["fingerprint"]
     with progress("Waiting for the machines to confirm the new key"):
         machines = _wait_for_machines(client, fingerprint)
-    if screen.as_json:
-        screen.data({"fingerprint": fingerprint, "previous": before["fingerprint"], "machines": machines})
-    else:
-        _show_rotation(screen, before["fingerprint"], fingerprint, machines)
+    screen.result(
+        {"fingerprint": fingerprint, "previous": before["fingerprint"], "machines": machines},
+        lambda: _show_rotation(screen, before["fingerprint"], fingerprint, machines),
+    )
     if names := _names(_behind(machines, fingerprint)):
         remedy = 'check "meshcron status" and the log there; the leader keeps trying'
         raise Failure(f"the key was rotated, but {names} did not confirm the new key: {remedy}", JOB_FAILED)
@@ -208,9 +206,8 @@ def _reencrypt(client: Client, screen: Screen, file: Path) -> None:
     body = {"key": base64.b64encode(other.derive(LABEL)).decode()}
     with needs_newer_leader("secrets"):
         found = client.call("POST", url_path("secrets-key"), body=body).value
-    if screen.as_json:
-        screen.data(found)
-    elif not found["keys"]:
+    screen.result(found)
+    if not found["keys"]:
         screen.line("there are no secrets, so nothing had to be done")
     else:
         screen.line(f"the key {other.fingerprint} opens the secrets")

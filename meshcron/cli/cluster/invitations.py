@@ -38,15 +38,12 @@ def invite(
     if "code" not in created:  # the response to a repeated request
         lost = "the invitation was created, but its code was lost on the way"
         raise Failure(f'{lost}; run "meshcron invite rm {created["id"]}", then invite again', JOB_FAILED)
-    if screen.as_json:
-        screen.data(created)
-        return
     machines = "one machine" if created["uses"] == 1 else f"{created['uses']} machines"
-    screen.note(f"Invitation {created['id']} admits {machines} until {screen.when(created['expires_at'])}.")
-    screen.note(
+    screen.hint(f"Invitation {created['id']} admits {machines} until {screen.when(created['expires_at'])}.")
+    screen.hint(
         "Keep it secret. Run this as root on the new machine (the install script of a checkout takes --invite too):"
     )
-    screen.line(f"{COMMAND} {created['code']}")
+    screen.result(created, f"{COMMAND} {created['code']}")
 
 
 @invite.command("ls")
@@ -56,17 +53,20 @@ def list_(client: Client, screen: Screen) -> None:
     """List the invitations. Their codes are not stored."""
     with needs_newer_leader("invitations"):
         invitations: list[Invitation] = client.get(url_path("invitations"))
-    if screen.as_json:
-        screen.data(invitations)
-    elif not invitations:
-        screen.note('No invitations. Create one with "meshcron invite".')
-    else:
-        screen.table(("ID", "STATE", "USES", "EXPIRES", "USED BY"), [_row(screen, one) for one in invitations])
+    rows = (_row(screen, one) for one in invitations)
+    empty = 'No invitations. Create one with "meshcron invite".'
+    screen.listing(invitations, ("ID", "STATE", "USES", "EXPIRES", "USED BY"), rows, empty)
 
 
-def _row(screen: Screen, one: Invitation) -> tuple[str, ...]:
+def _row(screen: Screen, one: Invitation) -> tuple[object, ...]:
     uses = f"{len(one['used_by'])} of {one['uses']}"
-    return one["id"], one["state"].replace("_", " "), uses, screen.when(one["expires_at"]), ", ".join(one["used_by"])
+    return (
+        one["id"],
+        one["state"].replace("_", " "),
+        uses,
+        screen.time_cell(one["expires_at"]),
+        ", ".join(one["used_by"]),
+    )
 
 
 @invite.command()
@@ -84,9 +84,6 @@ def rm(client: Client, screen: Screen, id_: str) -> None:
         if failure.exit_code != NOT_FOUND:
             raise
         raise Failure(f'no invitation "{id_}"; "meshcron invite ls" lists them', NOT_FOUND) from None
-    if screen.as_json:
-        screen.data(revoked)
-        return
-    screen.line(f"Revoked invitation {revoked['id']}.")
+    screen.result(revoked, f"Revoked invitation {revoked['id']}.")
     if revoked["used_by"]:
         screen.warning(f"it was already used by {', '.join(revoked['used_by'])}, which keeps the cluster key")

@@ -12,7 +12,8 @@ from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, ApiFailure,
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import read_input
 from meshcron.cli.base.options import filled, with_client, with_screen
-from meshcron.cli.base.screen import NOTHING, Screen
+from meshcron.cli.base.resources import RECEIVERS, add_commands, print_warnings
+from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import RESOURCE_BYTES_MAX
 from meshcron.domain.notices import FORMATS, MACHINE_EVENTS, NO_MACHINE_ALERTS, RECEIVER_EVENTS
 from meshcron.errors import InvalidRequest
@@ -87,20 +88,11 @@ def add(
     sent = {key: value for key, value in body.items() if value is not None}
     path = url_path("notify", name) if replace else url_path("notify")
     created: Receiver = client.call("PUT" if replace else "POST", path, body=sent).value
-    _warn(screen, created)
+    print_warnings(screen, created)
     if body["machine_alerts"] and not set(MACHINE_EVENTS) <= set(created["on"]):
         screen.warning(f"{name}: {NO_MACHINE_ALERTS}. Try: repeat this command with --replace when they do")
-    if screen.as_json:
-        screen.data(created)
-        return
-    screen.line(f"{name} is told of {', '.join(created['on']) or 'nothing but the summary'}")
-    screen.note(f"Try: meshcron notify test {name}")
-
-
-def _warn(screen: Screen, *receivers: Receiver) -> None:
-    for one in receivers:
-        for warning in one.get("warnings", ()):
-            screen.warning(f"{one['name']}: {warning}")
+    screen.result(created, f"{name} is told of {', '.join(created['on']) or 'nothing but the summary'}")
+    screen.hint(f"Try: meshcron notify test {name}")
 
 
 def _headers(options: tuple[str, ...]) -> dict[str, str]:
@@ -131,39 +123,6 @@ def _read(file: str) -> str:
 
 
 @notify.command()
-@with_screen
-@with_client
-def ls(client: Client, screen: Screen) -> None:
-    """List the receivers, and how the last message to each went."""
-    found: list[Receiver] = client.get(url_path("notify"))
-    _warn(screen, *found)
-    if screen.as_json:
-        screen.data(found)
-        return
-    if not found:
-        screen.note("nobody is told of failures. Try: meshcron notify add me me@example.org")
-        return
-    rows = [(one["name"], one["kind"], _address(one), _events(one), *_last(one, screen)) for one in found]
-    screen.table(("NAME", "KIND", "TO", "TOLD OF", "STATE", "LAST"), rows)
-
-
-def _address(one: Receiver) -> str:
-    return one["to"] or "the owner of each job"
-
-
-def _events(one: Receiver) -> str:
-    report = [*one["on"], *([f"summary at {one['digest']}"] if one["digest"] else [])]
-    return ", ".join(report) + ("" if one["every_job"] else " (only of jobs that name it)")
-
-
-def _last(one: Receiver, screen: Screen) -> tuple[str, str]:
-    last = one["last"]
-    if not last:
-        return NOTHING, NOTHING
-    return f"failed: {last['error']}" if last["error"] else "ok", screen.when(last["at"])
-
-
-@notify.command()
 @click.argument("name", callback=filled)
 @click.option("--to", metavar="ADDRESS", help="Send the test to this mail address instead.")
 @with_screen
@@ -176,44 +135,13 @@ def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
     try:
         response = client.call("POST", url_path("notify", name, "test"), body={"to": to} if to else {}).value
     except ApiFailure as error:
-        raise _missing(name) if error.exit_code == NOT_FOUND else error from None
-    if screen.as_json:
-        screen.data(response)
-    else:
-        for one in response["agents"]:
-            how = f"failed: {one['error']}" if one["error"] else f"ok, in {one['ms']} ms"
-            screen.line(f"{one['agent']}: {how}")
+        raise RECEIVERS.not_found(name) if error.exit_code == NOT_FOUND else error from None
+    screen.result(response)
+    for one in response["agents"]:
+        outcome = f"failed: {one['error']}" if one["error"] else f"ok, in {one['ms']} ms"
+        screen.line(f"{one['agent']}: {outcome}")
     if response["status"] != "ok":
         raise Failure(f"{name} does not get every message", JOB_FAILED)
 
 
-@notify.command()
-@click.argument("names", metavar="NAME...", nargs=-1, required=True, callback=filled)
-@with_screen
-@with_client
-def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
-    """Remove receivers, and what waits for them.
-
-    If a name does not exist, the others are still removed, and the exit code is 3.
-    """
-    removed: list[Receiver] = []
-    missing: list[str] = []
-    for name in names:
-        try:
-            removed.append(client.call("DELETE", url_path("notify", name)).value)
-        except ApiFailure as error:
-            if error.exit_code != NOT_FOUND:
-                raise
-            missing.append(name)
-            continue
-        if not screen.as_json:
-            screen.line(f"{name} gets no more notifications")
-    if screen.as_json:
-        screen.data(removed)
-    if missing:
-        raise _missing(*missing)
-
-
-def _missing(*names: str) -> Failure:
-    named = ", ".join(f'"{name}"' for name in names)
-    return Failure(f'no receiver {named}; "meshcron notify ls" lists them', NOT_FOUND)
+add_commands(notify, RECEIVERS)

@@ -12,7 +12,8 @@ from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import too_large
 from meshcron.cli.base.options import filled, needs_newer_leader, with_client, with_screen
-from meshcron.cli.base.screen import NOTHING, Screen
+from meshcron.cli.base.resources import SECRETS, add_commands
+from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import SECRET_BYTES_MAX
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_at_most, saved_text
 
@@ -46,10 +47,7 @@ def set_(client: Client, screen: Screen, name: str) -> None:
     value = _value(name)
     with needs_newer_leader("secrets"):
         stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value
-    if screen.as_json:
-        screen.data(stored)
-    else:
-        screen.line(f'stored "{name}"; meshcron set JOB --secret {name} gives it to a job')
+    screen.result(stored, f'stored "{name}"; meshcron set JOB --secret {name} gives it to a job')
 
 
 def _value(name: str) -> str:
@@ -71,31 +69,4 @@ def _value(name: str) -> str:
     return text if "\n" in only_line else only_line
 
 
-@secret.command()
-@with_screen
-@with_client
-def ls(client: Client, screen: Screen) -> None:
-    """List the secrets and the jobs that use them."""
-    with needs_newer_leader("secrets"):
-        found: list[Secret] = client.get(url_path("secrets"))
-    if screen.as_json:
-        screen.data(found)
-    elif found:
-        rows = [(each["name"], screen.when(each["changed_at"]), ", ".join(each["jobs"]) or NOTHING) for each in found]
-        screen.table(("NAME", "CHANGED", "JOBS"), rows)
-    else:
-        screen.note("there are no secrets. Try: meshcron secret set NAME")
-
-
-@secret.command()
-@click.argument("name", callback=filled)
-@with_screen
-@with_client
-def rm(client: Client, screen: Screen, name: str) -> None:
-    """Remove a secret that no job uses."""
-    with needs_newer_leader("secrets"):
-        removed: Secret = client.call("DELETE", url_path("secrets", name)).value
-    if screen.as_json:
-        screen.data(removed)
-    else:
-        screen.line(f'removed the secret "{name}"')
+add_commands(secret, SECRETS)

@@ -6,7 +6,7 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
-from meshcron.cli.base.options import filled, needs_newer_leader, with_client, with_screen
+from meshcron.cli.base.options import filled, machine_names, needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
 from meshcron.cli.cluster.cluster import Member, unknown_member
 from meshcron.text import values
@@ -15,7 +15,7 @@ OFFLINE = "failed"
 
 
 @click.command()
-@click.argument("machine", callback=filled)
+@click.argument("machine", callback=filled, shell_complete=machine_names)
 @click.argument("words", metavar="[KEY=VALUE]...", nargs=-1)
 @click.option("--rm", "remove", is_flag=True, help="Remove these tags. The key alone is enough.")
 @with_screen
@@ -38,9 +38,8 @@ def tag(client: Client, screen: Screen, machine: str, words: tuple[str, ...], re
     if changes:
         with needs_newer_leader("tag command"):
             member = client.call("PATCH", url_path("members", member["id"], "tags"), body=changes).value
-    if screen.as_json:
-        screen.data(member)
-    elif changes:
+    screen.result(member)
+    if changes:
         _report(screen, member, list(changes) if remove else [])
     else:
         assigned = member.get("assigned_tags", {})
@@ -67,6 +66,6 @@ def _report(screen: Screen, member: Member, removed: list[str]) -> None:
     screen.line(f"Tags of {name}: {pairs(member['Tags']) or 'none'}")
     for key in removed:
         if key in member["Tags"]:
-            screen.note(f"{key}={member['Tags'][key]} from the configuration of {name} applies again.")
+            screen.hint(f"{key}={member['Tags'][key]} from the configuration of {name} applies again.")
     if member["statusText"] == OFFLINE:
-        screen.note(f"{name} is offline. The tags already apply, and its agent gets them when it is back.")
+        screen.hint(f"{name} is offline. The tags already apply, and its agent gets them when it is back.")

@@ -33,13 +33,17 @@ def token() -> None:
 def list_(client: Client, screen: Screen) -> None:
     """List the tokens; their secrets are stored nowhere."""
     tokens: list[Token] = client.get(url_path("tokens"))
-    if screen.as_json:
-        screen.data(tokens)
-        return
+    screen.result(tokens)
     screen.table(
         ("NAME", "ROLE", "MADE", "EXPIRES", "ID"),
         [
-            (each["name"], each["role"], screen.when(each["created_at"]), screen.when(each["expires_at"]), each["id"])
+            (
+                each["name"],
+                each["role"],
+                screen.time_cell(each["created_at"]),
+                screen.time_cell(each["expires_at"]),
+                each["id"],
+            )
             for each in tokens
         ],
     )
@@ -60,11 +64,8 @@ def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | 
     if "token" not in created:  # the answer to a repeated request describes the same token, but has no secret
         lost = f'token "{name}" was made but its secret was lost on the way'
         raise Failure(f"{lost}; meshcron token rm {name}, then add it again", JOB_FAILED)
-    if screen.as_json:
-        screen.data(created)
-        return
-    screen.line(created["token"])
-    screen.note(f'token "{name}" ({role}): keep the line above, it is not shown again')
+    screen.result(created, created["token"])
+    screen.hint(f'token "{name}" ({role}): keep the line above, it is not shown again')
 
 
 @token.command()
@@ -84,10 +85,8 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             missing.append(name)
             continue
         removed.append(client.call("DELETE", url_path("tokens", found["id"])).value)
-        if not screen.as_json:
-            screen.line(f'removed token "{found["name"]}" ({found["role"]})')
-    if screen.as_json:
-        screen.data(removed)
+        screen.line(f'removed token "{found["name"]}" ({found["role"]})')
+    screen.result(removed)
     if missing:
         named = ", ".join(f'"{name}"' for name in missing)
         raise Failure(f'no token {named}; "meshcron token list" lists them', NOT_FOUND)
@@ -111,8 +110,6 @@ def netrc(client: Client, screen: Screen) -> None:
     record = client.local_agent(endpoint.url)
     names = [name.lower() for name in (record.api_names if record else ()) if len(name.split()) == 1]
     hosts = list(dict.fromkeys([urlsplit(endpoint.url).hostname, *names]))
-    if screen.as_json:
-        screen.data({"machine": hosts[0], "login": "meshcron", "password": endpoint.token, "machines": hosts})
-        return
+    screen.result({"machine": hosts[0], "login": "meshcron", "password": endpoint.token, "machines": hosts})
     for host in hosts:
-        click.echo(f"machine {host} login meshcron password {endpoint.token}")
+        screen.line(f"machine {host} login meshcron password {endpoint.token}")

@@ -44,9 +44,12 @@ def ui(client: Client, screen: Screen, opens: bool | None) -> None:
     direct = client.endpoint.url + response["path"]
     page = response.get("page_url") if client.local_agent(client.endpoint.url) else None
     url = page + response["path"] if page else direct
-    if screen.as_json:
-        screen.data({"url": url, "valid_seconds": response["valid_seconds"]})
-        return
+    value = {"url": url, "valid_seconds": response["valid_seconds"]}
+    screen.result(value, lambda: _show_link(screen, url, direct, opens))
+
+
+def _show_link(screen: Screen, url: str, direct: str, opens: bool | None) -> None:
+    """Print `url`. Open `direct`, the link at the agent's own address, if there is a browser."""
     screen.line(url)
     if opens is None:
         opens = any(os.environ.get(name) for name in SCREEN_VARIABLES) and not os.environ.get("SSH_CONNECTION")

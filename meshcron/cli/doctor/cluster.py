@@ -12,6 +12,7 @@ from meshcron.cli.doctor.findings import Finding, counted, from_warnings, listed
 from meshcron.cli.doctor.network import others
 from meshcron.domain.backups import BACKUP_AGE_US_MAX
 from meshcron.domain.diagnosis import Diagnosis
+from meshcron.text import durations
 
 NTP_REMEDY = 'enable time synchronization on {}, for example with "timedatectl set-ntp true"'
 
@@ -21,9 +22,11 @@ def check_clocks(report: Diagnosis) -> Iterator[Finding]:
     reporting = [one for one in report.machines if one.clock_ahead_ms is not None]
     wrong = [one for one in reporting if one.clock_error_ms]
     offsets_ms = [one.clock_ahead_ms or 0 for one in reporting]
-    spread = times.duration(1000 * (max(offsets_ms, default=0) - min(offsets_ms, default=0)))
+    spread = durations.compact(1000 * (max(offsets_ms, default=0) - min(offsets_ms, default=0)))
     for one in wrong:
-        error = f"{times.duration(1000 * abs(one.clock_error_ms))} {'ahead of' if one.clock_error_ms > 0 else 'behind'}"
+        error = (
+            f"{durations.compact(1000 * abs(one.clock_error_ms))} {'ahead of' if one.clock_error_ms > 0 else 'behind'}"
+        )
         message = f"the clock of {one.name} is {error} the cluster's time"
         yield Finding("clocks", "problem", message, NTP_REMEDY.format(one.name))
     if not report.clocks_agree:
@@ -124,6 +127,6 @@ def check_backup(client: Client, now_us: int) -> Iterator[Finding]:
     elif last_us is None:
         yield Finding("backup", "warning", "the cluster has never been backed up", remedy)
     else:
-        message = f"the last backup is {times.duration(max(0, now_us - last_us))} old"
+        message = f"the last backup is {durations.compact(max(0, now_us - last_us))} old"
         is_old = now_us - last_us > BACKUP_AGE_US_MAX
         yield Finding("backup", "warning", message, remedy) if is_old else Finding("backup", "ok", message)

@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from typing import Literal, NamedTuple
 
 import click
 
-from meshcron.cli.base.screen import GAP, Screen, clean
+from meshcron.cli.base.screen import Screen, clean, terminal_width
+from meshcron.cli.base.tables import GAP, READABLE_WIDTH, wrap
 from meshcron.domain.diagnosis import TRY_DOCTOR, Diagnosis, Subject
 
 Status = Literal["ok", "warning", "problem", "not_checked"]
@@ -58,15 +60,19 @@ def show(screen: Screen, findings: Sequence[Finding]) -> None:
     """Print the findings in the order of CHECKS, then a summary."""
     ordered = sorted(findings, key=lambda one: CHECKS.index(one.check))
     counts = {status: sum(one.status == status for one in ordered) for status in COLORS}
-    if screen.as_json:
-        screen.data({"findings": [one._asdict() for one in ordered], "counts": counts})
-        return
+    value = {"findings": [one._asdict() for one in ordered], "counts": counts}
+    screen.result(value, lambda: _print(ordered, counts))
+
+
+def _print(findings: Sequence[Finding], counts: Mapping[Status, int]) -> None:
     status_width, check_width = max(map(len, COLORS)), max(map(len, CHECKS))
-    for one in ordered:
+    indent = GAP.join((" " * status_width, " " * check_width, ""))
+    room = max(terminal_width() - len(indent), READABLE_WIDTH) if terminal_width() else sys.maxsize
+    for one in findings:
         status = click.style(one.status.replace("_", " ").ljust(status_width), fg=COLORS[one.status])
-        click.echo(GAP.join((status, one.check.ljust(check_width), clean(one.message))))
+        lines = wrap(clean(one.message), room)
         if one.remedy:
-            label = "Try" if one.status == "not_checked" else "Fix"
-            screen.line(GAP.join((" " * status_width, " " * check_width, f"{label}: {one.remedy}")))
+            lines += wrap(clean(f"{'Try' if one.status == 'not_checked' else 'Fix'}: {one.remedy}"), room)
+        click.echo(GAP.join((status, one.check.ljust(check_width), f"\n{indent}".join(lines))))
     problems, warnings = counted(counts["problem"], "problem"), counted(counts["warning"], "warning")
     click.echo(f"\n{problems}, {warnings}, {counts['not_checked']} not checked")

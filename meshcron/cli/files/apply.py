@@ -15,7 +15,7 @@ import click
 from meshcron.cli.base.client import Client, largest_field, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, job_names, with_client, with_screen
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.screen import Screen, clean
 from meshcron.cli.files.job_files import FileJob, parse, read_jobs
 from meshcron.cli.jobs import advice
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
@@ -108,10 +108,7 @@ def apply(
         message = f"these files hold no job, and --prune would delete all {len(pruned)} of this source"
         raise Failure(f"{message}. If that is right, add --yes", USAGE)
     plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in pruned)]
-    if screen.as_json:
-        screen.data(plan)
-    else:
-        show(screen, plan)
+    screen.result(plan, lambda: show(screen, plan))
     _warn_of_mistakes(client, screen, known, changes)
     if dry_run:
         screen.note(f"nothing was changed. Without --dry-run: {summary(plan)}")
@@ -122,8 +119,7 @@ def apply(
     for at in range(0, len(pruned), SENT_JOBS_MAX):
         body = {"jobs": [], "source": source, "prune": pruned[at : at + SENT_JOBS_MAX]}
         client.call("POST", url_path("apply"), body=body)
-    if not screen.as_json:
-        screen.line(summary(plan))
+    screen.line(summary(plan))
     _warn_of_past_times(client, screen, [known[one["name"]] for one in changes if one["action"] == "create"])
 
 
@@ -266,7 +262,7 @@ def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
     if not errors:
         return changes
     for error in errors[: ERRORS_MAX - 1] if len(errors) > ERRORS_MAX else errors[:-1]:
-        click.echo(error, err=True)
+        click.echo(clean(error), err=True)
     more = f"{len(errors) - ERRORS_MAX + 1} more jobs are wrong, too" if len(errors) > ERRORS_MAX else errors[-1]
     raise Failure(f"{more}. Nothing was changed", USAGE)
 
@@ -360,7 +356,7 @@ def edit(client: Client, screen: Screen, name: str) -> None:
         except Failure as failure:
             _try_again(failure, name, text)
             continue
-        screen.data(response) if screen.as_json else screen.line(f'changed "{name}"')
+        screen.result(response, f'changed "{name}"')
         advice.warn(client, screen, response, {}, ())
         return
 

@@ -14,14 +14,13 @@ import time
 from contextlib import suppress
 from pathlib import Path
 
-import click
 from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import JOB_FAILED, NOT_FOUND, USAGE, Failure
 from meshcron.cli.base.inputs import read_input, too_large
-from meshcron.cli.base.screen import clean
+from meshcron.cli.base.screen import warn
 from meshcron.cli.files.job_files import decoded
 from meshcron.files import write_new
 from meshcron.formats.api_constants import OVER
@@ -272,11 +271,6 @@ def on_all_machines(client: Client) -> list[Crontab]:
         if member["Name"] not in requested:
             warn(f"{member['Name']} is left out: its status is {member['statusText']}")
     return found
-
-
-def warn(message: str) -> None:
-    """Print a warning."""
-    click.echo(click.style(f"warning: {clean(message)}", fg="red"), err=True)
 
 
 def _printed(output: bytes, agent: str, zone: str, dialect: str = "") -> tuple[Crontab, list[Crontab]]:

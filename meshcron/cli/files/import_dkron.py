@@ -71,15 +71,11 @@ def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_ru
         screen.warning(f"{name}: skipped, because the cluster has another job with this name")
     ordered = [FileJob(source, bodies[name], "", {}) for name in parents_first(bodies)]
     jobs, plan = _importable(client, screen, ordered, conflicts)
-    if screen.as_json:
-        screen.data(plan)
-    else:
-        show(screen, plan)
+    screen.result(plan, lambda: show(screen, plan))
     _warn_of_differences(client, screen, [job.body for job in jobs], plan)
     if not dry_run:
         store(client, jobs, plan, DKRON)
-        if not screen.as_json:
-            screen.line(summary(plan))
+        screen.line(summary(plan))
         _print_enable_command(client, screen, found)
     if skipped := sorted(bodies.keys() - {job.body["name"] for job in jobs}):
         raise Failure(f"not imported: {_listed(skipped)}. Correct these jobs, and repeat the import", USAGE)

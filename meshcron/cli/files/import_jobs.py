@@ -13,14 +13,13 @@ from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, USAGE, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import sending
-from meshcron.cli.base.options import with_client, with_screen
-from meshcron.cli.base.screen import Screen
+from meshcron.cli.base.options import machine_names, with_client, with_screen
+from meshcron.cli.base.screen import Screen, warn
 from meshcron.cli.files.crontabs import (
     Crontab,
     is_read_by_cron,
     on_all_machines,
     on_this_machine,
-    warn,
     without_packaged,
     write_back,
 )
@@ -53,7 +52,12 @@ def import_() -> None:
 @click.option("--user", metavar="NAME", help="The crontab of this user. Without FILE: yours.")
 @click.option("--system", is_flag=True, help="/etc/crontab and /etc/cron.d, or FILE in their form, with users.")
 @click.option("--all-agents", is_flag=True, help="All crontabs of all machines of the cluster.")
-@click.option("--agent", metavar="NAME", help="The agent that is to run the jobs (the one on this machine).")
+@click.option(
+    "--agent",
+    metavar="NAME",
+    shell_complete=machine_names,
+    help="The agent that is to run the jobs (the one on this machine).",
+)
 @click.option("--tz", metavar="ZONE", help="The time zone of the crontab (that of this machine).")
 @click.option("--dialect", type=click.Choice(list(DIALECTS)), help="The cron whose rules apply (that of this machine).")
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
@@ -121,12 +125,10 @@ def _import_crontabs(
 ) -> None:
     """Show the plan, then add the jobs or take them over."""
     plans = _import(client, found, dry_run=True, take_over=take_over)
-    if screen.as_json:
-        screen.data(
-            [{"file": each.place, "agent": each.agent, "lines": plan} for each, plan in zip(found, plans, strict=True)]
-        )
-    else:
-        _show(screen, found, plans)
+    screen.result(
+        [{"file": each.place, "agent": each.agent, "lines": plan} for each, plan in zip(found, plans, strict=True)],
+        lambda: _show(screen, found, plans),
+    )
     if any(line["job"] and "umask" not in line["job"] for plan in plans for line in plan):
         warn(OLD_LEADER)
     new = sum(line["kind"] == "job" for plan in plans for line in plan)
@@ -255,12 +257,9 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
     restored = [replace(one, text=_uncommented(one.text)) for one in found]
     jobs = _jobs_of(client, restored, [_taken_lines(one) for one in found])
     rows = [(one.place, *line) for one, lines in zip(found, jobs, strict=True) for line in lines.items()]
-    if screen.as_json:
-        screen.data([{"file": place, "line": number, "job": name} for place, number, name in rows])
-    elif rows:
-        screen.table(("FILE", "LINE", "JOB"), rows)
-    else:
-        screen.note("no line was taken over here. For other crontabs, use --user NAME or --system")
+    value = [{"file": place, "line": number, "job": name} for place, number, name in rows]
+    empty = "no line was taken over here. For other crontabs, use --user NAME or --system"
+    screen.listing(value, ("FILE", "LINE", "JOB"), rows, empty)
     for place, number, name in rows:
         if not name:
             warn(f"{place}:{number}: no job matches this line. If you changed its job, disable that, or it runs twice")

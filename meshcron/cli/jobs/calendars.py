@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-from http import HTTPStatus
-
 import click
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
+from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.inputs import input_name, read_input, sending
 from meshcron.cli.base.options import filled, with_client, with_screen
+from meshcron.cli.base.resources import CALENDARS, add_commands
 from meshcron.cli.base.screen import Screen
 
 FILE_BYTES_MAX = 1024 * 1024
@@ -45,30 +44,13 @@ def set_(client: Client, screen: Screen, name: str, file: str) -> None:
         if field != "text":
             raise
         raise Failure(f"{input_name(file)}: {problem}", error.exit_code) from None
-    if screen.as_json:
-        screen.data(response)
-        return
+    screen.result(response)
     days = response["days"]
     screen.line(f'"{name}" has {len(days)} {"entry" if len(days) == 1 else "entries"}, to {days[-1]["to"]}')
     for warning in response.get("warnings", ()):
         screen.warning(warning)
     if not response["jobs"]:
-        screen.note(f"no job skips it yet. Try: meshcron set JOB --skip {name}")
-
-
-@calendar.command()
-@with_screen
-@with_client
-def ls(client: Client, screen: Screen) -> None:
-    """List the calendars."""
-    found = client.get(url_path("calendars"))
-    if screen.as_json:
-        screen.data(found)
-    elif found:
-        rows = [(one["name"], len(one["days"]), one["days"][-1]["to"], ", ".join(one["jobs"])) for one in found]
-        screen.table(("NAME", "ENTRIES", "LAST DAY", "JOBS"), rows)
-    else:
-        screen.note("no calendars yet. Try: meshcron calendar set holidays FILE")
+        screen.hint(f"no job skips it yet. Try: meshcron set JOB --skip {name}")
 
 
 @calendar.command()
@@ -78,30 +60,13 @@ def ls(client: Client, screen: Screen) -> None:
 def show(client: Client, screen: Screen, name: str) -> None:
     """Print the days of a calendar, as "calendar set" reads them."""
     found = client.get(url_path("calendars", name))
-    if screen.as_json:
-        screen.data(found)
-        return
+    screen.result(found)
     for day in found["days"]:
         dates = day["from"] if day["from"] == day["to"] else f"{day['from']}..{day['to']}"
         screen.line(f"{dates} {day['name']}".strip())
 
 
-@calendar.command()
-@NAME
-@with_screen
-@with_client
-def rm(client: Client, screen: Screen, name: str) -> None:
-    """Remove a calendar that no job skips."""
-    try:
-        response = client.call("DELETE", url_path("calendars", name)).value
-    except ApiFailure as error:
-        if error.status != HTTPStatus.NOT_FOUND:
-            raise
-        raise Failure(f'no calendar named "{name}"; "meshcron calendar ls" lists them', NOT_FOUND) from None
-    if screen.as_json:
-        screen.data(response)
-    else:
-        screen.line(f'removed the calendar "{name}"')
+add_commands(calendar, CALENDARS)
 
 
 def _text(file: str) -> str:

@@ -12,8 +12,9 @@ import click
 
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, ApiFailure, Failure, nearest
-from meshcron.cli.base.options import NAME, filled, job_names, pair, with_client, with_screen
-from meshcron.cli.base.screen import NOTHING, Screen, pairs
+from meshcron.cli.base.options import NAME, WIDE, filled, job_names, pair, with_client, with_screen
+from meshcron.cli.base.screen import Screen, pairs
+from meshcron.cli.base.tables import EMPTY, Layout
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.pauses import paused_job
 from meshcron.domain.field_types import Time
@@ -24,6 +25,9 @@ from meshcron.text.times import NEVER
 
 Job = dict[str, Any]
 """A job as the API answers it."""
+
+TITLES = ("NAME", "SCHEDULE", "ZONE", "STATE", "NEXT", "LAST RUN", "OK", "FAILED", "WHERE")
+LAYOUT = Layout(optional=("OK", "FAILED", "WHERE", "ZONE", "LAST RUN"))
 
 SWITCH_TRIES = 5
 """How often to try a toggle while somebody else changes the job."""
@@ -72,6 +76,7 @@ TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) i
 @click.option("--status", metavar="STATUS", help="Only jobs with this last status: success, failed, untriggered.")
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
 @click.option("--no-agent", is_flag=True, help="Only jobs that no agent can run: none that is alive has their tags.")
+@WIDE
 @with_screen
 @with_client
 def ls(
@@ -82,6 +87,7 @@ def ls(
     status: str | None,
     disabled: bool | None,
     no_agent: bool,
+    wide: bool,
 ) -> None:
     """List the jobs, when each runs next and how it went last.
 
@@ -96,7 +102,6 @@ def ls(
         query["disabled"] = "true" if disabled else "false"
     if no_agent:
         query["no_agent"] = "true"
-    paused = not screen.as_json and client.get(url_path("")).get("mesh", {}).get("paused")
     jobs: list[Job] = client.get(url_path("jobs"), query)
     if status == SKIPPED:  # of the last tick; the API's status is that of the last run that ended
         jobs = [job for job in jobs if job.get("skip_reason") or job["status"] == SKIPPED]
@@ -104,21 +109,20 @@ def ls(
         jobs = [job for job in jobs if job.get("wait_reason") or job.get("waits_for")]
     elif status:  # an older agent does not know the parameter `state`
         jobs = [job for job in jobs if "last_run" in job or job["status"] == status.replace(UNTRIGGERED, "")]
-    if screen.as_json:
-        screen.data(jobs)
-    elif jobs:
-        without_agent = _without_agent(client, query, jobs)
-        screen.table(
-            ("NAME", "SCHEDULE", "ZONE", "STATE", "NEXT", "LAST RUN", "OK", "FAILED", "WHERE"),
-            [
-                _row(screen, job, has_agent=job["name"] not in without_agent)
-                for job in sorted(jobs, key=lambda job: str(job["name"]))
-            ],
-        )
-        if paused:
-            screen.warning("all schedules are paused. Try: meshcron resume")
+    if jobs:
+        screen.result(jobs, lambda: _print_jobs(client, screen, query, jobs, LAYOUT._replace(wide=wide)))
     else:
-        screen.note("no job matches these filters. Try: meshcron ls" if query or status else FIRST_JOB)
+        screen.result(jobs)
+        screen.hint("no job matches these filters. Try: meshcron ls" if query or status else FIRST_JOB)
+
+
+def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: list[Job], layout: Layout) -> None:
+    without_agent = _without_agent(client, query, jobs)
+    paused = client.get(url_path("")).get("mesh", {}).get("paused")
+    ordered = sorted(jobs, key=lambda job: str(job["name"]))
+    screen.table(TITLES, [_row(screen, job, has_agent=job["name"] not in without_agent) for job in ordered], layout)
+    if paused:
+        screen.warning("all schedules are paused. Try: meshcron resume")
 
 
 def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> set[str]:
@@ -137,7 +141,7 @@ def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
         when_it_runs(job),
         zone(job),
         shown,
-        screen.when(job["next"]),
+        screen.time_cell(job["next"]),
         last_run(screen, job),
         job["success_count"],
         job["error_count"],
@@ -200,7 +204,7 @@ def where(job: Job) -> str:
 def last_run(screen: Screen, job: Job) -> str:
     """When a job last ended, relative to now."""
     ended = [instant for key in ("last_success", "last_error") if (instant := read(job[key])) is not None]
-    return screen.ago(max(ended)) if ended else NOTHING
+    return screen.ago(max(ended)) if ended else EMPTY
 
 
 @click.command()
@@ -210,9 +214,10 @@ def last_run(screen: Screen, job: Job) -> str:
 def show(client: Client, screen: Screen, name: str) -> None:
     """Show the details of one job."""
     job = get_job(client, name)
-    if screen.as_json:
-        screen.data(job)
-        return
+    screen.result(job, lambda: _print_job(screen, job))
+
+
+def _print_job(screen: Screen, job: Job) -> None:
     runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
     job["timezone"] = zone(job)
     paused = paused_job(screen, job)
@@ -301,13 +306,11 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             missing[name] = error
             continue
         removed.append(response.value)
-        if not screen.as_json:
-            still_open = response.headers.get("X-Meshcron-Open", "")
-            screen.line(f'removed "{name}"' + _still_open(still_open))
-            for execution_id in _ids(still_open):
-                screen.note(f"to end it: meshcron kill {shlex.quote(execution_id)}")
-    if screen.as_json:
-        screen.data(removed)
+        still_open = response.headers.get("X-Meshcron-Open", "")
+        screen.line(f'removed "{name}"' + _still_open(still_open))
+        for execution_id in _ids(still_open):
+            screen.hint(f"to end it: meshcron kill {shlex.quote(execution_id)}")
+    screen.result(removed)
     _raise_missing(client, missing)
 
 
@@ -355,8 +358,8 @@ def disable(client: Client, screen: Screen, names: tuple[str, ...], every: bool)
     """
     chosen = _chosen(client, names, every=every, disabled=False)
     _switch(client, screen, chosen, True)
-    if every and 0 < len(chosen) <= UNDO_MAX and not screen.as_json:
-        screen.note(f"to enable these again: meshcron enable {shlex.join(chosen)}")
+    if every and 0 < len(chosen) <= UNDO_MAX:
+        screen.hint(f"to enable these again: meshcron enable {shlex.join(chosen)}")
 
 
 def _chosen(client: Client, names: tuple[str, ...], *, every: bool, disabled: bool) -> tuple[str, ...]:
@@ -387,14 +390,12 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
         jobs.append(job)
         for text in job.get("warnings", ()):
             screen.warning(text)
-        if screen.as_json:
-            continue
         if job["disabled"]:
             screen.line(f'"{name}" is disabled' + _still_open(still_open))
         else:
             screen.line(f'"{name}" is enabled, next {screen.when(job["next"])}')
-    if screen.as_json and jobs:
-        screen.data(jobs[0] if len(names) == 1 else jobs)
+    if jobs:
+        screen.result(jobs[0] if len(names) == 1 else jobs)
     _raise_missing(client, missing)
 
 

@@ -12,14 +12,11 @@ import click
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import filled, job_names, pair, with_client, with_screen
+from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import FACT_PREFIX, SECOND_US
 from meshcron.domain.pauses import Paused
 from meshcron.text.times import LAST
-
-INDEFINITE = LAST
-"""The `paused_until` of a job whose pause has no end."""
 
 NAMED_MAX = 3
 """The maximum number of paused jobs that a line names. More jobs are only counted."""
@@ -28,7 +25,9 @@ NO_PAUSE = "there was no pause of"
 
 NAMES = click.argument("names", metavar="[JOB]...", nargs=-1, callback=filled, shell_complete=job_names)
 TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only machines with this tag.")
-AGENT = click.option("--agent", metavar="NAME", callback=filled, help="Only this machine.")
+AGENT = click.option(
+    "--agent", metavar="NAME", callback=filled, shell_complete=machine_names, help="Only this machine."
+)
 
 
 @click.command()
@@ -68,9 +67,7 @@ def pause(
     response = _change(client, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
     if not (names or tags or response.get("allow_new_jobs")):
         screen.warning("the cluster refuses new jobs during this pause, because an agent is older or offline")
-    if screen.as_json:
-        screen.data(response)
-        return
+    screen.result(response)
     which = "".join(f" {shlex.quote(word)}" for word in (*names, *_tag_options(tags)))
     for message in _describe_pause(screen, response, names, tags):
         screen.line(f'{message}; "meshcron resume{which}" ends that')
@@ -93,14 +90,12 @@ def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[st
     response = _change(client, "unpause", names, tags, {})
     members = client.get(url_path("members")) if tags else []
     unknown = [tag for tag in _tag_words(tags) if tag not in _paused_tags(before) and not _selected([tag], members)]
-    if screen.as_json:
-        screen.data(response)
-    else:
-        known = [tag for tag in _tag_words(tags) if tag not in unknown]
-        for line in _resumed_tags(known, members, before, response) if tags else _resumed_jobs(names, before, response):
-            screen.line(line)
-        if rest := list(_parts(screen, response)):
-            screen.note(f"still paused: {'; '.join(rest)}")
+    screen.result(response)
+    known = [tag for tag in _tag_words(tags) if tag not in unknown]
+    for line in _resumed_tags(known, members, before, response) if tags else _resumed_jobs(names, before, response):
+        screen.line(line)
+    if rest := list(_parts(screen, response)):
+        screen.hint(f"still paused: {'; '.join(rest)}")
     if unknown:
         raise Failure(
             f'no pause and no machine has {", ".join(unknown)}; "meshcron status" lists the pauses', NOT_FOUND
@@ -257,7 +252,7 @@ def paused_job(screen: Screen, job: dict[str, Any]) -> str:
 
 def _until(screen: Screen, one: dict[str, Any]) -> str:
     until = one.get("until")
-    return f" until {screen.when(until)}" if until and until != INDEFINITE else ""
+    return f" until {screen.when(until)}" if until and until != LAST else ""
 
 
 def _by(one: dict[str, Any]) -> str:

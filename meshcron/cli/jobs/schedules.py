@@ -61,11 +61,13 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
     if is_name(schedule):
         client = connect()
         job = get_job(client, schedule)
-        _print_ticks(screen, _real_ticks(client, job, screen.now_us, count), _why_never(screen, job), zone(job))
+        ticks, never, timezone = _real_ticks(client, job, screen.now_us, count), _why_never(screen, job), zone(job)
     else:
         parsed = _parsed(schedule, tz, screen.now_us)
+        ticks, timezone = next_n(parsed, screen.now_us, count), _shown_zone(parsed, screen.now_us)
         never = "it fires when asked to, or when a machine boots"
-        _print_ticks(screen, next_n(parsed, screen.now_us, count), never, _shown_zone(parsed, screen.now_us))
+    screen.result([iso(tick) for tick in ticks])
+    _print_ticks(screen, ticks, never, timezone)
 
 
 @click.command()
@@ -85,16 +87,8 @@ def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count:
         return
     parsed = _parsed(schedule, tz, screen.now_us, name)
     ticks = next_n(parsed, screen.now_us, count)
-    if screen.as_json:
-        screen.data(
-            {
-                "schedule": schedule,
-                "timezone": parsed.timezone,
-                "words": parsed.describe(),
-                "next": [iso(tick) for tick in ticks],
-            }
-        )
-        return
+    value = {"schedule": schedule, "timezone": parsed.timezone, "words": parsed.describe()}
+    screen.result(value | {"next": [iso(tick) for tick in ticks]})
     screen.line(f"{parsed.describe()} (time zone {parsed.timezone})")
     for tick in ticks:
         screen.line(f"  {screen.moment_in(_shown_zone(parsed, screen.now_us), tick)}")
@@ -116,10 +110,8 @@ def _explain_job(client: Client, screen: Screen, job: Job, count: int) -> None:
         words += f", every {job['weeks']} weeks"
     if job.get("jitter"):
         words += f", up to {job['jitter']} later"
-    if screen.as_json:
-        shown = {key: job.get(key) for key in ("schedule", "timezone", *OWN_TIMES)}
-        screen.data(shown | {"words": words, "next": [iso(tick) for tick in ticks]})
-        return
+    shown = {key: job.get(key) for key in ("schedule", "timezone", *OWN_TIMES)}
+    screen.result(shown | {"words": words, "next": [iso(tick) for tick in ticks]})
     screen.line(f"{words} (time zone {zone(job) or 'UTC'})")
     for window in job.get("blackout") or ():
         screen.line(f"  not in {window}")
@@ -177,10 +169,7 @@ def _why_never(screen: Screen, job: Job) -> str:
 
 
 def _print_ticks(screen: Screen, ticks: list[int], why_none: str, timezone: str) -> None:
-    if screen.as_json:
-        screen.data([iso(tick) for tick in ticks])
-    elif ticks:
-        for tick in ticks:
-            screen.line(screen.moment_in(timezone, tick))
-    else:
-        screen.note(why_none)
+    for tick in ticks:
+        screen.line(screen.moment_in(timezone, tick))
+    if not ticks:
+        screen.hint(why_none)

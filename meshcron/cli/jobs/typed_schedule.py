@@ -12,7 +12,6 @@ from meshcron.cli.base import times
 from meshcron.cli.base.failures import USAGE, Failure
 from meshcron.core.schedule.schedule import CronSchedule, Schedule, crontab_days_matter, parse
 from meshcron.core.schedule.words import day_words, time_of_day
-from meshcron.domain.model import SECOND_US
 from meshcron.errors import InvalidSchedule
 from meshcron.text import durations
 
@@ -29,9 +28,6 @@ WORDS_MAX = 7
 
 ANY_NAME = "x"
 """A job name for `H`. Any name works if only the form of a schedule is checked."""
-
-HALF_A_YEAR_US = 182 * 86_400 * SECOND_US
-"""The time from summer to winter. The local clocks may change within it."""
 
 
 def is_name(text: str) -> bool:
@@ -178,7 +174,7 @@ def spoken(schedule: Schedule, now_us: int) -> str:
 
 def _here(schedule: Schedule, tick: int) -> str:
     """The local time of a tick, and of a tick half a year later; "" if both equal the time in the schedule."""
-    shown, later = _clock(tick), schedule.next_after(tick + HALF_A_YEAR_US)
+    shown, later = _clock(tick), schedule.next_after(tick + times.HALF_A_YEAR_US)
     if later is not None and _clock(later) != shown:
         return f"{shown} here ({_clock(later)} in {times.local(later):%B})"
     return "" if shown == f"{times.local(tick, schedule.timezone):%H:%M}" else f"{shown} here"
@@ -194,7 +190,7 @@ def _distance(zone: str, now_us: int) -> str:
     if not ahead:
         return ""
     side = "ahead of" if ahead > timedelta() else "behind"
-    return f", {times.duration(abs(ahead) // timedelta(microseconds=1))} {side} the clock here"
+    return f", {durations.compact(abs(ahead) // timedelta(microseconds=1))} {side} the clock here"
 
 
 def _ahead(zone: str, now_us: int) -> timedelta:

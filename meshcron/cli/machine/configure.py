@@ -66,9 +66,7 @@ def list_(screen: Screen, /, file: str | None, data_dir: Path | None) -> None:
     """List every key with its value and the source of that value."""
     target = _target(file, data_dir)
     rows = _rows(target)
-    if screen.as_json:
-        screen.data([row._asdict() for row in rows.values()])
-        return
+    screen.result([row._asdict() for row in rows.values()])
     screen.table(("KEY", "VALUE", "SOURCE"), [(row.key, _text(row.value), row.source) for row in rows.values()])
     _note_differences(screen, target, list(rows.values()))
 
@@ -81,9 +79,7 @@ def get(screen: Screen, /, key: str, file: str | None, data_dir: Path | None) ->
     """Print the value of a key. A list has one item on each line."""
     name, target = config.file_key(_spelled(key)).name, _target(file, data_dir)
     row = _rows(target)[name]
-    if screen.as_json:
-        screen.data(row._asdict())
-        return
+    screen.result(row._asdict())
     for item in row.value if isinstance(row.value, list) else [row.value]:
         screen.line(_text(item))
     _note_differences(screen, target, [row])
@@ -228,10 +224,10 @@ def _shown(value: object) -> str:
 
 def _note_differences(screen: Screen, target: Target, rows: Sequence[Row]) -> None:
     if isinstance(target.agent, Unknown):
-        screen.note(f"Cannot tell what the agent uses: {target.agent.why}.")
+        screen.hint(f"Cannot tell what the agent uses: {target.agent.why}.")
     for row in rows:
         if row.state in ("needs_restart", "needs_reload"):
-            screen.note(f"{row.key}: {_effect(row, target)}")
+            screen.hint(f"{row.key}: {_effect(row, target)}")
 
 
 def _effect(row: Row, target: Target) -> str:
@@ -264,12 +260,10 @@ def _change(screen: Screen, target: Target, changes: Mapping[str, Any]) -> None:
         target = target._replace(agent=(after := running_config.reload(agent)))
         failure = after.why if isinstance(after, Unknown) else after.error if after else ""
     rows, stored = _rows(target), _rows(Target(target.main, None, {}))
-    if screen.as_json:
-        screen.data({"files": list(map(str, files)), "keys": [rows[name]._asdict() for name in names]})
-    else:
-        screen.line(f"Saved {', '.join(map(str, files))}." if files else "No file needed a change.")
-        for name in names:
-            screen.line(f"{name} = {_shown(stored[name].value)}. {_effect(rows[name], target)}")
+    screen.result({"files": list(map(str, files)), "keys": [rows[name]._asdict() for name in names]})
+    screen.line(f"Saved {', '.join(map(str, files))}." if files else "No file needed a change.")
+    for name in names:
+        screen.line(f"{name} = {_shown(stored[name].value)}. {_effect(rows[name], target)}")
     for name in names if files else ():
         if warning := _warning(stored[name]):
             screen.warning(warning)

@@ -98,9 +98,8 @@ def _write_unit(screen: Screen, program: Sequence[str], *, replace_unit: bool) -
 
 
 def _report_not_started(screen: Screen) -> None:
-    if screen.as_json:
-        screen.data({"version": version(), "ready": False})
-    elif service.running():
+    screen.result({"version": version(), "ready": False})
+    if service.running():
         screen.line(f"Installed meshcron {version()}. The running agent is unchanged until: systemctl restart meshcron")
     else:
         screen.line(f"Installed meshcron {version()}. It starts at the next boot, or with: systemctl start meshcron")
@@ -113,9 +112,7 @@ def _report(screen: Screen, client: Client) -> None:
     if started != version():
         message = f"the service runs meshcron {started}, not {version()}: its ExecStart names another program"
         raise Failure(f'{message}. "systemctl cat meshcron" shows where to correct it', JOB_FAILED)
-    if screen.as_json:
-        screen.data({"version": started, "ready": True, "name": name, "machines": machines})
-        return
+    screen.result({"version": started, "ready": True, "name": name, "machines": machines})
     cluster = "the only machine of its cluster" if machines == 1 else f"one of {machines} machines in its cluster"
     screen.line(f"Installed meshcron {started}. {name} is ready, and is {cluster}.")
     steps = [

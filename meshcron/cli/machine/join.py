@@ -47,10 +47,10 @@ def join(screen: Screen, /, code: str, **flags: Any) -> None:
     client = join_with_service(invitation)
     overview = client.get(url_path(""))
     name, machines = overview["agent"]["name"], overview["mesh"]["members"]
-    if screen.as_json:
-        screen.data({"name": name, "member": True, "machines": machines})
-    else:
-        screen.line(f"{name} is a member of the cluster, which has {machines} machine{'s' * (machines != 1)}.")
+    screen.result(
+        {"name": name, "member": True, "machines": machines},
+        f"{name} is a member of the cluster, which has {machines} machine{'s' * (machines != 1)}.",
+    )
 
 
 def read_code(argument: str) -> InvitationCode:
@@ -116,11 +116,9 @@ def _join_without_service(screen: Screen, code: InvitationCode, settings: config
         raise Failure(f"an agent is running in {record.directory} (pid {record.pid}); stop it first", USAGE)
     with progress("Contacting the cluster"):
         newcomer.accept(settings, os.environ, code)
-    if screen.as_json:
-        screen.data({"name": settings.name, "member": False})
-    else:
-        screen.line(f"{settings.name} has the cluster key in place, and joins when its agent starts.")
-        screen.line('Start it with "meshcron up" and the same options, or as a service with "meshcron install".')
+    screen.result({"name": settings.name, "member": False})
+    screen.line(f"{settings.name} has the cluster key in place, and joins when its agent starts.")
+    screen.line('Start it with "meshcron up" and the same options, or as a service with "meshcron install".')
 
 
 join.params.extend(option(config.KEYS[name]) for name in JOIN_KEYS)

@@ -68,19 +68,17 @@ def restore(
             if not yes:
                 _confirm()
             with progress("Restoring") as report:
-                aside = work.apply(lambda rows: report(f"Restoring: {rows:,} rows"))
+                previous = work.apply(lambda rows: report(f"Restoring: {rows:,} rows"))
     except BadBackup as error:
         raise Failure(f"{file}: {error}. Nothing was changed", JOB_FAILED) from None
-    if not screen.as_json:
-        screen.line(f"Restored the backup into {settings.data_dir}.")
-        if aside:
-            screen.line(f"The previous data is in {aside}.")
+    screen.line(f"Restored the backup into {settings.data_dir}.")
+    if previous:
+        screen.line(f"The previous data is in {previous}.")
     started = _start(screen, settings)
-    if screen.as_json:
-        counts = {name: plan.counts.get(name, 0) for name in COUNTED}
-        details = {"taken_at": instant_text(plan.taken_wall_us), "fingerprint": work.fingerprint, "started": started}
-        screen.data(details | counts | {"data_dir": str(settings.data_dir), "set_aside": aside and str(aside)})
-    elif as_new_cluster:
+    counts = {name: plan.counts.get(name, 0) for name in COUNTED}
+    details = {"taken_at": instant_text(plan.taken_wall_us), "fingerprint": work.fingerprint, "started": started}
+    screen.result(details | counts | {"data_dir": str(settings.data_dir), "set_aside": previous and str(previous)})
+    if as_new_cluster:
         screen.line('The cluster is paused and sends no notifications until "meshcron resume".')
 
 

@@ -53,10 +53,7 @@ def uninstall(screen: Screen, /, purge: bool, yes: bool, force: bool) -> None:
         else:
             _keep(steps, data, left=left)
         _remove_program(steps, purge=purge)
-    if screen.as_json:
-        screen.data({"left_cluster": left, "purged": purge, "data_dir": str(data)})
-    else:
-        screen.line("Uninstalled meshcron.")
+    screen.result({"left_cluster": left, "purged": purge, "data_dir": str(data)}, "Uninstalled meshcron.")
 
 
 def _confirm(question: str) -> None:

@@ -65,8 +65,7 @@ def exec_(
         executions = follow(client, screen, job, run_id, raw=raw, named=True)
     except KeyboardInterrupt:
         raise Failure(_interrupted(client, job["name"], run_id), INTERRUPTED) from None
-    if screen.as_json:
-        screen.data(executions)
+    screen.result(executions)
     ctx.exit(exit_code(executions))
 
 

@@ -12,14 +12,16 @@ import click
 
 from meshcron.cli.base.client import RETRY_SECONDS, Client, url_path
 from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
-from meshcron.cli.base.options import ID, NAME, RAW, filled, job_names, with_client, with_screen
-from meshcron.cli.base.screen import NOTHING, Screen, write
-from meshcron.cli.base.times import duration, instant, read
+from meshcron.cli.base.options import ID, NAME, RAW, WIDE, filled, job_names, machine_names, with_client, with_screen
+from meshcron.cli.base.screen import Screen, terminal_width
+from meshcron.cli.base.tables import EMPTY, Cell, Layout
+from meshcron.cli.base.times import instant, read, short
 from meshcron.cli.jobs.jobs import Job, find_job, get_job, with_nearest
 from meshcron.cli.runs.terminal import Cleaner
 from meshcron.domain import results
 from meshcron.domain.excerpts import excerpt_of
 from meshcron.domain.reasons import explained
+from meshcron.text import durations
 
 Execution = dict[str, Any]
 """An execution as the API answers it."""
@@ -40,6 +42,9 @@ SKIPPED = "skipped"
 
 NOT_STARTED = frozenset({SKIPPED, "armed", "waiting"})
 """States without an output. A skipped execution never has one; an armed or waiting one has none yet."""
+
+TITLES = ("WHEN", "JOB", "AGENT", "STATE", "EXIT", "TOOK", "BY", "ID", "REASON")
+LAYOUT = Layout(optional=("BY", "ID", "TOOK"), detail="REASON")
 
 SHOWN = 20
 """Lines of history that fit a terminal."""
@@ -65,8 +70,9 @@ MS_US = 1000
     "--status", "statuses", type=click.Choice(STATUSES), multiple=True, help="Only those in this state (repeatable)."
 )
 @click.option("--problems", is_flag=True, help="Only those that did not end well, or did not start.")
-@click.option("--agent", metavar="NAME", help="Only those of this agent.")
+@click.option("--agent", metavar="NAME", shell_complete=machine_names, help="Only those of this agent.")
 @click.option("--since", metavar="TIME", help='Only those due since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".')
+@WIDE
 @with_screen
 @with_client
 def history(
@@ -78,6 +84,7 @@ def history(
     problems: bool,
     agent: str | None,
     since: str | None,
+    wide: bool,
 ) -> None:
     """List what ran, newest first.
 
@@ -93,17 +100,12 @@ def history(
     wanted = tuple(dict.fromkeys(statuses + (PROBLEMS if problems else ())))
     no_output = {"output_size_limit": 0} if screen.as_json else {}
     found = _newest(client, {**filters, "_start": 0, "_end": count, **no_output}, wanted)[:count]
-    if screen.as_json:
-        screen.data(found)
-    elif found:
-        screen.table(
-            ("WHEN", "JOB", "AGENT", "STATE", "EXIT", "TOOK", "BY", "ID", "REASON"),
-            [_row(screen, each) for each in found],
-        )
-    elif wanted or agent or since:
-        screen.note(f"no run matches these filters. Try: meshcron history{f' {name}' if name else ''}")
+    if wanted or agent or since:
+        empty = f"no run matches these filters. Try: meshcron history{f' {name}' if name else ''}"
     else:
-        screen.note(f"nothing has run yet: {_before_first_run(job, name or 'NAME')}")
+        empty = f"nothing has run yet: {_before_first_run(job, name or 'NAME')}"
+    layout = LAYOUT._replace(wide=wide)
+    screen.listing(found, TITLES, (_row(screen, each) for each in found), empty, layout)
 
 
 def _before_first_run(job: Job, name: str) -> str:
@@ -130,7 +132,7 @@ def _row(screen: Screen, execution: Execution) -> tuple[object, ...]:
     if at_us is not None and execution["status"] == SKIPPED:
         at_us = min(at_us, screen.now_us)  # a tick is skipped some seconds before its time
     return (
-        NOTHING if at_us is None else screen.moment(at_us),
+        EMPTY if at_us is None else Cell(screen.moment(at_us), short(at_us, screen.now_us, utc=screen.utc)),
         execution["job_name"],
         execution["node_name"],
         execution["status"],
@@ -146,10 +148,10 @@ def _duration(screen: Screen, execution: Execution) -> str:
     """How long it ran, or has run so far. The duration of a lost execution is unknown."""
     started_us = read(execution["started_at"])
     if started_us is None or execution["status"] == "lost":
-        return NOTHING
+        return EMPTY
     if execution["status"] == "running":
-        return duration(max(0, screen.now_us - started_us))
-    return duration(int(execution["duration_ms"] or 0) * MS_US)
+        return durations.compact(max(0, screen.now_us - started_us))
+    return durations.compact(int(execution["duration_ms"] or 0) * MS_US)
 
 
 def _reason(execution: Execution) -> str:
@@ -157,7 +159,10 @@ def _reason(execution: Execution) -> str:
     count = int(execution.get("count", 1))
     ticks = {0: " (many ticks)", 1: ""}.get(count, f" ({count} ticks)")
     error = excerpt_of(execution.get("output", "")).error if execution["status"] in results.FAILURES else ""
-    return ": ".join(filter(None, (explained(execution["reason"]), error))) + ticks
+    reason = explained(execution["reason"])
+    if terminal_width() and reason == f"exit code {execution.get('exit_code')}":  # the column EXIT shows it
+        reason = ""
+    return ": ".join(filter(None, (reason, error))) + ticks
 
 
 def ending(execution: Execution) -> str:
@@ -187,10 +192,8 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
     if follow or not screen.as_json:
         cleaner = Cleaner(raw=raw)
         for chunk in client.output(name, chosen, follow=follow):
-            if not screen.as_json:
-                write(cleaner.clean(chunk))
-        if not screen.as_json:
-            write(cleaner.end())
+            screen.write(cleaner.clean(chunk))
+        screen.write(cleaner.end())
     if screen.as_json:
         found: Execution = client.get(url_path("executions", name, chosen))
         while follow and found["status"] in OPEN:  # its output has ended: how it ended is recorded a little later
@@ -286,9 +289,7 @@ def kill(client: Client, screen: Screen, name: str, execution_id: str | None) ->
     if _is_id_alone(client, name, execution_id):
         name, execution_id = _job_of(client, name), name
     responses = [_kill_one(client, name, execution_id)] if execution_id else _kill_runs(client, name)
-    if screen.as_json:
-        screen.data(responses)
-        return
+    screen.result(responses)
     for response in responses:
         for line in kill_lines(response, name):
             screen.line(line)

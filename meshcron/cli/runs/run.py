@@ -9,7 +9,7 @@ import click
 from meshcron.cli.base.client import TRANSIENT_CODES, ApiResponse, Client, url_path
 from meshcron.cli.base.failures import INTERRUPTED, JOB_FAILED, NOT_FOUND, SIGNAL_BASE, TIMED_OUT, ApiFailure, Failure
 from meshcron.cli.base.options import NAME, ON, RAW, needs_newer_leader, pair, with_client, with_screen
-from meshcron.cli.base.screen import Screen, write
+from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import read
 from meshcron.cli.jobs.jobs import Job, with_nearest
 from meshcron.cli.runs.executions import OPEN, SKIPPED, Execution, last_attempts
@@ -55,11 +55,10 @@ def run(
         screen.warning(text)
     if not wait:
         skipped = _skipped(client, run_id)
-        if screen.as_json:
-            screen.data({**response.value, "run_id": run_id})
-        elif skipped:
+        screen.result({**response.value, "run_id": run_id})
+        if skipped and not screen.as_json:
             raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
-        elif waits := response.value.get("wait_reason"):
+        if waits := response.value.get("wait_reason"):
             screen.line(f'"{name}" waits: {waits}')
         else:
             screen.line(f'"{name}" was started; meshcron output {name} -f shows what it writes')
@@ -71,8 +70,7 @@ def run(
     except KeyboardInterrupt:
         message = f'"{name}" is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it'
         raise Failure(message, INTERRUPTED) from None
-    if screen.as_json:
-        screen.data(executions)
+    screen.result(executions)
     ctx.exit(exit_code(executions))
 
 
@@ -172,10 +170,8 @@ class _Printer:
                     raise
                 missing = True
             self._offsets[name] = offset
-        if self._screen.as_json:
-            pass
-        elif not (several or self._named):
-            write(self._cleaner.clean(content) + (self._cleaner.end() if ended else b""))
+        if not (several or self._named):
+            self._screen.write(self._cleaner.clean(content) + (self._cleaner.end() if ended else b""))
         else:
             self._write_lines(execution, content, ended=ended)
         if ended:
@@ -194,7 +190,7 @@ class _Printer:
         prefix = f"{execution['node_name']}: ".encode()
         for line in lines:
             cleaner = Cleaner(raw=self._raw)
-            write(prefix + cleaner.clean(line.rstrip(b"\r\n")) + cleaner.end() + b"\n")
+            self._screen.write(prefix + cleaner.clean(line.rstrip(b"\r\n")) + cleaner.end() + b"\n")
 
     def _report_result(self, execution: Execution) -> None:
         status = execution["status"]

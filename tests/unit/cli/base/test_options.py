@@ -7,6 +7,7 @@ from typing import Any
 import pytest
 
 from meshcron.cli.root import COMMANDS
+from tests.unit.cli.conftest import make_member
 
 
 def complete(cli: Any, words: str, **env: str) -> list[str]:
@@ -21,6 +22,19 @@ def test_names_of_jobs_complete(cli: Any, agent: Any, command: str) -> None:
     """After a command that takes a NAME, the names the cluster knows."""
     agent.jobs = {name: {"name": name, "schedule": "@daily"} for name in ("backup", "banner", "report")}
     assert complete(cli, f"meshcron {command} ba") == ["backup", "banner"]
+
+
+@pytest.mark.parametrize(
+    "words",
+    [
+        *("tag", "members rm", "run a --on", "exec --on", "history --agent", "pause --agent", "resume --agent"),
+        "import crontab --agent",
+    ],
+)
+def test_names_of_machines_complete(cli: Any, agent: Any, words: str) -> None:
+    agent.members = [make_member(name) for name in ("web1", "web2", "db1")]
+    assert complete(cli, f"meshcron {words} w") == ["web1", "web2"]
+    assert complete(cli, f"meshcron {words} w", MESHCRON_TOKEN="wrong") == []
 
 
 def test_completion_without_an_agent_is_silent(cli: Any) -> None:

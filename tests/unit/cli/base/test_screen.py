@@ -11,7 +11,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.cli.base.screen import Screen, clean, pairs, progress, width
+from meshcron.cli.base.screen import Screen, clean, pairs, progress
+from meshcron.cli.base.tables import width
 
 NOON_US = 1_769_860_800_000_000
 

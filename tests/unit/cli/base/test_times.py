@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 
 from meshcron.cli.base import times
 from meshcron.cli.base.failures import Failure
+from meshcron.text import durations
 
 NOON_US = 1_769_860_800_000_000
 """2026-01-31T12:00:00Z."""
@@ -64,7 +65,7 @@ def test_iso_reads_back(instant_us: int) -> None:
 )
 def test_duration(length_us: int, text: str) -> None:
     """Two units at most: what is left out is below what a person asks for."""
-    assert times.duration(length_us) == text
+    assert durations.compact(length_us) == text
 
 
 @pytest.mark.parametrize(

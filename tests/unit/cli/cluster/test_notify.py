@@ -83,7 +83,7 @@ def test_a_test_shows_each_agent(cli: Any, agent: Any) -> None:
     assert agent.requests[-1].body == {"to": "me@example.org"}
     agent.will_answer("POST", "/v1/notify/ops/test", refused(404, "not_found", "no receiver named 'ops'"))
     result = cli("notify", "test", "ops")
-    assert (result.exit_code, result.stderr) == (3, 'meshcron: no receiver "ops"; "meshcron notify ls" lists them\n')
+    assert (result.exit_code, result.stderr) == (3, 'meshcron: no receiver named "ops". Try: meshcron notify ls\n')
 
 
 def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> None:
@@ -91,7 +91,7 @@ def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> Non
     agent.will_answer("DELETE", "/v1/notify/x", refused(404, "not_found", "no receiver named 'x'"))
     agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
     result = cli("notify", "rm", "x", "ops")
-    assert (result.exit_code, result.stdout) == (3, "ops gets no more notifications\n")
+    assert (result.exit_code, result.stdout) == (3, 'Removed receiver "ops".\n')
     assert result.stderr == 'meshcron: no receiver "x"; "meshcron notify ls" lists them\n'
     agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
     assert json.loads(cli("notify", "rm", "ops", "--json").stdout) == [receiver("ops")]

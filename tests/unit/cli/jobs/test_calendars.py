@@ -47,7 +47,7 @@ def test_looking(cli: Any, agent: Any) -> None:
 
 def test_removing(cli: Any, agent: Any) -> None:
     agent.will_answer("DELETE", "/v1/calendars/holidays", Reply(200, HOLIDAYS))
-    assert cli("calendar", "rm", "holidays").stdout == 'removed the calendar "holidays"\n'
+    assert cli("calendar", "rm", "holidays").stdout == 'Removed calendar "holidays".\n'
 
 
 @pytest.mark.parametrize("field", ["text", "name"])

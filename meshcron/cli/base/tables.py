@@ -1,0 +1,169 @@
+"""Table layout: one line per row for a pipe, or fitted to the width of a terminal."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import accumulate, takewhile, zip_longest
+from typing import NamedTuple
+
+GAP = "  "
+"""The separator between columns."""
+
+INDENT = "  "
+"""The prefix of a detail line below its row."""
+
+EMPTY = "-"
+"""The placeholder for an empty cell, so that scripts can count columns."""
+
+READABLE_WIDTH = 18
+"""Optional columns are hidden before another column is wrapped to less than this."""
+
+WORD_WIDTH_MAX = 28
+"""Optional columns are also hidden to keep words up to this width, such as job names, on one line."""
+
+TERMINAL_TITLES = {
+    "AGENT": "MACHINE",
+    "BY": "TRIGGER",
+    "MADE": "CREATED",
+    "TOLD OF": "EVENTS",
+    "TOOK": "DURATION",
+    "WHERE": "MACHINES",
+}
+"""Titles that differ on a terminal. Piped tables keep the released titles, because scripts may read them."""
+
+CHAR_WIDTH_MAX = 2
+
+EMOJI_STYLE = "\ufe0f"
+"""Many terminals draw the preceding character two columns wide."""
+
+
+class Cell(NamedTuple):
+    """The text of a cell, and a shorter form for a narrow terminal."""
+
+    full: str
+    short: str
+
+
+class Layout(NamedTuple):
+    """How a table adapts to a narrow terminal. The default keeps all columns, and wraps long cells."""
+
+    optional: tuple[str, ...] = ()
+    """The titles of the columns that may be hidden, least important first."""
+    detail: str = ""
+    """The title of a column of long texts that may move to a separate line below each row."""
+    wide: bool = False
+    """Whether to ignore the width of the terminal, and print each row on one line."""
+
+
+class Column(NamedTuple):
+    title: str
+    heading: str
+    """The title as it is printed."""
+    cells: list[str]
+
+    @property
+    def full_width(self) -> int:
+        return max(map(width, [self.heading, *self.cells]))
+
+    @property
+    def readable_width(self) -> int:
+        """The width below which wrapping splits names or makes text hard to read."""
+        longest_word = max((width(word) for cell in self.cells for word in cell.split()), default=0)
+        return min(self.full_width, max(READABLE_WIDTH, min(longest_word, WORD_WIDTH_MAX)))
+
+    @property
+    def has_values(self) -> bool:
+        return any(cell != EMPTY for cell in self.cells)
+
+    @property
+    def is_numeric(self) -> bool:
+        return self.has_values and all(cell.isdecimal() or cell == EMPTY for cell in self.cells)
+
+
+class Table(NamedTuple):
+    """A table that is ready to print."""
+
+    columns: list[Column]
+    widths: list[int]
+    details: Sequence[str] = ()
+    """For each row, the text to print below it."""
+    hidden: Sequence[str] = ()
+    """The headings of the hidden columns that have values."""
+
+    def rows(self) -> Iterator[list[Sequence[str]]]:
+        """The lines of the header, then those of each row. A line is a sequence of padded cells."""
+        alignments = [column.is_numeric for column in self.columns]
+        for cells in zip(*([column.heading, *column.cells] for column in self.columns), strict=True):
+            lines = zip_longest(*map(wrap, cells, self.widths), fillvalue="")
+            yield [list(map(pad, line, self.widths, alignments)) for line in lines]
+
+
+def unlimited(titles: Sequence[str], rows: Sequence[Sequence[Cell]]) -> Table:
+    """A table with all columns at their full width."""
+    columns = [Column(title, title, [row[at].full for row in rows]) for at, title in enumerate(titles)]
+    return Table(columns, [column.full_width for column in columns])
+
+
+def fitted(titles: Sequence[str], rows: Sequence[Sequence[Cell]], limit: int, layout: Layout) -> Table:
+    """A table for a terminal that is `limit` columns wide.
+
+    A table that is too wide first uses short cells, then moves its detail column below the rows, then hides optional
+    columns, and finally wraps the widest columns. No cell is truncated.
+    """
+    full = unlimited(titles, rows).columns
+    columns = [one._replace(heading=TERMINAL_TITLES.get(one.title, one.title)) for one in full]
+    if layout.wide or _total(one.full_width for one in columns) <= limit:
+        return Table(columns, [one.full_width for one in columns])
+    columns = [one._replace(cells=[row[at].short for row in rows]) for at, one in enumerate(columns)]
+    details: list[str] = []
+    if layout.detail and _total(one.full_width for one in columns) > limit:
+        details = ["" if cell == EMPTY else cell for cell in columns.pop(titles.index(layout.detail)).cells]
+    shown, optional = list(columns), [one for title in layout.optional for one in columns if one.title == title]
+    for column in sorted(optional, key=lambda one: one.has_values):
+        if _total(one.readable_width for one in shown) > limit:
+            shown.remove(column)
+    hidden = [one.heading for one in columns if one not in shown and one.has_values]
+    return Table(shown, _widths(shown, limit), details, hidden)
+
+
+def _widths(columns: Sequence[Column], limit: int) -> list[int]:
+    """Narrow the widest columns until the table fits: first to their readable width, then as far as necessary."""
+    widths = [min(column.full_width, limit) for column in columns]
+    for minimums in ([column.readable_width for column in columns], [CHAR_WIDTH_MAX] * len(columns)):
+        while _total(widths) > limit and (spare := [at for at, least in enumerate(minimums) if widths[at] > least]):
+            widths[max(reversed(spare), key=widths.__getitem__)] -= 1
+    return widths
+
+
+def _total(widths: Iterable[int]) -> int:
+    return sum(each + len(GAP) for each in widths) - len(GAP)
+
+
+def width(text: str) -> int:
+    """The number of terminal columns that a printable text takes."""
+    return len(text) if text.isascii() else sum(map(_char_width, text))
+
+
+def _char_width(char: str) -> int:
+    if unicodedata.category(char) in {"Mn", "Me"}:
+        return int(char == EMOJI_STYLE)
+    return CHAR_WIDTH_MAX if unicodedata.east_asian_width(char) in "WF" else 1
+
+
+def wrap(text: str, limit: int) -> list[str]:
+    """Break a text into lines of at most `limit` columns, at spaces if possible. `textwrap` counts only characters."""
+    lines: list[str] = []
+    while len(text) > 1 and width(text) > limit:
+        end = max(1, sum(1 for _ in takewhile(limit.__ge__, accumulate(map(_char_width, text)))))
+        if (space := text.rfind(" ", 0, end + 1)) > 0:
+            end = space
+        lines.append(text[:end])
+        text = text[end:].lstrip(" ")
+    return [*lines, text]
+
+
+def pad(text: str, columns: int, right: bool = False) -> str:
+    """Fill a text with spaces to a width."""
+    spaces = " " * (columns - width(text))
+    return spaces + text if right else text + spaces
