@@ -8,6 +8,9 @@ OVER = "X-Meshcron-Over"
 OFFSET = "X-Meshcron-Offset"
 """The response header with the offset of the next chunk of output."""
 
+UNIX_USER = "X-Meshcron-Unix-User"
+"""The request header in which the command line reports its user for the audit log, percent-encoded. Not verified."""
+
 UNTRIGGERED = "untriggered"
 """The status filter that selects jobs that have never run."""
 

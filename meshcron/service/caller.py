@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Literal
 
 from msgspec import Struct
@@ -13,6 +14,23 @@ ANONYMOUS = "anybody"
 
 LOCAL = "local "
 """The name of an agent's own token begins with this; the first characters of its node id follow."""
+
+_UNIX_USER = re.compile(r"[\w.@$\\-]{1,64}")
+"""Also accepts the names of directory services, such as `anna@example.org` and `CORP\\anna`."""
+
+
+def with_unix_user(name: str, user: str) -> str:
+    """Adds the user that a client has reported to the name of a local token: `local 1a2b (anna)`.
+
+    Other tokens have a name of their own. An implausible user is ignored, so it cannot imitate other parts of a record.
+    """
+    return f"{name} ({user})" if name.startswith(LOCAL) and _UNIX_USER.fullmatch(user) else name
+
+
+def split_local(name: str) -> tuple[str, str]:
+    """The start of the node id and the Unix user in the name of a local token. The user is "" if none was reported."""
+    node_id, _, user = name.removeprefix(LOCAL).partition(" (")
+    return node_id, user.removesuffix(")")
 
 
 class Caller(Struct, frozen=True):

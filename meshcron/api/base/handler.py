@@ -10,6 +10,7 @@ from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from http import HTTPStatus
 from types import TracebackType
 from typing import TYPE_CHECKING, Any, ClassVar, cast
+from urllib.parse import unquote
 
 from msgspec import Struct, to_builtins
 from msgspec.structs import replace
@@ -26,7 +27,8 @@ from meshcron.api.schema.query import Query
 from meshcron.api.schema.views import encode
 from meshcron.domain.audit import VIA
 from meshcron.errors import Forbidden, InvalidRequest, MeshcronError, NoLeader, OutcomeUnknown
-from meshcron.service.caller import Caller
+from meshcron.formats.api_constants import UNIX_USER
+from meshcron.service.caller import Caller, with_unix_user
 from meshcron.service.forwarder import ADDRESS_HEADER, USER_HEADER
 
 if TYPE_CHECKING:
@@ -48,6 +50,7 @@ FORWARDED_HEADERS = (
     "Last-Event-ID",
     "Prefer",
     "User-Agent",
+    UNIX_USER,
 )
 
 ADDRESS = re.compile(r"[\w.:%-]{1,64}")
@@ -240,18 +243,21 @@ class Handler(RequestHandler):
     def actor(self) -> str:
         """The caller's name and address for the audit log. For a forwarded request, a header gives the address."""
         caller, via = self.clearance.caller, self.clearance.via
-        if caller is None or not via:
-            return caller.actor if caller else ""
+        if caller is None:
+            return ""
+        name = with_unix_user(caller.name, unquote(self.request.headers.get(UNIX_USER, "")))
+        if not via:
+            return f"{name}@{caller.address}"
         agent = next((one.name for one in self.context.service.members() if one.node_id == via), via)
         address = self.request.headers.get(ADDRESS_HEADER, "")
-        return f"{caller.actor.rpartition('@')[0]}@{address if ADDRESS.fullmatch(address) else 'unknown'}{VIA}{agent}"
+        return f"{name}@{address if ADDRESS.fullmatch(address) else 'unknown'}{VIA}{agent}"
 
     @property
     def caller(self) -> Caller:
         """The caller to pass to an action (service/actions). Not available on a route that needs no token."""
         caller = self.clearance.caller
         assert caller is not None
-        return replace(caller, actor=self.actor) if self.clearance.via else caller
+        return replace(caller, actor=self.actor)
 
     @property
     def key(self) -> str:

@@ -16,7 +16,7 @@ from meshcron.api.schema.query import INDEX_MAX, Query
 from meshcron.domain.audit import VIA, Record
 from meshcron.domain.rotation import KIND as CLUSTER_KEY
 from meshcron.pacing import paced
-from meshcron.service.caller import LOCAL
+from meshcron.service.caller import LOCAL, split_local
 from meshcron.service.job_metadata import SEEN
 from meshcron.service.service import Service
 from meshcron.text.times import instant_text
@@ -35,6 +35,7 @@ class AuditEntry(Struct, frozen=True):
     id: int
     at: str
     who: str
+    user: Annotated[str, about("With the local token: the Unix user that the client reported. Not verified.")]
     address: str
     agent: str
     action: str
@@ -70,7 +71,7 @@ async def search(service: Service, query: Query, count: int) -> list[AuditEntry]
         if len(found) >= count or not (records := service.audit(before, PAGE_ROWS)):
             break
         some = [entry_of(one) for one in records if name in {"", one.note.name}]
-        found += [one for one in some if who in {"", one.who} and one.action.startswith(action)]
+        found += [one for one in some if who in {"", one.who, one.user} and one.action.startswith(action)]
         before = records[-1].index
     return found[:count]
 
@@ -89,5 +90,7 @@ def entry_of(record: Record) -> AuditEntry:
         action, name = action.replace("secret", "secrets_key"), ""
     if action.startswith(CLUSTER_KEY):
         action, name = f"{CLUSTER_KEY}.rotate", ""
-    who = "local token" if who.startswith(LOCAL) else who
-    return AuditEntry(record.index, instant_text(note.wall_us), who, address, agent, action, name, note.detail, fields)
+    who, user = ("local token", split_local(who)[1]) if who.startswith(LOCAL) else (who, "")
+    return AuditEntry(
+        record.index, instant_text(note.wall_us), who, user, address, agent, action, name, note.detail, fields
+    )

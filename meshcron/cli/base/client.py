@@ -5,6 +5,8 @@ from __future__ import annotations
 import hashlib
 import http.client
 import json
+import os
+import pwd
 import secrets
 import ssl
 import time
@@ -16,7 +18,7 @@ from urllib.parse import quote, urlencode, urlsplit
 from meshcron.cli.base import failures, local
 from meshcron.cli.base.failures import NO_AGENT, ApiFailure, Failure
 from meshcron.cli.base.local import ApiAccess
-from meshcron.formats.api_constants import OFFSET, OVER
+from meshcron.formats.api_constants import OFFSET, OVER, UNIX_USER
 from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
 
@@ -126,6 +128,7 @@ class Client:
         content = None
         if method != "GET":
             sent["Idempotency-Key"] = secrets.token_hex(16)
+            sent[UNIX_USER] = quote(unix_user(), errors="replace")
         if body is not None:
             sent["Content-Type"] = "application/json"
             content = json.dumps(body, ensure_ascii=False).encode("utf-8", "surrogateescape")
@@ -285,6 +288,17 @@ NEXT_STEPS = {
     "forbidden": 'use a token of a higher role; "meshcron token list" shows the roles',
 }
 """What to do next where the API's error has no hint of its own."""
+
+
+def unix_user() -> str:
+    """The user who runs this command: the one who called sudo, or the owner of the process."""
+    uid = os.geteuid()
+    if uid == 0 and (name := os.environ.get("SUDO_USER")):
+        return name
+    try:
+        return pwd.getpwuid(uid).pw_name
+    except KeyError:
+        return str(uid)
 
 
 def largest_field(body: Mapping[str, object]) -> str:

@@ -11,7 +11,7 @@ from meshcron.domain.commands import ClearHistory, DeleteJob, JobResponse, PutJo
 from meshcron.domain.model import Job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import Conflict, PreconditionFailed, UnknownJob
-from meshcron.service.caller import ANONYMOUS, LOCAL, Caller
+from meshcron.service.caller import ANONYMOUS, LOCAL, Caller, split_local
 from meshcron.service.job_cache import JobCache
 from meshcron.service.seen import Seen, with_seen
 from meshcron.service.service import Service
@@ -128,8 +128,9 @@ def display_name(service: Service, caller: Caller) -> str:
         return f"somebody at {caller.address}"
     if not caller.name.startswith(LOCAL):
         return caller.name
-    node_id = caller.name.removeprefix(LOCAL)
-    return next((f"somebody on {one.name}" for one in service.members() if one.node_id.startswith(node_id)), "somebody")
+    node_id, user = split_local(caller.name)
+    user = user or "somebody"
+    return next((f"{user} on {one.name}" for one in service.members() if one.node_id.startswith(node_id)), user)
 
 
 def as_stored(job: Job, service: Service) -> Job:

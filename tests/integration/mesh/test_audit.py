@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
-from tests.integration.agent.real_agent import wait_for
+import os
+import pwd
+
+from tests.integration.agent.real_agent import meshcron, wait_for
 
 
 def test_every_agent_knows_who_changed_a_job(cluster):
@@ -23,3 +26,15 @@ def test_every_agent_knows_who_changed_a_job(cluster):
     assert entrance.call("GET", f"{path}&before={deleted['id']}&count=1") == [changed]
     assert entrance.call("GET", f"{path}&action=job.create") == [created]
     assert entrance.call("GET", f"{path}&who=nobody") == []
+
+
+def test_the_command_line_reports_its_unix_user(cluster):
+    """A follower passes the name on to the leader. Only root can have been started by sudo."""
+    entrance = cluster.followers[0]
+    entrance.add("attributed", "true")
+    for command, sudo_user in (("disable", ""), ("rm", "anna")):
+        done = meshcron(command, "attributed", MESHCRON_DATA_DIR=str(entrance.folder), SUDO_USER=sudo_user)
+        assert done.returncode == 0, done.stderr
+    path, own = "/v1/audit?name=attributed", pwd.getpwuid(os.geteuid()).pw_name
+    wait_for(lambda: len(entrance.call("GET", path)) == 3)
+    assert [one["user"] for one in entrance.call("GET", path)] == [own if os.geteuid() else "anna", own, ""]

@@ -2,8 +2,15 @@
 
 from __future__ import annotations
 
+from urllib.parse import quote
+
+import pytest
+
 from meshcron.domain.audit import Note, Record
+from meshcron.formats.api_constants import UNIX_USER
 from meshcron.web.pages.audit import COUNT
+from tests.unit.api.api_fake import NODE_ID
+from tests.unit.web.test_pages import page, words
 
 
 def test_older_changes_are_one_link_away(admin, cluster):
@@ -21,3 +28,31 @@ def test_only_an_admin_reads_it(visit):
     """It holds the environments of jobs that are gone."""
     editor = visit().sign_in("editor")
     assert [editor.get(path).status for path in ("/ui/audit", "/v1/audit")] == [403, 403]
+
+
+@pytest.mark.parametrize(
+    ("token", "header", "user"),
+    [
+        ("local node-1", "anna", "anna"),
+        ("local node-1", "j%C3%B6rg%40example.org", "jörg@example.org"),
+        ("local node-1", "CORP%5Canna", "CORP\\anna"),
+        ("local node-1", "", ""),
+        ("local node-1", "x)@10.0.0.1 via db9", ""),
+        ("local node-1", "<script>", ""),
+        ("local node-1", "anna%0A", ""),
+        ("local node-1", "a" * 65, ""),
+        ("deploy", "root", ""),
+    ],
+)
+def test_a_local_command_names_its_unix_user(admin, cluster, token, header, user):
+    cluster.add_token(token, "mc_of-the-command-line", "admin", node_id=NODE_ID)
+    headers = {"Authorization": "Bearer mc_of-the-command-line", UNIX_USER: header}
+    assert admin._client("POST", "/v1/pause", headers=headers).status == 200
+    ((command, _),) = cluster.commands
+    cluster.audited.append(Record(1, Note(f"{command.actor} via agent1", cluster.wall_us, "cluster.pause", "")))
+    who = "deploy" if token == "deploy" else "local token"
+    (entry,) = admin.get(f"/v1/audit?who={quote(user or who)}").json
+    assert (entry["who"], entry["user"], entry["address"], entry["agent"]) == (who, user, "127.0.0.1", "agent1")
+    assert command.by == ("deploy" if token == "deploy" else f"{user or 'somebody'} on agent1")
+    text = words(page(admin, "/ui/audit"))
+    assert (f"{user or who} paused the cluster" in text, "not verified" in text) == (True, bool(user))
