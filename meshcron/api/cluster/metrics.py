@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
 from typing import Annotated, ClassVar
 
 from meshcron.api.base.context import Context
@@ -34,34 +33,35 @@ JOB_FAMILIES = {
 FROM_ZERO = {Status.SUCCESS: 0, Status.FAILED: 0}
 """These counters exist before the first run, because `increase()` ignores the step from no sample to 1."""
 
-_ESCAPES = str.maketrans({"\\": r"\\", '"': r"\"", "\n": r"\n"})
-
 
 class Exposition:
     """Writes metrics, one sample at a time and in any order. prometheus_client can only write all samples at once,
     which would block the event loop with thousands of jobs."""
 
     def __init__(self) -> None:
-        self._families: dict[str, bytearray] = {}
+        self._families: list[bytearray] = []
+        self._by_sample_name: dict[str, bytearray] = {}
 
     def declare(self, name: str, kind: str, description: str) -> None:
         """Starts a metric family. All names get the prefix `meshcron_`."""
-        text = f"# HELP meshcron_{name} {description}\n# TYPE meshcron_{name} {kind}\n"
-        self._families[name] = bytearray(text.encode())
+        family = bytearray(f"# HELP meshcron_{name} {description}\n# TYPE meshcron_{name} {kind}\n".encode())
+        self._families.append(family)
+        for suffix in ("_sum", "_count") if kind == "summary" else ("",):
+            self._by_sample_name[name + suffix] = family
 
-    def add(self, name: str, value: float, label_text: str = "") -> None:
-        """Adds a sample to its family. `label_text` comes from `labels`."""
-        family = name if name in self._families else name.removesuffix("_sum").removesuffix("_count")
-        selector = f"{{{label_text}}}" if label_text else ""
-        self._families[family] += f"meshcron_{name}{selector} {value}\n".encode()
+    def add(self, name: str, value: float, labels: str = "") -> None:
+        """Adds a sample to its family. `labels` are results of `label`, separated by commas."""
+        line = f"meshcron_{name}{{{labels}}} {value}\n" if labels else f"meshcron_{name} {value}\n"
+        self._by_sample_name[name] += line.encode()
 
     def __bytes__(self) -> bytes:
-        return b"".join(self._families.values())
+        return b"".join(self._families)
 
 
-def labels(**values: str) -> str:
-    """Formats labels, without the braces."""
-    return ",".join([f'{name}="{value.translate(_ESCAPES)}"' for name, value in values.items()])
+def label(name: str, value: str) -> str:
+    """Formats a label, and escapes its value."""
+    escaped = value.replace("\\", r"\\").replace('"', r"\"").replace("\n", r"\n")
+    return f'{name}="{escaped}"'
 
 
 class MetricsHandler(Handler):
@@ -87,8 +87,8 @@ def _add_agent(metrics: Exposition, context: Context) -> None:
     agent, members = context.service.agent(), context.service.members()
     own = next((one for one in members if one.name == agent.name), None)
     metrics.declare("info", "gauge", "The identity of this agent and its cluster.")
-    identity = labels(cluster=agent.cluster, fingerprint=agent.fingerprint, name=agent.name, version=agent.version)
-    metrics.add("info", 1.0, identity)
+    identity = (label(name, getattr(agent, name)) for name in ("cluster", "fingerprint", "name", "version"))
+    metrics.add("info", 1.0, ",".join(identity))
     for name, value, description in (
         ("up", 1, "1 if the process responds."),
         ("ready", context.service.why_not_ready() is None, "1 if this agent can accept writes."),
@@ -110,11 +110,11 @@ def _add_agent(metrics: Exposition, context: Context) -> None:
     metrics.declare("members", "gauge", "Number of members by status.")
     counts = Counter(one.status for one in members)
     for code, status in MEMBER_STATUS.items():
-        metrics.add("members", float(counts[code]), labels(status=status))
+        metrics.add("members", float(counts[code]), label("status", status))
     metrics.declare("refused_total", "counter", "Connections, messages and requests rejected since the start.")
     refused = {**agent.refused, ("api", "wrong_token"): context.authenticator.wrong_tokens}
     for (at, why), count in sorted(refused.items()):
-        metrics.add("refused_total", float(count), labels(at=at, why=why))
+        metrics.add("refused_total", float(count), f"{label('at', at)},{label('why', why)}")
 
 
 async def _add_jobs(metrics: Exposition, context: Context) -> None:
@@ -126,27 +126,25 @@ async def _add_jobs(metrics: Exposition, context: Context) -> None:
     def add_job(name: str) -> None:
         for view in service.jobs([name]):
             failed = not view.job.disabled and lists.last_status(name) in FAILURES
-            for sample in _job_samples(view, service.run_counts(view.uid), failed=failed):
-                metrics.add(*sample)
+            _add_job(metrics, view, service.run_counts(view.uid), failed=failed)
 
     for _ in batches(map(add_job, service.job_names())):
         await lists.turnstile.wait()
 
 
-def _job_samples(view: JobView, counts: RunCounts, *, failed: bool) -> Iterator[tuple[str, float, str]]:
-    """The name, value and labels of each sample of a job."""
-    job = labels(job_name=view.job.name)
+def _add_job(metrics: Exposition, view: JobView, counts: RunCounts, *, failed: bool) -> None:
+    job = label("job_name", view.job.name)
     for status, count in (FROM_ZERO | counts.ended).items():
-        yield "runs_total", count, f"{job},{labels(status=status)}"
+        metrics.add("runs_total", count, f"{job},{label('status', status)}")
     for reason, count in counts.skipped.items():
-        yield "skipped_ticks_total", count, f"{job},{labels(reason=reason)}"
-    yield "run_duration_seconds_sum", counts.took_us / SECOND_US, job
-    yield "run_duration_seconds_count", counts.timed, job
-    yield "run_lateness_seconds_sum", counts.late_us / SECOND_US, job
-    yield "run_lateness_seconds_count", counts.started, job
-    yield "job_failed", int(failed), job
-    yield "job_last_success_timestamp_seconds", view.last_success_wall_us // SECOND_US, job
+        metrics.add("skipped_ticks_total", count, f"{job},{label('reason', reason)}")
+    metrics.add("run_duration_seconds_sum", counts.took_us / SECOND_US, job)
+    metrics.add("run_duration_seconds_count", counts.timed, job)
+    metrics.add("run_lateness_seconds_sum", counts.late_us / SECOND_US, job)
+    metrics.add("run_lateness_seconds_count", counts.started, job)
+    metrics.add("job_failed", int(failed), job)
+    metrics.add("job_last_success_timestamp_seconds", view.last_success_wall_us // SECOND_US, job)
     if counts.missed_wall_us:
-        yield "job_last_missed_timestamp_seconds", counts.missed_wall_us // SECOND_US, job
+        metrics.add("job_last_missed_timestamp_seconds", counts.missed_wall_us // SECOND_US, job)
     if view.next_wall_us and not view.job.disabled and not view.job.paused_until:
-        yield "job_next_tick_timestamp_seconds", view.next_wall_us // SECOND_US, job
+        metrics.add("job_next_tick_timestamp_seconds", view.next_wall_us // SECOND_US, job)

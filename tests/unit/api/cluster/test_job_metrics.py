@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from meshcron.api.cluster.metrics import Exposition, labels
+from meshcron.api.cluster.metrics import Exposition, label
 from tests.unit.api.api_client import Client
 from tests.unit.api.api_fake import SECRETS
 
@@ -34,6 +34,6 @@ def test_label_values_are_escaped():
     metrics = Exposition()
     metrics.declare("info", "gauge", "Help.")
     for value in values:
-        metrics.add("info", 1, labels(name=value))
+        metrics.add("info", 1, label("name", value))
     [family] = text_string_to_metric_families(bytes(metrics).decode())
     assert [one.labels for one in family.samples] == [{"name": value} for value in values]
