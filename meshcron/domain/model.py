@@ -1,7 +1,7 @@
-"""The data model: jobs, executions, members and tokens, as frozen values with a few small helpers.
+"""The data model: jobs, executions, members and tokens as frozen values.
 
-Times are integers in microseconds: `_wall_us` is wall time since the Unix epoch, `_cluster_us` is cluster time (never
-steps, never falls), a plain `_us` is a duration or, where a docstring says so, an instant.
+Times are integers in microseconds. `_wall_us` is wall-clock time since the Unix epoch, and `_cluster_us` is the
+monotonic cluster time. A plain `_us` is a duration unless its docstring says otherwise.
 """
 
 from __future__ import annotations
@@ -21,20 +21,19 @@ SECOND_US = 1_000_000
 MINUTE_US = 60 * SECOND_US
 HOUR_US = 60 * MINUTE_US
 DAY_US = 24 * HOUR_US
-"""Microseconds in a second, a minute, an hour and a day."""
 
 OUTPUT_TAIL_BYTES = 4096
-"""How much of an execution's output its record carries; the rest stays on the agent that ran it."""
+"""The size of the output tail in an execution record. The full output stays on the machine that ran the job."""
 
 JOB_BYTES_MAX = 64 * 1024
 """The largest size of a job definition as JSON. A larger definition is refused with 413."""
 
 
 class Instant(Struct, frozen=True):
-    """One reading of both clocks of a machine.
+    """A reading of both clocks of a machine.
 
-    `boot_us` counts suspension and never falls (CLOCK_BOOTTIME): timeouts and cluster time stand on it. `wall_us` is
-    the machine's wall clock and may step.
+    `boot_us` is monotonic and includes suspended time (CLOCK_BOOTTIME). Timeouts and cluster time are based on it.
+    `wall_us` is the wall clock, which may jump.
     """
 
     boot_us: int
@@ -62,24 +61,24 @@ class Status(StrEnum):
 OPEN_STATUSES = frozenset({Status.ARMED, Status.RUNNING})
 
 _ENDED = {
-    Status.SUCCESS: "its exit code is one of success",
+    Status.SUCCESS: "a successful exit code",
     Status.FAILED: "another exit code, a signal, or it could not start",
-    Status.TIMEOUT: "it ran for too long",
-    Status.KILLED: "somebody asked",
+    Status.TIMEOUT: "it timed out",
+    Status.KILLED: "killed on request",
 }
 _UNSTARTED = {
     Status.SKIPPED: "stopped, or late",
-    Status.LOST: "its agent is silent, gone, or does not know, or the cluster was recovered",
+    Status.LOST: "its machine is offline, removed or has no record, or the cluster was recovered",
 }
 
 STATUS_CHANGES: dict[tuple[Status | None, Status], str] = {
-    (None, Status.ARMED): "Intents, or a call to run",
-    (None, Status.SKIPPED): "it runs nowhere, for a reason",
-    (None, Status.LOST): "nobody can know whether it ran",
+    (None, Status.ARMED): "Intents, or a manual run",
+    (None, Status.SKIPPED): "skipped, with a reason",
+    (None, Status.LOST): "unknown whether it ran",
     (Status.ARMED, Status.RUNNING): "Started",
     **{(old, new): why for old in (Status.ARMED, Status.RUNNING) for new, why in (_ENDED | _UNSTARTED).items()},
-    **{(Status.LOST, new): f"after all {why}" for new, why in _ENDED.items()},
-    (Status.LOST, Status.SKIPPED): "after all it was never started",
+    **{(Status.LOST, new): f"reported late, {why}" for new, why in _ENDED.items()},
+    (Status.LOST, Status.SKIPPED): "reported late, it never started",
 }
 """The allowed changes of an execution's status, with their meaning; None = no record yet.
 
@@ -92,7 +91,7 @@ CatchUp = Literal["skip", "latest", "all"]
 OnLost = Literal["lost", "rerun"]
 When = Literal["success", "failure", "always"]
 SecretForm = Literal["variable", "file"]
-"""How a job gets a secret: as a variable, or as a file whose path the variable holds."""
+"""How a secret is passed to a job: in a variable, or in a file whose path is in the variable."""
 Role = Literal["local", "viewer", "operator", "editor", "admin"]
 RANKS: tuple[Role, ...] = ("local", "viewer", "operator", "editor", "admin")
 """All roles, weakest first.
@@ -101,7 +100,7 @@ Each role includes the rights of the roles before it. `local` is the role of a w
 and the leader, but no jobs.
 """
 ROLES = RANKS[1:]
-"""The roles that a person's token may have."""
+"""The roles that can be given to a user's token."""
 
 
 class Limits(Struct, frozen=True, omit_defaults=True):
@@ -112,7 +111,7 @@ class Limits(Struct, frozen=True, omit_defaults=True):
 
 
 class History(Struct, frozen=True, omit_defaults=True):
-    """How much of a job's past is kept: the newer `runs` records, none older than `days` days."""
+    """Retention of a job's history: at most `runs` records, none older than `days` days."""
 
     runs: int = 100
     days: int = 30
@@ -140,7 +139,7 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     processors: dict[str, dict[str, str]] | None = None
     executor: str = "shell"
     executor_config: dict[str, str] | None = None
-    """Only the keys without a field in Job. `command`, `env`, `cwd`, `timeout`, `shell`, `payload`, `su` have one."""
+    """Only the keys that have no attribute of their own, unlike `command` or `su`."""
     concurrency: Concurrency = "allow"
     on_lost: OnLost = "lost"
     retries: int = 0
@@ -148,13 +147,10 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     retry_backoff: float = 1.0
     retry_on: Literal["same", "other"] = "same"
     timeout_us: int = 0
-    """0 = none."""
     env: dict[str, str] | None = None
     cwd: str = ""
     shell: bool = True
-    """False: the command is split as a shell splits words and run without one."""
     payload: str = ""
-    """Written to the process's standard input."""
     success_exit_codes: tuple[int, ...] = (0,)
     nice: int = 0
     limits: Limits = Limits()
@@ -167,32 +163,26 @@ class Job(Struct, frozen=True, omit_defaults=True, kw_only=True):
     ephemeral: bool = False
     history: History = History()
     crontab_days: bool = False
-    """The two day fields of the schedule follow crontab(5). True only where that makes a difference."""
     parameters: tuple[str, ...] | None = None
-    """Environment variables that an operator may set for a manual run. None = not declared."""
     secrets: dict[str, SecretForm] | None = None
-    """The job's secrets by name. Each name is also the name of an environment variable."""
     listed: bool = True
-    """False: a command that somebody ran with `exec`. It has a history, but job lists do not show it."""
+    """False for a one-off command (`meshcron exec`). It has a history, but job lists omit it."""
     lock: str = ""
-    """Runs of jobs that name the same lock never run together."""
     paused_until: int = 0
-    """The wall instant, in microseconds, until which it does not run on its schedule (pauses.py)."""
+    """Wall-clock time in microseconds (pauses.py)."""
     paused_by: str = ""
     blackout: tuple[str, ...] = ()
-    """Windows in which it does not run on its schedule (core/schedule/blackouts.py)."""
     skip: tuple[str, ...] = ()
-    """Calendars on whose days it does not run."""
     weeks: int = 0
-    """2 = it runs every second week, counted from `starts_at`. 0 and 1 = each week."""
+    """0 and 1 both mean every week."""
     jitter: int = 0
-    """How much later its ticks may come, in microseconds."""
+    """In microseconds."""
     umask: str = ""
     """Three octal digits; "" = DEFAULT_UMASK."""
 
     @property
     def action(self) -> str:
-        """What the job does, for people: its command, or the method and URL of its request."""
+        """The command of the job, or the method and URL of its request, for display."""
         config = self.executor_config or {}
         return self.command or f"{(config.get('method') or 'GET').upper()} {config.get('url', '')}"
 
@@ -205,29 +195,28 @@ def notified_receivers(job: Job, receivers: Mapping[str, Receiver]) -> list[str]
 
 
 class StoredSecret(Struct, frozen=True):
-    """The body of a resource of the kind `secret`. The value is sealed (vault.py)."""
+    """The body of a resource of the kind `secret`. The value is encrypted (vault.py)."""
 
     sealed: str = ""
     data_key: str = ""
-    """The name of the data key that opens it, a resource of the same kind."""
+    """The name of the data key that decrypts the value. It is a resource of the same kind."""
     changed_wall_us: int = 0
     by: str = ""
-    """Who set it."""
 
 
 class SealedSecret(Struct, frozen=True, array_like=True):
-    """A secret on its way to the process of a job. Only the agent that starts the process opens it."""
+    """An encrypted secret for a job's process. Only the agent that starts the process decrypts it."""
 
     name: str
     form: SecretForm
     sealed: str
-    """"" = it was deleted."""
+    """Empty if the secret was deleted."""
     key_name: str
     data_key: str
 
 
 class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
-    """What an agent needs to run one revision of a job: the part of the definition that reaches a process."""
+    """The part of one revision of a job that an agent needs to start its process."""
 
     uid: int
     revision: int
@@ -248,14 +237,13 @@ class Spec(Struct, frozen=True, omit_defaults=True, kw_only=True):
 
 
 class Launch(Struct, frozen=True, kw_only=True):
-    """Everything `runtime/processes/processes.py` needs to run one execution; made by the runner from a Spec and an
-    order."""
+    """Everything that is needed to start one execution. The runner builds it from a Spec and the leader's order."""
 
     execution_id: str
     command: str
     shell: bool
     env: dict[str, str]
-    """The whole job-visible environment besides the few variables every process gets (PATH, HOME, ...)."""
+    """The environment of the job, without the defaults that every process gets (PATH, HOME, ...)."""
     cwd: str
     run_as_user: str
     payload: str
@@ -267,42 +255,41 @@ class Launch(Struct, frozen=True, kw_only=True):
 
 
 class Ending(Struct, frozen=True, kw_only=True):
-    """How a process ended and what it left. Exactly one of `exit_code` and `signal` is set."""
+    """The exit status and output of a process. Exactly one of `exit_code` and `signal` is set."""
 
     exit_code: int | None
     signal: int | None
     finished_wall_us: int
-    """When it ended, by this machine's wall clock (for a process that ended while the agent was down: when its status
-    was written)."""
+    """By this machine's clock. If the agent was down at the time, this is when the status file was written."""
     output_tail: str
     """The last OUTPUT_TAIL_BYTES of its output, cut on a character boundary; undecodable bytes become U+FFFD."""
     output_bytes: int
-    """How much it wrote in all, before any cap."""
+    """The total size of the output, before truncation."""
     output_truncated: bool
-    """True when the file kept by the agent holds less than the process wrote."""
+    """Whether the output file is smaller than what the process wrote."""
 
 
 class Member(Struct, frozen=True, kw_only=True):
-    """An agent as the cluster knows it (committed facts only; endpoints, tags and load are soft state)."""
+    """The committed state of a cluster member. Its addresses, tags and load are not replicated."""
 
     node_id: str
     name: str
     number: int
-    """The roster number: small, never reused; intents name their targets by it."""
+    """A small number that is never reused. Log entries identify machines by it."""
     public_key: str = ""
     """The CURVE key (Z85). Every connection of this member is checked against it."""
     priority: int = 100
     can_vote: bool = field(default=True, name="eligible")
-    """False: `voter = never`, it neither votes nor holds the log."""
+    """False with `voter = never`: the member neither votes nor is a replica."""
     voter: bool = True
     leaving: bool = False
-    """The member was asked to leave. It gets no new runs, and its seat goes to another member."""
+    """The member was asked to leave. It gets no new runs, and another member replaces it as a voter."""
     started: int = 0
     """The number of the member's last start that triggered the `@reboot` jobs."""
 
 
 class Token(Struct, frozen=True, kw_only=True):
-    """A key to the API. Only its SHA-256 is stored."""
+    """An API token. Only its SHA-256 hash is stored."""
 
     id: str
     name: str
@@ -318,14 +305,14 @@ class Token(Struct, frozen=True, kw_only=True):
 ResourceKind = Literal["backup", "calendar", "cluster_key", "invitation", "receiver", "secret"]
 
 SECRET_BYTES_MAX = 16 * 1024
-"""A private key has 3 KiB at most. The sealed secrets of a job travel together in one message."""
+"""A private key has at most 3 KiB. All secrets of a job must fit into one message."""
 
 RESOURCE_BYTES_MAX = 64 * 1024
 """The largest size of a resource's body as JSON. A larger body is refused with 413."""
 
 
 class Resource(Struct, frozen=True):
-    """A named thing that jobs refer to, such as a calendar of holidays. Its kind says what the body means."""
+    """A named object, such as a calendar or a receiver. The kind determines the format of the body."""
 
     kind: ResourceKind
     name: str
@@ -334,14 +321,14 @@ class Resource(Struct, frozen=True):
 
 
 AWAITS_AGENT = "agent down: it starts when the agent is back"
-"""The reason of an execution that waits for its machine."""
+"""The stored reason of an execution that waits for an offline machine."""
 
 
 class Execution(Struct, frozen=True, kw_only=True):
     """One attempt of a run on one agent; or, with `count` > 1 and no agent, a range of ticks skipped for one reason."""
 
     id: str
-    """The cluster's own id: hash(cluster, run, target node id, attempt). Never shown; `public_id` is."""
+    """The internal ID: hash(cluster, run, target node ID, attempt). Users see `public_id` instead."""
     uid: int
     run_id: str
     index: int
@@ -366,35 +353,35 @@ class Execution(Struct, frozen=True, kw_only=True):
     until_wall_us: int = 0
     """The last tick of a range."""
     count: int = 1
-    """How many ticks a range has, 0 where counting was not cheap."""
+    """The number of ticks in a range, or 0 if there were too many to count."""
     env: dict[str, str] | None = None
-    """What a manual run adds to the job's environment."""
+    """The variables that a manual run adds to the job's environment."""
     stop: str = ""
-    """"leave" or "kill" once somebody asked to stop it: the leader repeats that order until the agent answers."""
+    """"leave" or "kill" after a request to stop it. The leader repeats the order until the agent responds."""
     run_failed: bool = False
-    """An execution of the same run on another agent has failed for good (decides what children the run has)."""
+    """Whether the same run has finally failed on another machine. This decides which child jobs start."""
 
     @property
     def awaits_agent(self) -> bool:
-        """Whether it waits for its machine, which is down: nobody was ordered to start it yet."""
+        """Whether the execution waits for an offline machine, so that no start was ordered yet."""
         return self.status is Status.ARMED and self.reason == AWAITS_AGENT
 
     @property
     def public_id(self) -> str:
-        """The id that people and clients see. It looks like Dkron's, never changes and differs for each attempt."""
+        """The ID that users and clients see. It has Dkron's format, is stable, and differs for each attempt."""
         return f"{self.scheduled_wall_us // SECOND_US}{self.index % 10**9:09d}-{self.agent or 'none'}"
 
 
 class Selection(Struct, frozen=True):
-    """Selects executions for a list."""
+    """A filter for a list of executions."""
 
     due_wall_us: int
-    """Later ticks are left out. They are recorded some seconds ahead, as armed or skipped."""
+    """Later ticks are excluded. Ticks are recorded a few seconds before they are due."""
     status: Status | None = None
 
 
 def execution_id(cluster: str, run_id: str, node_id: str, attempt: int) -> str:
-    """The id under which at most one process ever starts (P1)."""
+    """The ID of an execution. At most one process ever starts for it (promise P1)."""
     return hashlib.sha256(f"{cluster}|{run_id}|{node_id}|{attempt}".encode()).hexdigest()[:32]
 
 
@@ -404,7 +391,7 @@ def run_group(run_id: str) -> int:
 
 
 FACT_PREFIX = "meshcron."
-"""A tag of a job with this prefix asks for a fact of the machine (`meshcron.host`, `.os`, `.arch`)."""
+"""A job's tag with this prefix matches a host attribute (`meshcron.host`, `.os`, `.arch`)."""
 
 
 HOST_TAG = f"{FACT_PREFIX}host"
@@ -413,12 +400,12 @@ OS_TAG = f"{FACT_PREFIX}os"
 
 
 def effective_tags(reported: Mapping[str, str], assigned: Iterable[tuple[str, str]]) -> dict[str, str]:
-    """The tags by which jobs select a machine: those that admins have assigned override those that it reports."""
+    """The tags of a machine. Tags that an admin assigned override those that the machine reports."""
     return {**reported, **dict(assigned)}
 
 
 def has_tags(wanted: Mapping[str, str], tags: Mapping[str, str], facts: Mapping[str, str]) -> bool:
-    """Whether an agent with these tags and facts has all that a job wants, as `without_counts` gives it."""
+    """Whether a machine's tags and host attributes match all of a job's tags, given without counts."""
     return all((facts if key.startswith(FACT_PREFIX) else tags).get(key) == value for key, value in wanted.items())
 
 
@@ -428,7 +415,7 @@ def without_counts(tags: Mapping[str, str] | None) -> dict[str, str]:
 
 
 def tag_and_count(text: str) -> tuple[str, int]:
-    """A job's tag in its two parts: `web:2` is ("web", 2), `web` is ("web", 0), without a limit."""
+    """Splits the value of a job's tag: `web:2` is ("web", 2), and `web` is ("web", 0), which means no limit."""
     value, colon, count = text.rpartition(":")
     if colon and count.isascii() and count.isdigit() and int(count) > 0:
         return value, int(count)
@@ -436,14 +423,15 @@ def tag_and_count(text: str) -> tuple[str, int]:
 
 
 def lowest_count(tags: Mapping[str, str] | None) -> int:
-    """On how many agents a job with these tags runs at most, 0 = on all that have them."""
+    """The maximum number of machines that run a job with these tags. 0 means all matching machines."""
     return min((count for _, count in map(tag_and_count, (tags or {}).values()) if count), default=0)
 
 
 def on_one_agent(tags: Mapping[str, str], systems: Iterable[str]) -> dict[str, str]:
-    """Narrow the tags of a job so that one agent runs it. The lowest count wins, so one tag with `:1` is enough.
+    """Changes the tags of a job so that one machine runs it. The lowest count applies, so one `:1` is enough.
 
-    `systems` lists the agents' operating systems. A job without tags gets the most common one, or {} if there is none.
+    `systems` lists the machines' operating systems. A job without tags gets the most common one, or {} if there is
+    none.
     """
     if tags:
         key = min(tags)
@@ -456,10 +444,10 @@ class Condition(Struct, frozen=True, array_like=True):
     """The capacity of an agent and the load of its machine."""
 
     slots: int
-    """Processes that the agent runs at once."""
+    """The maximum number of concurrent runs."""
     cpus: int
     load: float | None
-    """Processes that wanted a processor, on average over the last minute. None where the machine does not say."""
+    """The one-minute load average, or None if the system does not report it."""
     started_wall_us: int
     """When the agent started."""
 
@@ -468,10 +456,10 @@ _NAMED = re.compile(r"[0-9]+-n[0-9]+")
 
 
 def manual_run_id(uid: int, index: int, *, named: bool) -> str:
-    """The id of a run by hand, from its job and the index of its entry. `named`: on agents that were chosen by name."""
+    """The ID of a manual run, from its job and its log index. `named`: the user chose the machines by name."""
     return f"{uid}-{'n' if named else 'm'}{index}"
 
 
 def is_named_run(run_id: str) -> bool:
-    """Whether the agents of a run were chosen by name. Then its retries stay on them, too."""
+    """Whether the machines of a run were chosen by name. Its retries then stay on those machines."""
     return _NAMED.fullmatch(run_id) is not None

@@ -1,9 +1,9 @@
-"""Protocol versions: which entries and fields an agent can read and write in the log.
+"""Protocol versions: which log entries and fields an agent can read and write.
 
-Agents of protocol n and n + 1 work together. Each agent announces in its profile the highest protocol that it speaks.
-The cluster speaks the protocol of the last `ProtocolVersion` entry, which a leader writes once all members announced
-that protocol. Before that entry, nobody writes an entry kind or a field of a later protocol. An agent that meets an
-entry it does not know stops: if it skipped the entry, its state would differ from everybody else's.
+Agents of protocols n and n + 1 are compatible. Each agent announces the highest protocol that it supports. The cluster
+uses the protocol of the last `ProtocolVersion` entry, which the leader writes once all members have announced it. Until
+then, no entry kind or field of that protocol is written. An agent stops at an unknown entry, because skipping it would
+make its state diverge.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class ProtocolSchema(Struct, frozen=True):
     """The protocols, entry kinds and fields that one build of the agent knows."""
 
     protocol: int
-    """The highest protocol of the build. It also speaks all lower ones."""
+    """The highest protocol of the build. It also supports all lower ones."""
     read: Callable[[bytes], Entry]
     """Raises MsgspecError for a kind that this build does not know."""
     kinds: Mapping[type[Struct], int] = {}
@@ -45,7 +45,7 @@ class ProtocolSchema(Struct, frozen=True):
     unasked: int = FIRST
     """The last protocol that also changes the effect of older entries.
 
-    No request needs such a change, so the leader raises the cluster to this protocol by itself.
+    No request triggers such a change, so the leader upgrades the cluster to this protocol automatically.
     """
 
     def decode(self, body: bytes) -> Entry:
@@ -85,7 +85,7 @@ class ProtocolSchema(Struct, frozen=True):
         return max([FIRST, *(since for name, since in later.items() if getattr(value, name) != defaults[name])])
 
     def refuse_newer(self, protocol: int) -> None:
-        """Raise NewerProtocol if this build does not speak `protocol`, the protocol of the cluster."""
+        """Raise NewerProtocol if this build does not support `protocol`, the protocol of the cluster."""
         if protocol > self.protocol:
             raise NewerProtocol(f"the cluster speaks protocol {protocol}, this agent only {self.protocol}: {REMEDY}")
 
@@ -116,7 +116,7 @@ def protocol_of(meta: Mapping[str, str]) -> int:
 
 
 PROTOCOL = 4
-"""The highest protocol that this build speaks."""
+"""The highest protocol that this build supports."""
 
 KINDS: dict[type[Struct], int] = {
     entries.MemberTags: 2,
@@ -161,4 +161,3 @@ UNASKED = 4
 PROTOCOL_SCHEMA = ProtocolSchema(
     PROTOCOL, entries.decode, KINDS, {Job: JOB_FIELDS, Receiver: RECEIVER_FIELDS, **ENTRY_FIELDS}, UNASKED
 )
-"""The vocabulary of this build."""

@@ -31,7 +31,7 @@ JsonObject = dict[str, object]
 
 
 def parse_object(body: bytes) -> JsonObject:
-    """The JSON object that a body holds. Raises InvalidRequest with field `body` or the key at fault."""
+    """Parses a JSON object. Raises InvalidRequest for the field `body`, or for the invalid key."""
     value = parse(body)
     if not isinstance(value, dict):
         raise InvalidRequest("body", f"must be a JSON object, not {kind(value)}")
@@ -39,7 +39,7 @@ def parse_object(body: bytes) -> JsonObject:
 
 
 def parse(body: bytes) -> object:
-    """The JSON value that a body holds: finite numbers, unique keys, no NUL, no lone surrogate, bounded depth."""
+    """Parses a JSON value with finite numbers, unique keys, bounded depth, and no NUL or lone surrogate."""
     try:
         text = saved_text(body)
     except ValueError as error:
@@ -57,7 +57,7 @@ def parse(body: bytes) -> object:
 
 
 def kind(value: object) -> str:
-    """What JSON calls the type of a value, with its article."""
+    """The name of a value's JSON type, with its article."""
     match value:
         case None:
             return "null"
@@ -90,10 +90,10 @@ def _check_shape(text: str) -> None:
     """Refuses JSON that is nested too deeply or has too many values. Brackets and commas in strings do not count."""
     # Each value has at most a key and a text: four quotes. Half a million empty strings would take 40 ms to skip.
     if text.count('"') > 4 * VALUES_MAX:
-        raise InvalidRequest("body", f"holds more than {VALUES_MAX} values", "send less")
+        raise InvalidRequest("body", f"contains more than {VALUES_MAX} values", "send less")
     skeleton = _STRINGS.sub("", text)
     if sum(map(skeleton.count, "[{,")) > VALUES_MAX:
-        raise InvalidRequest("body", f"holds more than {VALUES_MAX} values", "send less")
+        raise InvalidRequest("body", f"contains more than {VALUES_MAX} values", "send less")
     depth = 0
     for bracket in _NOT_BRACKETS.sub("", skeleton):
         depth += 1 if bracket in "[{" else -1
@@ -125,7 +125,7 @@ def _decoded(text: str) -> object:
 
 
 def _finite(text: str) -> float:
-    """A number with a point or an exponent, or NaN and its like. Raises _UnfitNumber."""
+    """Converts a float, and raises _UnfitNumber if it is too long or not finite."""
     if _why_unfit(text):
         raise _UnfitNumber
     return float(text)
@@ -138,12 +138,12 @@ def _whole(text: str) -> int:
 
 
 def _why_unfit(number: str) -> str:
-    """What is wrong with a number as it was written; empty = nothing."""
+    """Why a number literal is invalid, or "" if it is valid."""
     if len(number) > DIGITS_MAX:
-        return f"holds a number of {len(number)} characters"
+        return f"contains a number of {len(number)} characters"
     if number[-1] in "Ny":
-        return f"holds {number}, which is not JSON"
-    return "" if math.isfinite(float(number)) else f"holds {number[:20]}, which is too large a number"
+        return f"contains {number}, which is not JSON"
+    return "" if math.isfinite(float(number)) else f"contains {number[:20]}, which is too large a number"
 
 
 class _Written(str):
@@ -168,9 +168,9 @@ def _refuse_unfit(value: object, path: str = "") -> None:
             raise InvalidRequest(path or "body", why, "send a finite number of a few digits")
     elif isinstance(value, str):
         if "\x00" in value:
-            raise InvalidRequest(path or "body", "holds a NUL character", "remove \\u0000")
+            raise InvalidRequest(path or "body", "contains a NUL character", "remove \\u0000")
         if not value.isascii() and _HALF_A_PAIR.search(value):
-            raise InvalidRequest(path or "body", "holds half of a surrogate pair", "send whole characters")
+            raise InvalidRequest(path or "body", "contains half of a surrogate pair", "send whole characters")
 
 
 def printable(text: str, most: int = 60) -> str:

@@ -24,12 +24,11 @@ T = TypeVar("T")
 Check = Callable[[object, str], T]
 
 TEXT_CHARS_MAX = 1024 * 1024
-"""The most characters of a command, payload or environment value: as many as a body may have. The real limit is the
-size of the whole job (413)."""
+"""The limit of a command, payload or variable, equal to that of a request body. JOB_BYTES_MAX applies as well."""
 
 
 ITEMS_MAX = 256
-"""Entries of one map or list of a job."""
+"""The most entries in one map or list of a job."""
 
 SECRETS_MAX = 16
 """The most secrets of one job. With the largest values they still fit into one message."""
@@ -61,22 +60,22 @@ _FLAG_HINTS = {
 
 
 def line(most: int = LINE_CHARS_MAX) -> Check[str]:
-    """A check for text of one line, at most so many characters; "" is fine."""
+    """A check for a single line of at most `most` characters. It may be empty."""
 
     def check(value: object, path: str) -> str:
         text = _string(value, path, most)
         if _NOT_ON_A_LINE.search(text):
-            raise InvalidRequest(path, "holds a control character", "keep it on one line")
+            raise InvalidRequest(path, "contains a control character", "keep it on one line")
         return text
 
     return check
 
 
 def text(value: object, path: str) -> str:
-    """Text of many lines: tabs and line ends are the only control characters."""
+    """A multi-line string. Tabs and line breaks are the only control characters allowed."""
     found = _string(value, path, TEXT_CHARS_MAX)
     if _NOT_IN_TEXT.search(found):
-        raise InvalidRequest(path, "holds a control character", "only tabs and line ends may stand in it")
+        raise InvalidRequest(path, "contains a control character", "only tabs and line breaks are allowed")
     return found
 
 
@@ -99,7 +98,7 @@ def name(value: object, path: str) -> str:
     found = _string(value, path, TEXT_CHARS_MAX)
     if _ASCII_NAME.fullmatch(found):
         return found
-    hint = f"1-{NAME_BYTES_MAX} bytes of letters, digits, _ - . and no dot at the front"
+    hint = f"1-{NAME_BYTES_MAX} bytes of letters, digits, _ - . without a leading dot"
     if not found:
         raise InvalidRequest(path, "is empty", hint)
     if len(found.encode("utf-8", "replace")) > NAME_BYTES_MAX:
@@ -109,13 +108,13 @@ def name(value: object, path: str) -> str:
     if not unicodedata.is_normalized("NFC", found):
         raise InvalidRequest(path, "is not in Unicode's NFC form", "normalize it to NFC")
     for at, char in enumerate(found):
-        if not _may_stand_in_a_name(char, at):
-            raise InvalidRequest(path, f"holds {printable(char)!r}, which is not allowed", hint)
+        if not _is_name_character(char, at):
+            raise InvalidRequest(path, f"contains {printable(char)!r}, which is not allowed", hint)
     return found
 
 
 def flag(value: object, path: str) -> bool:
-    """true or false."""
+    """A JSON boolean."""
     if not isinstance(value, bool):
         hint = _FLAG_HINTS.get(str(value).lower() if isinstance(value, str | int) else "", "write true or false")
         raise InvalidRequest(path, f"must be true or false, not {kind(value)}", hint)
@@ -123,7 +122,7 @@ def flag(value: object, path: str) -> bool:
 
 
 def flag_word(value: object, path: str) -> bool:
-    """true or false, also as a word: what executor_config and query strings carry."""
+    """A boolean, or its string form as in `executor_config` and query strings."""
     word = value.lower() if isinstance(value, str) else value
     if word in ("true", "1", "t"):
         return True
@@ -141,7 +140,7 @@ def whole(least: int, most: int) -> Check[int]:
         if isinstance(value, float) and value.is_integer():
             value = int(value)
         if isinstance(value, bool) or not isinstance(value, int):
-            raise InvalidRequest(path, f"must be a whole number, not {kind(value)}", f"{least} to {most}")
+            raise InvalidRequest(path, f"must be an integer, not {kind(value)}", f"{least} to {most}")
         if not least <= value <= most:
             raise InvalidRequest(path, f"is not between {least} and {most}", f"{least} to {most}")
         return value
@@ -168,7 +167,7 @@ def size(most: int) -> Check[int]:
 
 
 def choice(*words: str) -> Check[str]:
-    """A check for one of a few words."""
+    """A check for one of the given values."""
 
     def check(value: object, path: str) -> str:
         if not isinstance(value, str):
@@ -197,7 +196,7 @@ def deadline(value: object, path: str) -> int:
     """A start deadline. It must be at least a second, or no run would ever start in time."""
     span_us = duration(value, path)
     if span_us < SECOND_US:
-        raise InvalidRequest(path, "is less than a second: no tick would ever start in time", 'at least "1s"')
+        raise InvalidRequest(path, "is less than a second: no run would ever start in time", 'at least "1s"')
     return span_us
 
 
@@ -212,16 +211,16 @@ def instant(value: object, path: str) -> int:
 
 
 def email(value: object, path: str) -> str:
-    """Mail addresses, separated by commas; "" is fine. Only their form is checked."""
+    """A comma-separated list of email addresses, which may be empty. Only the syntax is checked."""
     found = line()(value, path)
     for address in found.split(",") if found.strip() else ():
         if not MAIL_ADDRESS.fullmatch(address.strip()):
-            raise InvalidRequest(path, f"{printable(address)!r} is not an address", "john@doe.com")
+            raise InvalidRequest(path, f"{printable(address)!r} is not an address", "ops@example.org")
     return found.strip()
 
 
 def account(value: object, path: str) -> str:
-    """The name of a user of the system; "" = the agent's own."""
+    """The name of a Unix user. Empty means the agent's user."""
     found = _string(value, path, LINE_CHARS_MAX)
     if found and not _ACCOUNT.fullmatch(found):
         raise InvalidRequest(path, "is not the name of a user", "one name without spaces, colons, slashes")
@@ -327,7 +326,7 @@ def configs(value: object, path: str) -> dict[str, dict[str, str]]:
 
 
 def items(value: object, path: str, check: Check[T]) -> tuple[T, ...]:
-    """A list, each of its items checked."""
+    """A list whose items each pass `check`."""
     if not isinstance(value, list):
         raise InvalidRequest(path, f"must be an array, not {kind(value)}", "[...]")
     if len(value) > ITEMS_MAX:
@@ -344,7 +343,7 @@ def members(value: object, path: str) -> JsonObject:
     for key in value:
         if not key or len(key) > LINE_CHARS_MAX or not key.isprintable():
             raise InvalidRequest(
-                f"{path}.{printable(key)}", "is not a usable key", f"1-{LINE_CHARS_MAX} printable characters"
+                f"{path}.{printable(key)}", "is not a valid key", f"1-{LINE_CHARS_MAX} printable characters"
             )
     return {key: item for key, item in value.items() if item is not None}
 
@@ -357,6 +356,6 @@ def _string(value: object, path: str, most: int) -> str:
     return value
 
 
-def _may_stand_in_a_name(char: str, at: int) -> bool:
+def _is_name_character(char: str, at: int) -> bool:
     category = unicodedata.category(char)
     return char in "_-." or category[0] == "L" or category == "Nd" or (at > 0 and category[0] == "M")

@@ -1,8 +1,7 @@
-"""Converts JSON bodies into a Job, the parameters of a run, or a token. Checks only syntax, without clock or cluster.
+"""Converts JSON bodies into a job, the parameters of a run, or a token. It validates without cluster state.
 
-Both API dialects are accepted, so some fields have two names. A client may edit one of them in an
-answer and send the whole answer back. Then the value that differs from the stored job wins. Unknown keys, counters and
-other computed fields are ignored.
+Both API dialects are accepted, so some fields have two names. A client may edit one of them in a response and send the
+whole response back. The value that differs from the stored job then wins. Unknown and read-only keys are ignored.
 """
 
 from __future__ import annotations
@@ -27,11 +26,11 @@ from meshcron.text.sizes import size_bytes
 from meshcron.text.times import with_midnight
 
 RUN_ENV_BYTES_MAX = 16 * 1024
-"""Names and values that a manual run adds: they travel with every order of the run."""
+"""The limit for the variables of a manual run. They are sent to every machine that runs it."""
 
 
 Changes = dict[str, Any]
-"""Field of Job -> its new value."""
+"""New values by attribute of Job."""
 
 
 def _parent(value: object, path: str) -> tuple[str, ...]:
@@ -51,7 +50,7 @@ def _env_line(value: object, path: str) -> dict[str, str]:
         return fields.env(value, path)
     pairs = [pair.partition("=") for pair in fields.text(value, path).split(",") if pair]
     if any(not equals for _, equals, _ in pairs):
-        raise InvalidRequest(path, "holds a part without =", '"A=1,B=2", or "env" of the job as an object')
+        raise InvalidRequest(path, "contains an entry without =", '"A=1,B=2", or "env" of the job as an object')
     return fields.env({key: item for key, _, item in pairs}, path)
 
 
@@ -91,7 +90,7 @@ def job_form(body: JsonObject, stored: Job | None = None, name: str | None = Non
     `stored` is the job it replaces, `name` the name in the path. Raises InvalidRequest, TooLarge.
     """
     given = {key: value for key, value in body.items() if value is not None}
-    if not (stored and _is_whole_answer(body, stored)):
+    if not (stored and _is_whole_response(body, stored)):
         given = _without_zero_values(given)
     changes = _changes(given | (_emptied(body, stored) if stored else {}), stored)
     changes.setdefault("name", name)
@@ -101,7 +100,7 @@ def job_form(body: JsonObject, stored: Job | None = None, name: str | None = Non
 
 
 def job_patch(body: JsonObject, stored: Job) -> Job:
-    """`stored` with the changes of a body (RFC 7396): null = back to the default, what is not mentioned stays."""
+    """Applies a merge patch (RFC 7396) to a job. null resets a field to its default."""
     shown = views.definition(stored)
     given: JsonObject = {}
     for key, value in body.items():
@@ -123,15 +122,15 @@ def without_effect(job: Job) -> list[str]:
     """Warnings for members of `executor_config` that have no effect."""
     known = sorted((*_CONFIG, MEM_LIMIT, *(http_jobs.KEYS if job.executor == "http" else ())))
     config = job.executor_config or {}
-    told = [
+    warnings = [
         f"executor_config.{printable(key)} has no effect; known keys: {', '.join(known)}"
         for key, value in config.items()
         if value and key not in known
     ]
     written = config.get(MEM_LIMIT, "").strip()
     if written not in {"", "0"} and not size_bytes(written):
-        told.append(f"executor_config.{MEM_LIMIT} has no effect: {printable(written)} is not a size such as 50MB")
-    return told
+        warnings.append(f"executor_config.{MEM_LIMIT} has no effect: {printable(written)} is not a size such as 50MB")
+    return warnings
 
 
 READ_ONLY = frozenset(
@@ -139,10 +138,10 @@ READ_ONLY = frozenset(
     + "skip_reason wait_reason waits_for last_run next dependent_jobs seen".split()
     + [field.key for field in FIELDS if field.read_only]
 )
-"""Keys that an answer shows and that a client may send back."""
+"""Keys of a response that a client may send back, and that are then ignored."""
 
-UNKNOWN_TOLD_MAX = 10
-"""Unknown keys that are named in an answer."""
+UNKNOWN_KEYS_MAX = 10
+"""The most unknown keys that a response warns about."""
 
 _INNER = {
     field.key: [member.name for member in field.members] for field in FIELDS if field.members and field.key in _JOB
@@ -151,7 +150,7 @@ _INNER = {
 
 
 def unknown_keys(body: JsonObject) -> dict[str, str]:
-    """The keys of a body that no job has, each with a message. The API allows them: clients send keys of their own."""
+    """A message for each unknown key of a body. The API accepts such keys, because clients add their own."""
     known = [*_JOB, "parent_job", "executor_config"]
     passing = READ_ONLY | {*known, "warnings"}
     given = [key for key, value in body.items() if value not in (None, "", [], {})]
@@ -161,19 +160,19 @@ def unknown_keys(body: JsonObject) -> dict[str, str]:
         if isinstance(held, dict):
             unknown += [(f"{outer}.{key}", key, inner) for key in held if key not in inner]
     return {
-        printable(path): f"is not a key of a job and has no effect{_meant(key, names)}"
-        for path, key, names in unknown[:UNKNOWN_TOLD_MAX]
+        printable(path): f"is not a key of a job and has no effect{_suggestion(key, names)}"
+        for path, key, names in unknown[:UNKNOWN_KEYS_MAX]
     }
 
 
-def _meant(key: str, names: list[str]) -> str:
+def _suggestion(key: str, names: list[str]) -> str:
     """A hint such as `; did you mean tags?` if the key is close to a known name."""
     close = get_close_matches(printable(key).lower(), names, n=1)
     return f"; did you mean {close[0]}?" if close else ""
 
 
 def run_form(body: JsonObject) -> dict[str, str] | None:
-    """What a manual run adds to the environment of its job, None for nothing."""
+    """The variables that a manual run adds to the environment of its job, or None."""
     given = body.get("env")
     if given is None:
         return None
@@ -184,7 +183,7 @@ def run_form(body: JsonObject) -> dict[str, str] | None:
 
 
 def token_form(body: JsonObject) -> TokenForm:
-    """The token that a body asks for: `name`, `role`, and `expires_at` or `expires_in`."""
+    """Reads a request for a token: `name`, `role`, and `expires_at` or `expires_in`."""
     given = {key: value for key, value in body.items() if value is not None}
     for key in ("name", "role"):
         if key not in given:
@@ -217,7 +216,7 @@ def _changes(given: JsonObject, stored: Job | None, zone: str = "") -> Changes:
             changes[field] = check(value, key)
     if "parent_job" in given:
         parent = _parent(given["parent_job"], "parent_job")
-        # An answer shows the first parent as `parent_job`. Sending it back unchanged must not drop the other parents.
+        # A response shows the first parent as `parent_job`. Sending it back unchanged must not drop the other parents.
         if parent != changes.get("parent_jobs", ())[:1] or "parent_jobs" not in changes:
             _settle(changes, "parent_jobs", parent, stored, "parent_job", "parent_jobs")
     if "executor_config" in given:
@@ -242,7 +241,7 @@ def _read_config(changes: Changes, config: JsonObject, stored: Job | None) -> No
 
 
 def _absent_if_empty(value: object) -> object:
-    """Job has None for an empty map, so that equal jobs are equal however they were written."""
+    """Job stores an empty map as None, so that equivalent definitions compare equal."""
     return None if value == {} else value
 
 
@@ -262,13 +261,13 @@ def _settle(changes: Changes, field: str, value: object, stored: Job | None, pat
     raise InvalidRequest(path, f"differs from {other}", "send one of the two, or the same in both")
 
 
-def _is_whole_answer(body: JsonObject, stored: Job) -> bool:
+def _is_whole_response(body: JsonObject, stored: Job) -> bool:
     """Whether a client sends back all keys that it has read, so that an empty value is an edit."""
     return views.definition(stored).keys() <= body.keys()
 
 
 def _without_zero_values(given: JsonObject) -> JsonObject:
-    """Drops the empty name of a field whose other name has a value: Go clients also send the fields nobody set."""
+    """Drops an empty value if the field's other name has a value. Go clients also send the fields that are not set."""
     config = given.get("executor_config")
     found, own = dict(given), dict(config) if isinstance(config, dict) else {}
     for key in _CONFIG.keys() & own.keys():
@@ -293,13 +292,13 @@ def _emptied(body: JsonObject, stored: Job) -> JsonObject:
     """The fields that a client cleared with null, while the body still has the old value under their other name.
 
     A null `parent_job` counts if `parent_jobs` is unchanged. For the keys of `executor_config`, null counts only if the
-    client sends a whole answer back. So a job keeps its user when a program always sends `"run_as_user": null` beside
+    client sends a whole response back. So a job keeps its user when a program always sends `"run_as_user": null` beside
     `executor_config.su`.
     """
     emptied: JsonObject = {}
     if body.get("parent_job", "") is None and body.get("parent_jobs") == list(stored.parent_jobs):
         emptied["parent_job"] = ""
-    if not _is_whole_answer(body, stored):
+    if not _is_whole_response(body, stored):
         return emptied
     emptied |= {key: empty for key, empty in _EMPTY.items() if body[key] is None}
     config = body["executor_config"]
@@ -323,7 +322,7 @@ def _resets(body: JsonObject) -> Changes:
 
 
 def _whole_job(job: Job, name: str | None) -> Job:
-    """Checks the rules that need the whole job."""
+    """Checks the rules that involve several fields."""
     if not job.name:
         raise MissingField("name", 'e.g. "name": "backup"')
     if name is not None and job.name != name:
@@ -337,7 +336,7 @@ def _whole_job(job: Job, name: str | None) -> Job:
     elif not job.command.strip():
         raise MissingField("command", 'e.g. "command": "/usr/bin/date"')
     if both := sorted((job.secrets or {}).keys() & (job.env or {}).keys()):
-        raise InvalidRequest(f"env.{both[0]}", "has the name of a secret of the job", "take one of the two out")
+        raise InvalidRequest(f"env.{both[0]}", "has the name of a secret of the job", "remove one of the two")
     if job.name in job.parent_jobs:
         raise InvalidRequest("parent_jobs", "names the job itself", "a job cannot wait for itself")
     if 0 < job.expires_at_wall_us <= job.starts_at_wall_us:
@@ -353,4 +352,4 @@ def _check_size(job: Job) -> None:
     sizes = {key: len(views.encode(value)) for key, value in views.definition(job).items()}
     sizes["executor_config"] = len(views.encode(job.executor_config))  # without what repeats other keys
     largest = max(sizes, key=lambda key: sizes[key])
-    raise TooLarge(largest, f"makes the job {size} bytes", f"a whole job takes at most {JOB_BYTES_MAX}")
+    raise TooLarge(largest, f"makes the job {size} bytes", f"the limit for a job is {JOB_BYTES_MAX}")

@@ -56,7 +56,7 @@ def checked(job: Job) -> Job:
     _check_url(config.get("url", ""), "executor_config.url")
     _PATTERN(config.get("expectBody", ""), "executor_config.expectBody")
     if not _METHOD.fullmatch(config.get("method", "")):
-        raise InvalidRequest("executor_config.method", "is not a method of HTTP", "GET, POST, PUT or DELETE")
+        raise InvalidRequest("executor_config.method", "is not an HTTP method", "GET, POST, PUT or DELETE")
     if not _CODES.fullmatch(config.get("expectCode") or "200"):
         raise InvalidRequest("executor_config.expectCode", "is not a list of status codes", '"200" or "200,204"')
     fields.flag_word(config.get("tlsNoVerifyPeer") or "false", "executor_config.tlsNoVerifyPeer")

@@ -14,7 +14,7 @@ from meshcron.api.schema.bodies import printable
 from meshcron.errors import InvalidRequest
 
 INDEX_MAX = 2**53
-"""Largest integer of a parameter: what every JSON client can hold."""
+"""The largest integer parameter. Every JSON client can represent it exactly."""
 
 Item = TypeVar("Item")
 Row = dict[str, object]
@@ -23,7 +23,7 @@ _MEMBER = re.compile(r"(\w+)\[(.+)\]")
 
 
 class Paging(Struct, frozen=True):
-    """Which part of a list is wanted, and in which order. `end` None = to the end; `sort` "" = the list's own order."""
+    """The requested page and sort order of a list. An `end` of None means no limit, and "" is the default `sort`."""
 
     start: int
     end: int | None
@@ -32,7 +32,7 @@ class Paging(Struct, frozen=True):
 
     @property
     def length(self) -> int | None:
-        """How many items at most, None = all."""
+        """The maximum number of items, or None for no limit."""
         return None if self.end is None else max(0, self.end - self.start)
 
     def of(self, items: Sequence[Item]) -> Sequence[Item]:
@@ -61,7 +61,7 @@ class Query:
         return name in self._arguments
 
     def without(self, names: Collection[str]) -> frozenset[tuple[str, tuple[bytes, ...]]]:
-        """All parameters but these, for a comparison with another query."""
+        """All parameters except `names`, for comparison with another query."""
         return frozenset((name, tuple(values)) for name, values in self._arguments.items() if name not in names)
 
     def all(self, name: str) -> list[str]:
@@ -79,7 +79,7 @@ class Query:
         if given is None:
             return None
         if not re.fullmatch(r"-?[0-9]{1,20}", given):
-            raise InvalidRequest(name, f"{printable(given)!r} is not a whole number", f"{least} to {most}")
+            raise InvalidRequest(name, f"{printable(given)!r} is not an integer", f"{least} to {most}")
         return fields.whole(least, most)(int(given), name)
 
     def flag(self, name: str) -> bool | None:

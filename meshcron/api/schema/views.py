@@ -1,4 +1,4 @@
-"""Converts model values to the API's JSON objects, with the keys of docs/reference/rest-api.md and of later Dkron."""
+"""Converts jobs to the API's JSON objects, with the keys of docs/reference/rest-api.md and of later Dkron versions."""
 
 from __future__ import annotations
 
@@ -42,9 +42,9 @@ _MUTABLE_DEFAULTS = tuple((key, value) for key, value in _DEFAULTS.items() if is
 
 
 def encode(value: object, pretty: bool = False) -> bytes:
-    """A value as JSON in ASCII: compact, or indented. Raises OverflowError for what JSON cannot say.
+    """Encodes a value as ASCII JSON. Raises OverflowError for a value that JSON cannot represent.
 
-    The one place that sets ujson's options: it escapes slashes and lets NaN through unless told otherwise.
+    By default, ujson escapes slashes and accepts NaN. Its options are set only here.
     """
     return ujson.dumps(value, escape_forward_slashes=False, allow_nan=False, indent=2 if pretty else 0).encode("ascii")
 
@@ -57,10 +57,10 @@ def job(
     wait_reason: str = "",
     waits_for: Sequence[str] = (),
 ) -> JobJson:
-    """A job as GET shows it: its definition and its state. A client can send the result back unchanged.
+    """A job as GET returns it: its definition and its state. A client can send the result back unchanged.
 
-    `armed_wall_us` is a tick that is decided already and has not started yet. `waits_for`: the machines that are down
-    and will run what they missed.
+    `armed_wall_us` is a committed tick that has not started yet. `waits_for` lists the offline machines that will catch
+    up on a missed run.
     """
     last_run = last_run or LastRun(view.last_status)
     next_wall_us = min((tick for tick in (armed_wall_us, view.next_wall_us) if tick is not None), default=None)
@@ -101,7 +101,7 @@ def definition(job: Job) -> JsonObject:
 
 
 def executor_config(job: Job) -> dict[str, str]:
-    """A job's process settings in Dkron's later dialect. All values are texts. Defaults are omitted, except `shell`."""
+    """A job's process settings in Dkron's later dialect, all as strings. Defaults are omitted, except `shell`."""
     config = {"command": job.command, "shell": "true" if job.shell else "false"} if job.executor == "shell" else {}
     if job.env and not any("," in key + value for key, value in job.env.items()):
         config["env"] = ",".join(f"{key}={value}" for key, value in job.env.items())

@@ -1,4 +1,4 @@
-"""The command add: a job from a command line."""
+"""The `add` command."""
 
 from __future__ import annotations
 
@@ -44,32 +44,32 @@ meshcron add refresh '*/15 * * * *' --one --http https://shop.example.org/refres
 """The text below the help. \\b stops click from wrapping the lines."""
 
 HOLDS_FROM = "X-Meshcron-From"
-"""The header with the first tick to which an edit applies."""
+"""The response header with the first scheduled time to which a change applies."""
 
 EXISTS_STATUSES = frozenset({409, 412})
-"""What the API answers to `If-None-Match: *` where there is such a job."""
+"""The statuses with which the API rejects `If-None-Match: *` if the job exists."""
 
 
-BEHIND = "meshcron.behind"
-"""The key in click's context for the number of words after `--`."""
+AFTER_DASHES = "meshcron.after_dashes"
+"""The key in click's context for the number of arguments after `--`."""
 
 
-class _CountsWords(click.Command):
-    """A command that knows how many of its words follow `--`."""
+class _CountsArguments(click.Command):
+    """A command that counts its arguments after `--`."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Count the words after `--`."""
-        ctx.meta[BEHIND] = len(args) - args.index("--") - 1 if "--" in args else 0
+        """Count the arguments after `--`."""
+        ctx.meta[AFTER_DASHES] = len(args) - args.index("--") - 1 if "--" in args else 0
         return super().parse_args(ctx, args)
 
 
-@click.command(cls=_CountsWords, epilog=EXAMPLES)
+@click.command(cls=_CountsArguments, epilog=EXAMPLES)
 @click.argument("name", callback=filled)
 @click.argument("schedule", metavar="SCHEDULE", required=False)
 @click.argument("command", metavar="-- COMMAND...", nargs=-1)
 @settings
 @click.option("--run-now", is_flag=True, help="Also run the job once now.")
-@click.option("--replace", is_flag=True, help="Overwrite the job of this name, and reset all other settings.")
+@click.option("--replace", is_flag=True, help="Replace an existing job, and reset the settings that you leave out.")
 @with_screen
 @with_client
 def add(
@@ -86,9 +86,9 @@ def add(
 ) -> None:
     """Add a job: what runs when, and where.
 
-    One word after -- is a command for the shell as it stands; several words are quoted, so that each stays one.
-    With --http, the job sends a request and has no command. A job with a --parent needs no schedule.
-    "meshcron set" changes an existing job.
+    A single argument after -- is passed to the shell unchanged. Several arguments are quoted, so that each stays one
+    argument. With --http, the job sends a request instead, and --body makes POST the default method. A job with a
+    --parent needs no schedule. To change an existing job, use "meshcron set".
     """
     if schedule is None:
         if not (fields["parent_jobs"] and fields[PREFIX + "url"]):
@@ -124,19 +124,19 @@ def add(
 
 
 def _only_name_before_dashes(command: tuple[str, ...]) -> bool:
-    """Whether `--` follows the name at once, so that no schedule was typed."""
-    behind: int = click.get_current_context().meta[BEHIND]
-    return behind == len(command) + 1
+    """Whether `--` directly follows the name, so that no schedule was given."""
+    count: int = click.get_current_context().meta[AFTER_DASHES]
+    return count == len(command) + 1
 
 
 def _on_one(client: Client, one: bool | None, *, has_tags: bool) -> bool:
-    """Whether only one agent runs the job. Asks the user if no option says so and there are several agents."""
+    """Whether only one machine runs the job. Prompts if no option decides it and the cluster has several machines."""
     if one is not None or has_tags or not _on_a_terminal():
         return bool(one)
     count = len(client.get(url_path("members")))
     if count < 2:
         return False
-    question = f"run it on one agent, or on all {count}?"
+    question = f"run it on one machine, or on all {count}?"
     return bool(click.prompt(question, type=click.Choice(["one", "all"]), default="all", err=True) == "one")
 
 
@@ -153,8 +153,8 @@ def _put(client: Client, job: dict[str, Any], *, replace: bool, run_now: bool) -
             body=job,
             headers={} if replace else {"If-None-Match": "*"},
         )
-    except ApiFailure as refusal:
-        stored = find_job(client, job["name"]) if not replace and refusal.status in EXISTS_STATUSES else None
+    except ApiFailure as error:
+        stored = find_job(client, job["name"]) if not replace and error.status in EXISTS_STATUSES else None
         if stored is None:  # something else is in the way, such as a machine with an older version
             raise
         raise _exists(stored, job) from None
@@ -164,8 +164,8 @@ def _exists(stored: Job, typed: Job) -> Failure:
     """The error for a job that exists. It suggests `set` with the typed values that differ."""
     name = typed["name"]
     changes = _as_options(typed, stored) or "OPTION..."
-    said = f'there is a job "{name}" already. Try: meshcron set {shlex.quote(name)} {changes}'
-    return Failure(f"{said} (--replace overwrites the whole job)", USAGE)
+    message = f'job "{name}" already exists. Try: meshcron set {shlex.quote(name)} {changes}'
+    return Failure(f"{message} (--replace overwrites the whole job)", USAGE)
 
 
 def _as_options(typed: Job, stored: Job) -> str:
@@ -204,7 +204,7 @@ def _dropped(before: Job, after: Job, typed: Job) -> str:
 
 
 def _shown(field: str, value: object) -> str:
-    """A value for people. Environment and payload may hold secrets."""
+    """A value for display. Values of variables and the payload are omitted, because they may contain secrets."""
     if field in {"env", "payload"}:
         return ", ".join(value) if isinstance(value, dict) else ""
     if isinstance(value, list):

@@ -109,7 +109,7 @@ def settings(command: Callable[..., None]) -> Callable[..., None]:
 
 
 def given_fields(fields: Mapping[str, Any], screen: Screen) -> dict[str, Any]:
-    """The fields of the options that were given, as the API takes them. Times are those of the screen's zone."""
+    """The values of the given options in the API's format. Times are read in the terminal's zone."""
     given = {key: value for key, value in fields.items() if value not in (None, (), {})}
     if agent := given.pop("agent", None):
         given["tags"] = given.get("tags", {}) | {HOST_TAG: agent}
@@ -124,7 +124,7 @@ def given_fields(fields: Mapping[str, Any], screen: Screen) -> dict[str, Any]:
 
 
 def default_zone(schedule: str, environment: Mapping[str, str]) -> str:
-    """The time zone that this machine's configuration gives a new job, "" for UTC or where the schedule names one."""
+    """The configured time zone for a new job. It is "" for UTC, and if the schedule has or needs no zone."""
     if "TZ=" in schedule or schedule.lower().startswith(WITHOUT_ZONE):
         return ""
     from meshcron import config  # noqa: PLC0415 - as in local.data_dir
@@ -132,7 +132,7 @@ def default_zone(schedule: str, environment: Mapping[str, str]) -> str:
     variables = {name: value for name, value in environment.items() if name in {"MESHCRON_CONFIG", ZONE_VARIABLE}}
     try:
         zone = config.load({}, variables, config.config_files({}, variables)).job_timezone
-    except MeshcronError:  # it may be readable for the agent's user only; the answer names the zone in any case
+    except MeshcronError:  # only the agent's user may be able to read it; the output names the zone anyway
         return ""
     return named_zone(zone, environment)
 
@@ -147,7 +147,7 @@ def named_zone(zone: str, environment: Mapping[str, str]) -> str:
 
 
 def command_line(words: tuple[str, ...]) -> str:
-    """The words after `--` as one command. A single word stays unchanged, and several words are quoted."""
+    """Joins the arguments after `--`. A single argument stays unchanged, and several are quoted."""
     if not words:
         raise click.UsageError("the command is missing; put it at the end, after --", click.get_current_context())
     command = words[0] if len(words) == 1 else shlex.join(words)
@@ -163,13 +163,13 @@ def _payload(file: str) -> str:
     except OSError as error:
         raise Failure(f"cannot read {file} ({error.strerror}); name another --payload-file", USAGE) from None
     except UnicodeDecodeError:
-        raise Failure(f"{file} is not text in UTF-8; a payload is text", USAGE) from None
+        raise Failure(f"{file} is not UTF-8 text; a payload must be text", USAGE) from None
 
 
 def one_of(client: Client, tags: dict[str, str]) -> dict[str, str]:
-    """The tags, narrowed to one agent."""
+    """The tags with a count that selects one machine."""
     members = [] if tags else client.get(url_path("members"))
     narrowed = on_one_agent(tags, [str(each["facts"][OS_TAG]) for each in members if OS_TAG in each["facts"]])
     if not narrowed:
-        raise Failure("no agent has reported its operating system yet; try again, or name a --tag", NO_AGENT)
+        raise Failure("no machine has reported its operating system yet; try again, or name a --tag", NO_AGENT)
     return narrowed

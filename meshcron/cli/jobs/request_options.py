@@ -30,7 +30,7 @@ _FLAGS = {field.name: field.flags[0] for field in REQUEST_FIELDS if field.option
 """The option of each member of `executor_config` that has one."""
 
 PREFIX = "request_"
-"""Starts the parameter name of these options: `url` alone is the agent's address."""
+"""The prefix of these options' parameter names. Without it, `url` would clash with `--url`."""
 
 
 def request_parsing(field: Field) -> dict[str, Any]:

@@ -1,4 +1,4 @@
-"""The command set: changes an existing job."""
+"""The `set` command."""
 
 from __future__ import annotations
 
@@ -29,14 +29,14 @@ meshcron set backup -- 'pg_dumpall | zstd > /srv/backup.zst'
 """The text below the help. \\b stops click from wrapping the lines."""
 
 COMMAND = "meshcron.command"
-"""The key in click's context for the words after `--`."""
+"""The key in click's context for the arguments after `--`."""
 
 
 class AfterDashes(click.Command):
-    """A click command that takes a job's command only after `--`. An extra word before `--` is a mistake."""
+    """A click command that accepts a job's command only after `--`. An extra argument before `--` is an error."""
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Set the words after `--` aside."""
+        """Move the arguments after `--` into the context."""
         if "--" in args:
             at = args.index("--")
             args, ctx.meta[COMMAND] = args[:at], tuple(args[at + 1 :])
@@ -56,7 +56,7 @@ def _typed_schedule(ctx: click.Context, param: click.Parameter, words: tuple[str
 @option(ALL_FIELDS["schedule"])
 @settings
 @click.option(
-    "--clear", multiple=True, metavar="OPTION", help="Put back to its default: tz, tag, env.NAME (repeatable)."
+    "--clear", multiple=True, metavar="OPTION", help="Reset an option to its default: tz, tag, env.NAME. Repeatable."
 )
 @with_screen
 @with_client
@@ -74,8 +74,8 @@ def set_(
 ) -> None:
     """Change some settings of a job, and keep the others.
 
-    --tag, --env, --meta and --header change the keys that they name; --parent and --success-code replace the whole
-    list. --http replaces the command of a job, and a command replaces its request.
+    --tag, --env, --meta, --secret and --header change only the keys that they name. Other repeatable options, such as
+    --parent, replace the whole list. --http replaces the command of a job, and a command replaces its request.
     """
     changes: Job = given_fields(fields, screen)
     if schedule is not None:
@@ -99,9 +99,9 @@ def set_(
         raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *'", ctx)
     try:
         answer = client.call("PATCH", url_path("jobs", name), body=changes)
-    except ApiFailure as refusal:
-        _explain_zone(client, name, changes, refusal)
-        raise with_nearest(client, name, refusal) from None
+    except ApiFailure as error:
+        _explain_zone(client, name, changes, error)
+        raise with_nearest(client, name, error) from None
     if screen.as_json:
         screen.data(answer.value)
     else:
@@ -109,9 +109,9 @@ def set_(
     warn(client, screen, answer.value, changes, ctx.meta.get(COMMAND, ()))
 
 
-def _explain_zone(client: Client, name: str, changes: Job, refusal: ApiFailure) -> None:
-    """Raise Failure with the right command line where --tz meets a schedule that names a time zone itself."""
-    if refusal.code != "invalid_schedule" or not changes.get("timezone"):
+def _explain_zone(client: Client, name: str, changes: Job, error: ApiFailure) -> None:
+    """Raise Failure with a corrected command if --tz conflicts with a time zone in the schedule."""
+    if error.code != "invalid_schedule" or not changes.get("timezone"):
         return
     schedule = str(changes.get("schedule") or get_job(client, name)["schedule"])
     prefix, _, rest = schedule.strip().partition(" ")
@@ -127,7 +127,7 @@ def _option_and_key(cleared: str) -> tuple[str, str]:
 
 
 def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterable[str]) -> None:
-    """Note that a setting, or one key of it, goes back to its default: null, as RFC 7396 has it."""
+    """Add a null to the patch, which resets a setting or one of its keys to the default."""
     word, key = _option_and_key(cleared)
     if word == "header":  # `request_fields` removes headers
         return

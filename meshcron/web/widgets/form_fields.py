@@ -9,19 +9,19 @@ from meshcron.web.widgets.markup import Markup, join, tag
 
 
 class FormFields:
-    """The fields of one form. `texts` holds their values and `wrong` their errors, by field name."""
+    """The fields of one form. `texts` has their values and `wrong` their errors, by field name."""
 
     def __init__(self, texts: Mapping[str, str], wrong: Mapping[str, object]) -> None:
         self._texts = texts
         self._wrong = wrong
 
     def line(self, name: str, title: str, hint: object = "", **more: object) -> Markup:
-        """A field of one line. `more` are attributes."""
+        """A single-line input. `more` are HTML attributes."""
         given = {"name": name, "value": self._texts[name], "spellcheck": "false"}
         return self._labelled(name, title, hint, tag("input", **given, **(self._described(name) | more)))
 
     def area(self, name: str, title: str, hint: object = "", **more: object) -> Markup:
-        """A field of several lines."""
+        """A multi-line input."""
         given = {"name": name, "spellcheck": "false"}
         content = f"\n{self._texts[name]}"  # a browser drops the first line end
         return self._labelled(name, title, hint, tag("textarea", content, **given, **(self._described(name) | more)))

@@ -62,7 +62,7 @@ def test_the_life_of_a_job(cli: Cli) -> None:
     assert data(cli("show", "life", "--json"))["timeout"] == "1m30s"
     assert "life" in cli("ls", "li").stdout
     assert "timeout" in cli("show", "life").stdout
-    assert "there is a job" in cli("add", "life", "@daily", "--", "true", code=2).stderr
+    assert "already exists" in cli("add", "life", "@daily", "--", "true", code=2).stderr
     assert "applies from" in cli("add", "life", "@daily", "--replace", "--", "true").stdout
     cli("run", "life", "--wait")
     assert "success" in cli("history", "life", "--since", "90000h").stdout
@@ -101,7 +101,7 @@ def test_every_field_is_understood(cli: Cli) -> None:
     [
         (
             ["add", "a/b", "@daily", "--", "true"],
-            "name: holds '/', which is not allowed; 1-128 bytes of letters, digits, _ - . and no dot at the front",
+            "name: contains '/', which is not allowed; 1-128 bytes of letters, digits, _ - . without a leading dot",
         ),
         (
             ["add", "x", "@daily", "--tag", "role=web:0", "--", "true"],

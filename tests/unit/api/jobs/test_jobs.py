@@ -374,7 +374,7 @@ def test_a_key_that_no_job_has(admin: Client) -> None:
     shown = admin("GET", "/v1/jobs/a").json
     assert "warnings" not in admin("PUT", "/v1/jobs/a", shown).json
     many = admin("POST", "/v1/jobs", JOB | {f"key{number}": 1 for number in range(5000)})
-    assert (many.status, len(many.json["warnings"])) == (201, forms.UNKNOWN_TOLD_MAX)
+    assert (many.status, len(many.json["warnings"])) == (201, forms.UNKNOWN_KEYS_MAX)
 
 
 def test_a_tag_that_no_agent_has(admin: Client) -> None:

@@ -15,7 +15,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from meshcron.api.base.job_writes import no_agent
-from meshcron.api.routes import refusal
+from meshcron.api.routes import error_response
 from meshcron.cli.jobs import add
 from meshcron.cli.jobs.job_options import command_line
 from meshcron.domain.model import Job
@@ -114,7 +114,7 @@ def test_an_existing_job_is_not_overwritten(cli: Any, agent: Any) -> None:
     result = cli("add", "hello", *typed)
     assert result.exit_code == 2
     assert result.stderr == (
-        'meshcron: there is a job "hello" already. Try: '
+        'meshcron: job "hello" already exists. Try: '
         "meshcron set hello --schedule '0 3 * * *' --retries 2 --disabled (--replace overwrites the whole job)\n"
     )
     assert agent.jobs["hello"]["schedule"] == "@every 10s"
@@ -280,7 +280,7 @@ def test_a_tag_that_no_agent_has(cli: Any, agent: Any, tags: list[str], said: li
 )
 def test_the_agents_refusal_names_field_and_remedy(cli: Any, agent: Any, error: MeshcronError, line: str) -> None:
     """What the agent finds wrong is one line, with its field once and its hint, and code 2."""
-    told = refusal(error)
+    told = error_response(error)
     value = {"error": told.error}
     agent.will_answer("POST", "/v1/jobs", type("R", (), {"status": told.status, "value": value, "headers": {}})())
     result = cli("add", "hello", "60 * * * *", "--replace", "--", "true")
@@ -322,7 +322,7 @@ def test_one_counts_the_members_that_were_heard(cli: Any, agent: Any) -> None:
     assert stored(agent)["tags"] == {"meshcron.os": "linux:1"}
     agent.members = [silent]
     result = cli("add", "other", "@daily", "--one", "--", "true")
-    said = "meshcron: no agent has reported its operating system yet; try again, or name a --tag\n"
+    said = "meshcron: no machine has reported its operating system yet; try again, or name a --tag\n"
     assert (result.exit_code, result.stderr) == (4, said)
 
 
@@ -345,7 +345,7 @@ def test_a_person_is_asked_one_or_all(
     on_a_terminal(monkeypatch)
     agent.members *= 2
     result = cli("add", "hello", "@daily", "--", "true", input=answer)
-    assert "run it on one agent, or on all 2?" in result.stderr
+    assert "run it on one machine, or on all 2?" in result.stderr
     assert stored(agent).get("tags") == tags
 
 

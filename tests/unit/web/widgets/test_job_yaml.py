@@ -50,7 +50,7 @@ def test_every_field_survives() -> None:
         ("name: a\ntiemout: 1h", "Line 2: tiemout: is not a key of a job"),
         ("name: a\nschedule: @daily", "Line 2: is not YAML"),
         ("name: b", "a job cannot be renamed"),
-        ("- a\n- b", "The text must hold one job"),
+        ("- a\n- b", "The text must contain exactly one job"),
     ],
 )
 def test_wrong_yaml_comes_back(admin: Browser, cluster: FakeCluster, text: str, says: str) -> None:
