@@ -224,11 +224,11 @@ class Page(Handler):
         headline = TITLES.get(HTTPStatus(status), "That did not work.")
         self.show_page("error.html", headline, message=refusal.error["message"], hint=refusal.error["hint"])
 
-    def _tell(self, told: ForwardedResponse) -> None:
+    def _relay(self, told: ForwardedResponse) -> None:
         """Relays the answer of another agent. A JSON answer means that the agent is too old to have this page."""
         if told.headers.get("Content-Type", "").startswith("application/json"):
             raise Forbidden("the agent that leads does not have this page yet. Try: upgrade meshcron on all machines")
-        super()._tell(told)
+        super()._relay(told)
 
 
 def unknown_action() -> InvalidRequest:

@@ -86,13 +86,13 @@ class Login(TokenKeeper, Page):
         headers = self.request.headers
         return "https" in {self.request.protocol, scheme(headers), headers.get("Origin", "").partition(":")[0]}
 
-    def _tell(self, told: ForwardedResponse) -> None:
+    def _relay(self, told: ForwardedResponse) -> None:
         """Marks a forwarded cookie as Secure. The agent that set it cannot see how the browser connects."""
         headers = {
             name: f"{value}; Secure" if name.lower() == "set-cookie" and self._uses_tls() else value
             for name, value in told.headers.items()
         }
-        super()._tell(replace(told, headers=headers))
+        super()._relay(replace(told, headers=headers))
 
     def _sign_in(self, token_sha256: str) -> None:
         tickets, now_us = self.context.authenticator.tickets, self.context.wall_clock_us()
