@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.cache import Cache
-from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job
+from meshcron.domain.model import MINUTE_US, Execution, Job
 from meshcron.domain.results import FAILURES
 from meshcron.errors import MeshcronError, UnknownExecution
 from meshcron.pacing import paced
@@ -39,10 +39,6 @@ TICKS_MAX = 100
 spaced ticks need only the first few."""
 
 QUARTER_US = 15 * MINUTE_US
-"""The interval in which executions are counted for the activity chart."""
-
-SETTLED_US = 2 * QUARTER_US
-"""After this time the execution count of a quarter hour hardly changes."""
 
 
 class ComingTicks(Struct, frozen=True):
@@ -93,7 +89,8 @@ class JobCache:
         self.pictures: Cache[str, str] = Cache(LONG_PASTS_MAX)
         """The rendered day chart of each job."""
         self._frequent: Cache[tuple[str, str], bool] = Cache(SCHEDULES_MAX)
-        self._quarters: Cache[int, int] = Cache(2 * DAY_US // QUARTER_US)
+        self.has_results = False
+        """Whether `load_results` has completed once."""
         self._jobs: Cache[None, tuple[Sequence[JobAttributes], Sequence[JobAttributes]]] = Cache(1)
 
     def jobs(self) -> Sequence[JobAttributes]:
@@ -137,6 +134,7 @@ class JobCache:
         ):
             if self.service.job_attributes(attrs.job.name) is not None:
                 self.last_runs.of(attrs)
+        self.has_results = True
 
     def runs(self, attrs: JobAttributes, now_us: int) -> list[RunSummary]:
         """The runs of a job, newest first."""
@@ -242,29 +240,6 @@ class JobCache:
             return run
         good = self.last_runs.succeeded_us(attrs) > run.finished_us > 0
         return replace(run, mended=True) if good else _as_seen(run, attrs)
-
-    def knows_the_day(self, now_us: int) -> bool:
-        """Whether most counts for `quarters` are already cached."""
-        return self._quarters.get((now_us - SETTLED_US) // QUARTER_US) is not None
-
-    async def count_the_day(self, now_us: int) -> None:
-        """Fills the caches for `quarters` and `needing` without blocking the event loop."""
-        await self.load_results()
-        async for quarter in paced(range((now_us - DAY_US) // QUARTER_US + 1, now_us // QUARTER_US)):
-            self._count(quarter)
-
-    def quarters(self, now_us: int) -> list[int]:
-        """How many executions were due in each quarter hour of the last 24 hours, oldest first."""
-        last = now_us // QUARTER_US
-        first = (now_us - DAY_US) // QUARTER_US + 1
-        settled = (now_us - SETTLED_US) // QUARTER_US
-        return [self._count(quarter, refresh=quarter > settled) for quarter in range(first, last + 1)]
-
-    def _count(self, quarter: int, *, refresh: bool = False) -> int:
-        if not refresh and (known := self._quarters.get(quarter)) is not None:
-            return known
-        count = self.service.count_due(quarter * QUARTER_US, (quarter + 1) * QUARTER_US)
-        return self._quarters.put(quarter, None, count)
 
 
 def _as_seen(run: RunSummary, attrs: JobAttributes) -> RunSummary:

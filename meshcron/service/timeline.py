@@ -229,7 +229,7 @@ class Mark(NamedTuple):
     """The due time if the run began much later or is still overdue; else 0."""
 
 
-def marks(runs: Sequence[RunSummary], now_us: int) -> list[Mark]:
+def marks(runs: Sequence[RunSummary], now_us: int, close_us: int = CLOSE_US) -> list[Mark]:
     """The chart marks for these runs, oldest first. `runs`: newest first."""
     found: list[Mark] = []
     band: Mark | None = None
@@ -240,7 +240,7 @@ def marks(runs: Sequence[RunSummary], now_us: int) -> list[Mark]:
         if run.status != "success" or is_late:
             band = None
             found.append(Mark(from_us, to_us, 1, run, run.due_us if is_late else 0))
-        elif band is not None and from_us - band.to_us < CLOSE_US:
+        elif band is not None and from_us - band.to_us < close_us:
             band = found[-1] = Mark(band.from_us, max(band.to_us, to_us), band.runs + 1)
         else:
             band = Mark(from_us, to_us, 1)
@@ -248,13 +248,13 @@ def marks(runs: Sequence[RunSummary], now_us: int) -> list[Mark]:
     return found
 
 
-def bands(ticks: Sequence[int]) -> list[tuple[int, int]]:
+def bands(ticks: Sequence[int], close_us: int = CLOSE_US) -> list[tuple[int, int]]:
     """Merges ticks that are close together into bands of (first, last)."""
-    if isinstance(ticks, range) and ticks and ticks.step < CLOSE_US:
+    if isinstance(ticks, range) and ticks and ticks.step < close_us:
         return [(ticks[0], ticks[-1])]
     found: list[tuple[int, int]] = []
     for tick in ticks:
-        if found and tick - found[-1][1] < CLOSE_US:
+        if found and tick - found[-1][1] < close_us:
             found[-1] = (found[-1][0], tick)
         else:
             found.append((tick, tick))

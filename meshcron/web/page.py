@@ -17,11 +17,11 @@ from meshcron.api.access.auth import Need
 from meshcron.api.base.handler import Handler
 from meshcron.domain.model import RANKS, Role
 from meshcron.errors import Forbidden, InvalidRequest, Unauthenticated
-from meshcron.service.cluster_views import ALIVE, MemberView
+from meshcron.service.cluster_views import ALIVE, FAILED, AgentView, MemberView
 from meshcron.service.forwarder import ForwardedResponse
 from meshcron.service.job_cache import JobCache
 from meshcron.web.static_files import static_url
-from meshcron.web.widgets import day, links, pictures, states, text
+from meshcron.web.widgets import links, pictures, states, text
 from meshcron.web.widgets.markup import Markup, tag, templates
 
 HEADERS = MappingProxyType(
@@ -77,6 +77,28 @@ MENU = (
 """The menu of every page."""
 
 
+class Alert(NamedTuple):
+    """A link in the header that shows the state of the cluster."""
+
+    state: str
+    text: str
+    url: str
+
+
+def _alerts(agent: AgentView, members: Sequence[MemberView], failing: int) -> list[Alert]:
+    """What is wrong. Otherwise only the number of machines, because finding jobs that cannot run is too slow here."""
+    machines_url = links.page_url("machines")
+    offline = sum(member.status == FAILED for member in members)
+    possible = (
+        (not agent.leader, Alert("failed", "No leader", machines_url)),
+        (failing, Alert("failed", f"{failing:,} failing", links.page_url("jobs", status="failed"))),
+        (offline, Alert("offline", f"{text.plural(offline, 'machine')} offline", machines_url)),
+        (agent.paused, Alert("waiting", "Schedules paused", links.HOME)),
+    )
+    online = text.plural(sum(member.status == ALIVE for member in members), "machine")
+    return [alert for applies, alert in possible if applies] or [Alert("ok", f"{online} online", machines_url)]
+
+
 class Form(dict[str, str]):
     """The fields of a form by name. If a field is repeated, the last value counts."""
 
@@ -113,9 +135,8 @@ class Page(Handler):
             self.clear_header("Content-Type")
             self.finish()
             return None
-        now_us = self.context.wall_clock_us()
-        if passed_on is None and self.clearance.caller is not None and not self.job_cache.knows_the_day(now_us):
-            return self.job_cache.count_the_day(now_us)
+        if passed_on is None and self.clearance.caller is not None and not self.job_cache.has_results:
+            return self.job_cache.load_results()
         return passed_on
 
     # What a page uses
@@ -179,9 +200,9 @@ class Page(Handler):
 
     def _frame(self, title: str) -> dict[str, object]:
         """The template variables of the common frame."""
-        signed_in, times = self.clearance.caller is not None, self.times()
+        signed_in = self.clearance.caller is not None
         needing = self.job_cache.needing() if signed_in else []
-        agent = self.context.service.agent()
+        agent, members = self.context.service.agent(), self.context.service.members() if signed_in else ()
         return {
             "title": title,
             "here": self.HERE,
@@ -189,21 +210,20 @@ class Page(Handler):
             "need_count": len(needing),
             "agent": agent if signed_in else None,
             "has_cookie": signed_in and bool(self.get_cookie(self.context.authenticator.tickets.cookie)),
-            "others": self._others() if signed_in else (),
+            "others": self._others(members),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
             "has_events": signed_in and not self.clearance.via,  # an agent without the log has none
-            "pulse": lambda: day.pulse(self.job_cache.quarters(times.now_us), needing, times),
+            "alerts": _alerts(agent, members, len(needing)),
             # Without a leader nobody can write, so the buttons that write are hidden.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
             "form_key": tag("input", type="hidden", name=FORM_KEY, value=self._form_key()),
             "static": static_url,
         }
 
-    def _others(self) -> list[MemberView]:
+    def _others(self, members: Sequence[MemberView]) -> list[MemberView]:
         """Other agents that a browser can reach. The open page offers them if its own agent dies."""
         asked = self.clearance.via or self.context.settings.node_id
-        members = self.context.service.members()
         return [one for one in members if one.url and one.status == ALIVE and one.node_id != asked][:OTHERS_MAX]
 
     # Errors

@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from itertools import islice
 from random import Random
@@ -60,7 +61,7 @@ from tests.browser.demo_jobs import (
 from tests.unit.api.api_fake import SECRETS, AgentInfo, FakeCluster
 from tests.unit.web.conftest import SETTINGS
 
-CREATED_US = NOW_US - 7 * DAY_US - 2 * HOUR_US
+CREATED_US = NOW_US - 7 * DAY_US - 2 * HOUR_US - 25 * SECOND_US
 """When the jobs were added."""
 
 STOPPED_US = NOW_US - 3 * DAY_US
@@ -218,7 +219,9 @@ class DemoCluster(FakeCluster):
         )
 
     def _add_settings(self) -> None:
-        days = asyncio.run(self.read_calendar("2030-04-19\n2030-05-01\n2030-12-24..2031-01-01"))[0]
+        with ThreadPoolExecutor(1) as thread:  # Playwright runs an event loop in this thread
+            reading = self.read_calendar("2030-04-19\n2030-05-01\n2030-12-24..2031-01-01")
+            days = thread.submit(asyncio.run, reading).result()[0]
         phone = Receiver(kind="webhook", to="https://ntfy.example.org/homelab")
         mail = Receiver(kind="mail", to="admin@example.org", server="smtp://mail.example.org:587")
         secret = StoredSecret(sealed="sealed", data_key="key", changed_wall_us=CREATED_US, by="admin")

@@ -26,12 +26,13 @@ def test_the_leader_dies(cluster: RealCluster, chromium: Browser) -> None:
     """The page is another agent's: it says who is missing and who leads instead, and a job runs."""
     dead = cluster.leader
     with overview(chromium, cluster.followers[0]) as page:
-        expect(page.locator(".health")).to_contain_text(f"3 agents up, {dead.name} leads")
+        expect(page.locator(".tiles")).to_contain_text("3 of 3 machines online")
         dead.kill()
-        expect(page.locator(".health")).to_contain_text(f"2 agents up, {dead.name} is missing")
+        expect(page.locator(".tiles")).to_contain_text("2 of 3 machines online")
+        expect(page.locator(".need", has_text="offline")).to_contain_text(dead.name)
         successor = cluster.leader.name
-        expect(page.locator(".health")).to_contain_text(f"{successor} leads, no other voter may fail")
-        expect(page.locator("footer")).to_contain_text(f"leader {successor}")
+        expect(page.locator(".health")).to_contain_text("The cluster stops if it loses another voting machine.")
+        expect(page.locator("footer")).to_contain_text(f"Leader: {successor}")
         page.get_by_role("link", name="backup").first.click()
         page.get_by_role("button", name="Run now").click()
         expect(page.locator(".log")).to_contain_text("saved")
@@ -44,10 +45,10 @@ def test_the_agent_of_the_page_dies(cluster: RealCluster, chromium: Browser) -> 
     with overview(chromium, agent) as page:
         page.clock.install()
         page.reload()
-        expect(page.locator("footer")).to_contain_text("live")
+        expect(page.locator("footer")).to_contain_text("Live")
         agent.kill()
         page.clock.fast_forward(60_000)
-        expect(page.locator("footer")).to_contain_text("silent since")
-        expect(page.locator(".health")).to_contain_text("All is well.")
+        expect(page.locator("footer")).to_contain_text("No response since")
+        expect(page.locator(".health")).to_contain_text("Nothing needs attention.")
         agent.start("--http", f"127.0.0.1:{port}")
-        expect(page.locator("footer")).to_contain_text("live")
+        expect(page.locator("footer")).to_contain_text("Live")

@@ -51,14 +51,14 @@ def test_from_the_overview(page: Page) -> None:
     need = page.locator(".need", has_text="photos")
     expect(need).to_contain_text("failed 9 h ago")
     expect(need).to_contain_text(FULL)
-    need.get_by_role("link", name="Read the log").click()
+    need.get_by_role("link", name="View log").click()
     expect(page.locator(".log li.last")).to_have_text(FULL)
     expect(page.locator(".log li.last")).to_be_in_viewport()
 
 
 def test_from_the_mark_of_the_day(page: Page) -> None:
     """What a later run made good needs nobody. Its mark in the picture of the day still leads to the log."""
-    expect(page.locator(".need", has_text="failed and ran well since")).to_contain_text("certificates")
+    expect(page.locator(".need", has_text="Recovered")).to_contain_text("certificates")
     page.locator("[data-part=day] li", has_text="certificates").locator("a .warn").click()
     expect(page.locator(".log li:last-child")).to_have_text(GONE)
 

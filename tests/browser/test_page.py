@@ -34,9 +34,9 @@ def renewed(page: Page, text: str) -> None:
 
 def test_from_the_failure_to_its_log(page: Page) -> None:
     """Woken at night: the headline, the reason, the log, and once more."""
-    expect(page.get_by_role("heading", level=1)).to_have_text("1 job needs you. All else is fine.")
+    expect(page.get_by_role("heading", level=1)).to_have_text("1 job needs attention.")
     expect(page.locator(".need pre")).to_have_text("copying <script>alert(1)</script><img src=x onerror=alert(2)>")
-    page.get_by_role("link", name="Read the log").click()
+    page.get_by_role("link", name="View log").click()
     expect(page.locator(".log li:last-child")).to_contain_text("<script>alert(1)</script>")
     before = page.url
     page.get_by_role("button", name="Run again").click()
@@ -89,9 +89,9 @@ def test_switch_off_and_on(page: Page) -> None:
     page.get_by_role("link", name="Jobs", exact=True).click()
     for name in ("good", "long"):
         page.get_by_role("checkbox", name=name).check()
-    page.get_by_role("button", name="Switch off").click()
-    off = page.locator(".filters a", has_text="Off")
-    expect(off).to_have_text("Off 2")
+    page.get_by_role("button", name="Disable").click()
+    off = page.locator(".filters a", has_text="Disabled")
+    expect(off).to_have_text("Disabled 2")
     off.click()
     page.get_by_role("link", name="good").click()
     page.get_by_role("button", name="Enable").click()
@@ -238,7 +238,7 @@ def test_everybody_can_read_it(agent: RealAgent, chromium: Browser, scheme: str,
     page = context.new_page()
     page.set_default_timeout(WAIT_MS)
     page.goto(link(agent.folder))
-    run = page.get_by_role("link", name="Read the log").get_attribute("href")
+    run = page.get_by_role("link", name="View log").get_attribute("href")
     assert run
     for path in (*PAGES, run):
         page.goto(agent.url + path)

@@ -1,109 +1,130 @@
-"""The Jobs page: lists jobs, filters them by state, tag and search words, and acts on many jobs at once."""
+"""The Jobs page: filters, sorts and groups the jobs, and applies an action to the selected ones."""
 
 from __future__ import annotations
 
-import asyncio
-from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Sequence
+from collections import Counter
+from collections.abc import Callable, Collection, Mapping, Sequence
 from types import MappingProxyType
-from typing import Any, ClassVar
+from typing import Any, ClassVar, NamedTuple
 
 from msgspec import Struct
 
-from meshcron.domain.model import Status, without_counts
-from meshcron.domain.reasons import Reason, reason_of
-from meshcron.domain.results import FAILURES
-from meshcron.errors import Conflict, InvalidRequest, MeshcronError
-from meshcron.service.actions.jobs import (
-    delete_job,
-    set_disabled,
-)
+from meshcron.domain.model import Job, without_counts
+from meshcron.errors import Conflict, MeshcronError
+from meshcron.pacing import paced
+from meshcron.service.actions.jobs import delete_job, set_disabled
+from meshcron.service.actions.pauses import pause_job
 from meshcron.service.actions.runs import run_job
 from meshcron.service.job_cache import JOBS_MAX
+from meshcron.service.job_metadata import source_of
 from meshcron.service.reads.day import last_end_us
-from meshcron.service.seen import seen_of
 from meshcron.service.sources import JobAttributes
-from meshcron.service.timeline import RunSummary, is_late, usual_us
-from meshcron.web.page import Page
+from meshcron.service.timeline import RunSummary, usual_us
+from meshcron.web.job_status import GROUPS, RANKS, JobStatus, Statuses, count_groups
+from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import charts, links, where
 from meshcron.web.widgets.markup import Markup
-from meshcron.web.widgets.text import schedule_words
+from meshcron.web.widgets.text import end_of_pause, schedule_and_zone
 
 PAGE_JOBS = 100
-"""Jobs on one page."""
 
-GROUPS = MappingProxyType(
-    {"": "All", "failed": "Need you", "late": "Late", "running": "Running", "ok": "Ok", "disabled": "Off"}
+PARAMETERS = ("status", "tag", "q", "sort", "group")
+
+ALWAYS_OFFERED = ("failed", "late", "running", "ok")
+"""The other status filters appear only if they have jobs."""
+
+SLOW_SORTS = frozenset({"schedule", "duration"})
+"""These cost up to a millisecond for each job, so they are offered for at most JOBS_MAX jobs."""
+
+ACTIONS = frozenset({"run", "pause", "resume", "enable", "disable", "delete"})
+
+CONFIRMATIONS = MappingProxyType({"ask": ("delete.html", "Delete"), "ask-pause": ("pause_jobs.html", "Pause")})
+"""The buttons that lead to another form, with its template and title."""
+
+
+class Column(NamedTuple):
+    """A column of the table."""
+
+    sort: str
+    """The value of `?sort=`, or "". A `-` in front reverses the order."""
+    title: str
+    css_class: str
+
+
+COLUMNS = (
+    Column("name", "Job", "name"),
+    Column("status", "Status", "state"),
+    Column("schedule", "Schedule", "wide"),
+    Column("machines", "Runs on", "wide"),
+    Column("", "Recent runs", "wide runs"),
+    Column("duration", "Duration", "num wide usual"),
+    Column("last", "Last run", "num wide"),
+    Column("next", "Next run", "num wide"),
 )
-"""State filter -> label. Jobs that never ran appear only under "All"."""
 
-ORDER = ("failed", "late", "running", "new", "ok", "disabled")
-"""The order of the groups in the list."""
 
-OPEN_MAX = 1000
+class Grouping(NamedTuple):
+    """A way to group the jobs."""
 
-OFFLINE_REASONS = frozenset({Reason.AGENT_DOWN, Reason.AGENT_DOWN_SUPERSEDED})
+    title: str
+    heading: Callable[[Job], str]
+    without: str
+    """The heading of the jobs whose own heading is empty. They come last."""
 
-SLICE = 50
-"""Jobs looked at in one turn of the loop: up to 5 ms where somebody searches the words of their schedules."""
 
-SORTS: MappingProxyType[str, Callable[[JobAttributes], Any]] = MappingProxyType(
+GROUPINGS = MappingProxyType(
     {
-        "name": lambda facts: facts.job.name,
-        "last": lambda facts: -last_end_us(facts),
-        "next": lambda facts: facts.next_wall_us or 2**63,
+        "": Grouping("None", lambda _: "", ""),
+        "tag": Grouping("Tag", where.tags_text, "No tags"),
+        "source": Grouping("Source", source_of, "No source"),
     }
 )
+"""The values of `?group=`. A job with several tags appears once, under their combination."""
 
 
-class ListedJob(Struct, frozen=True):
-    """One job of the list."""
+class ListedJob(Struct, frozen=True, kw_only=True):
+    """A row of the table."""
 
-    facts: JobAttributes
-    state: str
-    words: str
-    last_us: int
-    """The time of the run that `state` describes, 0 = there is none."""
-    waiting: str
-    """Names the offline machines that have missed a run, or the lock that a run waits for."""
+    job: Job
+    status: JobStatus
+    heading: str
+    schedule: str
+    zone: str
     bars: Markup
-    """Its last runs."""
     usual_us: int
+    last_us: int
     next_us: int
-    can_wait: bool
-    """True if a user marked the last failure as seen."""
 
 
 class JobsPage(Page):
-    """`/ui/jobs?status=&tag=&q=&sort=&from=`."""
+    """`/ui/jobs?status=&tag=&q=&sort=&group=&from=`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
     HERE = "Jobs"
 
     async def get(self) -> None:
-        """One page of the list."""
-        query, job_cache, now_us = self.query, self.job_cache, self.context.wall_clock_us()
-        words, tag, status = query.text("q") or "", query.text("tag") or "", query.text("status") or ""
-        sort, begin = query.text("sort") or "", query.whole("from") or 0
-        jobs, late = job_cache.jobs(), self._late(now_us)
-        awaited = await self._awaited(now_us)
-        tags, by_words, groups = set[str](), list[JobAttributes](), dict[str, str]()
-        for number, facts in enumerate(jobs):
-            tags |= {f"{key}={value}" for key, value in without_counts(facts.job.tags).items()}
-            if self._matches(facts, words, tag, with_words=len(jobs) <= JOBS_MAX):
-                by_words.append(facts)
-                groups[facts.job.name] = self._group(facts, late, awaited.get(facts.uid, ()))
-            if number % SLICE == 0:
-                await asyncio.sleep(0)  # the loop also schedules
-        chosen = [facts for facts in by_words if not status or groups[facts.job.name] == status]
-        key = SORTS.get(sort, lambda facts: (ORDER.index(groups[facts.job.name]), facts.job.name))
-        chosen.sort(key=key)
-        rows = []
-        for facts in chosen[begin : begin + PAGE_JOBS]:
-            rows.append(self._row(facts, late, awaited.get(facts.uid, ()), now_us))
-            await asyncio.sleep(0)
-        counts = Counter(groups.values())
-        counts[""] = len(by_words)
+        """Shows one page of the list."""
+        asked, begin = {name: self.query.text(name) or "" for name in PARAMETERS}, self.query.whole("from") or 0
+        jobs, now_us = self.job_cache.jobs(), self.context.wall_clock_us()
+        statuses, tags, matching = Statuses(self.job_cache, now_us), set[str](), list[JobAttributes]()
+        async for one in paced(jobs):
+            own = {f"{key}={value}" for key, value in without_counts(one.job.tags).items()}
+            tags |= own
+            if asked["tag"] in {"", *own} and self._matches(one.job, asked["q"], in_words=len(jobs) <= JOBS_MAX):
+                matching.append(one)
+        by_uid = await statuses.of_all(matching)
+        counts = count_groups(by_uid.values())
+        chosen = [one for one in matching if not asked["status"] or by_uid[one.uid].is_in(asked["status"])]
+        sorts = {column.sort for column in COLUMNS} - {"", *(SLOW_SORTS if len(chosen) > JOBS_MAX else ())}
+        sort = asked["sort"] if asked["sort"].removeprefix("-") in sorts else "status"
+        grouping = GROUPINGS.get(asked["group"], GROUPINGS[""])
+        headings = {one.uid: grouping.heading(one.job) async for one in paced(chosen)}
+        chosen = await self._sorted(chosen, sort, by_uid, now_us)
+        chosen.sort(key=lambda one: (not headings[one.uid], headings[one.uid]))
+        rows = [
+            self._row(one, by_uid[one.uid], headings[one.uid], statuses.stalled_runs, now_us)
+            async for one in paced(chosen[begin : begin + PAGE_JOBS])
+        ]
         self.show_page(
             "jobs.html",
             "Jobs",
@@ -111,112 +132,112 @@ class JobsPage(Page):
             total=len(jobs),
             chosen_count=len(chosen),
             begin=begin,
-            end=begin + len(rows),
-            groups=GROUPS,
-            counts=counts,
+            page_length=PAGE_JOBS,
+            filters=[("", "All", len(matching))]
+            + [
+                (key, label, counts[key])
+                for key, label in GROUPS.items()
+                if counts[key] or key in {*ALWAYS_OFFERED, asked["status"]}
+            ],
+            columns=COLUMNS,
+            sorts=sorts,
+            sort=sort,
+            groupings=GROUPINGS,
+            grouping=grouping,
+            group_sizes=Counter(headings.values()),
             tags=sorted(tags),
-            asked={"q": words, "tag": tag, "status": status, "sort": sort},
+            asked=asked,
+            url=lambda **changes: links.page_url("jobs", **(asked | changes)),
             where=where,
         )
 
     async def post(self) -> None:
-        """Applies one action to all selected jobs, with one write for each. An error names the jobs where it failed."""
+        """Applies an action to each selected job. The error names the jobs for which it failed."""
         form = self.form()
         names, action = form.all("pick"), form.get("do", "")
         if action in {"delete", "ask"}:
             self.check_role("editor")
-        if action == "ask":
-            self.show_page("delete.html", "Delete", names=names)
+        if action in CONFIRMATIONS:
+            self.show_page(*CONFIRMATIONS[action], names=names)
             return
+        if action not in ACTIONS:
+            raise unknown_action()
+        until_us = end_of_pause(form.get("until", ""), self.times()) if action == "pause" else 0
         failed = []
         for name in names:
             try:
-                await self._do(action, name)
+                await self._apply(action, name, until_us)
             except MeshcronError as error:
                 failed.append(f"{name}: {error}")
         if failed:
             raise Conflict("pick", f"{len(names) - len(failed)} of {len(names)} done. {'; '.join(failed)}")
         self.go(self.request.uri or links.page_url("jobs"))
 
-    async def _do(self, action: str, name: str) -> None:
+    async def _apply(self, action: str, name: str, until_us: int) -> None:
+        service = self.context.service
         match action:
             case "run":
-                await run_job(self.context.service, self.caller, name)
+                await run_job(service, self.caller, name)
+            case "pause" | "resume":
+                await pause_job(service, self.caller, name, until_us)
             case "enable" | "disable":
-                await set_disabled(self.context.service, self.caller, name, disabled=action == "disable")
+                await set_disabled(service, self.caller, name, disabled=action == "disable")
             case "delete":
-                await delete_job(self.context.service, self.caller, name)
-            case _:
-                raise InvalidRequest("do", "is not a button of this page")
+                await delete_job(service, self.caller, name)
 
-    def _late(self, now_us: int) -> set[str]:
-        service = self.context.service
-        armed = service.history(filters={"status": Status.ARMED}, limit=OPEN_MAX)
-        return {service.job_name(one.uid) for one in armed if is_late(one, now_us)}
-
-    async def _awaited(self, now_us: int) -> dict[int, set[str]]:
-        """The offline machines that have missed a tick of a job, by its uid. An edit outdates earlier skipped ticks."""
-        service, found = self.context.service, defaultdict[int, set[str]](set)
-        for member in service.offline().values():
-            due = {"agent": member.name, "until_wall_us": now_us}
-            for one in service.history(filters=due | {"status": Status.ARMED}, limit=OPEN_MAX):
-                found[one.uid].add(member.name)
-            await asyncio.sleep(0)
-            since_us = 0 if member.silent_us is None else now_us - member.silent_us
-            skipped = service.history(
-                filters=due | {"status": Status.SKIPPED, "since_wall_us": since_us}, limit=OPEN_MAX
-            )
-            missed = {(one.uid, one.revision) for one in skipped if reason_of(one.reason) in OFFLINE_REASONS}
-            for uid, revision in missed:
-                if any(view.revision == revision for view in service.jobs([service.job_name(uid)])):
-                    found[uid].add(member.name)
-            await asyncio.sleep(0)
-        return found
-
-    def _matches(self, facts: JobAttributes, words: str, tag: str, *, with_words: bool) -> bool:
-        job = facts.job
-        if tag and tag not in {f"{key}={value}" for key, value in without_counts(job.tags).items()}:
-            return False
-        if not words:
+    def _matches(self, job: Job, search: str, *, in_words: bool) -> bool:
+        """`in_words`: also search the schedule in words, which is slow."""
+        if not search:
             return True
-        said = self.job_cache.ahead(job, 0).words if with_words else ""
-        texts = (job.name, job.displayname, job.action, job.schedule, job.owner, where.wanted(job), said)
+        words = self._schedule(job)[0] if in_words else ""
+        texts = (job.name, job.displayname, job.action, job.schedule, job.owner, where.wanted(job), words)
         found = " ".join(texts).casefold()
-        return all(word in found for word in words.casefold().split())
+        return all(word in found for word in search.casefold().split())
 
-    def _job_state(self, facts: JobAttributes, late: set[str], awaited: Collection[str]) -> str:
-        """A job that waits for a machine or a lock is `waiting`, unless it runs elsewhere or its last run failed."""
-        state = self.job_cache.state(facts)
-        if awaited or self._waits_for_lock(facts):
-            return state if state in FAILURES or state in {"running", "disabled"} else "waiting"
-        return "late" if facts.job.name in late else state
+    async def _sorted(
+        self, jobs: Sequence[JobAttributes], sort: str, statuses: Mapping[int, JobStatus], now_us: int
+    ) -> list[JobAttributes]:
+        """Jobs without a value come last in both directions. Jobs with equal values stay sorted by name."""
+        keys: dict[str, Callable[[JobAttributes], Any]] = {
+            "name": lambda one: one.job.name,
+            "status": lambda one: 1 + RANKS[statuses[one.uid].group],
+            "schedule": lambda one: self._schedule(one.job),
+            "machines": lambda one: where.wanted(one.job),
+            "duration": lambda one: usual_us(self._runs(one, now_us)),
+            "last": lambda one: -last_end_us(one),
+            "next": lambda one: self._next_us(one, now_us) if len(jobs) <= JOBS_MAX else one.next_wall_us,
+        }
+        key = keys[sort.removeprefix("-")]
+        values = {one.uid: key(one) async for one in paced(jobs)}
+        known = [one for one in jobs if values[one.uid]]
+        known.sort(key=lambda one: values[one.uid], reverse=sort.startswith("-"))
+        return known + [one for one in jobs if not values[one.uid]]
 
-    def _waits_for_lock(self, facts: JobAttributes) -> bool:
-        return bool(facts.job.lock and self.context.service.wait_reason(facts.uid))
+    def _row(
+        self, attributes: JobAttributes, status: JobStatus, heading: str, stalled: Collection[str], now_us: int
+    ) -> ListedJob:
+        runs, (schedule, zone) = self._runs(attributes, now_us), self._schedule(attributes.job)
+        return ListedJob(
+            job=attributes.job,
+            status=status,
+            heading=heading,
+            schedule=schedule,
+            zone=zone,
+            bars=charts.bars(runs, now_us, stalled),
+            usual_us=usual_us(runs),
+            last_us=next(
+                (run.finished_us for run in runs if run.started_us and run.finished_us), last_end_us(attributes)
+            ),
+            next_us=self._next_us(attributes, now_us),
+        )
 
-    def _group(self, facts: JobAttributes, late: set[str], awaited: Collection[str]) -> str:
-        state = self._job_state(facts, late, awaited)
-        if state == "waiting":
-            return "late"
-        if state in FAILURES:
-            return "failed" if self.job_cache.needs_attention(facts) else "ok"
-        return state if state in ORDER else "ok"
+    def _runs(self, attributes: JobAttributes, now_us: int) -> list[RunSummary]:
+        """Empty if the job was deleted while the page yielded to the event loop."""
+        exists = self.context.service.job_attributes(attributes.job.name) is not None
+        return self.job_cache.begun(attributes, now_us) if exists else []
 
-    def _row(self, facts: JobAttributes, late: set[str], awaited: Collection[str], now_us: int) -> ListedJob:
-        job_cache = self.job_cache
-        runs = job_cache.begun(facts, now_us)
-        state = self._job_state(facts, late, awaited)
-        next_us = next(iter(job_cache.next_ticks(facts, now_us, 1)), 0)
-        words = schedule_words(job_cache.ahead(facts.job, 0).words, facts.job)
-        last_us, waiting = _last_us(facts, state, runs), where.waiting_for(awaited)
-        if not waiting and self._waits_for_lock(facts):
-            waiting = f"waiting for lock {facts.job.lock}"
-        bars, can_wait = charts.bars(runs, now_us), seen_of(facts) is not None
-        return ListedJob(facts, state, words, last_us, waiting, bars, usual_us(runs), next_us, can_wait)
+    def _schedule(self, job: Job) -> tuple[str, str]:
+        return schedule_and_zone(self.job_cache.ahead(job, 0).words, job)
 
-
-def _last_us(facts: JobAttributes, state: str, runs: Sequence[RunSummary]) -> int:
-    """The time to show beside a state. A tick that did not run counts only if the state describes it."""
-    left_out = {"late": {"skipped"}, "skipped": {"waiting"}}.get(state, {"skipped", "waiting"})
-    last = next((run for run in runs if run.status not in left_out), None)
-    return (last.finished_us or last.started_us or last.due_us) if last else last_end_us(facts)
+    def _next_us(self, attributes: JobAttributes, now_us: int) -> int:
+        return next(iter(self.job_cache.next_ticks(attributes, now_us, 1)), 0)

@@ -1,14 +1,13 @@
-"""The Overview page: shows which jobs need attention and why, running jobs, upcoming ticks, and the day chart."""
+"""The Overview page: counts by status, what needs attention and why, running and upcoming jobs, and the timeline."""
 
 from __future__ import annotations
 
-import asyncio
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from typing import ClassVar
 
 from msgspec import Struct, structs
 
-from meshcron.domain.model import DAY_US, MINUTE_US, Execution, Job, Status
+from meshcron.domain.model import DAY_US, Execution, Job, Status
 from meshcron.domain.pauses import FOR_GOOD_US
 from meshcron.domain.results import FAILURES
 from meshcron.errors import InvalidRequest
@@ -17,63 +16,52 @@ from meshcron.service.actions.pauses import pause_schedules, resume_schedules
 from meshcron.service.cluster_views import ALIVE, FAILED
 from meshcron.service.job_cache import JobCache
 from meshcron.service.last_success import LastSuccess, last_success
-from meshcron.service.reads.day import day_of, jobs_of_day
 from meshcron.service.reads.upcoming import Tick, next_ticks
 from meshcron.service.sources import JobAttributes
-from meshcron.service.timeline import PAST_US, RunSummary, hours_around, is_late, run_of, usual_us
-from meshcron.web.page import STATE_HEADER, Page, part
-from meshcron.web.widgets import day as pictures
-from meshcron.web.widgets import links
+from meshcron.service.timeline import RunSummary, run_of, usual_us
+from meshcron.web.job_status import GROUPS, JobStatus, Statuses, count_groups
+from meshcron.web.page import STATE_HEADER, Page, unknown_action
+from meshcron.web.timeline import RANGES, Timeline
+from meshcron.web.widgets import links, where
 from meshcron.web.widgets.markup import Markup
-from meshcron.web.widgets.text import Times, end_of_pause
+from meshcron.web.widgets.text import end_of_pause
 
-NEEDS_MAX = 10
-"""The most failed jobs that are shown in detail. A link leads to the others."""
+FAILING_MAX = 10
+"""How many failing jobs are shown in detail. A link leads to the others."""
 
-OPEN_MAX = 200
-"""The most executions that are read to find running jobs, and to find late jobs."""
+LISTED_MAX = 5
+"""The length of the other lists: jobs that cannot run, that wait, that are running and that are upcoming."""
 
-RUNNING_MAX = 8
-MENDED_MAX = 200
-
-NEXT_MAX = 10
-SAME_JOB_MAX = 3
-"""How many of the next ticks may be of the same job."""
-
-TAGS_SLICE = 1000
-"""Jobs whose tags are compared in one turn of the loop."""
-
-ROWS_MAX = 60
-"""The most rows of the day chart."""
+FAILURES_READ_MAX = 200
+"""How many failed executions of each status are read to find recovered jobs."""
 
 
-class Need(Struct, frozen=True):
+class Failing(Struct, frozen=True):
     """A job that needs attention, with its last failed run."""
 
-    facts: JobAttributes
+    attributes: JobAttributes
     run: RunSummary | None
     last_success: LastSuccess | None
     """On the machine where that run failed."""
 
 
+class Blocked(Struct, frozen=True):
+    """A job that is waiting or cannot run."""
+
+    job: Job
+    status: JobStatus
+    reason: str
+    """Details that the status does not give, such as who holds the lock."""
+
+
 class Running(Struct, frozen=True):
-    """An execution under way."""
+    """A running execution."""
 
     name: str
     execution: Execution
     usual_us: int
-
-
-class Row(Struct, frozen=True):
-    """The day of one job."""
-
-    name: str
-    state: str
-    runs: int
-    failed: int
-    picture: Markup
-    lacks_some: bool
-    """Older runs of the day are gone from the history."""
+    is_offline: bool
+    """Its machine is offline, so nobody knows whether it is still running."""
 
 
 class JobsSummary(Struct, frozen=True, kw_only=True):
@@ -82,32 +70,35 @@ class JobsSummary(Struct, frozen=True, kw_only=True):
     state: str
     """The state of the cluster before this data was collected."""
     job_count: int
-    on_count: int
-    day_count: int
-    needing: Sequence[JobAttributes]
-    needs: Sequence[Need]
-    late: Mapping[str, Execution]
-    mended: Sequence[str]
-    nowhere: Sequence[str]
-    """Enabled jobs whose tags no living agent has."""
+    counts: Mapping[str, int]
+    """The number of jobs in each of GROUPS."""
+    failing: Sequence[Failing]
+    blocked: Mapping[str, Sequence[Blocked]]
+    recovered: Sequence[str]
     running: Sequence[Running]
     running_count: int
-    coming: Sequence[Tick]
-    frequent: bool
-    day: Markup
+    upcoming: Sequence[Tick]
+    hides_frequent: bool
+    timeline: Markup
 
 
 class OverviewPage(Page):
-    """`GET /ui/`."""
+    """`/ui/?range=&rows=all`."""
 
     NEEDS: ClassVar = {"GET": "viewer", "POST": "operator"}
     HERE = "Overview"
 
     async def get(self) -> None:
-        """Everything on one page."""
-        renews_itself = STATE_HEADER in self.request.headers
-        jobs = await self.context.shared.get("overview", self._jobs, anew=not renews_itself)
-        self.made_of = jobs.state
+        """Shows the page. Open pages that refresh within the same second share one summary."""
+        asked, expanded = self.query.text("range") or "", self.query.text("rows") == "all"
+        if asked and asked not in RANGES:
+            raise InvalidRequest("range", "is not a range of the timeline", ", ".join(RANGES))
+        summary = await self.context.shared.get(
+            f"overview {asked} {expanded}",
+            lambda: self._summary(asked, expanded=expanded),
+            anew=STATE_HEADER not in self.request.headers,
+        )
+        self.made_of = summary.state
         service = self.context.service
         members = service.members()
         whole, tags = service.pauses()
@@ -115,139 +106,108 @@ class OverviewPage(Page):
         self.show_page(
             "overview.html",
             "Overview",
+            groups=GROUPS,
             members=members,
-            alive=[member for member in members if member.status == ALIVE],
-            missing=[member for member in members if member.status == FAILED],
-            voters=voters,
-            votes=sum(member.status == ALIVE for member in voters),
-            needed=len(voters) // 2 + 1,
+            online=sum(member.status == ALIVE for member in members),
+            offline=[member for member in members if member.status == FAILED],
+            is_at_quorum=sum(one.status == ALIVE for one in voters) == len(voters) // 2 + 1 < len(voters),
             why_not=service.why_not_ready(),
             paused=[one for one in [whole, *tags] if one and one.covers(self.context.wall_clock_us())],
-            **structs.asdict(jobs),
-        )
-
-    async def _jobs(self) -> JobsSummary:
-        """Collects the summary step by step, so that the loop can schedule in between."""
-        service, job_cache, times = self.context.service, self.job_cache, self.times()
-        state, now_us, needing, jobs = self.made_of, times.now_us, job_cache.needing(), job_cache.jobs()
-        running = self._open(Status.RUNNING)
-        late = {service.job_name(one.uid): one for one in self._open(Status.ARMED) if is_late(one, now_us)}
-        await asyncio.sleep(0)
-        day = await self._day(jobs, late.keys(), times)
-        coming, frequent = await _next(job_cache, now_us)
-        needs = [self._need(facts, now_us) for facts in needing[:NEEDS_MAX]]
-        await asyncio.sleep(0)
-        mended = await self._mended(now_us)
-        return JobsSummary(
-            state=state,
-            job_count=len(jobs),
-            on_count=sum(not facts.job.disabled for facts in jobs),
-            day_count=sum(job_cache.quarters(now_us)),
-            needing=needing,
-            needs=needs,
-            late=late,
-            mended=mended,
-            nowhere=await self._nowhere(jobs),
-            running=[self._running(one, now_us) for one in running[:RUNNING_MAX]],
-            running_count=len(running),
-            coming=coming,
-            frequent=frequent,
-            day=day,
+            where=where,
+            **structs.asdict(summary),
         )
 
     async def post(self) -> None:
         """Pauses all schedules, or ends a pause."""
-        form = self.form()
-        tag, pauses = form.get("tag", ""), form.get("do") == "pause"
-        if not pauses and form.get("do") != "resume":
-            raise InvalidRequest("do", "is not a button of this page")
-        if pauses:
-            end_us = end_of_pause(form.get("until", ""), self.times())
-            await pause_schedules(self.context.service, self.caller, 0 if end_us == FOR_GOOD_US else end_us, tag=tag)
-        else:
-            await resume_schedules(self.context.service, self.caller, tag=tag)
+        form, service = self.form(), self.context.service
+        match form.get("do"):
+            case "pause":
+                end_us = end_of_pause(form.get("until", ""), self.times())
+                await pause_schedules(
+                    service, self.caller, 0 if end_us == FOR_GOOD_US else end_us, tag=form.get("tag", "")
+                )
+            case "resume":
+                await resume_schedules(service, self.caller, tag=form.get("tag", ""))
+            case _:
+                raise unknown_action()
         self.go(links.HOME)
 
-    async def _nowhere(self, jobs: Sequence[JobAttributes]) -> list[str]:
-        can_run, names = self.context.service.runnable(), list[str]()
-        tagged = [facts.job for facts in jobs if facts.job.tags and not facts.job.disabled]
-        for at in range(0, len(tagged), TAGS_SLICE):
-            names += [job.name for job in tagged[at : at + TAGS_SLICE] if not can_run(job)]
-            await asyncio.sleep(0)
-        return names
-
-    def _open(self, status: Status) -> list[Execution]:
-        return self.context.service.history(filters={"status": status}, limit=OPEN_MAX)
-
-    def _need(self, facts: JobAttributes, now_us: int) -> Need:
-        """A job with its last failed run; another run may have begun since."""
-        run = next((run for run in self.job_cache.runs(facts, now_us) if run.status in FAILURES), None)
-        if run is None:
-            return Need(facts, None, None)
-        return Need(facts, run, last_success(self.context.service, facts, run.telling.agent, run.run_id, run.due_us))
-
-    def _running(self, one: Execution, now_us: int) -> Running:
-        name = self.context.service.job_name(one.uid)
-        facts = self.context.service.job_attributes(name)
-        return Running(name, one, usual_us(self.job_cache.runs(facts, now_us)) if facts else 0)
-
-    async def _mended(self, now_us: int) -> list[str]:
-        """The jobs with a failed run within PAST_US whose last run succeeded. A retried attempt is no failed run."""
-        service, job_cache, names = self.context.service, self.job_cache, set[str]()
-        for status in FAILURES:
-            filters = {"status": Status(status), "since_wall_us": now_us - PAST_US}
-            for one in service.history(filters=filters, limit=MENDED_MAX):
-                facts = service.job_attributes(service.job_name(one.uid))
-                if not facts or not facts.error_count or facts.job.name in names:
-                    continue
-                if job_cache.result(facts) == "success":
-                    if run_of(job_cache.whole_run([one]), now_us).status in FAILURES:
-                        names.add(facts.job.name)
-                    await asyncio.sleep(0)
-            await asyncio.sleep(0)
-        return sorted(names)
-
-    async def _day(self, jobs: Sequence[JobAttributes], late: Collection[str], times: Times) -> Markup:
-        """A row for each of the most important jobs, and the names of the others where they are few."""
-        rows = await self._rows(late, times)
-        shown = {row.name for row in rows}
-        idle = [facts for facts in jobs if facts.job.name not in shown] if len(jobs) <= ROWS_MAX else []
-        return part(
-            "overview_day.html",
-            times,
+    async def _summary(self, asked: str, *, expanded: bool) -> JobsSummary:
+        service, job_cache, times = self.context.service, self.job_cache, self.times()
+        state, now_us, jobs = self.made_of, times.now_us, job_cache.jobs()
+        statuses = Statuses(job_cache, now_us)
+        failing = [self._failing(one, now_us) for one in job_cache.needing()[:FAILING_MAX]]
+        running = [one for one in service.open_executions() if one.status is Status.RUNNING]
+        running.sort(key=lambda one: (one.node_id not in statuses.offline, one.started_wall_us))
+        shown = [self._running(one, statuses, now_us) for one in running[:LISTED_MAX]]
+        by_uid = await statuses.of_all(jobs)
+        counts = count_groups(by_uid.values())
+        blocked = {
+            group: [
+                self._blocked(one, by_uid[one.uid], now_us)
+                for one in [one for one in jobs if by_uid[one.uid].group == group][:LISTED_MAX]
+            ]
+            for group in ("unrunnable", "late")
+            if counts[group]
+        }
+        upcoming, hides_frequent = await _upcoming(job_cache, now_us)
+        recovered = await self._recovered(now_us)
+        timeline = Timeline(job_cache, times, by_uid, statuses.stalled_runs)
+        return JobsSummary(
+            state=state,
             job_count=len(jobs),
-            members=self.context.service.members(),
-            rows=rows,
-            idle=idle,
-            more=len(jobs) - len(rows) - len(idle),
-            axis=pictures.axis(times),
-            grid=pictures.grid(times),
+            counts=counts,
+            failing=failing,
+            blocked=blocked,
+            recovered=sorted(recovered),
+            running=shown,
+            running_count=len(running),
+            upcoming=upcoming,
+            hides_frequent=hides_frequent,
+            timeline=await timeline.render(jobs, asked, recovered, expanded=expanded) if jobs else Markup(""),
         )
 
-    async def _rows(self, late: Collection[str], times: Times) -> list[Row]:
-        """The rows of the day chart. Jobs that need attention or run now come first. The jobs that ran most recently
-        follow, sorted by name."""
-        job_cache, now_us = self.job_cache, times.now_us
-        window = hours_around(now_us)
-        first, others = jobs_of_day(job_cache, window)
-        chosen = others[: max(0, ROWS_MAX - len(first))]
-        rows = []
-        async for facts in paced([*first[:ROWS_MAX], *sorted(chosen, key=lambda facts: facts.job.name)]):
-            found = await day_of(job_cache, facts, window, now_us)
-            bad = sum(run.status in FAILURES for run in found.runs)
-            made_of = now_us // MINUTE_US, found  # a minute is less than a pixel
-            picture = job_cache.pictures.get(facts.job.name, made_of) or job_cache.pictures.put(
-                facts.job.name,
-                made_of,
-                pictures.row(found.runs, found.ticks, found.usual_us, times, kept_from_us=found.kept_from_us),
-            )
-            state = "late" if facts.job.name in late else job_cache.state(facts)
-            rows.append(Row(facts.job.name, state, len(found.runs), bad, Markup(picture), found.kept_from_us > 0))
-        return rows
+    def _failing(self, attributes: JobAttributes, now_us: int) -> Failing:
+        """Finds the last failed run. Another run may have started since."""
+        run = next((run for run in self.job_cache.runs(attributes, now_us) if run.status in FAILURES), None)
+        if run is None:
+            return Failing(attributes, None, None)
+        found = last_success(self.context.service, attributes, run.telling.agent, run.run_id, run.due_us)
+        return Failing(attributes, run, found)
+
+    def _blocked(self, attributes: JobAttributes, status: JobStatus, now_us: int) -> Blocked:
+        service = self.context.service
+        reason = service.wait_reason(attributes.uid)
+        if not reason and status.state == "late" and service.job_attributes(attributes.job.name):
+            runs = self.job_cache.runs(attributes, now_us)
+            reason = next((run.telling.last_line for run in runs if run.status == "waiting"), "")
+        return Blocked(attributes.job, status, reason)
+
+    def _running(self, one: Execution, statuses: Statuses, now_us: int) -> Running:
+        name = self.context.service.job_name(one.uid)
+        attributes = self.context.service.job_attributes(name)
+        usual = usual_us(self.job_cache.runs(attributes, now_us)) if attributes else 0
+        return Running(name, one, usual, one.node_id in statuses.offline)
+
+    async def _recovered(self, now_us: int) -> set[str]:
+        """The jobs that failed in the last 24 hours and whose last run succeeded. A retried attempt does not count."""
+        service, job_cache, names = self.context.service, self.job_cache, set[str]()
+        async for status in paced(FAILURES):
+            filters = {"status": Status(status), "since_wall_us": now_us - DAY_US}
+            async for one in paced(service.history(filters=filters, limit=FAILURES_READ_MAX)):
+                found = service.job_attributes(service.job_name(one.uid))
+                if not found or not found.error_count or found.job.name in names:
+                    continue
+                if (
+                    job_cache.result(found) == "success"
+                    and run_of(job_cache.whole_run([one]), now_us).status in FAILURES
+                ):
+                    names.add(found.job.name)
+        return names
 
 
-async def _next(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:
-    """The next ticks, without jobs that run every few minutes. Also returns whether it left out such a job."""
+async def _upcoming(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:
+    """The next run of the jobs that are due first, except those that run every few minutes, and whether any do."""
     frequent = set[str]()
 
     def is_rare(job: Job) -> bool:
@@ -255,6 +215,5 @@ async def _next(job_cache: JobCache, now_us: int) -> tuple[list[Tick], bool]:
             frequent.add(job.name)
         return job.name not in frequent
 
-    until_us = now_us + DAY_US
-    found = await next_ticks(job_cache, now_us, until_us, NEXT_MAX, same_job_max=SAME_JOB_MAX, wanted=is_rare)
+    found = await next_ticks(job_cache, now_us, now_us + DAY_US, LISTED_MAX, same_job_max=1, wanted=is_rare)
     return found, bool(frequent)

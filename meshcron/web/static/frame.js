@@ -28,7 +28,8 @@ export async function renew(anyway = true) {
   } catch { /* said below, once it lasts */ }
   const stale = Date.now() - heard > STALE_MS;
   document.body.classList.toggle('stale', stale);
-  for (const place of $$('[data-live]')) place.textContent = stale ? `silent since ${new Date(heard).toTimeString().slice(0, 8)}, trying again ` : 'live ';
+  const status = stale ? `No response since ${new Date(heard).toTimeString().slice(0, 8)}, retrying` : 'Live';
+  for (const place of $$('[data-live]')) place.textContent = status;
   if (!page) return;
   document.title = page.title;
   $('link[rel=icon]').href = $('link[rel=icon]', page).href;
@@ -42,7 +43,7 @@ export async function renew(anyway = true) {
 }
 if ($('[data-live]')) {
   $('.live').hidden = false;
-  for (const place of $$('[data-live]')) place.textContent = 'live ';
+  for (const place of $$('[data-live]')) place.textContent = 'Live';
   // The agent says when something has changed. Where it cannot, the page asks every two seconds. A page that nobody sees
   // does neither: a browser opens only six connections to an agent.
   let events, timer = 0, whole = false, last = 0;
@@ -96,6 +97,19 @@ document.addEventListener('submit', event => {
 });
 document.addEventListener('click', event => {
   for (const menu of $$('.menu[open]')) if (!menu.contains(event.target)) menu.open = false;
+});
+
+// ---- Jobs: "Select all", and the number of selected jobs.
+document.documentElement.classList.add('script');
+document.addEventListener('change', event => {
+  const form = event.target.closest('form:has(.bulk)');
+  if (!form) return;
+  const all = $('[data-all]', form), boxes = $$('[name=pick]', form);
+  if (event.target === all) for (const box of boxes) box.checked = all.checked;
+  const count = boxes.filter(box => box.checked).length;
+  all.checked = count === boxes.length;
+  all.indeterminate = count > 0 && !all.checked;
+  $('output', form).textContent = count;
 });
 
 // ---- Keys: "/" finds, "j" and "k" move through rows, Escape leaves a field.

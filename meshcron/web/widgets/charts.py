@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Container, Sequence
 
 from meshcron.domain.model import SECOND_US
 from meshcron.domain.results import FAILURES
@@ -14,6 +14,7 @@ from meshcron.web.widgets.states import WORDS, tone
 from meshcron.web.widgets.text import Times, plural, span, took
 
 BARS = 30
+ROW_BARS = 20
 BARS_HEIGHT = 18
 CHART_RUNS = 60
 CHART_HEIGHT = 150
@@ -35,27 +36,30 @@ TIMEOUT_NEAR = 2.5
 HEADROOM = 1.08
 
 CHART_RUNS_MIN = 2
-"""One run alone says nothing of how long a job takes."""
+"""A single run shows no trend."""
 
 LABELS_PERCENT = 50
 """Below this width two dates would touch on a phone."""
 
 
-def bars(runs: Sequence[RunSummary], now_us: int) -> Markup:
-    """A small chart of the last runs for a table row. Heights are relative to the longest run. `runs`: newest first."""
-    shown = runs[:BARS]
+def bars(runs: Sequence[RunSummary], now_us: int, stalled: Container[str] = ()) -> Markup:
+    """A small chart of the last runs for a table row. Heights are relative to the longest run.
+
+    `runs`: newest first. `stalled`: the ids of runs whose machines are offline.
+    """
+    shown = runs[:ROW_BARS]
     top = max([run.took_us(now_us) for run in shown], default=0) or 1
     found = []
     for at, run in enumerate(shown):
-        kind = tone(run.status, mended=run.mended)
+        kind = tone("offline" if run.run_id in stalled else run.status, mended=run.mended)
         height = 2 if kind == "off" else 4 + 13 * run.took_us(now_us) / top
-        found.append((kind, (BARS - 1 - at) * 100 / BARS, BARS_HEIGHT - height, 2.7, height))
+        found.append((kind, (ROW_BARS - 1 - at) * 100 / ROW_BARS, BARS_HEIGHT - height, 3.75, height))
     bad = sum(run.status in FAILURES for run in shown)
     return svg("bars", BARS_HEIGHT, boxes(BARS_HEIGHT, found), f"{plural(len(shown), 'run')}, {bad} failed")
 
 
 def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times: Times) -> Markup:
-    """How long each run took, with the usual time and the timeout. `runs`: newest first."""
+    """A bar for the duration of each run, with the usual duration and the timeout. `runs`: newest first."""
     shown = [run for run in runs[:CHART_RUNS] if run.started_us][::-1]
     if len(shown) < CHART_RUNS_MIN:
         return Markup("")
@@ -82,7 +86,7 @@ def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times:
             label("limit", 100, y(limit_us) - 5, f"timeout {span(limit_us)}"),
         ]
     found += _ends(shown, times)
-    says = f"How long the last {plural(len(shown), 'run')} took, at most {span(top)}"
+    says = f"Durations of the last {plural(len(shown), 'run')}, at most {span(top)}"
     return join(svg("chart", CHART_HEIGHT, behind), svg("chart plot", CHART_HEIGHT + 22, found, says, links=True))
 
 

@@ -7,17 +7,17 @@ from collections.abc import Iterable
 from meshcron.web.widgets.markup import Markup, put, tag
 
 PERCENT_MIN = 0.01
-
-NARROWEST = 0.15
-"""The least width of a run in the picture of a day, in percent: 1.5 pixels."""
+"""A shape without width is not drawn. The style sheet gives short runs an outline, so that they stay visible."""
 
 FINE = 100
 """`boxes` divides each percent into this many units."""
 
 
-def svg(kind: str, height: float | str, marks: object, says: str = "", *, links: bool = False) -> Markup:
-    """A full-width SVG. `says` describes it for screen readers; "" if the text beside it says the same."""
-    described = {"role": "group" if links else "img", "aria_label": says} if says else {"aria_hidden": "true"}
+def svg(kind: str, height: float | str, marks: object, description: str = "", *, links: bool = False) -> Markup:
+    """A full-width SVG. `description` is for screen readers; "" if nearby text says the same."""
+    described = (
+        {"role": "group" if links else "img", "aria_label": description} if description else {"aria_hidden": "true"}
+    )
     return tag("svg", marks, class_=kind or None, width="100%", height=height, **described)
 
 
@@ -34,7 +34,7 @@ def boxes(height: int, marks: Iterable[tuple[str, float, float, float, float]]) 
     """Draws many rectangles in few bytes, with one path for each kind. A mark is (kind, x, y, width, height)."""
     paths: dict[str, list[str]] = {}
     for kind, x, y, width, high in marks:
-        wide = round(max(width, NARROWEST) * FINE)
+        wide = round(max(width, PERCENT_MIN) * FINE)
         paths.setdefault(kind, []).append(f"M{round(x * FINE)} {number(y)}h{wide}v{number(high)}h-{wide}z")
     if not paths:
         return Markup("")
@@ -49,9 +49,9 @@ def line(kind: str, x1: float, y1: float, x2: float, y2: float | str) -> Markup:
     return Markup(f'<line class="{kind}" x1="{number(x1)}%" y1="{number(y1)}" x2="{number(x2)}%" y2="{end}"/>')
 
 
-def label(kind: str, x: float, y: float, said: str) -> Markup:
+def label(kind: str, x: float, y: float, text: str) -> Markup:
     """Text: x in percent."""
-    return Markup(f'<text class="{kind}" x="{number(x)}%" y="{number(y)}">{put(said)}</text>')
+    return Markup(f'<text class="{kind}" x="{number(x)}%" y="{number(y)}">{put(text)}</text>')
 
 
 def number(value: float) -> str:

@@ -15,11 +15,11 @@ NAMED_MAX = 4
 
 
 def wanted(job: Job) -> str:
-    """For a column: `role=web`, `one of role=db`, `all`."""
+    """For a column: `role=web`, `one of role=db`, `all machines`."""
     tags, count = tags_text(job), lowest_count(job.tags)
     if tags:
         return f"{_some(count)} of {tags}" if count else tags
-    return f"any {_some(count)}" if count else "all"
+    return f"any {_some(count)}" if count else "all machines"
 
 
 def found(job: Job, members: Sequence[MemberView]) -> str:
@@ -29,16 +29,20 @@ def found(job: Job, members: Sequence[MemberView]) -> str:
     count = lowest_count(job.tags)
     if not fit:
         return f"on no machine: none that is online has {tags_text(job)}"
-    names = ", ".join(fit) if len(fit) <= NAMED_MAX else f"{len(fit)} machines"
+    names = named(fit)
     if count and count < len(fit):
         return f"on {_some(count)} of {names}"
     return f"on all {alive} machines" if len(fit) == alive > 1 else f"on {names}"
 
 
+def named(machines: Collection[str]) -> str:
+    """`nas, pi`, or `7 machines`."""
+    return ", ".join(sorted(machines)) if len(machines) <= NAMED_MAX else f"{len(machines)} machines"
+
+
 def waiting_for(machines: Collection[str]) -> str:
     """`waiting for nas`, `waiting for 7 machines`; "" for none."""
-    names = ", ".join(sorted(machines)) if len(machines) <= NAMED_MAX else f"{len(machines)} machines"
-    return f"waiting for {names}" if machines else ""
+    return f"waiting for {named(machines)}" if machines else ""
 
 
 def tags_text(job: Job) -> str:

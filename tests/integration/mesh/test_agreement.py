@@ -220,11 +220,14 @@ class Report:
     def overview(self):
         needs = page(self.browser, "/ui/").partition('<ul class="needs">')[2].partition("</ul>")[0].split("<li ")
         named = {re.search(r"job\d+", item)[0]: item for item in needs if '<b class="name">' in item}
-        more = re.search(r"and (\d+) more", "".join(needs))
+        more = re.search(r'status=failed">(\d+) more', "".join(needs))
+        tiles = re.findall(r'status=(\w+)">\s*<b>(\d+)</b>', page(self.browser, "/ui/"))
+        succeeded = sum(run.result == "success" for run in self.last.values())
+        yield "counts", {key: int(n) for key, n in tiles if int(n)}, +Counter(failed=len(self.failing), ok=succeeded)
         yield "failing", len(named) + int(more[1] if more else 0), len(self.failing)
         for job, item in named.items():
             yield f"{job} machines", failed_machines(item), self.last[job].machines(*FAILED)
-            machine, when = re.search(r"Last success on (\w+): (\w+)", item).groups()
+            machine, when = re.search(r"Last success on (\w+):\s+(\w+)", item).groups()
             yield f"{job} example", self.last[job].final[machine], self.last[job].result
             yield f"{job} never", when == "never", not previous_success(self.runs, self.last[job], machine)
         recovered = {job for item in needs if '<p class="soft">' in item for job in re.findall(r"job\d+", item)}

@@ -24,7 +24,9 @@ def miss(cluster, status, reason):
 
 
 def last_cell(admin, query=""):
-    return words('<main id="main">' + re.search(r'<td class="last">.*?</td>', page(admin, f"/ui/jobs{query}"))[0])
+    return words(
+        '<main id="main">' + re.search(r'<td class="state">.*?</td>', page(admin, f"/ui/jobs{query}"), re.DOTALL)[0]
+    )
 
 
 @pytest.mark.parametrize(("status", "reason"), MISSED)
@@ -48,7 +50,7 @@ def test_a_failure_stays_visible(admin, cluster):
     cluster.add_job("backup")
     run(cluster, "backup", "r1", one=Status.FAILED)
     miss(cluster, *MISSED[0])
-    assert last_cell(admin, "?status=failed") == "failed 1 h ago waiting for nas"
+    assert last_cell(admin, "?status=failed") == "failed waiting for nas 1 h ago"
 
 
 @pytest.mark.parametrize("reason", ["paused", "overlap: the last run is still open", "no agent matches its tags"])

@@ -138,7 +138,7 @@ def test_open_pages_share_what_is_the_same(visit: Visit, cluster: FakeCluster) -
         [str(before)],
         [str(before + 1)],
     ]
-    assert ["2 jobs on" in page for page in pages] == [False, False, True]
+    assert [">2 jobs</a>" in page for page in pages] == [False, False, True]
 
 
 def test_who_has_events(visit: Visit) -> None:

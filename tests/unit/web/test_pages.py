@@ -42,10 +42,8 @@ def fail(cluster: FakeCluster, name: str, **more: object) -> str:
 def test_empty_cluster(admin: Browser) -> None:
     """The first minute: the page says what is there, and what to type."""
     said = words(page(admin, "/ui/"))
-    assert said.startswith(
-        "2 agents are up. There is no job yet. Make the first job here , import a crontab , or type this"
-    )
-    assert "There is no job yet." in words(page(admin, "/ui/jobs"))
+    assert "2 of 2 machines online No jobs yet. Create a job , import a crontab , or run this" in said
+    assert "No jobs yet." in words(page(admin, "/ui/jobs"))
 
 
 def test_overview_says_who_needs_somebody_and_why(admin: Browser, cluster: FakeCluster) -> None:
@@ -54,58 +52,41 @@ def test_overview_says_who_needs_somebody_and_why(admin: Browser, cluster: FakeC
     cluster.add_job("fine")
     html = page(admin, "/ui/")
     assert "<title>(1) Overview · meshcron</title>" in html
-    assert "1 job needs you. All else is fine." in words(html)
-    assert "no space left copying Exit code 1. Last success on agent1: never." in words(html)
+    assert "1 job needs attention. 2 jobs" in words(html)
+    assert "no space left copying exit 1 · Last success on agent1: never." in words(html)
     assert f'href="/ui/runs/{run_id}?of=' in html
     assert "Run again" in html
 
 
-def test_missing_agent(admin: Browser, cluster: FakeCluster) -> None:
-    """One of three voters is gone: the jobs are well, and the other two must stay."""
-    cluster.names = {"node-1": "agent1", "node-2": "agent2", "node-3": "agent3"}
-    cluster.add_job("backup")
-    assert "All is well. 3 agents up, agent1 leads, any 1 of the 3 voters may fail." in words(page(admin, "/ui/"))
-    cluster.failed = {"agent3"}
-    assert "All jobs are well. 2 agents up, agent3 is missing , agent1 leads, no other voter may fail." in words(
-        page(admin, "/ui/")
-    )
-
-
-def test_nobody_leads(admin: Browser, cluster: FakeCluster) -> None:
-    """Each page says so above all else: no job runs."""
-    cluster.add_job("backup")
-    assert "all is well" in page(admin, "/ui/jobs")
-    cluster.no_leader()
-    assert "nobody leads</span>" in page(admin, "/ui/jobs")
-    assert "all is well" not in page(admin, "/ui/jobs")
-
-
-def test_failure_that_can_wait(admin: Browser, cluster: FakeCluster) -> None:
+def test_acknowledge_a_failure(admin: Browser, cluster: FakeCluster) -> None:
     """One click, and it is ochre for everybody, with the name of who said so."""
     run_id = fail(cluster, "backup")
-    assert "It can wait" in page(admin, "/ui/")
+    assert ">Acknowledge<" in page(admin, "/ui/")
     answer = admin.send("/ui/jobs/backup", form_on="/ui/", do="wait", run_id=run_id)
     assert (answer.status, answer.headers["Location"]) == (303, "/ui/")
-    assert "All is well." in words(page(admin, "/ui/"))
+    assert "Nothing needs attention." in words(page(admin, "/ui/"))
     assert "Acknowledged by admin@127.0.0.1" in words(page(admin, "/ui/jobs/backup"))
     assert 'class="status warn"' in page(admin, "/ui/jobs")
-    assert "backup" not in words(page(admin, "/ui/jobs?status=failed")).partition("Late")[2]
+    assert "backup" not in words(page(admin, "/ui/jobs?status=failed"))
+    assert "backup" in words(page(admin, "/ui/jobs?status=acknowledged"))
     fail(cluster, "backup")
-    assert "1 job needs you." in words(page(admin, "/ui/"))
+    assert "1 job needs attention." in words(page(admin, "/ui/"))
 
 
 def test_switched_off_job_needs_nobody(admin: Browser, cluster: FakeCluster) -> None:
     """Somebody switched a failing job off: it is red no longer."""
     fail(cluster, "backup")
     admin.send("/ui/jobs/backup", do="disable")
-    assert "All is well." in words(page(admin, "/ui/"))
+    assert "Nothing needs attention." in words(page(admin, "/ui/"))
 
 
 def test_overview_without_a_leader(admin: Browser, cluster: FakeCluster) -> None:
     """No agent leads: the headline says so, with the reason, and buttons that could do nothing are gone."""
     fail(cluster, "a")
     cluster.leader, cluster.not_ready = "", "no majority of the voters: no contact with db1 for 9 s"
-    assert "Nothing new starts. No majority of the voters: no contact with db1 for 9 s." in words(page(admin, "/ui/"))
+    assert "No new runs can start. No majority of the voters: no contact with db1 for 9 s." in words(
+        page(admin, "/ui/")
+    )
     for path in ("/ui/", "/ui/jobs", "/ui/jobs/a", "/ui/agents"):
         assert "<button name=" not in page(admin, path)
 
@@ -149,7 +130,8 @@ def test_many_jobs_have_pages(admin: Browser, cluster: FakeCluster) -> None:
     html = page(admin, "/ui/jobs?from=200")
     assert "201 to 250 of 250." in words(html)
     assert html.count('<td class="name">') == 50
-    assert "and 190 more" in words(page(admin, "/ui/"))
+    assert "Show 60 of 250 jobs" in words(page(admin, "/ui/"))
+    assert "190 more" in words(page(admin, "/ui/?rows=all"))
 
 
 def test_buttons_of_a_job(admin: Browser, cluster: FakeCluster) -> None:
@@ -309,8 +291,8 @@ def test_a_job_that_no_agent_can_run(admin, cluster):
     cluster.add_job("typo", tags={"role": "wbe"})
     cluster.add_job("off", tags={"role": "wbe"}, disabled=True)
     said = words(page(admin, "/ui/"))
-    assert said.startswith("1 job cannot run.")
-    assert "No agent that is up has the tags of typo" in said
+    assert "1 job cannot run." in said
+    assert "typo cannot run: no online machine matches role=wbe" in said
 
 
 def test_a_job_that_calls_a_url(admin, cluster):

@@ -17,7 +17,7 @@ WORST_FIRST = ("failed", "timeout", "lost", "killed", "success")
 
 
 def listed_state(admin):
-    return re.search(r'class="last"><span class="status \w+"><svg.*?</svg>([A-Za-z ]+)<', page(admin, "/ui/jobs"))[1]
+    return re.search(r'class="state"><span class="status \w+"><svg.*?</svg>([A-Za-z ]+)<', page(admin, "/ui/jobs"))[1]
 
 
 @pytest.mark.parametrize(("first", "last"), [*product(WORST_FIRST, ["success", "killed"]), ("success", "failed")])

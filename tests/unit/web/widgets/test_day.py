@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import re
 from zoneinfo import ZoneInfo
 
 import pytest
 
+from meshcron.domain.model import HOUR_US
+from meshcron.service.timeline import Window
 from meshcron.web.widgets import day
 from meshcron.web.widgets.text import Times
 from tests.unit.api.api_fake import NOW_US
@@ -15,3 +18,13 @@ from tests.unit.api.api_fake import NOW_US
 def test_each_hour_has_a_line(zone: str) -> None:
     """The offset of a zone ends in :00, :30 or :45. The grid has 24 lines for the hours, and a line for now."""
     assert day.grid(Times(NOW_US, ZoneInfo(zone))).count("<line") == 24 + 1
+
+
+@pytest.mark.parametrize(
+    ("hours", "labels"),
+    [(1, ["04:35", "04:40"]), (6, ["Tue 1", "00:30"]), (24, ["06:00", "08:00"]), (7 * 24, ["Wed 26", "Thu 27"])],
+)
+def test_labels_are_round_local_times(hours: int, labels: list[str]) -> None:
+    """It is 05:30 in India."""
+    axis = day.axis(Times(NOW_US, ZoneInfo("Asia/Kolkata")), Window(NOW_US - hours * HOUR_US, NOW_US))
+    assert re.findall(r">([^<]+)</text>", axis)[:2] == labels

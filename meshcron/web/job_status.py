@@ -1,0 +1,158 @@
+"""Decides the status of each job. The counts on the Overview and the filters of the Jobs page both use it."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Collection, Mapping, Sequence
+from types import MappingProxyType
+from typing import NamedTuple
+
+from meshcron.domain.model import Execution, Job, Status, has_tags, without_counts
+from meshcron.domain.pauses import of_job
+from meshcron.domain.reasons import Reason, reason_of
+from meshcron.domain.results import FAILURES
+from meshcron.pacing import paced
+from meshcron.service.cluster_views import MemberView
+from meshcron.service.job_cache import JobCache
+from meshcron.service.sources import JobAttributes
+from meshcron.service.timeline import is_late
+from meshcron.web.widgets import where
+from meshcron.web.widgets.states import WORDS
+from meshcron.web.widgets.text import span
+
+GROUPS = MappingProxyType(
+    {
+        "failed": "Failing",
+        "unrunnable": "Cannot run",
+        "late": "Waiting",
+        "running": "Running",
+        "acknowledged": "Acknowledged",
+        "ok": "OK",
+        "killed": "Killed",
+        "skipped": "Skipped",
+        "new": "Not run yet",
+        "paused": "Paused",
+        "disabled": "Disabled",
+    }
+)
+"""The label of each value of `/ui/jobs?status=`, most urgent first."""
+
+RANKS = MappingProxyType({group: rank for rank, group in enumerate(GROUPS)})
+
+MISSED_MAX = 1000
+"""How many missed executions are read for each offline machine."""
+
+OFFLINE_REASONS = frozenset({Reason.AGENT_DOWN, Reason.AGENT_DOWN_SUPERSEDED})
+
+
+class JobStatus(NamedTuple):
+    """What the lists show as the status of a job."""
+
+    group: str
+    """A key of GROUPS."""
+    state: str
+    """A state of widgets/states.py."""
+    note: str = ""
+    """What keeps the job from running, or that a failing job is running again."""
+    is_running: bool = False
+
+    def is_in(self, group: str) -> bool:
+        """A failing job that runs again is in both lists."""
+        return self.group == group or (self.is_running and group == "running")
+
+
+def count_groups(statuses: Collection[JobStatus]) -> Counter[str]:
+    """How many jobs `is_in` finds for each group."""
+    counts = Counter(status.group for status in statuses)
+    counts["running"] = sum(status.is_running for status in statuses)
+    return counts
+
+
+class Statuses:
+    """Finds the status of jobs at one moment."""
+
+    def __init__(self, job_cache: JobCache, now_us: int) -> None:
+        service = job_cache.service
+        self._service, self._job_cache, self._now_us = service, job_cache, now_us
+        self._can_run = service.runnable()
+        self._failing = {one.uid for one in job_cache.needing()}
+        self.offline: Mapping[str, MemberView] = service.offline()
+        """The offline machines, by node id."""
+        self.stalled_runs: set[str] = set()
+        """The runs that are running only on offline machines, so their state is unknown. Set by `of_all`."""
+        self._running: set[int] = set()
+        self._late: dict[int, Execution] = {}
+        self._stalled: defaultdict[int, set[str]] = defaultdict(set)
+        self._awaited: defaultdict[int, set[str]] = defaultdict(set)
+
+    async def of_all(self, jobs: Sequence[JobAttributes]) -> dict[int, JobStatus]:
+        """The status of each job, by its uid."""
+        live_runs = set[str]()
+        async for one in paced(list(self._service.open_executions())):
+            if one.status is Status.RUNNING and one.node_id in self.offline:
+                self._stalled[one.uid].add(one.agent)
+                self.stalled_runs.add(one.run_id)
+            elif one.status is Status.RUNNING:
+                self._running.add(one.uid)
+                live_runs.add(one.run_id)
+            elif is_late(one, self._now_us):
+                self._late.setdefault(one.uid, one)
+        self.stalled_runs -= live_runs
+        async for member in paced(self.offline.values()):
+            for uid in self._missed_by(member):
+                self._awaited[uid].add(member.name)
+        return {one.uid: self._status(one) async for one in paced(jobs)}
+
+    def _status(self, attributes: JobAttributes) -> JobStatus:
+        """The most urgent status that applies to a job."""
+        job, is_running = attributes.job, attributes.uid in self._running
+        result, blocked = self._job_cache.result(attributes) or "new", self._blocked(attributes)
+        note = blocked.note if blocked else ""
+        if attributes.uid in self._failing:
+            return JobStatus("failed", result, "running again" if is_running else note, is_running)
+        if is_running:
+            return JobStatus("running", "running", note, is_running)
+        if blocked:
+            return blocked
+        if job.disabled:
+            return JobStatus("disabled", "disabled")
+        if (pause := of_job(job)) and pause.covers(self._now_us):
+            return JobStatus("paused", "paused")
+        return JobStatus("acknowledged" if result in FAILURES else "ok" if result == "success" else result, result)
+
+    def _blocked(self, attributes: JobAttributes) -> JobStatus | None:
+        """The status of a job that waits or cannot run."""
+        job, uid = attributes.job, attributes.uid
+        if uid in self._stalled:
+            return JobStatus("late", "offline", f"{where.named(self._stalled[uid])} went offline")
+        if job.disabled:
+            return None
+        if uid in self._awaited:
+            return JobStatus("late", "waiting", where.waiting_for(self._awaited[uid]))
+        if job.lock and self._service.wait_reason(uid):
+            return JobStatus("late", "waiting", f"waiting for lock {job.lock}")
+        if late := self._late.get(uid):
+            return JobStatus("late", "late", f"{span(self._now_us - late.scheduled_wall_us)} late on {late.agent}")
+        if not job.tags or self._can_run(job):
+            return None
+        note = where.waiting_for(self._offline_matches(job))
+        return (
+            JobStatus("late", "waiting", note) if note else JobStatus("unrunnable", "unrunnable", WORDS["unrunnable"])
+        )
+
+    def _offline_matches(self, job: Job) -> Collection[str]:
+        wanted = without_counts(job.tags)
+        return [one.name for one in self.offline.values() if has_tags(wanted, one.tags, one.facts)]
+
+    def _missed_by(self, member: MemberView) -> set[int]:
+        """The uids of the jobs that were due on an offline machine. Editing a job outdates its skipped runs."""
+        service, due = self._service, {"agent": member.name, "until_wall_us": self._now_us}
+        since_us = 0 if member.silent_us is None else self._now_us - member.silent_us
+        armed = service.history(filters=due | {"status": Status.ARMED}, limit=MISSED_MAX)
+        skipped = service.history(filters=due | {"status": Status.SKIPPED, "since_wall_us": since_us}, limit=MISSED_MAX)
+        missed = {(one.uid, one.revision) for one in skipped if reason_of(one.reason) in OFFLINE_REASONS}
+        return {one.uid for one in armed} | {
+            uid
+            for uid, revision in missed
+            if any(view.revision == revision for view in service.jobs([service.job_name(uid)]))
+        }

@@ -1,0 +1,155 @@
+"""The timeline on the Overview: selects its range and its jobs, and draws a row for each job."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Mapping, Sequence
+from heapq import nsmallest
+from statistics import median_low
+from types import MappingProxyType
+from typing import NamedTuple
+
+from meshcron.domain.model import DAY_US, HOUR_US
+from meshcron.domain.results import FAILURES
+from meshcron.pacing import paced
+from meshcron.service.job_cache import JobCache
+from meshcron.service.reads.day import day_of, last_end_us
+from meshcron.service.sources import JobAttributes
+from meshcron.service.timeline import Window
+from meshcron.web.job_status import RANKS, JobStatus
+from meshcron.web.page import part
+from meshcron.web.widgets import day
+from meshcron.web.widgets.markup import Markup
+from meshcron.web.widgets.text import Times
+
+
+class Range(NamedTuple):
+    """How far the timeline looks back."""
+
+    label: str
+    past_us: int
+
+
+RANGES = MappingProxyType(
+    {
+        "1h": Range("1 hour", HOUR_US),
+        "6h": Range("6 hours", 6 * HOUR_US),
+        "24h": Range("24 hours", DAY_US),
+        "7d": Range("7 days", 7 * DAY_US),
+    }
+)
+"""The values of `/ui/?range=`, shortest first."""
+
+PAST_TO_FUTURE = 4
+"""The timeline looks this many times as far back as ahead, so the present is always at the same position."""
+
+ROWS = 15
+EXPANDED_ROWS = 60
+
+STEPS = 1440
+"""A row is drawn again when time has moved by this fraction of the range, which is less than a pixel."""
+
+
+class Row(NamedTuple):
+    """The row of one job."""
+
+    name: str
+    status: JobStatus
+    runs: int
+    failed: int
+    picture: Markup
+    is_pruned: bool
+    """Whether some runs of the range are no longer in the history."""
+
+
+class Timeline:
+    """The timeline at one moment. `statuses` has each job's status by its uid; `stalled` has the stalled runs."""
+
+    def __init__(
+        self, job_cache: JobCache, times: Times, statuses: Mapping[int, JobStatus], stalled: Collection[str]
+    ) -> None:
+        self._service, self._job_cache, self._times = job_cache.service, job_cache, times
+        self._statuses, self._stalled = statuses, stalled
+
+    async def render(
+        self, jobs: Sequence[JobAttributes], asked: str, recovered: Collection[str], *, expanded: bool
+    ) -> Markup:
+        """`asked`: a key of RANGES, or "" for the range that fits the data. `recovered` has names of jobs."""
+        now_us = self._times.now_us
+        distances = {one.uid: self._distance_us(one) async for one in paced(jobs)}
+        shown = asked or self._fitting_range(distances.values())
+        past_us = RANGES[shown].past_us
+        window = Window(now_us - past_us, now_us + past_us // PAST_TO_FUTURE)
+
+        def section(one: JobAttributes) -> int:
+            """Jobs that need a look come first, and jobs with nothing in the range come last."""
+            rank = RANKS[self._statuses[one.uid].group]
+            return rank if rank < RANKS["ok"] else len(RANKS) + (distances[one.uid] > past_us)
+
+        def priority(one: JobAttributes) -> tuple[int, bool, bool, int, str]:
+            """A nightly backup tells more than a job that runs every minute, so jobs with fewer runs are preferred."""
+            runs, has_run = one.success_count + one.error_count, last_end_us(one) > window.from_us
+            return section(one), one.job.name not in recovered, not has_run, runs.bit_length(), one.job.name
+
+        ranked = [(priority(one), one) async for one in paced(jobs)]
+        chosen = nsmallest(EXPANDED_ROWS if expanded else ROWS, ranked, key=lambda pair: pair[0])
+        ordered = sorted((one for _, one in chosen), key=lambda one: (section(one), one.job.name))
+        return part(
+            "timeline.html",
+            self._times,
+            rows=[await self._row(one, window) async for one in paced(ordered) if self._exists(one)],
+            job_count=len(jobs),
+            ranges=RANGES,
+            asked=asked,
+            shown=shown,
+            expanded=expanded,
+            limits=(ROWS, EXPANDED_ROWS),
+            has_stalled=bool(self._stalled),
+            axis=day.axis(self._times, window),
+            grid=day.grid(self._times, window),
+        )
+
+    def _exists(self, attributes: JobAttributes) -> bool:
+        """A job may be deleted while the timeline yields to the event loop."""
+        return self._service.job_attributes(attributes.job.name) is not None
+
+    def _distance_us(self, attributes: JobAttributes) -> float:
+        """The shortest range that shows a past, current or upcoming run of a job."""
+        now_us, next_us, ended_us = self._times.now_us, attributes.next_wall_us, last_end_us(attributes)
+        if self._statuses[attributes.uid].is_running:
+            return 0
+        ahead_us = (next_us - now_us) * PAST_TO_FUTURE if next_us else float("inf")
+        return min(now_us - ended_us, ahead_us)
+
+    def _fitting_range(self, distances: Collection[float]) -> str:
+        """The shortest range that shows at least half of the week's jobs. Below 24 hours it must hold all history."""
+        now_us, week_us = self._times.now_us, RANGES["7d"].past_us
+        needed_us = median_low([one for one in distances if one <= week_us] or [0])
+
+        def fits(past_us: int) -> bool:
+            older = {"until_wall_us": now_us - past_us}
+            return needed_us <= past_us and (past_us >= DAY_US or not self._service.history(filters=older, limit=1))
+
+        return next(key for key, one in RANGES.items() if fits(one.past_us))
+
+    async def _row(self, attributes: JobAttributes, window: Window) -> Row:
+        name, times, cache = attributes.job.name, self._times, self._job_cache.pictures
+        found = await day_of(self._job_cache, attributes, window, times.now_us)
+        own = {run.run_id for run in found.runs if run.run_id in self._stalled}
+        length_us = window.to_us - window.from_us
+        version = length_us, times.now_us * STEPS // length_us, found, own
+        picture = cache.get(name, version) or cache.put(
+            name,
+            version,
+            day.row(
+                found.runs,
+                found.ticks,
+                found.usual_us,
+                times,
+                kept_from_us=found.kept_from_us,
+                window=window,
+                stalled=own,
+            ),
+        )
+        failed = sum(run.status in FAILURES for run in found.runs)
+        status = self._statuses[attributes.uid]
+        return Row(name, status, len(found.runs), failed, Markup(picture), found.kept_from_us > 0)

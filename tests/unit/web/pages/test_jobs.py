@@ -1,0 +1,95 @@
+"""Sorting, grouping and the bulk actions of the Jobs page."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.model import HOUR_US, MINUTE_US, SECOND_US
+from meshcron.domain.pauses import FOR_GOOD_US
+from meshcron.service.job_metadata import SOURCE
+from meshcron.web.pages import jobs
+from tests.unit.api.api_fake import NOW_US
+from tests.unit.web.pages.test_overview import listed, text
+from tests.unit.web.test_pages import page, words
+
+
+@pytest.fixture
+def three_jobs(cluster):
+    """`a` takes long and ran first. `c` has never run, has no tags and no source, and is disabled."""
+    cluster.add_job("a", tags={"role": "web"}, metadata={SOURCE: "git"}, timezone="Europe/Berlin")
+    cluster.add_job("b", tags={"role": "db:1"}, metadata={SOURCE: "git"})
+    cluster.add_job("c", disabled=True, timezone="Asia/Tokyo")
+    cluster.views["b"] = replace(cluster.views["b"], next_wall_us=NOW_US + MINUTE_US)
+    cluster.words = "At 02:30"
+    for name, started_us, took_us in (("a", NOW_US - HOUR_US, 90 * SECOND_US), ("b", NOW_US - MINUTE_US, 20_000)):
+        cluster.add_execution(name, started_wall_us=started_us, finished_wall_us=started_us + took_us)
+        cluster.note_end(name, "success", started_us + took_us)
+
+
+@pytest.mark.usefixtures("three_jobs")
+@pytest.mark.parametrize(
+    ("column", "ascending", "descending"),
+    [
+        ("name", "abc", "cba"),
+        ("status", "bac", "cab"),
+        ("schedule", "cab", "bac"),
+        ("machines", "cba", "abc"),
+        ("duration", "bac", "abc"),
+        ("last", "bac", "abc"),
+        ("next", "bac", "abc"),
+    ],
+)
+def test_sort_by_column(admin, column, ascending, descending):
+    """A job without a value comes last in both directions."""
+    assert "".join(listed(admin, f"/ui/jobs?sort={column}")) == ascending
+    assert "".join(listed(admin, f"/ui/jobs?sort=-{column}")) == descending
+    assert f'href="/ui/jobs?sort=-{column}"' in page(admin, f"/ui/jobs?sort={column}")
+
+
+@pytest.mark.usefixtures("three_jobs")
+def test_slow_sorts_are_not_offered_for_many_jobs(admin, monkeypatch):
+    monkeypatch.setattr(jobs, "JOBS_MAX", 2)
+    assert "sort=duration" not in page(admin, "/ui/jobs")
+    assert listed(admin, "/ui/jobs?sort=-duration") == listed(admin, "/ui/jobs")
+    assert "sort=duration" in page(admin, "/ui/jobs?status=ok")
+
+
+@pytest.mark.usefixtures("three_jobs")
+@pytest.mark.parametrize(
+    ("group", "rows"),
+    [
+        ("tag", ["role=db 1", "b", "role=web 1", "a", "No tags 1", "c"]),
+        ("source", ["git 2", "a", "b", "No source 1", "c"]),
+    ],
+)
+def test_group(admin, group, rows):
+    html = page(admin, f"/ui/jobs?group={group}&sort=name")
+    assert [text(one) for one in re.findall(r'<th colspan.*?</th>|<td class="name">.*?</a>', html)] == rows
+
+
+@pytest.mark.usefixtures("three_jobs")
+def test_rows_show_the_zone_the_duration_and_that_a_job_cannot_run(admin):
+    html = page(admin, "/ui/jobs")
+    assert html.count('<tr class="unrunnable">') == 1
+    assert "no matching machine last ran 1 min ago At 02:30 UTC one of role=db 20 ms" in words(html)
+    assert "At 02:30 Europe/Berlin role=web 1 min 30 s" in words(html)
+
+
+@pytest.mark.usefixtures("three_jobs")
+def test_pause_and_resume_the_selected_jobs(admin, cluster):
+    key = re.search(r'name="form_key" value="(\w+)"', page(admin, "/ui/jobs"))[1]
+
+    def send(**fields):
+        return admin.post("/ui/jobs", [("pick", "a"), ("pick", "c")], form_key=key, **fields)
+
+    assert "Pause 2 jobs?" in send(do="ask-pause").body.decode()
+    assert [send(do="pause", until="2000-01-01T00:00").status, send(do="explode").status] == [400, 400]
+    assert not cluster.commands
+    assert send(do="pause", until="").status == 303
+    assert [view.job.paused_until for view in cluster.views.values()] == [FOR_GOOD_US, 0, FOR_GOOD_US]
+    assert listed(admin, "/ui/jobs?status=paused") == ["a"]
+    send(do="resume")
+    assert not any(view.job.paused_until for view in cluster.views.values())

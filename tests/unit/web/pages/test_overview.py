@@ -1,0 +1,156 @@
+"""The Overview, its timeline, and the status in the header of the other pages."""
+
+from __future__ import annotations
+
+import re
+from html import unescape
+
+import pytest
+from msgspec.structs import replace
+
+from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US, SECOND_US, Status
+from tests.unit.api.api_fake import NOW_US
+from tests.unit.web.test_pages import fail, page, words
+
+
+def text(html):
+    return " ".join(re.sub(r"<[^>]*>", " ", html).split())
+
+
+def tiles(admin):
+    """The link of each count, by its text."""
+    counts = page(admin, "/ui/").partition('class="tiles"')[2].partition("</nav>")[0]
+    return {text(inner): unescape(url) for url, inner in re.findall(r'href="(.*?)">(.*?)</a>', counts, re.DOTALL)}
+
+
+def listed(admin, url):
+    return re.findall(r'<td class="name"><a href="/ui/jobs/([^"]*)"', page(admin, url))
+
+
+def header(admin):
+    return text(re.search(r'<div class="alerts">(.*?)</div>', page(admin, "/ui/jobs"), re.DOTALL)[1])
+
+
+def timeline(admin, query=""):
+    return page(admin, f"/ui/{query}").partition('id="timeline"')[2].partition("</section>")[0]
+
+
+def ran(cluster, name, *ages_us, status=Status.SUCCESS):
+    """Adds a job without upcoming runs that ran for a second at each of these times ago, oldest first."""
+    cluster.add_job(name)
+    cluster.views[name] = replace(cluster.views[name], next_wall_us=None)
+    for age_us in ages_us:
+        at_us = NOW_US - age_us
+        times = {"scheduled_wall_us": at_us, "started_wall_us": at_us, "finished_wall_us": at_us + SECOND_US}
+        cluster.add_execution(name, status, **times)
+        cluster.note_end(name, str(status), at_us + SECOND_US)
+
+
+def test_each_count_links_to_exactly_its_jobs(admin, cluster):
+    """A killed run is no success, and a failing job that runs again is both failing and running."""
+    ran(cluster, "good", HOUR_US)
+    ran(cluster, "killed", HOUR_US, status=Status.KILLED)
+    fail(cluster, "acknowledged")
+    admin.send("/ui/jobs/acknowledged", form_on="/ui/", do="wait")
+    fail(cluster, "again")
+    cluster.add_execution("again", Status.RUNNING)
+    cluster.add_job("typo", tags={"role": "wbe"})
+    cluster.waits[cluster.add_job("locked", lock="db").uid] = {"r0": "lock db is held by again on agent1"}
+    cluster.add_job("new")
+    links = tiles(admin)
+    assert admin.get(links.pop("2 of 2 machines online")).status == 200
+    assert {label: listed(admin, url) for label, url in links.items()} == {
+        "1 failing": ["again"],
+        "1 cannot run": ["typo"],
+        "1 running": ["again"],
+        "1 waiting": ["locked"],
+        "1 OK": ["good"],
+        "1 acknowledged": ["acknowledged"],
+    }
+    assert "7 jobs , including 1 killed , 1 not run yet ." in words(page(admin, "/ui/"))
+    assert "locked is waiting: lock db is held by again on agent1" in words(page(admin, "/ui/"))
+
+
+def test_an_offline_machine_is_on_every_page(admin, cluster):
+    cluster.names["node-3"] = "agent3"
+    cluster.add_job("backup")
+    assert header(admin) == "3 machines online"
+    assert "Nothing needs attention. 1 job , including 1 not run yet . Running" in words(page(admin, "/ui/"))
+    cluster.failed = {"agent3"}
+    assert header(admin) == "1 machine offline"
+    shown = words(page(admin, "/ui/"))
+    assert "2 of 3 machines online 1 machine is offline. 1 job" in shown
+    assert "The cluster stops if it loses another voting machine. agent3 is offline" in shown
+
+
+def test_the_header_lists_every_problem(admin, cluster):
+    fail(cluster, "backup")
+    admin.send("/ui/", do="pause", until="")
+    cluster.failed = {"agent2"}
+    cluster.no_leader()
+    assert header(admin) == "No leader 1 failing 1 machine offline Schedules paused"
+
+
+def test_a_run_on_an_offline_machine_does_not_look_running(admin, cluster):
+    cluster.add_job("backup")
+    times = dict.fromkeys(("scheduled_wall_us", "started_wall_us"), NOW_US - MINUTE_US)
+    cluster.add_execution("backup", Status.RUNNING, node_id="node-2", agent="agent2", **times)
+    assert {"1 running", "0 waiting"} <= tiles(admin).keys()
+    assert '<rect class="run"' in timeline(admin)
+    cluster.failed = {"agent2"}
+    assert {"0 running", "1 waiting"} <= tiles(admin).keys()
+    assert "State unknown: the machine is offline." in page(admin, "/ui/")
+    assert "agent2 went offline" in page(admin, "/ui/jobs")
+    for path in ("/ui/", "/ui/jobs"):
+        main = page(admin, path).partition("<main")[2].partition("</main>")[0]
+        assert not re.findall(r'<(?:svg|rect|path) class="(?:mark )?run"', main), path
+
+
+def test_a_job_whose_only_machine_is_offline_waits_for_it(admin, cluster):
+    cluster.add_job("backup", tags={"role": "web"})
+    cluster.failed = {"agent1", "agent2"}
+    assert "backup is waiting for agent1, agent2" in words(page(admin, "/ui/"))
+    assert listed(admin, "/ui/jobs?status=unrunnable") == []
+
+
+def test_a_late_run_says_why(admin, cluster):
+    cluster.add_job("backup")
+    row = cluster.add_execution("backup", Status.ARMED, scheduled_wall_us=NOW_US - MINUTE_US, started_wall_us=0)
+    assert "backup is 1 min late on agent1" in words(page(admin, "/ui/"))
+    cluster.waiting[row.id] = "all 8 slots of agent1 are in use"
+    cluster.add_job("backup", owner="changed, so that its runs are read again")
+    assert "backup is waiting: all 8 slots of agent1 are in use" in words(page(admin, "/ui/"))
+
+
+@pytest.mark.parametrize(
+    ("ages_us", "shown"),
+    [
+        ((), "1 hour"),
+        ((10 * MINUTE_US, MINUTE_US), "1 hour"),
+        ((3 * HOUR_US, MINUTE_US), "6 hours"),
+        ((30 * DAY_US, MINUTE_US), "24 hours"),
+        ((10 * DAY_US, 3 * DAY_US), "7 days"),
+    ],
+)
+def test_the_default_range_fits_the_data(admin, cluster, ages_us, shown):
+    ran(cluster, "backup", *ages_us)
+    assert re.findall(r'aria-current="true">(.*?)<', timeline(admin)) == [shown]
+
+
+def test_each_range_shows_its_runs(admin, cluster):
+    ran(cluster, "backup", 8 * DAY_US, 6 * DAY_US, 23 * HOUR_US, 5 * HOUR_US, 50 * MINUTE_US)
+    shown = [re.search(r"(\d+) runs?,", timeline(admin, f"?range={key}"))[1] for key in ("1h", "6h", "24h", "7d")]
+    assert shown == ["1", "2", "3", "4"]
+    response = admin.get("/ui/?range=1y")
+    assert (response.status, "1h, 6h, 24h, 7d" in response.body.decode()) == (400, True)
+
+
+def test_the_timeline_has_15_rows_until_it_is_expanded(admin, cluster):
+    """The failing job comes first, and the job without a run in the range comes last."""
+    ran(cluster, "an-old-job", 9 * DAY_US)
+    for number in range(20):
+        ran(cluster, f"job-{number:02}", HOUR_US)
+    ran(cluster, "zfs", HOUR_US, status=Status.FAILED)
+    jobs = [f"job-{number:02}" for number in range(20)]
+    assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin)) == ["zfs", *jobs[:14]]
+    assert re.findall(r'href="/ui/jobs/([\w-]+)', timeline(admin, "?rows=all")) == ["zfs", *jobs, "an-old-job"]
