@@ -10,7 +10,7 @@ from msgspec import Meta, Struct
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import Listing, Section, operation
 from meshcron.api.base.parameters import Parameter
-from meshcron.api.jobs.job_sets import compact
+from meshcron.api.schema.job_files import compact
 from meshcron.api.schema.json_types import about
 from meshcron.api.schema.query import INDEX_MAX, Query
 from meshcron.domain.audit import VIA, Record

@@ -15,11 +15,9 @@ from meshcron.api.base.job_writes import (
     etag,
     if_revision,
     job_response,
-    managed_by_apply,
     not_modified,
     precondition,
     put,
-    warnings,
     write_response,
 )
 from meshcron.api.base.operation import Listing, Section, operation
@@ -28,6 +26,7 @@ from meshcron.api.runs import runs
 from meshcron.api.schema import fields, forms
 from meshcron.api.schema.bodies import JsonObject
 from meshcron.api.schema.job_schema import JobInput, JobJson, RecentRunJson
+from meshcron.api.schema.job_warnings import managed_by_apply, warnings
 from meshcron.api.schema.json_types import about
 from meshcron.pacing import batches
 from meshcron.service.actions.jobs import NO_JOB, acknowledge, delete_job

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
 from collections.abc import Sequence
 from typing import Annotated, TypedDict
 
@@ -12,7 +11,7 @@ from tornado.httputil import HTTPFile, HTTPInputError, parse_multipart_form_data
 
 from meshcron.api.base.handler import Handler
 from meshcron.api.base.operation import JSON, Section, operation
-from meshcron.api.jobs.job_sets import JobSet, Wanted
+from meshcron.api.jobs.job_set import JobSet, restore_jobs
 from meshcron.api.schema.bodies import JsonObject, parse_object, printable
 from meshcron.api.schema.job_schema import JobInput
 from meshcron.api.schema.json_types import about
@@ -20,13 +19,11 @@ from meshcron.api.schema.views import encode
 from meshcron.errors import InvalidRequest, TooLarge
 from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.pacing import paced
-from meshcron.service.actions.jobs import save_job
 from meshcron.text import dkron
 
 JOBS_MAX = 1000
 """The most jobs in one file. The largest allowed body holds about 800 as `GET /v1/jobs` shows them."""
 
-CONCURRENT_WRITES = 25
 
 HOW = "save the response of GET /v1/jobs, and send it with curl -F file=@backup.json"
 EXPORTS = "for files from meshcron export, use meshcron apply"
@@ -49,9 +46,7 @@ class RestoreHandler(Handler):
     async def post(self) -> Restored:
         """Responds as Dkron does: with a JSON string that holds a JSON array."""
         jobs = await self._checked(_items(_file(self.request.body)))
-        for group in jobs.changed():
-            for at in range(0, len(group), CONCURRENT_WRITES):
-                await asyncio.gather(*map(self._store, group[at : at + CONCURRENT_WRITES]))
+        await restore_jobs(self.context.service, self.caller, jobs)
         return encode([f"success create {one.name}" for one in jobs.changes]).decode()
 
     async def _checked(self, items: Sequence[msgspec.Raw]) -> JobSet:
@@ -65,10 +60,6 @@ class RestoreHandler(Handler):
         for error in jobs.errors:
             raise _invalid(error["index"], error["name"], error["field"], error["message"], error["hint"])
         return jobs
-
-    async def _store(self, wanted: Wanted) -> None:
-        stored = self.context.service.find_job(wanted.job.name)
-        await save_job(self.context.service, self.caller, wanted.job, stored.job if stored else None, from_file=True)
 
 
 def _file(body: bytes) -> bytes:

@@ -7,7 +7,7 @@ from typing import ClassVar
 
 from msgspec.structs import replace
 
-from meshcron.api.jobs.crontab_import import ImportPlan, Planned
+from meshcron.api.jobs.import_plan import ImportPlan, Planned
 from meshcron.api.schema import fields
 from meshcron.errors import InvalidRequest, MeshcronError
 from meshcron.text.cron_environment import UNLIKE_CRON
@@ -45,7 +45,8 @@ class ImportPage(Page):
         try:
             if texts["crontab"].count("\n") > LINES_MAX:
                 raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "meshcron import crontab FILE")
-            plan = ImportPlan(self.context, {**texts, "crontab": texts["crontab"] + "\n"})  # pasting drops the last LF
+            body: dict[str, object] = {**texts, "crontab": texts["crontab"] + "\n"}  # pasting drops the last LF
+            plan = ImportPlan(self.job_cache, body, self.context.settings.agent, self.context.wall_clock_us())
             lines = await plan.lines()
             wrong = self._rename(lines, form) if was_shown else {}
             if add and was_shown and not wrong:

@@ -10,7 +10,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.api.jobs.job_sets import DERIVED
+from meshcron.api.schema.job_files import DERIVED
 from meshcron.api.schema.views import definition
 from meshcron.domain.model import Job
 from tests.integration.agent.real_agent import RealAgent, environment, meshcron, wait_for

@@ -14,8 +14,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.api.base.job_writes import no_agent
 from meshcron.api.routes import error_response
+from meshcron.api.schema.job_warnings import no_agent
 from meshcron.cli.jobs import add
 from meshcron.cli.jobs.job_options import command_line
 from meshcron.domain.model import Job

@@ -1,0 +1,283 @@
+"""Converts crontab lines into jobs that run as they do under cron, and reports the remaining differences."""
+
+from __future__ import annotations
+
+import re
+import shlex
+from collections.abc import Iterable
+from datetime import UTC, datetime
+from typing import NamedTuple, cast
+
+from meshcron.api.jobs.crontab_environment import CronEnvironment, outdated, with_umask_in_command
+from meshcron.api.schema import fields, forms
+from meshcron.api.schema.bodies import JsonObject
+from meshcron.domain.commands import PutJob
+from meshcron.domain.model import SECOND_US, Job
+from meshcron.errors import Conflict, InvalidRequest
+from meshcron.pacing import paced
+from meshcron.service.actions.jobs import NO_JOB, save_job
+from meshcron.service.caller import Caller
+from meshcron.service.job_cache import JobCache
+from meshcron.service.job_metadata import with_source
+from meshcron.service.service import Service
+from meshcron.text import crontab
+from meshcron.text.crontab import Line
+from meshcron.text.crontab_schedules import Dialect, clock_change_differs
+
+SOURCE = "crontab"
+"""The source label of imported jobs."""
+
+HOST = "meshcron.host"
+"""The tag that binds a job to one machine."""
+
+LINES_MAX = 5000
+
+NAME_BYTES = 40
+"""The most bytes that the program's name and the machine's name each contribute to a job name."""
+
+SYSTEM_SCRIPTS = re.compile(r"\brun-parts\s+(?:-\S+\s+)*/etc/cron\.|/usr/sbin/anacron\b|\be2scrub")
+"""System maintenance jobs in the crontabs that Debian ships."""
+
+CRON_SETTINGS = frozenset({"MAILTO", "CRON_TZ", "LOGNAME", "MAILFROM", "CONTENT_TYPE", "RANDOM_DELAY"})
+"""Crontab settings for cron itself. They do not identify a job, because older versions left them out of its `env`."""
+
+UMASK_IN_COMMAND = "the command sets the umask itself, because a machine has an older version or is offline"
+
+_UNUSABLE = re.compile(r"[^\w-]+")
+
+_BEFORE_PROGRAM = re.compile(
+    r"(?:\w+=\S*|cd\s+\S+\s*(?:&&|;)|(?:test|\[)\s.*?(?:&&|\|\|)|-\S+|\(|\{)\s*"
+    r"|(?:(?:/usr)?/bin/)?(?:sudo(?:\s+-u\s*\S+)?|nice(?:\s+-n?\s*\d+)?|ionice(?:\s+-\S+)*|flock(?:\s+-\S+)*\s+\S+"
+    r"|timeout\s+\S+|exec|time|env|bash|sh|python3?|perl|php)\s+"
+)
+"""A prefix of a command, such as `sudo` or `cd DIR &&`. The job is named after the word that follows."""
+
+
+class CrontabOrigin(NamedTuple):
+    """The machine and user that a crontab comes from."""
+
+    agent: str
+    user: str
+    """The user whose crontab it is; "" = a system crontab, whose lines name the user."""
+    timezone: str
+    dialect: Dialect
+    own_user: str
+    """The user that the agent runs as; "" = the cluster has no such machine."""
+    run_as: tuple[str, ...]
+    """Other users that jobs may run as there."""
+
+    @property
+    def debian(self) -> bool:
+        """Whether Debian's cron reads the crontab. Other crons skip a wrong line, not the whole file."""
+        return self.dialect == "debian"
+
+
+class Planned(NamedTuple):
+    """The import plan for one line."""
+
+    number: int
+    kind: str
+    """job, same (already imported), setting, off (commented out), left (stays with cron) or error."""
+    body: JsonObject
+    remarks: tuple[str, ...]
+    job: Job | None = None
+    """The job to store."""
+    words: str = ""
+
+
+class ImportPlan:
+    """Plans the import of one crontab, for both the API and the web page."""
+
+    def __init__(self, job_cache: JobCache, body: JsonObject, own_agent: str, now_us: int) -> None:
+        """`body`: as `POST /v1/import` takes it. `own_agent` is the default machine. Raises InvalidRequest."""
+        text = body.get("crontab")
+        if not isinstance(text, str):
+            raise InvalidRequest("crontab", "is missing", "the text of the crontab")
+        if text.count("\n") > LINES_MAX:
+            raise InvalidRequest("crontab", f"has more than {LINES_MAX} lines", "split the crontab")
+        crontab.refuse_anacrontab(text)
+        self._job_cache = job_cache
+        self._service = service = job_cache.service
+        self._year = datetime.fromtimestamp(now_us // SECOND_US, UTC).year
+        self._text = text.encode(errors="replace").decode()
+        self._origin = _origin(service, body, own_agent)
+        self._environment = CronEnvironment(body.get("environment"), self._origin.dialect, service.receivers())
+        self._ignored = fields.line()(body.get("ignored") or "", "ignored")
+        self._take_over = fields.flag(body.get("take_over") or False, "take_over")
+        taken = body.get("taken") or []
+        if not isinstance(taken, list):
+            raise InvalidRequest("taken", "must be an array", '["backup-db1"]')
+        self._taken = {fields.name(name, "taken") for name in taken}
+        self._stored: dict[tuple[str, str], list[Job]] = {}
+        for job in (facts.job for facts in service.all_job_attributes()):
+            if (job.tags or {}).get(HOST) == self._origin.agent:
+                self._stored.setdefault((job.schedule, job.command), []).append(job)
+
+    async def lines(self) -> list[Planned]:
+        """The plan for each line."""
+        user, dialect = self._origin.user, self._origin.dialect
+        lines = crontab.read(self._text, system=not user, dialect=dialect, root=user in {"", "root"})
+        misread = {} if self._origin.debian else crontab.misread(self._text, lines, system=not user)
+        ignored = self._ignored or (self._origin.debian and crontab.ignored_because(self._text, lines))
+        of_file = []
+        if ignored:
+            of_file.append(f"does not run today, but will in meshcron: cron ignores this file, because {ignored}")
+        elif "\r\n" in self._text:
+            of_file.append("cron treats a Windows line ending as part of the command; meshcron removes it")
+        found: list[Planned] = []
+        async for line in paced(lines):
+            try:
+                found.append(self._line(line, of_file, misread.get(line.number)))
+            except InvalidRequest as error:  # such as a job for 31 February, which cron accepts but never runs
+                found.append(Planned(line.number, "error", {}, (f"meshcron cannot import this job: {error}",)))
+        return found
+
+    async def store(self, lines: Iterable[Planned], caller: Caller) -> list[Planned]:
+        """Store the new jobs, disabled. Returns the plan as it was carried out."""
+        return [await self._store(each, each.job, caller) if each.job else each for each in lines]
+
+    async def _store(self, planned: Planned, job: Job, caller: Caller) -> Planned:
+        try:
+            await save_job(self._service, caller, job, if_revision=NO_JOB)
+        except Conflict as error:
+            if error.field != "protocol" or not job.umask:
+                raise
+            job = with_umask_in_command(job)
+            body = planned.body | {"umask": "", "command": job.command}
+            changed = planned._replace(job=job, body=body, remarks=(*planned.remarks, UMASK_IN_COMMAND))
+            return await self._store(changed, job, caller)
+        return planned
+
+    def _line(self, line: Line, of_file: list[str], misread: Line | None) -> Planned:
+        origin, service = self._origin, self._service
+        if line.kind not in {"job", "taken"}:
+            why = "commented out: remove the # to import it" if line.kind == "off" else line.why
+            return Planned(line.number, "left" if line.kind == "idle" else line.kind, {}, (why,) if why else ())
+        if not origin.user and SYSTEM_SCRIPTS.search(line.command):
+            return Planned(line.number, "left", {}, ("a system maintenance job: leave it to cron",))
+        body, remarks = _job(line, origin)
+        if origin.user and re.match(r"(root|www-data|nobody)\s", line.command):
+            remarks.append("the command begins with a user: for a system crontab, use --system or leave the user empty")
+        same = self._same(body)
+        if not same and misread and (same := self._same(_job(misread, origin)[0])):
+            why = f"{same.name} was imported by Debian's rules and differs from this line. Delete it and import again"
+            if self._take_over and line.kind == "job":
+                self._taken.add(same.name)
+                return Planned(line.number, "left", {}, (f"stays with cron: {why}",))
+            remarks.append(why)
+        body |= self._environment.settings(line, body)
+        changes = tuple(outdated(same, body)) if same else ()
+        if line.kind == "taken":
+            self._taken |= {same.name} if same else set()
+            off = f", but the job is disabled. Try: meshcron enable {same.name}" if same and same.disabled else ""
+            if same and misread and (same.schedule, same.command) != (body["schedule"], body["command"]):
+                off = f", but {same.name} was imported by Debian's rules and differs. Use --give-back, and import again"
+            mail = self._environment.mail_remarks(line, origin.user or line.user, same) if same else ()
+            return Planned(line.number, "off", {}, (f"meshcron has taken it over{off}", *changes, *mail))
+        obstacle = _obstacle(origin.user or line.user, origin)
+        if obstacle and self._take_over:
+            return Planned(line.number, "left", {}, (f"stays with cron: {obstacle}",))
+        body["name"] = same.name if same else self._free_name(line.command)
+        job = with_source(forms.job_form(body), SOURCE)
+        service.check_job(PutJob(job=job))
+        self._taken.add(job.name)
+        if same and (same.timezone or "UTC") != (job.timezone or "UTC"):
+            remarks.append(f"the stored job has the time zone {same.timezone or 'UTC'}, not {job.timezone or 'UTC'}")
+        remarks += [*changes, *self._environment.remarks(line, origin.user or line.user, same or job)]
+        clock_change = clock_change_differs(job.schedule, job.timezone, self._year, origin.dialect)
+        all_remarks = filter(None, (*of_file, obstacle, *line.remarks, *remarks, clock_change))
+        words = self._job_cache.ahead(job, 0).words
+        return Planned(line.number, "same" if same else "job", body, tuple(all_remarks), None if same else job, words)
+
+    def _same(self, body: JsonObject) -> Job | None:
+        """The stored job that was imported from this line, under any name. Its other settings may have changed."""
+        wanted = forms.job_form(body | {"name": SOURCE})
+        commands = (wanted.command, with_umask_in_command(wanted).command)
+        for job in (job for command in commands for job in self._stored.get((wanted.schedule, command), ())):
+            alike = (job.run_as_user, job.payload) == (wanted.run_as_user, wanted.payload)
+            if alike and job.name not in self._taken and (wanted.env or {}).items() <= (job.env or {}).items():
+                return job
+        return None
+
+    def _free_name(self, command: str) -> str:
+        """A name made of the program and the machine."""
+        text = command
+        while skipped := _BEFORE_PROGRAM.match(text):
+            text = text[skipped.end() :]
+        program = re.split(r"[\s;|&<>]", text or command)[0].rpartition("/")[2].partition(".")[0]
+        parts = (_UNUSABLE.sub("-", part).strip("-") or "job" for part in (program, self._origin.agent))
+        name = plain = "-".join(part.encode()[:NAME_BYTES].decode(errors="ignore") for part in parts)
+        number = 1
+        while name in self._taken or self._service.job_attributes(name):
+            number += 1
+            name = f"{plain}-{number}"
+        return name
+
+
+def _origin(service: Service, body: JsonObject, own_agent: str) -> CrontabOrigin:
+    agent = fields.line()(body.get("agent") or own_agent, "agent")
+    zone = fields.timezone(body.get("timezone") or "", "timezone")
+    service.explain("@daily", zone, count=0)  # refuses an unknown zone once, and not for each line
+    facts = next((one.facts for one in service.members() if one.name == agent), None)
+    return CrontabOrigin(
+        agent=agent,
+        user=fields.account(body.get("user") or "", "user"),
+        timezone=zone,
+        dialect=cast(Dialect, fields.choice(*crontab.DIALECTS)(body.get("cron") or "debian", "cron")),
+        own_user="" if facts is None else facts.get("meshcron.user", "root"),
+        run_as=tuple((facts or {}).get("meshcron.run_as", "").split(",")),
+    )
+
+
+def _obstacle(user: str, origin: CrontabOrigin) -> str:
+    """Why meshcron cannot run a job of this user there; "" = it can."""
+    if not origin.own_user:
+        return f"the cluster has no machine named {origin.agent}"
+    if user == origin.own_user:
+        return ""
+    if origin.own_user != "root":
+        return f"the job runs as {user}, so the agent {origin.agent} must run as root"
+    if user in origin.run_as:
+        return ""
+    return f'the job runs as {user}, so the configuration of {origin.agent} needs run_as = ["{user}"]'
+
+
+def _job(line: Line, origin: CrontabOrigin) -> tuple[JsonObject, list[str]]:
+    """The body of a job, without its name, and what remains different."""
+    remarks: list[str] = []
+    env = {key: value for key, value in line.env.items() if key not in CRON_SETTINGS}
+    body: JsonObject = {
+        "schedule": line.schedule,
+        "command": line.command,
+        "timezone": origin.timezone,
+        "tags": {HOST: origin.agent},
+        "disabled": True,
+        "crontab_days": not line.schedule.startswith("@"),
+        **({"concurrency": "forbid"} if origin.dialect == "busybox" else {}),  # it skips a line that is still running
+    }
+    if zone := line.env.get("CRON_TZ"):
+        if origin.debian:
+            remarks.append(f"Debian's cron ignores CRON_TZ={zone}: the job keeps the time zone of the machine")
+        else:
+            body["timezone"] = zone
+    if "TZ" in env:
+        remarks.append("TZ applies to the command and not to the schedule, as in cron")
+    if "RANDOM_DELAY" in line.env and not origin.debian:
+        remarks.append("the job starts without RANDOM_DELAY. Try: meshcron set NAME --jitter 10m")
+    if env.get("HOME"):
+        body["cwd"] = env["HOME"]
+    shell = env.pop("SHELL", "/bin/sh")
+    if shell != "/bin/sh":
+        env["SHELL"] = shell
+        body |= {"command": f"{shlex.quote(shell)} -c {shlex.quote(line.command)}", "shell": False}
+    if line.stdin:
+        body["payload"] = line.stdin
+        remarks.append(r"the command ends at %, as in cron, and the rest is its input; \% is a percent sign")
+    if env:
+        body["env"] = env
+    if any("$" in value for value in env.values()):
+        remarks.append("cron does not expand $NAME in a setting, and neither does meshcron")
+    user = origin.user or line.user
+    if user != (origin.own_user or "root"):
+        body["run_as_user"] = user
+    return body, remarks

@@ -1,0 +1,208 @@
+"""Validates a set of jobs, and then stores it. If one job is invalid, no job is changed."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import Literal
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from meshcron.api.schema import forms
+from meshcron.api.schema.bodies import JsonObject
+from meshcron.api.schema.job_files import compact, refuse_unknown_keys
+from meshcron.api.schema.job_warnings import likely_mistakes, paused_cluster
+from meshcron.api.schema.json_types import Mistake
+from meshcron.domain.commands import JobView, PutJob
+from meshcron.domain.model import Job, ResourceKind
+from meshcron.errors import InvalidRequest, InvalidSchedule
+from meshcron.service.actions.jobs import NO_JOB, as_stored, delete_job, save_job
+from meshcron.service.caller import Caller
+from meshcron.service.job_metadata import with_source
+from meshcron.service.service import Service
+
+CONCURRENT_WRITES = 25
+"""How many jobs a restore stores at the same time."""
+
+
+class Change(Struct, frozen=True):
+    """How applying a set changes one job."""
+
+    name: str
+    action: Literal["create", "change", "same"]
+    fields: Mapping[str, Sequence[object]] = {}
+    """Key -> the value before and after."""
+
+
+class Wanted(Struct, frozen=True):
+    """A job to store. `at` is its index in the set, and `revision` is the revision that it replaces."""
+
+    at: int
+    job: Job
+    revision: int
+
+
+class JobMistake(Mistake):
+    index: int
+    name: str
+
+
+def difference(old: Job | None, new: Job) -> Change:
+    """What storing `new` changes, by API key."""
+    before, after = (compact(old) if old else {}), compact(new)
+    keys = [*before, *(key for key in after if key not in before)]
+    changed = {key: (before.get(key), after.get(key)) for key in keys if before.get(key) != after.get(key)}
+    return Change(new.name, "change" if changed else "same", changed) if old else Change(new.name, "create")
+
+
+class JobSet:
+    """A set of jobs, each read, checked and compared with the stored one."""
+
+    def __init__(self, service: Service, source: str, names: Collection[object]) -> None:
+        """`names`: the jobs that will exist afterwards. Other jobs may name them as parents."""
+        self._service = service
+        self._source = source
+        self._names = names
+        self._jobs: dict[str, Wanted] = {}
+        self.changes: list[Change] = []
+        self.errors: list[JobMistake] = []
+        self.warnings: dict[str, list[str]] = {}
+        self._members = service.members()
+
+    def add(self, at: int, body: JsonObject) -> None:
+        """Validates the job at index `at` of the set, and records its change or its error."""
+        view = self._service.find_job(body.get("name"))
+        try:
+            job = self._checked(body, view)
+        except InvalidRequest as error:
+            self.errors.append(_job_error(at, body, error))
+            return
+        change = difference(view.job if view else None, job)
+        self.changes.append(change)
+        self.warnings[job.name] = likely_mistakes(job, self._members) + ([] if view else paused_cluster(self._service))
+        self._jobs[job.name] = Wanted(at, job, view.revision if view else NO_JOB)
+
+    def _checked(self, body: JsonObject, view: JobView | None) -> Job:
+        refuse_unknown_keys(body)
+        job = forms.job_form(body, view.job if view else None)
+        if view and not job.paused_until:  # a deployment must not end somebody's maintenance
+            job = replace(job, paused_until=view.job.paused_until, paused_by=view.job.paused_by)
+        if job.name in self._jobs:
+            raise InvalidRequest("name", f"there are two jobs named {job.name!r}", "rename or remove one")
+        self._service.check_job(PutJob(job=job, from_file=True))
+        self._check_resources(job)
+        if view is None and not self._service.allows_new_jobs():
+            raise InvalidRequest("name", "the cluster is paused and does not accept new jobs", "meshcron resume")
+        if view and not view.job.crontab_days:
+            job = as_stored(job, self._service)
+        for parent in job.parent_jobs:
+            if parent not in self._names and self._service.find_job(parent) is None:
+                raise InvalidRequest("parent_jobs", f"there is no job named {parent!r}", "add it, or correct the name")
+        return with_source(job, self._source) if self._source and view is None else job
+
+    def _check_resources(self, job: Job) -> None:
+        """Checks that the job's secrets, calendars and receivers exist. The leader checks this too, but only after it
+        has stored the earlier jobs of the set."""
+        named: tuple[tuple[str, ResourceKind, Iterable[str], str], ...] = (
+            ("secrets", "secret", job.secrets or (), "meshcron secret set {}"),
+            ("skip", "calendar", job.skip, "meshcron calendar set {} FILE"),
+            ("notify.to", "receiver", (job.notify and job.notify.to) or (), "meshcron notify add {} ADDRESS"),
+        )
+        for field, what, names, hint in named:
+            if names and (missing := sorted(set(names) - {one.name for one in self._service.resources(what)})):
+                raise InvalidRequest(field, f"there is no {what} named {missing[0]!r}", hint.format(missing[0]))
+
+    def reject_cycles(self) -> None:
+        """Notes an error for each job in a dependency cycle."""
+        for name, wanted in self._jobs.items():
+            if name in self._ancestors(name):
+                why = "the job would depend on itself through other jobs"
+                error = InvalidRequest("parent_jobs", why, "remove one dependency of the cycle")
+                self.errors.append(_job_error(wanted.at, {"name": name}, error))
+
+    def _ancestors(self, name: str) -> set[str]:
+        above, found = list(self._parents(name)), set[str]()
+        while above:
+            if (parent := above.pop()) not in found:
+                found.add(parent)
+                above.extend(self._parents(parent))
+        return found
+
+    def reject_orphans(self, gone: set[str]) -> None:
+        """Raises InvalidRequest if a remaining job depends on one that is to be deleted."""
+        children = {child for name in gone for child in self._service.job(name).dependents}
+        for child in sorted((children | self._jobs.keys()) - gone):
+            if lost := gone.intersection(self._parents(child)):
+                raise InvalidRequest("prune", f"{child!r} runs after {min(lost)!r}", "change or delete that job first")
+
+    def raise_first_error(self) -> None:
+        """Raise InvalidRequest for the first error."""
+        for error in self.errors:
+            field = f"jobs.{error['index']}.{error['field']}"
+            raise InvalidRequest(field, error["message"], f"{error['hint']}; no job was changed".lstrip("; "))
+
+    def _parents(self, name: str) -> tuple[str, ...]:
+        if name in self._jobs:
+            return self._jobs[name].job.parent_jobs
+        view = None if name in self._names else self._service.find_job(name)  # another request brings its new parents
+        return view.job.parent_jobs if view else ()
+
+    def changed(self) -> list[list[Wanted]]:
+        """The jobs to store, in groups. The parents of a job are in earlier groups."""
+        left = {one.name: self._jobs[one.name] for one in self.changes if one.action != "same"}
+        above = {name: self._ancestors(name) for name in left}
+        groups: list[list[Wanted]] = []
+        while left:
+            ready = [one for name, one in left.items() if above[name].isdisjoint(left)]
+            assert ready, "cycles were rejected earlier"
+            groups.append(ready)
+            for one in ready:
+                del left[one.job.name]
+        return groups
+
+
+async def apply_jobs(service: Service, caller: Caller, jobs: JobSet, prune: Collection[str]) -> None:
+    """Stores the changed jobs of a set, then deletes the jobs in `prune`, children first.
+
+    Raises InvalidRequest if the set has an error, and PreconditionFailed if a job has changed since it was validated.
+    """
+
+    async def store(wanted: Wanted) -> None:
+        stored = wanted.job if wanted.job.paused_by else None  # a pause that the job already had keeps its author
+        await save_job(service, caller, wanted.job, stored, if_revision=wanted.revision, from_file=True)
+
+    jobs.raise_first_error()
+    for group in jobs.changed():
+        await asyncio.gather(*map(store, group))
+    left = set(prune)
+    while left:
+        ready = [name for name in left if left.isdisjoint(service.job(name).dependents)] or list(left)
+        await asyncio.gather(*(delete_job(service, caller, name) for name in ready))
+        left -= set(ready)
+
+
+async def restore_jobs(service: Service, caller: Caller, jobs: JobSet) -> None:
+    """Stores the changed jobs of a valid set, whatever their current revisions are."""
+
+    async def store(wanted: Wanted) -> None:
+        stored = service.find_job(wanted.job.name)
+        await save_job(service, caller, wanted.job, stored.job if stored else None, from_file=True)
+
+    for group in jobs.changed():
+        for at in range(0, len(group), CONCURRENT_WRITES):
+            await asyncio.gather(*map(store, group[at : at + CONCURRENT_WRITES]))
+
+
+def _job_error(at: int, body: JsonObject, error: InvalidRequest) -> JobMistake:
+    name = body.get("name")
+    mistake: JobMistake = {
+        "index": at,
+        "name": name if isinstance(name, str) else "",
+        "field": error.field,
+        "message": error.why,
+        "hint": error.hint,
+    }
+    if isinstance(error, InvalidSchedule) and error.column:
+        mistake["column"] = error.column
+    return mistake

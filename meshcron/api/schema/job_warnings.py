@@ -1,0 +1,55 @@
+"""Warnings about jobs that are valid, but probably not what the user meant."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from meshcron.api.schema import forms, http_jobs
+from meshcron.api.schema.bodies import JsonObject, printable
+from meshcron.domain.model import Job, has_tags, without_counts
+from meshcron.service.cluster_views import LEFT, MemberView
+from meshcron.service.job_metadata import source_of
+from meshcron.service.service import Service
+from meshcron.text import tag_warning
+
+IMPORT_SOURCES = ("crontab", "dkron")
+"""The sources of jobs that were imported once. Any other source is a set of files that is applied repeatedly."""
+
+TAGS_CHARS_MAX = 500
+"""The most characters of a list of tags in a warning."""
+
+
+def warnings(service: Service, body: JsonObject, job: Job) -> list[str]:
+    """Warnings for input that is accepted but is probably a mistake."""
+    messages = [f"{key} {message}" for key, message in forms.unknown_keys(body).items()]
+    messages += managed_by_apply(job) if body.keys() - {"paused_until"} else []  # apply keeps a pause
+    return messages + likely_mistakes(job, service.members() if job.tags else ())
+
+
+def likely_mistakes(job: Job, members: Sequence[MemberView]) -> list[str]:
+    """The warnings about a job's definition, however it was written."""
+    return forms.without_effect(job) + http_jobs.literal_credentials(job) + (no_agent(job, members) if job.tags else [])
+
+
+def paused_cluster(service: Service) -> list[str]:
+    """A warning for a job that is created while the whole cluster is paused."""
+    whole, _ = service.pauses()
+    return ['all schedules are paused: its runs are skipped until the pause ends ("meshcron resume")'] if whole else []
+
+
+def managed_by_apply(job: Job) -> list[str]:
+    """A warning for a direct change to a job that `meshcron apply` created."""
+    if source_of(job) in {"", *IMPORT_SOURCES}:
+        return []
+    return [f'"{job.name}" comes from a file: the next "meshcron apply" resets it. Change the file too']
+
+
+def no_agent(job: Job, members: Sequence[MemberView]) -> list[str]:
+    """A warning if no member has the tags of a job. It lists the existing tags."""
+    wanted = without_counts(job.tags)
+    present = [member for member in members if member.status != LEFT]
+    if any(has_tags(wanted, member.tags, member.facts) for member in present):
+        return []
+    known = sorted({f"{key}={value}" for member in present for key, value in member.tags.items()})
+    asked = printable(", ".join(f"{key}={value}" for key, value in wanted.items()), TAGS_CHARS_MAX)
+    return [tag_warning.message("the job", asked, printable(", ".join(known), TAGS_CHARS_MAX))]
