@@ -50,8 +50,8 @@ APPLY_SLICE = 200
 OF_PROCESSES = events.ProcessesChanged | events.ProcessEvent
 
 FORGOTTEN = (
-    "this agent's disk has lost entries that it had acknowledged: its database is set aside and it joins anew, under a "
-    "new node id; look at the disk"
+    "this agent's disk has lost entries that it had acknowledged: its database is quarantined and it rejoins under a "
+    "new node id; check the disk"
 )
 
 
@@ -371,7 +371,7 @@ class Agent:
         heard = self.ledger.message(sender, message, turn)
         if self.ledger.has_forgotten and not self._over:
             turn.at_once(Alarm("amnesia", FORGOTTEN))
-            self._start_over("it has forgotten entries that it had acknowledged", turn)
+            self._start_over("it has lost log entries that it had acknowledged", turn)
         if heard and isinstance(message, ledger_messages.Append):
             self.clock.hear(turn.now, message.cluster_us)
             self.leadership.end(turn)

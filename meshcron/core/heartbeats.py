@@ -36,8 +36,8 @@ HEARTBEATS = "heartbeat"
 """The publish/subscribe topic for heartbeats."""
 
 ODD = (
-    "this agent's rows are not those of the majority of the voters: its database is set aside and it joins anew, under "
-    "a new node id; look at its disk and its memory, and report it"
+    "this agent's data differs from that of a majority of the voters: its database is quarantined and it rejoins under "
+    "a new node id; check its disk and memory, and report this as a bug"
 )
 
 
@@ -204,10 +204,12 @@ class Heartbeats:
         verdict = self._digest.judge(alike, voters)
         if verdict.odd:
             turn.at_once(Alarm("rows_differ", ODD))
-            self._start_over("its rows are not those of the others", turn)
+            self._start_over("its data differs from that of the other replicas", turn)
         elif self._leadership.leading and not verdict.differ <= self._differing:
             names = ", ".join(sorted(one.name for one in self._known.roster() if one.node_id in verdict.differ))
-            turn.at_once(Alarm("rows_differ", f"the rows of {names} are not those of this agent, after the same log"))
+            turn.at_once(
+                Alarm("rows_differ", f"the data of {names} differs from this agent's, although the log is the same")
+            )
         self._differing |= verdict.differ
 
     def _tell_behind(self, sender: str, beat: Heartbeat, turn: Turn) -> None:

@@ -312,7 +312,7 @@ def test_a_machine_that_is_off_is_not_called_old() -> None:
     job = Job(name="backup", schedule="@daily", command="true", owner="web")
     refused = ask(world, PutJob(job))
     assert isinstance(refused, Conflict)
-    assert f"{off.name} cannot be asked (start {off.name}, or " in str(refused)
+    assert f"{off.name} cannot be reached (start {off.name}, or " in str(refused)
     off.start()
     world.run_for(4)
     assert isinstance(ask(world, PutJob(job)), JobResponse)

@@ -108,7 +108,9 @@ class Cluster:
         """Add an API token. Raises Conflict if its name is taken."""
         clash = next((old for old in self._state.token_map.values() if old.name == entry.token.name), None)
         if clash is not None and clash.id != entry.token.id:
-            raise Conflict("name", f"a token named {entry.token.name!r} exists", "choose another name or revoke it")
+            raise Conflict(
+                "name", f"a token named {entry.token.name!r} already exists", "choose another name or revoke it"
+            )
         self._state.token_map[entry.token.id] = entry.token
         self._fold.rows.append(TokenRow(entry.token))
         if not entry.token.node_id:
@@ -165,7 +167,7 @@ class Cluster:
         using = [job.job.name for job in self._state.jobs.values() if entry.name in job.job.skip]
         if entry.kind == "calendar" and using:
             names = ", ".join(sorted(using)[:USERS_NAMED_MAX]) + (" and others" if len(using) > USERS_NAMED_MAX else "")
-            raise Conflict("name", f"jobs skip the calendar {entry.name!r}: {names}", "change or delete them first")
+            raise Conflict("name", f"jobs use the calendar {entry.name!r}: {names}", "change or delete them first")
         resource = self._state.resources.pop((entry.kind, entry.name), None)
         if resource is None:
             raise NotFound(entry.kind, entry.name)

@@ -36,7 +36,7 @@ class Jobs:
         check_stored(entry.job, self._state.resources)
         for name in entry.job.skip:
             if ("calendar", name) not in self._state.resources:
-                raise InvalidRequest("skip", f"no calendar is called {name!r}", f"meshcron calendar set {name} FILE")
+                raise InvalidRequest("skip", f"no calendar named {name!r}", f"meshcron calendar set {name} FILE")
         self._fold.use()
         state = self._replaced(old, entry) if old else self._created(entry)
         self._state.add_job(state)

@@ -106,7 +106,7 @@ class Members:
         A voter is only renamed for now. It is removed after a learner has replaced it as a voter (`roster`).
         """
         if entry.replaces != old.number:
-            raise Conflict("name", f"a member named {old.name!r} is there", "choose another name with --name")
+            raise Conflict("name", f"a machine named {old.name!r} already exists", "choose another name with --name")
         if old.leaving:
             self._fold.rows += assigned_tags.forget(self._state, old.name)
         if not old.voter:

@@ -96,7 +96,7 @@ class Pauses:
             if old:
                 self._write_part(replace(old, until_wall_us=entry.wall_us))
         elif old is None and len(known) >= TAGS_MAX:
-            raise Conflict("tag", f"{TAGS_MAX} tags are paused already", "resume some of them")
+            raise Conflict("tag", f"{TAGS_MAX} tags are already paused", "resume some of them")
         else:
             since = old.since_wall_us if old else entry.wall_us
             self._write_part(Paused(entry.tag, since, entry.until_wall_us, entry.by))

@@ -42,4 +42,4 @@ def check_unused(name: str, jobs: Iterable[Job]) -> None:
     if users:
         more = f" and {len(users) - NAMES_MAX} more" if len(users) > NAMES_MAX else ""
         why = f"the secret {name!r} is in use by {', '.join(users[:NAMES_MAX])}{more}"
-        raise Conflict("name", why, "take it out of these jobs first")
+        raise Conflict("name", why, "remove it from these jobs first")

@@ -95,7 +95,7 @@ class Clones:
             return
         if len(self._told) < REMEMBERED:
             self._told.add(profile.start_id)
-        turn.at_once(Alarm("copy", f"two agents run as {profile.name!r}: its data directory was copied or put back"))
+        turn.at_once(Alarm("copy", f"two agents run as {profile.name!r}: its data directory was copied or rolled back"))
 
 
 def refusal(name: str) -> Refused:

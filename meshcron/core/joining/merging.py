@@ -47,13 +47,15 @@ class Merging:
         elif what == "alarm" and other not in self._met_clusters:
             self._met_clusters.add(other)
             turn.at_once(
-                Alarm("two_clusters", "another cluster with this key has jobs of its own: back up one and rejoin it")
+                Alarm(
+                    "two_clusters", "another cluster with this key also has jobs: back up one, then rejoin its machines"
+                )
             )
 
     def told_to_wait(self, wait: Wait, turn: Turn) -> None:
         """Handle a Wait response to this member's join request, which may reveal another cluster with the same key."""
         if self._is_left_behind(wait, turn.now):
-            self._start_over("its cluster was dissolved while this agent did not hear of it", turn)
+            self._start_over("its cluster was dissolved while this agent was disconnected", turn)
         elif self._known.cluster and wait.cluster not in ("", self._known.cluster):
             self.met(wait.cluster, turn, unused=wait.unused)
             if wait.led:
@@ -119,10 +121,12 @@ class Merging:
             return False
         number = ledger_messages.generation_number(generation)
         if expelled or self._settings.can_vote or self._state.cluster:
-            turn.at_once(Alarm("outlived", f"this cluster was recovered (generation {number}): its old log ends here"))
+            turn.at_once(
+                Alarm("outlived", f"this cluster was recovered (generation {number}): this agent's log is obsolete")
+            )
             self._start_over("its cluster was recovered without it", turn)
             return True
-        turn.at_once(Alarm("recovered", f"this cluster was recovered (generation {number}): this agent follows"))
+        turn.at_once(Alarm("recovered", f"this cluster was recovered (generation {number}): this agent stays in it"))
         self._obeyed.enter(self._known.cluster, generation, turn)
         self._known.outlive_news()
         return False

@@ -55,16 +55,16 @@ class Calls:
         for call in self._in_log.values():
             turn.at_once(Respond(call.call_id, OutcomeUnknown("the leader changed; the write may still take effect")))
         for call in self._again:
-            turn.at_once(Respond(call.call_id, NoLeader("this agent does not lead any more")))
+            turn.at_once(Respond(call.call_id, NoLeader("this agent is no longer the leader")))
 
     def propose(self, call: Asked, turn: Turn) -> None:
         """Propose a request's command as log entries, or respond with an error. Call only after the term's first entry
         is applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
-            turn.at_once(Respond(call.call_id, NoLeader("the leader is only beginning; try again")))
+            turn.at_once(Respond(call.call_id, NoLeader("the leader is not ready yet; try again")))
             return
         if self._state.dissolved:
-            turn.at_once(Respond(call.call_id, NoLeader("this cluster goes over to another one; try again")))
+            turn.at_once(Respond(call.call_id, NoLeader("this cluster is merging into another one; try again")))
             return
         call.asked_boot_us = call.asked_boot_us or turn.now.boot_us
         once = entries.Once(call.key, self._clock.cluster_us(turn.now)) if call.key else None
@@ -100,7 +100,7 @@ class Calls:
     def _take_up_again(self, call: Asked, turn: Turn) -> None:
         """Queue a request to be retried after the next applied entry, or fail it if PATIENCE_US has passed."""
         if turn.now.boot_us - call.asked_boot_us > PATIENCE_US:
-            turn.after_writes(Respond(call.call_id, NoLeader("the job's ticks are being decided; try again")))
+            turn.after_writes(Respond(call.call_id, NoLeader("the job is being scheduled; try again")))
         else:
             self._again.append(call)
 

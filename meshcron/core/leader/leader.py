@@ -213,7 +213,12 @@ class Leading:
         wall_us = agreed_wall_us(self._walls_us(voters, turn.now).values(), len(voters))
         if wall_us is None:
             if not self._disagree:
-                turn.at_once(Alarm("clocks_disagree", "the voters' clocks do not agree within 2 s; wall time is kept"))
+                turn.at_once(
+                    Alarm(
+                        "clocks_disagree",
+                        "the voters' clocks do not agree within 2 s; the cluster's time is not adjusted",
+                    )
+                )
             self._disagree = True
             return
         self._disagree = False
@@ -233,7 +238,9 @@ class Leading:
         for node_id in self._wrong_clocks.look(ahead_us):
             ahead = ahead_us[node_id] / SECOND_US
             text = f"the clock of {names[node_id]!r} is {abs(ahead):.1f} s {'ahead of' if ahead > 0 else 'behind'}"
-            turn.at_once(Alarm("clock_wrong", f"{text} the voters' median: set it, and see that NTP runs there"))
+            turn.at_once(
+                Alarm("clock_wrong", f"{text} the voters' median: set it, and check that NTP is running there")
+            )
 
     def _has_news_of(self, node_id: str, now: Instant) -> bool:
         """Whether a heartbeat from an agent has arrived since the last periodic check. Each counts once, since it may
@@ -311,7 +318,7 @@ class Leading:
         if self.ready:
             self._calls.propose(call, turn)
         else:
-            turn.at_once(Respond(call.call_id, NoLeader("the leader is only beginning; try again")))
+            turn.at_once(Respond(call.call_id, NoLeader("the leader is not ready yet; try again")))
 
     def _propose(self, entry: Entry, turn: Turn, uids: set[int]) -> None:
         index = self._ledger.propose(entry, turn)

@@ -133,7 +133,7 @@ class Leadership:
         if self.ours is not None:
             self.ours.propose_call(call, turn)
         elif self.leader:
-            turn.at_once(Respond(call.call_id, NotLeader("this agent does not lead")))
+            turn.at_once(Respond(call.call_id, NotLeader("this agent is not the leader")))
         else:
             turn.at_once(Respond(call.call_id, NoLeader("no leader at the moment; try again")))
 

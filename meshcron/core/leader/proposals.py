@@ -118,7 +118,7 @@ class Proposals:
         """Build the entry that marks a member as leaving. member_changes.py then moves its vote and removes it."""
         member = self._member(name)
         if len(self._state.members) == 1:
-            raise Conflict("name", f"{member.name!r} is the last member", "end it and delete its data directory")
+            raise Conflict("name", f"{member.name!r} is the last machine", "stop it and delete its data directory")
         return entries.MemberPut(replace(member, leaving=True))
 
     # Jobs
@@ -150,8 +150,8 @@ class Proposals:
             decided = old.cursor_wall_us if old else 0
             cursor = max(decided, wall_us - job.start_deadline_us)
             if old and schedule.next_after(decided) is None:
-                why = "the ticks up to that time are decided already"
-                raise InvalidRequest("schedule", why, "a later time, or a run by hand")
+                why = "runs up to that time were already scheduled"
+                raise InvalidRequest("schedule", why, "choose a later time, or run the job manually")
         found: list[Entry] = []
         seen_cursor = old.cursor_wall_us if old else 0
         if old and self._intents.quiet.rests and 0 < old.next_wall_us <= wall_us:
@@ -190,7 +190,7 @@ class Proposals:
         while above:
             name = above.pop()
             if name == job.name:
-                raise InvalidRequest("parent_job", "the job would run after itself", "remove one link of the circle")
+                raise InvalidRequest("parent_job", "the job would run after itself", "remove one link of the cycle")
             if name not in seen and (parent_state := self._state.named(name)):
                 seen.add(name)
                 above.extend(parent_state.job.parent_jobs)
@@ -198,7 +198,7 @@ class Proposals:
     def _check_receivers(self, job: Job) -> None:
         for name in (job.notify.to or ()) if job.notify else ():
             if ("receiver", name) not in self._state.resources:
-                raise InvalidRequest("notify.to", f"no receiver is named {name!r}", "add the receiver first")
+                raise InvalidRequest("notify.to", f"no receiver named {name!r}", "add the receiver first")
 
     def _check_unused(self, command: commands.DeleteResource) -> None:
         """Raise Conflict if jobs refer to the receiver being deleted, because they would lose their notifications."""
@@ -206,7 +206,7 @@ class Proposals:
         names = sorted(one.job.name for one in jobs if one.job.notify and command.name in (one.job.notify.to or ()))
         if names:
             some = ", ".join(names[:NAMES_MAX]) + (", ..." if len(names) > NAMES_MAX else "")
-            raise Conflict("name", f"jobs name the receiver {command.name!r}: {some}", "change their notify first")
+            raise Conflict("name", f"jobs use the receiver {command.name!r}: {some}", "change their notify field first")
 
     # Runs
 
@@ -221,8 +221,8 @@ class Proposals:
                 why = f"{command.name!r} is still running and forbids a second run"
                 raise Conflict("concurrency", why, "wait, kill it, or choose another concurrency")
             of = f"of {command.name!r}"
-            why = f"one run {of} waits" if verdict.reason == OVERLAP_WAITING else f"{WAITING_MAX} runs {of} wait"
-            raise Conflict("concurrency", f"{why} already", "wait for it to start")
+            why = f"one run {of} is" if verdict.reason == OVERLAP_WAITING else f"{WAITING_MAX} runs {of} are"
+            raise Conflict("concurrency", f"{why} already waiting", "wait for it to start")
         queued = entries.Queued(
             uid=state.uid,
             revision=state.revision,
@@ -244,9 +244,9 @@ class Proposals:
         member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)
         if member is None:
             there = ", ".join(sorted(one.name for one in self._state.members.values())[:NAMES_MAX])
-            raise InvalidRequest("agents", f"no agent is named {name!r}", f"the agents are {there}")
+            raise InvalidRequest("agents", f"no machine named {name!r}", f"the machines are {there}")
         if member.node_id in self._intents.failed:
-            raise Conflict("agents", f"the agent {name!r} is down; nothing was started", "start it, or choose another")
+            raise Conflict("agents", f"machine {name!r} is offline; nothing was started", "start it, or choose another")
         return member.node_id
 
     def _manual(

@@ -47,10 +47,10 @@ class Upgrades:
             return self.prepare(older, now)
         if names := ", ".join(name for name, heard in too_old.items() if heard):
             why = f"this needs a newer version of meshcron on {names}"
-            raise Conflict("protocol", why, f"upgrade {names} and start it again; nothing was changed")
+            raise Conflict("protocol", why, f"upgrade {names} and restart it; nothing was changed")
         if names := ", ".join(too_old):
-            why = f"this needs a newer version of meshcron everywhere, and {names} cannot be asked"
-            gone = "where a machine is gone for good: meshcron members rm NAME"
+            why = f"this needs a newer version of meshcron everywhere, and {names} cannot be reached"
+            gone = "if a machine is permanently gone: meshcron members rm NAME"
             raise Conflict("protocol", why, f"start {names}, or {gone}; nothing was changed")
         return [entries.ProtocolVersion(needed), *wanted]
 

@@ -35,7 +35,9 @@ class Follower:
         if message.term > raft.term:
             raft.enter_term(message.term, turn)
         if raft.role == "leader":
-            turn.at_once(Alarm("two_leaders", f"{sender} says that it leads in our own term {raft.term}: a defect"))
+            turn.at_once(
+                Alarm("two_leaders", f"{sender} also claims to be the leader of term {raft.term}; this is a bug")
+            )
             return False
         raft.become("follower")
         raft.leader = sender
@@ -81,7 +83,7 @@ class Follower:
             if head.index <= raft.log.last_index:
                 raft.truncate(head.index)
             if not raft.take(LogRow(head.index, head.term, head.crc, body), turn):
-                turn.at_once(Alarm("log_chain", f"entry {head.index} of the leader does not continue our log"))
+                turn.at_once(Alarm("log_chain", f"entry {head.index} from the leader does not match this agent's log"))
                 return False
         return True
 

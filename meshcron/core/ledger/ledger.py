@@ -32,7 +32,7 @@ from meshcron.formats.rows import Loaded
 
 LedgerMessage = PreVote | PreVoteReply | Vote | VoteReply | Append | Appended | TakeOver | Forgotten
 
-UPGRADE_ALL = "upgrade every agent; the cluster follows by itself"
+UPGRADE_ALL = "upgrade every machine; the cluster then switches automatically"
 
 
 class RaftLedger:
@@ -257,10 +257,10 @@ class RaftLedger:
     def _body(self, entry: Entry, spoken: int, turn: Turn) -> bytes:
         """Validate and serialize an entry for the log. Raises the same errors as `propose`."""
         if self._raft.role != "leader" or self._replication.is_handing_over(turn.now.boot_us):
-            raise NotLeader("this agent does not lead")
+            raise NotLeader("this agent is not the leader")
         needed = self._vocabulary.needs(entry)
         if needed > spoken:
-            raise Conflict("protocol", f"this needs protocol {needed}, the cluster speaks {spoken}", UPGRADE_ALL)
+            raise Conflict("protocol", f"this needs protocol {needed}, but the cluster uses {spoken}", UPGRADE_ALL)
         body = entries.encode(entry)
         if len(body) > ENTRY_BYTES_MAX:
             raise TooLarge("body", f"the change takes {len(body)} bytes", f"at most {ENTRY_BYTES_MAX}")

@@ -37,7 +37,7 @@ AWAY_BEATS = 3
 """A follower counts as offline after this many heartbeat intervals without a response. Its in-flight list is then
 cleared."""
 
-LEASE_LOST = "no majority has answered within the lease"
+LEASE_LOST = "a majority did not respond within the lease"
 """The reason for stepping down when the leader's lease expires."""
 
 
@@ -187,9 +187,9 @@ class Replication:
             and now_us - since > disk_limit_for(raft.patience_us, raft.timing)
             and self._needs_others()
         ):
-            return "its own disk does not answer"
+            return "its disk is not responding"
         if not raft.votes and raft.roster_is_committed():
-            return "it is no voter any more"
+            return "it is no longer a voter"
         return ""
 
     def is_handing_over(self, now_boot_us: int) -> bool:
@@ -342,7 +342,7 @@ class Replication:
         alarm."""
         one.forgotten_index, one.match_index = one.match_index, 0
         one.beat_boot_us = 0
-        text = f"the agent {node_id[:8]} has lost entries that it had acknowledged: look at its disk; it joins anew"
+        text = f"the agent {node_id[:8]} has lost entries that it had acknowledged: check its disk; it will rejoin"
         turn.at_once(Alarm("amnesia", text))
 
     def snapshot_sent(self, node_id: str, *, arrived: bool) -> None:

@@ -98,7 +98,7 @@ def _weekday(word: str, text: str) -> int:
 def _seconds(hour: str, minute: str, text: str) -> int:
     second = int(hour) * 3600 + int(minute) * 60
     if int(minute) > 59 or second > DAY_S:
-        raise _wrong(text, f"has no such time of day as {hour}:{minute}")
+        raise _wrong(text, f"has the invalid time {hour}:{minute}")
     return second
 
 
@@ -106,7 +106,7 @@ def _day(word: str, text: str) -> int:
     try:
         return date.fromisoformat(word).toordinal() - EPOCH_ORDINAL
     except ValueError:
-        raise _wrong(text, f"has no such day as {word}") from None
+        raise _wrong(text, f"has the invalid date {word}") from None
 
 
 def _wrong(text: str, why: str) -> InvalidRequest:

@@ -51,7 +51,7 @@ def calendar_body(text: str) -> str:
     """Parse a list of dates into the stored JSON form of a calendar. Raises InvalidRequest with the line number."""
     found = read_date_list(text.removeprefix("\ufeff"))
     if not found:
-        raise InvalidRequest("text", "names no day", EXAMPLES)
+        raise InvalidRequest("text", "contains no dates", EXAMPLES)
     return days_body(found)
 
 
@@ -95,7 +95,8 @@ def running_out(name: str, body: str, wall_us: int) -> str:
     if not lasts or (last := date.fromordinal(EPOCH_ORDINAL + lasts[-1])) - today > ENDS_SOON:
         return ""
     return (
-        f"the calendar {name!r} {'ended' if last < today else 'ends'} on {last}: jobs that use it skip no later day. "
+        f"the calendar {name!r} {'ended' if last < today else 'ends'} on {last}: "
+        "jobs that use it will not skip any later days. "
         f"Try: meshcron calendar set {shlex.quote(name)} FILE, or remove it from these jobs"
     )
 

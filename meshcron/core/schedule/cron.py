@@ -234,7 +234,7 @@ def read_fields(text: str, column: int = 1, *, name: str = "") -> CronFields:
 def _refuse_count(words: list[CronToken], end: int) -> NoReturn:
     hint = "minute hour day-of-month month day-of-week; a sixth field, the seconds, goes first"
     if len(words) == 7:
-        words[6].refuse("a seventh field, the year, is not known here", hint)
+        words[6].refuse("a seventh field (the year) is not supported", hint)
     at = words[6] if len(words) > 6 else CronToken("", end)
     at.refuse(f"5 or 6 fields are needed, not {len(words)}", hint)
 
@@ -262,7 +262,7 @@ def _read_part(field: Field, item: CronToken, name: str) -> CronPart:
     if not base.text:
         item.refuse(f"an empty item in the field {field.noun}", field.hint)
     if len(steps) > 1:
-        steps[1].refuse("a second step in one item", "one / an item, such as */5")
+        steps[1].refuse("a second step in one item", "use one / per item, such as */5")
     step = _read_step(field, steps[0]) if steps else 0
     if base.text in ("*", "?"):
         return _stretch(field, field.low, field.high, step or 1, star=True)
@@ -284,9 +284,11 @@ def _read_step(field: Field, token: CronToken) -> int:
         token.refuse(f"the step {token.shown!r} of the field {field.noun} is not a number", f"1-{field.size}")
     step = int(token.text)
     if step == 0:
-        token.refuse("a step of 0 never moves on", f"1-{field.size}")
+        token.refuse("the step must not be 0", f"1-{field.size}")
     if step > field.size:
-        token.refuse(f"the step {token.shown} is above {field.size}, the whole field {field.noun}", f"1-{field.size}")
+        token.refuse(
+            f"the step {token.shown} is above {field.size}, the size of the {field.noun} field", f"1-{field.size}"
+        )
     return step
 
 
@@ -327,7 +329,7 @@ def _read_value(field: Field, token: CronToken) -> int:
         return field.low + field.names.index(text)
     if not _NUMBER.fullmatch(text):
         if text == "R" or text.startswith("R("):
-            token.refuse("R is random: agents would disagree", "H spreads jobs by their names")
+            token.refuse("R (random) is not supported", "H spreads jobs by their names")
         token.refuse(f"{token.shown!r} is not a valid {field.noun}", field.hint)
     value = int(text)
     if value > field.top:
@@ -341,7 +343,7 @@ def _read_special(field: Field, base: CronToken) -> CronPart | None:
     """Parse `L` as a day of month, or `FRI#2`, `L5` or `5L` as a day of week. Returns None for any other item."""
     if field is DAY:
         if _NEAREST_WEEKDAY.fullmatch(base.text):
-            base.refuse("W, the nearest weekday, is not known here", "1-31, or L for the last day of the month")
+            base.refuse("W (nearest weekday) is not supported", "1-31, or L for the last day of the month")
         return CronPart("L", ordinal="L") if base.text in ("L", "l") else None
     if field is not WEEKDAY:
         return None
@@ -360,7 +362,7 @@ def _read_special(field: Field, base: CronToken) -> CronPart | None:
 def _read_nth(base: CronToken) -> CronPart:
     day, nth, *more = base.split("#")
     if more or nth.text not in ("1", "2", "3", "4", "5"):
-        nth.refuse(f"{base.shown!r}: after # comes which one of the month", "1-5, such as FRI#2")
+        nth.refuse(f"{base.shown!r}: # must be followed by the week of the month", "1-5, such as FRI#2")
     weekday = _read_value(WEEKDAY, day) % 7
     return CronPart(f"{weekday}#{nth.text}", (weekday,), ordinal=nth.text)
 
@@ -372,7 +374,7 @@ def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPar
     if match is None:
         base.refuse(f"{base.shown!r} is not a valid {field.noun}", "H, H/15, H(0-29) or H(0-29)/10; ~ is the same as H")
     if not name:
-        base.refuse(f"{base.text[0]} spreads jobs by their names, and there is no name here", "give the job's name")
+        base.refuse(f"{base.text[0]} spreads jobs by their names, but no name was given", "give the job's name")
     low, high = field.low, field.high if step else field.spread_high
     if match.group(1) is not None:
         start = base.column + match.start(1)

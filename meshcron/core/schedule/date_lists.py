@@ -104,7 +104,7 @@ def _entry(row: _Row, header: list[str]) -> tuple[date, date, str]:
         first, last = _day(trailing[1], row), _day(trailing[2] or trailing[1], row)
         name = row.text[: trailing.start()].rstrip(" :-")
     elif _SLASHED.search(row.text):
-        why = "may mean two days: the month comes first in some countries"
+        why = "is ambiguous: the month comes first in some countries"
         raise _wrong(row, why, "write the year first: 2026-12-25")
     else:
         raise _wrong(row, "is not a date")

@@ -200,7 +200,7 @@ class OnceSchedule(Schedule):
         if self.kind == "reboot":
             return "When a machine boots, on that machine"
         if self.kind == "manual":
-            return "Only when asked to"
+            return "Only when run manually"
         return "Once, at " + self.text[self.text.index("@") + len("@at") :].strip()
 
 
@@ -229,7 +229,7 @@ def parse(text: str, *, timezone: str = "", name: str = "", anchor_us: int = 0, 
         raise InvalidSchedule(f"a schedule has at most {TEXT_CHARACTERS_MAX} characters", "", TEXT_CHARACTERS_MAX + 1)
     odd = _ODD.search(text)
     if odd:
-        raise InvalidSchedule(f"the character {odd.group()!a} has no place in a schedule", "", odd.start() + 1)
+        raise InvalidSchedule(f"the character {odd.group()!a} is not allowed in a schedule", "", odd.start() + 1)
     body, zone = _cut_prefix(text, timezone)
     if not body.text:
         body.refuse("the schedule is empty", "such as 0 3 * * *, @daily or @every 1h")
@@ -259,7 +259,7 @@ def check_fires(schedule: Schedule, after_us: int) -> None:
         raise InvalidSchedule("the time has passed", "a time in the future, or @manually")
     if _calendar(schedule.expression, schedule.both_days).matches:
         raise InvalidSchedule(f"never fires: the clocks of {schedule.timezone} always skip the time", "another hour")
-    raise InvalidSchedule("never fires: no month of it has such a day", "another day or month")
+    raise InvalidSchedule("never fires: none of its months has that day", "another day or month")
 
 
 def next_n(schedule: Schedule, after_us: int, n: int) -> list[int]:
@@ -355,7 +355,9 @@ def _cut_prefix(text: str, timezone: str) -> tuple[CronToken, str]:
     if not zone.text:
         zone.refuse("the name of the time zone is missing", "TZ=Europe/Berlin 0 3 * * *")
     if timezone not in ("", zone.text):
-        zone.refuse(f"the time zone {zone.shown} is not the job's, {timezone}", "name the zone in one place")
+        zone.refuse(
+            f"the time zone {zone.shown} differs from the job's, {timezone}", "set the time zone in only one place"
+        )
     try:
         wall_clock(zone.text)
     except InvalidSchedule as error:
@@ -372,7 +374,7 @@ def _parse_nickname(text: str, body: CronToken, zone: str, anchor_us: int) -> Sc
     if nickname == "@at":
         return OnceSchedule(text, zone, "at", True, at_us=read_instant(argument))
     if nickname not in NICKNAMES and nickname not in ("@manually", "@reboot"):
-        body.refuse(f"{shown} is not known here", f"{', '.join(NICKNAMES)}, {_OTHER_NICKNAMES}")
+        body.refuse(f"{shown} is not a known schedule", f"{', '.join(NICKNAMES)}, {_OTHER_NICKNAMES}")
     if argument.text:
         argument.refuse(f"nothing may follow {shown}")
     if nickname in NICKNAMES:

@@ -41,7 +41,7 @@ def read_period(token: CronToken) -> int:
         if not part.digits:
             piece.refuse("a number is missing in the duration", _DURATION_HINT)
         if part.unit not in UNITS_NS:
-            piece.refuse(f"{piece.shown} has no unit known here", f"{_DURATION_HINT}; units: {', '.join(UNITS_NS)}")
+            piece.refuse(f"{piece.shown} has no valid unit", f"{_DURATION_HINT}; units: {', '.join(UNITS_NS)}")
         length_ns, rest = divmod(part.shares_ns(), part.scale)
         if rest:
             piece.refuse(f"{piece.shown} is not a whole number of nanoseconds", _DURATION_HINT)

@@ -113,12 +113,12 @@ def wall_clock(name: str) -> WallClock:
     """
     shown = ascii(name if len(name) <= SHOWN_CHARACTERS_MAX else name[:SHOWN_CHARACTERS_MAX] + "...")
     if _ZONE_REFUSED.match(name):
-        raise InvalidSchedule(f"{shown} does not mean the same on every agent", _HINT, field="timezone")
+        raise InvalidSchedule(f"{shown} is not the same time zone on every machine", _HINT, field="timezone")
     zone = _load(name)
     if zone is None:
         near = next((spelt for spelt in (name.upper(), name.title()) if _load(spelt)), "")
         hint = f"did you mean {near}?" if near else _HINT
-        raise InvalidSchedule(f"no time zone is called {shown}", hint, field="timezone")
+        raise InvalidSchedule(f"unknown time zone {shown}", hint, field="timezone")
     return WallClock(name, zone)
 
 

@@ -63,5 +63,5 @@ def test_an_unknown_agent_and_one_that_is_down_are_refused(lab: Lab) -> None:
     lab.advance(30)
     down = lab.ask(commands.RunJob("job", on=("one", "another")))
     assert isinstance(down, Conflict)
-    assert "'another' is down" in down.why
+    assert "'another' is offline" in down.why
     assert not lab.launches

@@ -44,12 +44,12 @@ def test_days_within_a_range_that_never_ends() -> None:
 @pytest.mark.parametrize(
     ("text", "said"),
     [
-        ("", "names no day"),
-        ("# nothing\n\n", "names no day"),
+        ("", "contains no dates"),
+        ("# nothing\n\n", "contains no dates"),
         ("2026-12-25\nsoon", "line 2: 'soon' is not a date"),
         ("2026-02-30", "line 1: there is no day 2026-02-30"),
         ("2027-01-02..2026-12-24", "ends before it begins"),
-        ("03/04/2026", "may mean two days"),
+        ("03/04/2026", "is ambiguous"),
     ],
 )
 def test_what_is_no_calendar(text: str, said: str) -> None:

@@ -54,7 +54,7 @@ def test_a_date_in_a_name_is_not_the_day() -> None:
         ("2026-12-24,2027-01-02,Closed", "line 1: .* has two dates"),
         ("25 Dec 2026\n2027-01-01", "line 1: .* is not a date"),
         ("date,name\n25 Dec 2026,Christmas\n2027-01-01,New Year", "line 2: .* is not a date"),
-        ("Christmas,12/25/2026", "line 1: .* may mean two days"),
+        ("Christmas,12/25/2026", "line 1: .* is ambiguous"),
         ("Christmas,2026-12-25\nEaster,soon", "line 2: .* is not a date"),
         ("Holidays as of 2026-10-01\n2026-12-25", "line 1: .* may be a title"),
     ],

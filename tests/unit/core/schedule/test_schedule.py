@@ -280,19 +280,19 @@ def test_where_the_zone_comes_from(text: str, timezone: str, zone: str, monkeypa
         (" \t ", 4, "the schedule is empty"),
         ("TZ=UTC", 7, "the schedule is empty"),
         ("x" * 257, 257, "a schedule has at most 256 characters"),
-        ("0 0 * * *\n", 10, "the character '\\n' has no place in a schedule"),
-        ("0 0 * *\u00a0*", 8, "the character '\\xa0' has no place in a schedule"),
-        ("0 0 * * \ud800", 9, "the character '\\ud800' has no place in a schedule"),
-        ("0 0 * * \0", 9, "the character '\\x00' has no place in a schedule"),
+        ("0 0 * * *\n", 10, "the character '\\n' is not allowed in a schedule"),
+        ("0 0 * *\u00a0*", 8, "the character '\\xa0' is not allowed in a schedule"),
+        ("0 0 * * \ud800", 9, "the character '\\ud800' is not allowed in a schedule"),
+        ("0 0 * * \0", 9, "the character '\\x00' is not allowed in a schedule"),
         ("60 * * * *", 1, "minute 60 is above 59"),
         ("  TZ=UTC  60 * * * *", 11, "minute 60 is above 59"),
         ("TZ= 0 0 * * *", 4, "the name of the time zone is missing"),
-        ("TZ=Europe/Paradise 0 0 * * *", 4, "no time zone is called 'Europe/Paradise'"),
-        ("CRON_TZ=localtime 0 0 * * *", 9, "'localtime' does not mean the same on every agent"),
+        ("TZ=Europe/Paradise 0 0 * * *", 4, "unknown time zone 'Europe/Paradise'"),
+        ("CRON_TZ=localtime 0 0 * * *", 9, "'localtime' is not the same time zone on every machine"),
         ("tz=UTC 0 0 * * *", 1, "'tz=UTC' is not a valid second"),
         ("TZ=UTC TZ=UTC 0 0 * * *", 8, "'TZ=UTC' is not a valid second"),
-        ("@", 1, "@ is not known here"),
-        ("@dayly", 1, "@dayly is not known here"),
+        ("@", 1, "@ is not a known schedule"),
+        ("@dayly", 1, "@dayly is not a known schedule"),
         ("@daily 5", 8, "nothing may follow @daily"),
         ("@reboot\tnow", 9, "nothing may follow @reboot"),
         ("@every", 7, "the duration is missing"),
@@ -301,7 +301,7 @@ def test_where_the_zone_comes_from(text: str, timezone: str, zone: str, monkeypa
         ("@at", 4, "the time is missing"),
         ("@at tomorrow", 5, "'tomorrow' is not a time"),
         ("@at 2026-02-30T00:00:00Z", 13, "day 30 is not 1-28"),
-        ("H * * * *", 1, "H spreads jobs by their names, and there is no name here"),
+        ("H * * * *", 1, "H spreads jobs by their names, but no name was given"),
     ],
 )
 def test_refused_texts(text: str, column: int, why: str) -> None:
@@ -319,14 +319,14 @@ def test_a_wrong_zone_of_the_job() -> None:
     with pytest.raises(InvalidSchedule) as refused:
         parse("TZ=Asia/Tokyo 0 0 * * *", timezone="Europe/Berlin")
     assert (refused.value.field, refused.value.column) == ("schedule", 4)
-    assert refused.value.why == "the time zone Asia/Tokyo is not the job's, Europe/Berlin"
+    assert refused.value.why == "the time zone Asia/Tokyo differs from the job's, Europe/Berlin"
 
 
 @pytest.mark.parametrize(
     ("text", "why"),
     [
-        ("0 0 30 2 *", "never fires: no month of it has such a day"),
-        ("0 0 31 4,6,9,11 *", "never fires: no month of it has such a day"),
+        ("0 0 30 2 *", "never fires: none of its months has that day"),
+        ("0 0 31 4,6,9,11 *", "never fires: none of its months has that day"),
         ("TZ=America/New_York */10 2 * 3 SUN#2", "never fires: the clocks of America/New_York always skip the time"),
         ("@at 2020-01-01T00:00:00Z", "the time has passed"),
         ("@at 2026-06-01T00:00:00Z", "the time has passed"),
@@ -370,7 +370,7 @@ def test_explained() -> None:
         ("@every 1h30m", "Every 1 hour 30 minutes", 5),
         ("TZ=UTC  @at  2030-01-31 18:00:00Z ", "Once, at 2030-01-31 18:00:00Z", 1),
         ("@at 2020-01-31T18:00:00Z", "Once, at 2020-01-31T18:00:00Z", 0),
-        ("@manually", "Only when asked to", 0),
+        ("@manually", "Only when run manually", 0),
         ("@reboot", "When a machine boots, on that machine", 0),
     ],
 )

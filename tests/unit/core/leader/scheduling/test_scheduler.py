@@ -339,7 +339,7 @@ def test_an_instant_whose_tick_has_run_does_not_run_again(lab: Lab, after_s: int
     put = commands.PutJob(Job(name="job", schedule="@at 2027-01-15T08:01:00Z", command="true"))
     refused = lab.ask(put)
     assert isinstance(refused, InvalidRequest)
-    assert (refused.field, refused.hint) == ("schedule", "a later time, or a run by hand")
+    assert (refused.field, refused.hint) == ("schedule", "choose a later time, or run the job manually")
     lab.advance(200)
     assert lab.records() == [(0, "success", ""), (60, "success", "")][-len(lab.records()) :]
     assert lab.view().job.schedule == "@manually"
