@@ -90,7 +90,7 @@ if (clock) {
 
 // ---- A second click on a button does not send its form twice; a menu closes by a click beside it.
 document.addEventListener('submit', event => {
-  if (event.target.method !== 'post') return;
+  if (event.target.method !== 'post' || event.submitter?.formMethod === 'dialog') return;
   if (event.target.dataset.sent) event.preventDefault();
   event.target.dataset.sent = 1;
   setTimeout(() => delete event.target.dataset.sent, 3000);
