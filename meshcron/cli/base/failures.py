@@ -147,6 +147,13 @@ def nearest(word: str, words: list[str]) -> str:
     return found[0] if found else ""
 
 
+def unknown_machine(name: str, known: list[str]) -> Failure:
+    """The error for an unknown machine, with the most similar name."""
+    close = nearest(name, known)
+    next_step = did_you_mean([close]) if close else ". Try: meshcron members"
+    return Failure(f'no machine named "{name}"{next_step}', NOT_FOUND)
+
+
 def did_you_mean(candidates: list[str] | None) -> str:
     """`, did you mean "x"?` or nothing."""
     return f', did you mean "{candidates[0]}"?' if candidates else ""

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from meshcron.cli.base.client import TRANSIENT_CODES, Client, url_path
-from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, NOT_FOUND, ApiFailure, Failure, nearest
+from meshcron.cli.base.failures import NO_AGENT, NOT_ALLOWED, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.groups import Group
 from meshcron.cli.base.options import WIDE, filled, machine_names, with_client, with_optional_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
@@ -206,14 +206,7 @@ def _with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
     """The same error. If the member is unknown, it also suggests the nearest name."""
     if error.status != HTTPStatus.NOT_FOUND:
         return error
-    return unknown_member(name, client.get(url_path("members")))
-
-
-def unknown_member(name: str, known: list[Member]) -> Failure:
-    """The error for a name that no member has. It suggests the nearest name."""
-    close = nearest(name, [str(member["Name"]) for member in known])
-    next_step = f'did you mean "{close}"?' if close else '"meshcron members" lists them'
-    return Failure(f'no member named "{name}"{"," if close else ";"} {next_step}', NOT_FOUND)
+    return unknown_machine(name, [member["Name"] for member in client.get(url_path("members"))])
 
 
 @click.command()

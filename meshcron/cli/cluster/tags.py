@@ -5,10 +5,10 @@ from __future__ import annotations
 import click
 
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure
+from meshcron.cli.base.failures import NOT_FOUND, USAGE, Failure, unknown_machine
 from meshcron.cli.base.options import filled, machine_names, needs_newer_leader, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
-from meshcron.cli.cluster.cluster import Member, unknown_member
+from meshcron.cli.cluster.cluster import Member
 from meshcron.text import values
 
 OFFLINE = "failed"
@@ -32,7 +32,7 @@ def tag(client: Client, screen: Screen, machine: str, words: tuple[str, ...], re
     members: list[Member] = client.get(url_path("members"))
     member = next((one for one in members if machine in (one["Name"], one["id"])), None)
     if member is None:
-        raise unknown_member(machine, members)
+        raise unknown_machine(machine, [one["Name"] for one in members])
     if remove:
         changes = dict.fromkeys(_assigned_key(member, word) for word in words)
     if changes:

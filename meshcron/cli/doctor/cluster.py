@@ -97,7 +97,7 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
     for one in receivers:
         last, test = one["last"], f"meshcron notify test {shlex.quote(one['name'])}"
         if not last:
-            yield Finding("receivers", "not_checked", f"no real notification has gone to {one['name']} yet", test)
+            yield Finding("receivers", "not_checked", f"{one['name']} has had no notification yet (tests do not count)")
         elif not last["error"]:
             yield Finding("receivers", "ok", f"{one['name']} accepted its last notification")
         elif not failing:  # an agent without the log has no warnings about receivers

@@ -11,7 +11,7 @@ import click
 
 from meshcron.cli.base import times
 from meshcron.cli.base.client import Client, url_path
-from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure
+from meshcron.cli.base.failures import NOT_FOUND, USAGE, ApiFailure, Failure, unknown_machine
 from meshcron.cli.base.options import filled, job_names, machine_names, pair, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import FACT_PREFIX, SECOND_US
@@ -64,6 +64,9 @@ def pause(
     elif until:
         end = {"until": times.instant("--until", until, screen.now_us, ahead=True, utc=screen.utc)}
     _before_change(client, names, tags, needs_body=bool(names or tags or end))
+    members = client.get(url_path("members")) if tags else []
+    if agent and agent not in (known := [one["Name"] for one in members]):
+        raise unknown_machine(agent, known)
     response = _change(client, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
     if not (names or tags or response.get("allow_new_jobs")):
         screen.warning("the cluster refuses new jobs during this pause, because an agent is older or offline")
@@ -71,7 +74,6 @@ def pause(
     which = "".join(f" {shlex.quote(word)}" for word in (*names, *_tag_options(tags)))
     for message in _describe_pause(screen, response, names, tags):
         screen.line(f'{message}; "meshcron resume{which}" ends that')
-    members = client.get(url_path("members")) if tags else []
     for tag in _tag_words(tags):
         if not _selected([tag], members):
             screen.warning(f"no agent has {tag}, so all jobs go on. Try: meshcron members")

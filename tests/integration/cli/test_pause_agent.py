@@ -20,7 +20,7 @@ def test_a_paused_machine_runs_no_tick(agent):
     def statuses():
         return {one["status"] for one in agent.executions("tick")}
 
-    assert "no agent has meshcron.host=typo" in cli("pause", "--agent", "typo")
+    assert meshcron("pause", "--agent", "typo", "--data-dir", agent.folder).returncode == 3
     assert "paused" not in cli("members")
     cli("pause", "--agent", "one", "--for", "10m")
     assert "alive, paused" in cli("members")

@@ -104,8 +104,8 @@ def test_rm_of_an_unknown_member(cli: Any, agent: Any) -> None:
     """Code 3, and the name that was meant, or where to look."""
     agent.members = [member("backup"), member("two")]
     for name, line in {
-        "bakup": 'no member named "bakup", did you mean "backup"?',
-        "x": 'no member named "x"; "meshcron members" lists them',
+        "bakup": 'no machine named "bakup", did you mean "backup"?',
+        "x": 'no machine named "x". Try: meshcron members',
     }.items():
         error = {"code": "not_found", "message": f"no member named {name!r}", "field": "", "hint": ""}
         reply = type("R", (), {"status": 404, "value": {"error": error}, "headers": {}})()

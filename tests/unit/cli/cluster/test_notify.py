@@ -92,7 +92,7 @@ def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> Non
     agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
     result = cli("notify", "rm", "x", "ops")
     assert (result.exit_code, result.stdout) == (3, 'Removed receiver "ops".\n')
-    assert result.stderr == 'meshcron: no receiver "x"; "meshcron notify ls" lists them\n'
+    assert result.stderr == 'meshcron: no receiver named "x". Try: meshcron notify ls\n'
     agent.will_answer("DELETE", "/v1/notify/ops", Reply(200, receiver("ops")))
     assert json.loads(cli("notify", "rm", "ops", "--json").stdout) == [receiver("ops")]
 

@@ -150,6 +150,13 @@ def test_warnings_of_status_and_stranded_jobs_are_problems(doctor, agent):
     assert findings["jobs"][:2] == ("problem", "no online machine has the tags of 1 job: dump")
 
 
+def test_an_unused_receiver_gets_no_advice_that_leaves_the_finding(doctor):
+    """`notify test` is not recorded, so it cannot change the result."""
+    status, message, remedy = doctor(ALONE, [{"name": "me", "last": None}])[1]["receivers"]
+    assert (status, remedy) == ("not_checked", "")
+    assert "tests do not count" in message
+
+
 def test_a_check_whose_request_fails_is_not_checked(doctor, agent):
     agent.will_answer("GET", "/v1/jobs", refused(503, "no_leader", "no leader at the moment"))
     assert doctor()[1]["jobs"] == ("not_checked", "no leader at the moment", "")

@@ -94,6 +94,17 @@ def test_a_tag_that_no_agent_has(cli, agent):
     assert "no agent has role=wbe" in cli("pause", "--tag", "role=wbe").stderr
 
 
+@pytest.mark.parametrize("args", [("wbe1",), ("WEB1",), ("web1 ",), ("wbe1", "--json")])
+def test_pausing_an_unknown_machine_fails_and_pauses_nothing(cli, agent, args):
+    """A maintenance script must not continue as if the machine were paused."""
+    pauses(agent, [], [])
+    agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING))
+    result = cli("pause", "--agent", *args)
+    assert (result.exit_code, result.stdout) == (3, "")
+    assert "no machine named" in result.stderr
+    assert all(request.method == "GET" for request in agent.requests)
+
+
 def test_a_job_is_resumed_in_a_paused_cluster(cli, agent):
     """It does not run yet."""
     agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING | {"paused": True, "jobs": [{"job": "a"}]}))
