@@ -367,21 +367,21 @@ class Config:
 
     def warnings(self) -> list[str]:
         """Warnings about settings that are allowed but risky. They are logged at each start."""
-        said = []
+        found = []
         if self.adopt_data_dir:
-            said.append("adopt_data_dir is set, so the agent accepts a copied data_dir. Remove it after this start")
+            found.append("adopt_data_dir is set, so the agent accepts a copied data_dir. Remove it after this start")
         if values.is_loopback(self.http.host):
-            return said
+            return found
         if self.tls_cert is None:
-            said.append(
+            found.append(
                 f"the API and web UI on {self.http} are not encrypted: tokens can be intercepted (set tls_cert and "
                 "tls_key)"
             )
         if self.auth == "off":
-            said.append(
+            found.append(
                 f"auth is off on {self.http}: anyone who can reach it can run commands on every machine of the cluster"
             )
-        return said
+        return found
 
 
 def _table() -> Iterator[Key]:

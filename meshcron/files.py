@@ -57,9 +57,9 @@ def saved_text(data: bytes) -> str:
         raise ValueError(f"is not UTF-8 at byte {error.start}") from None
 
 
-def sync_directory(folder: Path) -> None:
+def sync_directory(directory: Path) -> None:
     """Fsync a directory, so that files created, renamed or removed in it survive a crash. Raises OSError."""
-    descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+    descriptor = os.open(directory, os.O_RDONLY | os.O_DIRECTORY)
     try:
         os.fsync(descriptor)
     finally:

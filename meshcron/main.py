@@ -56,15 +56,15 @@ from meshcron.runtime.encryption import keep_receivers_encrypted
 from meshcron.runtime.invitations.issuer import Issuer
 from meshcron.runtime.logs import configure_logs, print_line, to_terminal
 from meshcron.runtime.notify.sender import Sender
-from meshcron.runtime.peers.forwarding import Answering, MeshForwarder, read_here
+from meshcron.runtime.peers.forwarding import MeshForwarder, RequestServer, read_here
 from meshcron.runtime.peers.key_files import KeyFiles, warn_of_old_key
 from meshcron.runtime.peers.key_rotation import KeyRotation
 from meshcron.runtime.peers.mesh import Mesh
 from meshcron.runtime.peers.other_clusters import OtherClusters
 from meshcron.runtime.peers.receiver_tests import ReceiverTests
-from meshcron.runtime.peers.rpc import KEY, PROBE, RESPONSE_BYTES_MAX, TEST_RECEIVER, Answered, Serve
+from meshcron.runtime.peers.rpc import KEY, PROBE, RESPONSE_BYTES_MAX, TEST_RECEIVER, RpcResponse, Serve
 from meshcron.runtime.processes.cleanup import Cleanup
-from meshcron.runtime.processes.host.agent_limits import fill_standard, raise_limit, share
+from meshcron.runtime.processes.host.agent_limits import open_standard_streams, raise_limit, share
 from meshcron.runtime.processes.host.boot import first_start, this_boot
 from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.launch import RunAsPolicy
@@ -79,7 +79,7 @@ from meshcron.service.keyring import Keyring
 from meshcron.service.last_success import with_last_successes
 from meshcron.service.service import Service
 from meshcron.store.database import DATABASE
-from meshcron.store.errors import words
+from meshcron.store.errors import describe_error
 from meshcron.store.files.directory import machine_id
 from meshcron.store.store import Store
 from meshcron.store.writer import Writer
@@ -120,7 +120,7 @@ def run(config: Config, reread: Callable[[], Config]) -> int:
     gc.freeze()  # imported modules are never garbage
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
-    fill_standard()
+    open_standard_streams()
     configure_logs(config.log_level, config.log_format)
     for warning in config.warnings():
         log.warning(warning)
@@ -159,11 +159,11 @@ class AgentProcess:
         """`open_files` is the soft limit on open files for jobs. With None, jobs inherit the agent's limit."""
         self._config = config
         self._open_files = open_files
-        self._folder = Path(config.data_dir)
-        self._store = Store(self._folder, machine_id())
+        self._data_dir = Path(config.data_dir)
+        self._store = Store(self._data_dir, machine_id())
         self._reload = Reload(config, reread, self._report_config)
         self._shutdown: Shutdown
-        self._answering: Serve | None = None
+        self._rpc_handler: Serve | None = None
         self._passing_secret = random_id()
         self._started_wall_us = wall_clock_us()
         self._key_files: KeyFiles
@@ -192,24 +192,26 @@ class AgentProcess:
             key = found.key if found else None
             interfaces = None if config.no_mdns else config.mdns_interface
             try:
-                loaded = self._store.open(lambda: marker.drawn_identity(self._folder), adopt=config.adopt_data_dir)
+                loaded = self._store.open(lambda: marker.create_identity(self._data_dir), adopt=config.adopt_data_dir)
             except DamagedStore as damage:
-                why = await damaged_database.why_it_may_go(damage, self._store, key, config.join, interfaces)
-                return self._start_anew(sockets, why, loud=True)
+                why = await damaged_database.confirm_rejoin(damage, self._store, key, config.join, interfaces)
+                return self._rejoin_as_new(sockets, why, loud=True)
             PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
-            if marker.votes_elsewhere(self._folder, loaded):
-                await commands.refuse_to_join_nobody(self._folder, loaded.meta["cluster"], key, config.join, interfaces)
-                return self._start_anew(sockets, "its cluster has other voters and continues without it")
+            if marker.votes_elsewhere(self._data_dir, loaded):
+                await commands.require_reachable_replica(
+                    self._data_dir, loaded.meta["cluster"], key, config.join, interfaces
+                )
+                return self._rejoin_as_new(sockets, "its cluster has other voters and continues without it")
             self._load_keys(found or self._new_key())
-            parts = self._build(marker.as_itself(self._folder, loaded))
+            parts = self._build(marker.without_old_mark(self._data_dir, loaded))
             del loaded  # free a copy of the catalog: this frame lives as long as the agent
             return await self._with_store(parts, sockets, secured)
         except OSError as error:
-            raise StartRefused(words(error, self._folder)) from error
+            raise StartRefused(describe_error(error, self._data_dir)) from error
         finally:
             self._store.close()
 
-    def _start_anew(self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False) -> int:
+    def _rejoin_as_new(self, sockets: Sequence[socket.socket], why: str, *, loud: bool = False) -> int:
         """Close the HTTP sockets and restart with a new identity. Call this before any component has started."""
         for one in sockets:
             one.close()
@@ -224,24 +226,24 @@ class AgentProcess:
         parts.writer.start()
         parts.cleanup.start()
         server: ApiServer | None = None
-        notes = Tasks()
+        tasks = Tasks()
         try:
             self._start(parts)
             node_id = self._store.identity.node_id
-            notes.start("others", voter_note.keep_noted(self._folder, parts.agent, node_id, parts.mesh.remember))
-            notes.start("other clusters", self._other_clusters(parts).watch(self._shutdown.halt))
-            issuer = Issuer(parts.agent, lambda: self._key.key, parts.driver.propose, wall_clock_us, notes)
+            tasks.start("others", voter_note.keep_noted(self._data_dir, parts.agent, node_id, parts.mesh.remember))
+            tasks.start("other clusters", self._other_clusters(parts).watch(self._shutdown.halt))
+            issuer = Issuer(parts.agent, lambda: self._key.key, parts.driver.propose, wall_clock_us, tasks)
             parts.mesh.accept_invitations(issuer)
             status = self._status(parts)
             service = self._service(parts, status)
             keyring = Keyring(service, self._vault)
             app: Api
-            rotation = self._rotation(parts, service, keyring, notes, lambda key: self._use(key, parts, status, app))
-            notes.start("encryption", keep_receivers_encrypted(parts.agent, keyring))
-            sender = wiring.sender(self._config, status.page_url, wall_clock_us, notes, keyring.decrypted)
-            trials = self._notify(parts, service, sender)
+            rotation = self._rotation(parts, service, keyring, tasks, lambda key: self._use(key, parts, status, app))
+            tasks.start("encryption", keep_receivers_encrypted(parts.agent, keyring))
+            sender = wiring.sender(self._config, status.page_url, wall_clock_us, tasks, keyring.decrypted)
+            receiver_tests = self._notify(parts, service, sender)
             reporter = Reporter(parts.agent, status, parts.mesh, wiring.mesh_settings(self._config), now)
-            app = self._api(parts, service, trials, reporter, rotation)
+            app = self._api(parts, service, receiver_tests, reporter, rotation)
             server = serve_on(
                 app,
                 sockets,
@@ -249,10 +251,10 @@ class AgentProcess:
                 connections_max=share(HTTP_PARTS, CONNECTIONS_MAX),
                 say=ThrottledLog(monotonic_seconds).say,
             )
-            self._answer(parts, app, trials, reporter, rotation)
+            self._answer(parts, app, receiver_tests, reporter, rotation)
             return await self._serve(parts, status, server.port)
         finally:
-            await notes.close()
+            await tasks.close()
             if server is not None:
                 await close_server(server)
             await self._close(parts)
@@ -261,7 +263,7 @@ class AgentProcess:
 
     def _build(self, loaded: Loaded) -> Parts:
         identity, wall_us = self._store.identity, wall_clock_us()
-        local = local_token(self._folder, identity.node_id, wall_us)
+        local = local_token(self._data_dir, identity.node_id, wall_us)
         driver: Driver
 
         def happened(event: Event) -> None:
@@ -300,21 +302,21 @@ class AgentProcess:
         parts.driver.start()
         parts.mesh.start(parts.driver, parts.agent.known.tags)
         # Contact the remembered gates. If our address has changed, the others cannot find us without mDNS.
-        invited = voter_note.is_invited(self._folder)
-        for host, port in voter_note.gates(self._folder):
+        invited = voter_note.is_invited(self._data_dir)
+        for host, port in voter_note.gates(self._data_dir):
             parts.driver.handle(Found(host, port, joined=invited))
 
-        def tell(tags: dict[str, str]) -> None:
+        def apply_tags(tags: dict[str, str]) -> None:
             parts.driver.handle(TagsChanged(tags))
             parts.mesh.listen_to(tags)
 
-        self._reload.start(tell)
+        self._reload.start(apply_tags)
 
     def _report_config(self) -> None:
         try:
-            update_config(self._folder, self._reload.report())
+            update_config(self._data_dir, self._reload.report())
         except OSError as error:
-            log.warning("cannot record the reloaded configuration", why=words(error, self._folder))
+            log.warning("cannot record the reloaded configuration", why=describe_error(error, self._data_dir))
 
     async def _serve(self, parts: Parts, status: AgentStatus, port: int) -> int:
         """Wait until the agent is ready, announce that, and serve until shutdown. Returns the exit code."""
@@ -324,7 +326,7 @@ class AgentProcess:
             certificate = self._config.tls_cert
             names = wiring.api_names(self._config) | ({parts.endpoint.host} if self._config.page else set())
             return prepare(
-                self._folder,
+                self._data_dir,
                 self._config.name,
                 node_id,
                 url,
@@ -343,12 +345,12 @@ class AgentProcess:
             except OSError as error:
                 log.warning("cannot notify systemd of the start", error=str(error))
 
-        readiness = Readiness(self._folder, parts.agent, parts.driver, status, parts.local)
+        readiness = Readiness(self._data_dir, parts.agent, parts.driver, status, parts.local)
         await readiness.wait(self._shutdown, lambda: reachable(prepared()))
         if not self._shutdown.decided:
             show = prepared()  # write first, so that a full disk cannot fail the start after "ready" is printed
-            marker.drop(self._folder)
-            print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._folder})")
+            marker.drop(self._data_dir)
+            print_line(f"meshcron: ready at {url}/v1/ (agent {self._config.name}, data in {self._data_dir})")
             if self._invitation:
                 print_line(self._invitation)
             reachable(show)  # last, so that the start is complete when agent.json appears
@@ -359,27 +361,29 @@ class AgentProcess:
         return self._start_over(self._shutdown.restart_reason) if code == START_OVER else code
 
     def _start_over(self, why: str, *, loud: bool = False) -> int:
-        aside = quarantine.begin(self._folder, self._store.identity.node_id, why)
+        quarantined = quarantine.begin(self._data_dir, self._store.identity.node_id, why)
         if loud:
             log.error(
-                "the database is damaged: this agent rejoins its cluster with a new identity", why=why, files=str(aside)
+                "the database is damaged: this agent rejoins its cluster with a new identity",
+                why=why,
+                files=str(quarantined),
             )
         return START_OVER
 
     async def _close(self, parts: Parts) -> None:
-        marker.mark_copy(self._folder, parts.agent)
+        marker.mark_copy(self._data_dir, parts.agent)
         await parts.driver.finish()
         await parts.mesh.close()
         parts.cleanup.close()
         parts.processes.close()
         await asyncio.get_running_loop().run_in_executor(None, parts.writer.close)
-        withdraw(self._folder)
+        withdraw(self._data_dir)
 
     # Component builders
 
     def _processes(self, happened: Callable[[Event], None]) -> Processes:
         return Processes(
-            self._folder / "executions",
+            self._data_dir / "executions",
             happened,
             policy=RunAsPolicy(tuple(self._config.run_as), self._config.no_new_privileges),
             output_bytes_max=self._config.output_max_bytes,
@@ -392,7 +396,9 @@ class AgentProcess:
         return Writer(
             self._store,
             on_persisted=persisted,
-            on_failure=lambda error: self._shutdown.halt(f"cannot write to disk: {words(error, self._folder)}"),
+            on_failure=lambda error: self._shutdown.halt(
+                f"cannot write to disk: {describe_error(error, self._data_dir)}"
+            ),
             on_low_disk=lambda: log.error("the disk is full: the reserved space was released; free some space"),
             hop=asyncio.get_running_loop().call_soon_threadsafe,
             clock=monotonic_seconds,
@@ -406,28 +412,30 @@ class AgentProcess:
             CurvePair(identity.public_key.encode(), identity.secret_key.encode()),
             node_id=identity.node_id,
             incarnation=self._store.start,
-            database=self._folder / DATABASE,
+            database=self._data_dir / DATABASE,
             install=writer.install,
             serve=self._asked,
             condition=partial(condition, self._config.slots, self._started_wall_us),
         )
 
-    async def _asked(self, sender: str, call: Call) -> Answered:
+    async def _asked(self, sender: str, call: Call) -> RpcResponse:
         """Handle an RPC from another agent: either its own request, or an API request that it forwards."""
-        if self._answering is None:
+        if self._rpc_handler is None:
             raise NoLeader("this agent is starting")
-        return await self._answering(sender, call)
+        return await self._rpc_handler(sender, call)
 
-    def _answer(self, parts: Parts, app: Api, trials: ReceiverTests, reporter: Reporter, rotation: KeyRotation) -> None:
+    def _answer(
+        self, parts: Parts, app: Api, receiver_tests: ReceiverTests, reporter: Reporter, rotation: KeyRotation
+    ) -> None:
         own_api = partial(ask_inside, app, most=RESPONSE_BYTES_MAX)
-        answering = Answering(parts.agent, read_here(parts.processes), own_api, self._passing_secret)
+        request_server = RequestServer(parts.agent, read_here(parts.processes), own_api, self._passing_secret)
 
-        direct: dict[str, Serve] = {TEST_RECEIVER: trials.answer, PROBE: reporter.answer, KEY: rotation.answer}
+        direct: dict[str, Serve] = {TEST_RECEIVER: receiver_tests.answer, PROBE: reporter.answer, KEY: rotation.answer}
 
-        async def answer(sender: str, call: Call) -> Answered:
-            return await direct.get(call.method, answering)(sender, call)
+        async def answer(sender: str, call: Call) -> RpcResponse:
+            return await direct.get(call.method, request_server)(sender, call)
 
-        self._answering = answer
+        self._rpc_handler = answer
 
     def _notify(self, parts: Parts, service: Service, sender: Sender) -> ReceiverTests:
         """Enable the delivery of notifications. Returns the object that sends test notifications."""
@@ -458,21 +466,21 @@ class AgentProcess:
             identity,
             incarnation=self._store.start,
             start_id=random_id()[:START_ID_DIGITS],
-            boot_start=first_start(self._folder, identity.node_id, self._store.start, this_boot()),
+            boot_start=first_start(self._data_dir, identity.node_id, self._store.start, this_boot()),
             cluster=random_id(),
-            tokens=(admin_token(self._folder, wall_us), local) if fresh else (),
+            tokens=(admin_token(self._data_dir, wall_us), local) if fresh else (),
             local=local,
-            generation=marker.opened_generation(self._folder, loaded, identity.node_id),
+            generation=marker.opened_generation(self._data_dir, loaded, identity.node_id),
             endpoint=endpoint,
             made_key=self._made_key,
         )
 
     def _status(self, parts: Parts) -> AgentStatus:
         node_id = self._store.identity.node_id
-        facts = wiring.facts(self._config, node_id, self._key.key.fingerprint, self._started_wall_us)
-        disk, others = DataDisk(self._folder), self._other_clusters(parts)
+        info = wiring.agent_info(self._config, node_id, self._key.key.fingerprint, self._started_wall_us)
+        disk, others = DataDisk(self._data_dir), self._other_clusters(parts)
         return AgentStatus(
-            parts.agent, facts, now, parts.mesh.refused, disk, others.warning, parts.mesh.unreached_seconds
+            parts.agent, info, now, parts.mesh.refused, disk, others.warning, parts.mesh.unreached_seconds
         )
 
     def _other_clusters(self, parts: Parts) -> OtherClusters:
@@ -488,26 +496,26 @@ class AgentProcess:
         )
 
     def _api(
-        self, parts: Parts, service: Service, trials: ReceiverTests, reporter: Reporter, rotation: KeyRotation
+        self, parts: Parts, service: Service, receiver_tests: ReceiverTests, reporter: Reporter, rotation: KeyRotation
     ) -> Api:
         session_key = self._key.key.derive(SESSION_KEY)
         settings = wiring.api_settings(
             self._config, self._store.identity.node_id, self._passing_secret, session_key, self._key.key.derive(LABEL)
         )
         settings = replace(settings, gate_key=lambda: public_key_of(self._key.key.derive(GATE)))
-        own_token = (self._folder / LOCAL_FILE).read_text(encoding="ascii").strip()
+        own_token = (self._data_dir / LOCAL_FILE).read_text(encoding="ascii").strip()
         app = make_app(
             service,
             settings,
             wall_clock_us=wall_clock_us,
             monotonic=monotonic_seconds,
             more_routes=ROUTES,
-            try_receiver=trials,
+            try_receiver=receiver_tests,
             diagnose=reporter.diagnose,
             vault=self._vault,
             rotator=rotation,
             backup=lambda: backup.stream(
-                parts.agent, self._folder / DATABASE, self._key.key, self._config.name, wall_clock_us
+                parts.agent, self._data_dir / DATABASE, self._key.key, self._config.name, wall_clock_us
             ),
             forwarder=MeshForwarder(
                 parts.agent,
@@ -531,9 +539,9 @@ class AgentProcess:
         return f"{'https' if self._config.tls_cert else 'http'}://{Address(host, port)}"
 
     def _load_keys(self, found: FoundKey) -> None:
-        keep_key(found, self._folder)
+        keep_key(found, self._data_dir)
         warn_of_old_key(found)
-        self._key_files = KeyFiles(found, self._folder)
+        self._key_files = KeyFiles(found, self._data_dir)
         self._vault = Vault(found.key.derive(LABEL), [old.derive(LABEL) for old in self._key_files.old_keys()])
 
     def _rotation(
@@ -558,21 +566,21 @@ class AgentProcess:
         status.change_key(key.fingerprint)
         app.context.authenticator.tickets = Tickets(key.derive(SESSION_KEY))
         with suppress(OSError):  # a full disk is reported elsewhere
-            update_key(self._folder, self._key)
+            update_key(self._data_dir, self._key)
 
     def _found_key(self) -> FoundKey | None:
         """Return this machine's cluster key, or None if it has none and may generate one. Raises StartRefused."""
-        found = find_key(self._config.key_file, self._folder, os.environ)
+        found = find_key(self._config.key_file, self._data_dir, os.environ)
         if found is None:
-            refuse_new_key(self._folder, joins=bool(self._config.join))
+            refuse_new_key(self._data_dir, joins=bool(self._config.join))
         return found
 
     def _new_key(self) -> FoundKey:
         """Create and save a cluster key, so that a first start without a key works at once."""
-        key, file = new_key(), self._folder / FILE_NAME
+        key, file = new_key(), self._data_dir / FILE_NAME
         write_private(file, key.text + "\n")
         self._made_key = True
-        self._invitation = invitation(key, self._folder, to_terminal=to_terminal())
+        self._invitation = invitation(key, self._data_dir, to_terminal=to_terminal())
         return FoundKey(key, str(file))
 
 

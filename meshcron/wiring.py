@@ -90,7 +90,7 @@ def mesh_settings(config: Config) -> MeshSettings:
     )
 
 
-def facts(config: Config, node_id: str, fingerprint: str, started_wall_us: int) -> AgentInfo:
+def agent_info(config: Config, node_id: str, fingerprint: str, started_wall_us: int) -> AgentInfo:
     """Build the static information for this agent's status. `fingerprint` identifies the cluster key."""
     return AgentInfo(
         node_id=node_id,

@@ -105,13 +105,13 @@ MESH = kinds(*get_args(MeshMessage))
 PUBLISHED = kinds(Heartbeat, Run)
 """The message types accepted from a PUB socket. All other messages have one recipient and arrive at its ROUTER."""
 
-KNOCKS = kinds(Hello)
-GATE_ANSWERS = kinds(Welcome, Wait, Refused)
+JOIN_REQUESTS = kinds(Hello)
+JOIN_RESPONSES = kinds(Welcome, Wait, Refused)
 REDEEMS = kinds(Redeem)
 """The only message type that a client with an invitation may send."""
 
-REDEEM_ANSWERS = kinds(*get_args(RedeemResponse))
-ALL = MESH | KNOCKS | GATE_ANSWERS | REDEEMS | REDEEM_ANSWERS
+REDEEM_RESPONSES = kinds(*get_args(RedeemResponse))
+ALL = MESH | JOIN_REQUESTS | JOIN_RESPONSES | REDEEMS | REDEEM_RESPONSES
 
 
 def encode(header: Header, message: Message) -> list[bytes]:
@@ -132,12 +132,12 @@ def encode(header: Header, message: Message) -> list[bytes]:
     return frames
 
 
-def encode_answer(answer: Message) -> list[bytes]:
+def encode_response(response: Message) -> list[bytes]:
     """Encode the response to a join request.
 
     The header is taken from the response's own cluster and generation, if any.
     """
-    return encode(Header(getattr(answer, "cluster", ""), getattr(answer, "generation", 0)), answer)
+    return encode(Header(getattr(response, "cluster", ""), getattr(response, "generation", 0)), response)
 
 
 def decode(frames: Sequence[bytes], known: Mapping[str, Kind] = ALL) -> tuple[Header, Message]:

@@ -95,12 +95,12 @@ class Discovery:
         else:
             self._failed = False
 
-    async def move(self, addresses: Sequence[str], *, anew: bool = False) -> None:
+    async def move(self, addresses: Sequence[str], *, force: bool = False) -> None:
         """Restart mDNS on these addresses of this machine.
 
-        If they are unchanged, restart only if `anew` is set or the last start failed (e.g. without a free descriptor).
+        If they are unchanged, restart only if `force` is set or the last start failed (e.g. without a free descriptor).
         """
-        if anew or self._failed or list(addresses) != self._addresses:
+        if force or self._failed or list(addresses) != self._addresses:
             self._addresses = list(addresses)
             await self.start()
 

@@ -17,9 +17,9 @@ from msgspec import Struct
 from meshcron.errors import StartRefused
 from meshcron.formats.messages import GateMessage, Hello, Message, Redeem, RedeemResponse
 from meshcron.net.address import is_address, resolve
-from meshcron.net.codec import KNOCKS, REDEEMS, Malformed, decode, encode_answer
+from meshcron.net.codec import JOIN_REQUESTS, REDEEMS, Malformed, decode, encode_response
+from meshcron.net.join_connection import JoinConnection, peer_address
 from meshcron.net.keys import GATE, GATE_CLIENT, ClusterKey, CurvePair
-from meshcron.net.knock import JoinConnection, peer_address
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.net.sockets.listener import Listener
 from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
@@ -27,7 +27,7 @@ from meshcron.net.sockets.reader import Reader
 from meshcron.net.sockets.zap import Zap
 from meshcron.net.throttled_log import ThrottledLog
 
-UNREAD_KNOCKS_MAX = 16
+UNREAD_REQUESTS_MAX = 16
 """Maximum number of queued join requests from one client. A client needs only one."""
 
 CONNECTIONS_MAX = 1000
@@ -38,7 +38,7 @@ Above this limit the gate drops them all and closes briefly, so that the agent k
 
 SHUT_SECONDS = 1.0
 
-REFUSALS_SURE = 3
+REJECTIONS_THRESHOLD = 3
 """This many consecutive failed handshakes mean that a gate has another key. A stopping agent may cause a single one."""
 
 ANOTHER_KEY = "the agent at {}:{} does not accept this cluster key; it may belong to another cluster"
@@ -72,8 +72,8 @@ class Invitations(Protocol):
 class Gate:
     """Receives join requests (`Hello`) from other agents, and sends join requests to their gates.
 
-    `knocked` returns the response to a request, or None for no response. Without a cluster `key`, `start` opens no
-    port. `gate_key` is then the public key (Z85) of the cluster's gates, and this agent authenticates there with its
+    `on_join_request` returns the response to a request, or None for no response. Without a cluster `key`, `start` opens
+    no port. `gate_key` is then the public key (Z85) of the cluster's gates, and this agent authenticates there with its
     own `pair`. All methods must be called on the event loop.
     """
 
@@ -84,9 +84,9 @@ class Gate:
         pair: CurvePair,
         bind: str,
         port: int,
-        knocked: Callable[[Hello], GateMessage | None],
+        on_join_request: Callable[[Hello], GateMessage | None],
         gate_key: bytes = b"",
-        patience: SocketTimeouts = LAN,
+        timeouts: SocketTimeouts = LAN,
         seen: Callable[[Hello, str], Hello] = lambda hello, _address: hello,
     ) -> None:
         """`seen(hello, address)` returns the Hello with its source address added."""
@@ -97,9 +97,9 @@ class Gate:
         self._gate_key = self._server.public if self._server else gate_key
         self._pair = pair
         self._members: frozenset[str] = frozenset()
-        self._knocked = knocked
+        self._on_join_request = on_join_request
         self._seen = seen
-        self._patience = patience
+        self._timeouts = timeouts
         self._complaints = ThrottledLog(lambda: asyncio.get_running_loop().time())
         self._listener = Listener(bind, port, "gate-port", self._complaints)
         self._open: set[int] = set()
@@ -124,10 +124,10 @@ class Gate:
         self._zap = Zap(self._context, lambda key: self._allowed(key) or self._is_invited(key))
         self._zap.start()
         self._router = self._context.socket(zmq.ROUTER)
-        harden(self._router, self._server, patience=self._patience)
+        harden(self._router, self._server, timeouts=self._timeouts)
         # Make a send to a disconnected client fail instead of being dropped silently. This is free and reveals bugs.
         self._router.setsockopt(zmq.ROUTER_MANDATORY, 1)
-        self._router.setsockopt(zmq.RCVHWM, UNREAD_KNOCKS_MAX)
+        self._router.setsockopt(zmq.RCVHWM, UNREAD_REQUESTS_MAX)
         self._monitor = Monitor(self._context, self._router, WATCHED, self._happened)
         self._monitor.start()
         self._reader = Reader(self._router, self._take)
@@ -148,7 +148,7 @@ class Gate:
         self._server, self._client = key.curve_pair(GATE), key.curve_pair(GATE_CLIENT)
         self._gate_key = self._server.public
         self._refusals.clear()
-        harden(self._router, self._server, patience=self._patience)
+        harden(self._router, self._server, timeouts=self._timeouts)
         self._listener.rebind()  # libzmq reads the keys when it binds
 
     def set_members(self, public_keys: Iterable[str]) -> None:
@@ -161,7 +161,7 @@ class Gate:
 
     def refused_at(self, host: str, port: int) -> bool:
         """Whether the gate at this address has rejected our key often enough to conclude that it has another key."""
-        return self._refusals.get((host, port), 0) >= REFUSALS_SURE
+        return self._refusals.get((host, port), 0) >= REJECTIONS_THRESHOLD
 
     def was_refused(self, host: str, port: int) -> bool:
         """Whether the gate at this address rejected our most recent join request."""
@@ -174,14 +174,14 @@ class Gate:
 
         Both sides use their own key pairs, so the cluster key is not needed.
         """
-        knock = JoinConnection(self._context, self._pair, public_key.encode(), self._patience)
+        connection = JoinConnection(self._context, self._pair, public_key.encode(), self._timeouts)
         try:
-            async with asyncio.timeout(self._patience.handshake_ms / 1000):
-                return await knock.ask(await resolve(host), mesh_port, hello)
+            async with asyncio.timeout(self._timeouts.handshake_ms / 1000):
+                return await connection.ask(await resolve(host), mesh_port, hello)
         except (OSError, UnicodeError, zmq.ZMQError):
             return None
 
-    async def knock(self, host: str, port: int, hello: Hello) -> GateMessage | None:
+    async def request_join(self, host: str, port: int, hello: Hello) -> GateMessage | None:
         """Send a join request to another agent's gate, and return the response.
 
         Returns None if the host or gate does not exist, the request times out, or the gate rejects our key
@@ -190,20 +190,20 @@ class Gate:
         if not self._gate_key:
             return None
         gate_key = self._gate_key
-        knock, address = JoinConnection(self._context, self._client, gate_key, self._patience), ""
+        connection, address = JoinConnection(self._context, self._client, gate_key, self._timeouts), ""
         try:
-            async with asyncio.timeout(self._patience.handshake_ms / 1000):
+            async with asyncio.timeout(self._timeouts.handshake_ms / 1000):
                 address = await resolve(host)
-                answer = await knock.ask(address, port, hello)
+                response = await connection.ask(address, port, hello)
                 # A response under a replaced key is not trustworthy.
-                return answer if gate_key == self._gate_key else None
+                return response if gate_key == self._gate_key else None
         except (OSError, UnicodeError, zmq.ZMQError) as why:  # TimeoutError is an OSError, a bad name a UnicodeError
             if not address and not is_address(host):
                 self._complaints.say(NO_ADDRESS, host, str(why))
             return None
         finally:
-            self.counters.malformed += knock.malformed
-            if knock.refused:
+            self.counters.malformed += connection.malformed
+            if connection.refused:
                 self.counters.another_key += 1
                 self._refusals[host, port] = self._refusals.get((host, port), 0) + 1
                 self._complaints.say(ANOTHER_KEY.format(host, port))
@@ -258,7 +258,7 @@ class Gate:
             self._uninvited("ignored join requests from an agent that is no longer a member")
             return
         try:
-            _header, hello = decode(frames, KNOCKS)
+            _header, hello = decode(frames, JOIN_REQUESTS)
         except Malformed as why:
             self.counters.malformed += 1
             self._complaints.say("malformed join request", str(parts[1].get(b"Peer-Address")), str(why))
@@ -267,8 +267,8 @@ class Gate:
         if key.encode() != self._client.public and key != hello.profile.public_key:
             self._uninvited("ignored join requests that use a member's key but name another agent")
             return
-        if (answer := self._knocked(self._seen(hello, address))) is not None:
-            self._answer(who, answer)
+        if (response := self._on_join_request(self._seen(hello, address))) is not None:
+            self._answer(who, response)
 
     def _redeem(self, who: bytes, credential: str, frames: list[bytes], address: str) -> None:
         try:
@@ -284,8 +284,8 @@ class Gate:
         self.counters.uninvited += 1
         self._complaints.say(what)
 
-    def _answer(self, who: bytes, answer: Message) -> None:
+    def _answer(self, who: bytes, response: Message) -> None:
         try:
-            self._router.send_multipart([who, *encode_answer(answer)], zmq.NOBLOCK)
+            self._router.send_multipart([who, *encode_response(response)], zmq.NOBLOCK)
         except zmq.ZMQError:
             return  # the client has disconnected or does not read its responses; it will retry

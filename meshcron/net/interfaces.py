@@ -13,7 +13,7 @@ from msgspec import Struct
 
 from meshcron.net.address import is_address
 
-IPV6_FLAGS_FLEETING = 0x01 | 0x08 | 0x20 | 0x40
+IPV6_FLAGS_UNUSABLE = 0x01 | 0x08 | 0x20 | 0x40
 """Flags of unusable IPv6 addresses (Linux if_addr.h): temporary, duplicate, deprecated and tentative."""
 
 VIRTUAL = re.compile(r"docker|podman|veth|virbr|lxcbr|lxdbr|vmnet|vboxnet|cni|flannel|cali|br-[0-9a-f]{12}$")
@@ -34,11 +34,11 @@ class OwnAddress(Struct, frozen=True):
     """An IP address of this machine, and the network interface that has it."""
 
     host: str
-    card: int = 0
+    interface: int = 0
     """The kernel's interface index, or 0 if no interface has this address. A re-plugged interface gets a new index."""
 
 
-class AddressNotices:
+class AddressMonitor:
     """Receives the kernel's netlink notifications about changed interfaces and addresses.
 
     Checking for notifications costs a microsecond; listing the addresses costs a millisecond.
@@ -78,21 +78,21 @@ def own_addresses(names_or_addresses: Sequence[str] = ()) -> list[OwnAddress]:
     If interface names or addresses are given, only those are used, in that order. A given address is kept even if no
     interface has it yet. Raises OSError if the kernel query fails, for example without a free file descriptor.
     """
-    cards = _addresses_by_card()
+    interfaces = _addresses_by_interface()
     if not names_or_addresses:
-        stats, routed = psutil.net_if_stats(), _cards_with_default_route()
-        flags = {name: stats[name].flags.split(",") if name in stats else [] for name in cards}
-        usable = [name for name in cards if "up" in flags[name] and "loopback" not in flags[name]]
+        stats, routed = psutil.net_if_stats(), _interfaces_with_default_route()
+        flags = {name: stats[name].flags.split(",") if name in stats else [] for name in interfaces}
+        usable = [name for name in interfaces if "up" in flags[name] and "loopback" not in flags[name]]
         usable.sort(key=lambda name: ("running" not in flags[name], name not in routed))
-        found = [one for name in usable for one in cards[name]]
-        virtual = {one for name in cards if VIRTUAL.match(name) for one in cards[name]}
+        found = [one for name in usable for one in interfaces[name]]
+        virtual = {one for name in interfaces if VIRTUAL.match(name) for one in interfaces[name]}
         # An agent of the first release connects only to the first address, and listens only on IPv4.
         return sorted(found, key=lambda one: (one in virtual, ":" in one.host))
-    by_host = {one.host: one for some in cards.values() for one in some}
+    by_host = {one.host: one for some in interfaces.values() for one in some}
     chosen: list[OwnAddress] = []
     for each in names_or_addresses:
-        if each in cards:
-            chosen += [one for one in cards[each] if ":" not in one.host]
+        if each in interfaces:
+            chosen += [one for one in interfaces[each] if ":" not in one.host]
         elif is_address(each):
             chosen.append(by_host.get(each, OwnAddress(each)))
     return list(dict.fromkeys(chosen))
@@ -103,11 +103,11 @@ def interface_addresses(names_or_addresses: Sequence[str]) -> list[str]:
     return list(dict.fromkeys(one.host for one in own_addresses(names_or_addresses)))
 
 
-def _addresses_by_card() -> dict[str, list[OwnAddress]]:
+def _addresses_by_interface() -> dict[str, list[OwnAddress]]:
     """Return the stable addresses of each interface, excluding link-local IPv6 addresses, which other machines cannot
     use."""
     numbers = {name: number for number, name in socket.if_nameindex()}
-    useless = _fleeting()
+    useless = _unusable_ipv6()
     return {
         name: [
             OwnAddress(one.address, numbers.get(name, 0))
@@ -118,17 +118,17 @@ def _addresses_by_card() -> dict[str, list[OwnAddress]]:
     }
 
 
-def _fleeting() -> frozenset[str]:
+def _unusable_ipv6() -> frozenset[str]:
     """Return the IPv6 addresses that are temporary or unusable."""
     lines = [line.split() for line in _lines(IPV6_ADDRESSES)]
     return frozenset(
         str(IPv6Address(int(address, 16)))
-        for address, _card, _prefix, _scope, flags, *_name in lines
-        if int(flags, 16) & IPV6_FLAGS_FLEETING
+        for address, _interface, _prefix, _scope, flags, *_name in lines
+        if int(flags, 16) & IPV6_FLAGS_UNUSABLE
     )
 
 
-def _cards_with_default_route() -> frozenset[str]:
+def _interfaces_with_default_route() -> frozenset[str]:
     """The names of the interfaces with a default route. They most likely lead to the intended network."""
     lines = [line.split() for line in _lines(IPV4_ROUTES)[1:]]
     return frozenset(name for name, destination, *_ in lines if int(destination, 16) == 0)

@@ -64,14 +64,14 @@ class Link:
         pair: CurvePair,
         published: Callable[[Peer, list[bytes]], None],
         gone: Callable[[], None],
-        patience: SocketTimeouts = LAN,
+        timeouts: SocketTimeouts = LAN,
     ) -> None:
         self.evidence = Evidence("", 0, gone)
         self._context = context
         self._peer = peer
         self._pair = pair
         self._published = published
-        self._patience = patience
+        self._timeouts = timeouts
         self._opened = ExitStack()
         self._dealer: zmq.Socket[bytes]
         self._sub: zmq.Socket[bytes]
@@ -154,7 +154,7 @@ class Link:
     def _socket(self, kind: int) -> zmq.Socket[bytes]:
         socket = self._context.socket(kind)
         self._opened.callback(socket.close)
-        harden(socket, self._pair, self._peer.public_key.encode(), self._patience)
+        harden(socket, self._pair, self._peer.public_key.encode(), self._timeouts)
         return socket
 
     def _dial(self, socket: zmq.Socket[bytes], changed: Callable[[Place | None], None]) -> Dial:

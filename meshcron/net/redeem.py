@@ -10,10 +10,10 @@ from zmq.utils import z85
 from meshcron.formats.invitation_code import InvitationCode
 from meshcron.formats.messages import Message, Redeem
 from meshcron.net.address import resolve
-from meshcron.net.codec import REDEEM_ANSWERS, Header
-from meshcron.net.gate import REFUSALS_SURE
+from meshcron.net.codec import REDEEM_RESPONSES, Header
+from meshcron.net.gate import REJECTIONS_THRESHOLD
+from meshcron.net.join_connection import JoinConnection
 from meshcron.net.keys import CurvePair, curve_pair_of
-from meshcron.net.knock import JoinConnection
 from meshcron.net.sockets.curve import SLOW
 
 Place = tuple[str, int]
@@ -35,21 +35,21 @@ class InvitedClient:
     @property
     def rejecting(self) -> set[Place]:
         """The addresses of the gates that do not know the credential, or that have another key."""
-        return {place for place, count in self._rejections.items() if count >= REFUSALS_SURE}
+        return {place for place, count in self._rejections.items() if count >= REJECTIONS_THRESHOLD}
 
     async def ask(self, place: Place, request: Redeem) -> Message | None:
         """Send a request to a gate and return its response, or None if the gate is unreachable or rejects the
         connection."""
         connection = JoinConnection(self._context, self._credential, self._gate_key, SLOW)
-        answer = None
+        response = None
         try:
             async with asyncio.timeout(SLOW.handshake_ms / 1000):
                 address = await resolve(place[0])
-                answer = await connection.exchange(address, place[1], Header("", 0), request, REDEEM_ANSWERS)
-        except (OSError, UnicodeError, zmq.ZMQError):  # as in Gate.knock
+                response = await connection.exchange(address, place[1], Header("", 0), request, REDEEM_RESPONSES)
+        except (OSError, UnicodeError, zmq.ZMQError):  # as in Gate.request_join
             pass
         self._rejections[place] = self._rejections.get(place, 0) + 1 if connection.refused else 0
-        return answer
+        return response
 
     def close(self) -> None:
         """Release the ZeroMQ context. No request may be pending."""

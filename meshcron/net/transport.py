@@ -15,9 +15,9 @@ from msgspec import Struct
 
 from meshcron.errors import StartRefused
 from meshcron.formats.messages import GateMessage, Hello, Message
-from meshcron.net.codec import KNOCKS, MESH, PUBLISHED, Header, Kind, Malformed, decode, encode, encode_answer
+from meshcron.net.codec import JOIN_REQUESTS, MESH, PUBLISHED, Header, Kind, Malformed, decode, encode, encode_response
+from meshcron.net.join_connection import peer_address
 from meshcron.net.keys import CurvePair
-from meshcron.net.knock import peer_address
 from meshcron.net.link import PUBLISHED_MESSAGES_MAX, Link, Peer
 from meshcron.net.sockets.curve import LAN, SocketTimeouts, harden
 from meshcron.net.sockets.dial import resend_soon
@@ -38,7 +38,7 @@ At this limit reading stops, and TCP slows the peer down. At 512 KiB per message
 SOCKETS_MAX = 16384
 """The socket limit of one context; libzmq's default is 1023. A peer needs two sockets, plus four for their monitors."""
 
-DIALS_A_TURN = 8
+DIALS_PER_ITERATION = 8
 """Maximum number of links set up in one event loop iteration.
 
 Each takes about 1 ms, and an iteration may take 20 ms.
@@ -72,8 +72,8 @@ class Transport:
 
     `heard(node_id, generation, message)` is called for each message from a peer in this cluster. The peer's key
     authenticates the node ID; the rest is unverified. `gone(node_id)` is called when a peer's process is known to have
-    died. `clock` returns seconds, for rate-limiting log lines. `knocked(hello, address)` responds to a peer that sends
-    its join request to the mesh port, because the gate rejects its cluster key.
+    died. `clock` returns seconds, for rate-limiting log lines. `on_join_request(hello, address)` responds to a peer
+    that sends its join request to the mesh port, because the gate rejects its cluster key.
     """
 
     def __init__(
@@ -86,16 +86,16 @@ class Transport:
         heard: Callable[[str, int, Message], None],
         gone: Callable[[str], None],
         clock: Callable[[], float],
-        patience: SocketTimeouts = LAN,
-        knocked: Callable[[Hello, str], GateMessage] | None = None,
+        timeouts: SocketTimeouts = LAN,
+        on_join_request: Callable[[Hello, str], GateMessage] | None = None,
     ) -> None:
         self.counters = Counters()
         self._pair = pair
-        self._patience = patience
+        self._timeouts = timeouts
         self._heard = heard
         self._gone = gone
-        self._knocked = knocked
-        self._kinds = MESH | KNOCKS if knocked else MESH
+        self._on_join_request = on_join_request
+        self._kinds = MESH | JOIN_REQUESTS if on_join_request else MESH
         self._complaints = ThrottledLog(clock)
         self._header: Header | None = None
         self._topics: frozenset[bytes] = frozenset()
@@ -243,7 +243,7 @@ class Transport:
 
     def _server(self, kind: int, limit: int, messages: int) -> zmq.Socket[bytes]:
         socket = self._context.socket(kind)
-        harden(socket, self._pair, patience=self._patience)
+        harden(socket, self._pair, timeouts=self._timeouts)
         socket.setsockopt(limit, messages)
         return socket
 
@@ -255,18 +255,18 @@ class Transport:
         missing = [peer for peer in self._peers.values() if peer.dialled and peer.node_id not in self._links]
         loop = asyncio.get_running_loop()
         try:
-            for peer in missing[:DIALS_A_TURN]:
+            for peer in missing[:DIALS_PER_ITERATION]:
                 self._links[peer.node_id] = self._dialled(peer)
         except zmq.ZMQError as error:
             self._complaints.say("cannot connect to a peer", why=str(error))
             self._dialling = loop.call_later(DIAL_AGAIN_SECONDS, self._dial)
         else:
-            if len(missing) > DIALS_A_TURN:
+            if len(missing) > DIALS_PER_ITERATION:
                 self._dialling = loop.call_soon(self._dial)
 
     def _dialled(self, peer: Peer) -> Link:
         node_id = peer.node_id
-        link = Link(self._context, peer, self._pair, self._take_published, lambda: self._gone(node_id), self._patience)
+        link = Link(self._context, peer, self._pair, self._take_published, lambda: self._gone(node_id), self._timeouts)
         try:
             link.start(self._topics)
         except zmq.ZMQError:
@@ -289,9 +289,9 @@ class Transport:
             self._complaints.say("ignored messages from an agent that is no longer a member")
             return
         hello = self._take_from(peer, [part.bytes for part in parts[1:]], self._kinds)
-        if hello and self._knocked and hello.profile.public_key == peer.public_key:
-            answer = self._knocked(hello, peer_address(parts[1]))
-            self._router.send_multipart([parts[0].bytes, *encode_answer(answer)], zmq.NOBLOCK)
+        if hello and self._on_join_request and hello.profile.public_key == peer.public_key:
+            response = self._on_join_request(hello, peer_address(parts[1]))
+            self._router.send_multipart([parts[0].bytes, *encode_response(response)], zmq.NOBLOCK)
 
     def _take_published(self, peer: Peer, frames: list[bytes]) -> None:
         self._take_from(peer, frames, PUBLISHED)

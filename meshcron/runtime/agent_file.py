@@ -17,7 +17,7 @@ from meshcron.runtime.credentials import prepare_private
 
 
 def prepare(
-    folder: Path,
+    data_dir: Path,
     name: str,
     node_id: str,
     url: str,
@@ -49,31 +49,31 @@ def prepare(
         record |= {"tls_sha256": certificate_sha256(tls_cert)}
     if config is not None:
         record |= {"config": config}
-    return prepare_private(folder / AGENT_FILE, _text(record))
+    return prepare_private(data_dir / AGENT_FILE, _text(record))
 
 
-def update_config(folder: Path, config: Mapping[str, object]) -> None:
+def update_config(data_dir: Path, config: Mapping[str, object]) -> None:
     """Update the configuration in `agent.json`, if this process has already written the file. Raises OSError."""
-    _update(folder, {"config": config})
+    _update(data_dir, {"config": config})
 
 
-def _update(folder: Path, fields: Mapping[str, object]) -> None:
+def _update(data_dir: Path, fields: Mapping[str, object]) -> None:
     with suppress(FileNotFoundError, ValueError):
-        record = json.loads((folder / AGENT_FILE).read_bytes())
+        record = json.loads((data_dir / AGENT_FILE).read_bytes())
         if isinstance(record, dict) and record.get("pid") == os.getpid():
-            prepare_private(folder / AGENT_FILE, _text(record | dict(fields)))()
+            prepare_private(data_dir / AGENT_FILE, _text(record | dict(fields)))()
 
 
 def _text(record: Mapping[str, object]) -> str:
     return json.dumps(record, indent=2, default=str) + "\n"
 
 
-def update_key(folder: Path, key: FoundKey) -> None:
+def update_key(data_dir: Path, key: FoundKey) -> None:
     """Record a new cluster key's fingerprint in `agent.json`, if this process has already written the file.
 
     Raises OSError.
     """
-    _update(folder, _key_fields(key))
+    _update(data_dir, _key_fields(key))
 
 
 def _key_fields(key: FoundKey) -> dict[str, str]:
@@ -91,6 +91,6 @@ def certificate_sha256(chain: Path) -> str:
     return hashlib.sha256(ssl.PEM_cert_to_DER_cert(first)).hexdigest()
 
 
-def withdraw(folder: Path) -> None:
+def withdraw(data_dir: Path) -> None:
     """Delete `agent.json`. Raises OSError."""
-    (folder / AGENT_FILE).unlink(missing_ok=True)
+    (data_dir / AGENT_FILE).unlink(missing_ok=True)

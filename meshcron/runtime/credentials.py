@@ -28,14 +28,14 @@ TOKEN_BYTES = 32
 log = structlog.get_logger("meshcron")
 
 
-def local_token(folder: Path, node_id: str, wall_us: int) -> Token:
+def local_token(data_dir: Path, node_id: str, wall_us: int) -> Token:
     """Read or create this agent's local API token, which is valid only on this agent."""
-    return _token(folder / LOCAL_FILE, f"local-{node_id[:12]}", f"local {node_id[:12]}", node_id, wall_us)
+    return _token(data_dir / LOCAL_FILE, f"local-{node_id[:12]}", f"local {node_id[:12]}", node_id, wall_us)
 
 
-def admin_token(folder: Path, wall_us: int) -> Token:
+def admin_token(data_dir: Path, wall_us: int) -> Token:
     """Read or create the admin token, the first token of a newly formed cluster."""
-    return _token(folder / ADMIN_FILE, "admin", "admin", "", wall_us)
+    return _token(data_dir / ADMIN_FILE, "admin", "admin", "", wall_us)
 
 
 def _token(file: Path, id_: str, name: str, node_id: str, wall_us: int) -> Token:
@@ -57,7 +57,7 @@ def new_key() -> ClusterKey:
     return ClusterKey(secrets.token_bytes(32))
 
 
-def refuse_new_key(folder: Path, *, joins: bool) -> None:
+def refuse_new_key(data_dir: Path, *, joins: bool) -> None:
     """Raise StartRefused if the agent must not generate a cluster key, because it had one before or `join` is
     configured.
 
@@ -65,8 +65,8 @@ def refuse_new_key(folder: Path, *, joins: bool) -> None:
     """
     if joins:
         why = "`join` names a cluster, but the cluster key is missing"
-    elif _has_had_a_key(folder):
-        why = f"{folder} belongs to a member of a cluster, but the cluster key is missing"
+    elif _has_had_a_key(data_dir):
+        why = f"{data_dir} belongs to a member of a cluster, but the cluster key is missing"
     else:
         return
     raise StartRefused(
@@ -75,23 +75,23 @@ def refuse_new_key(folder: Path, *, joins: bool) -> None:
     )
 
 
-def _has_had_a_key(folder: Path) -> bool:
+def _has_had_a_key(data_dir: Path) -> bool:
     """Whether an earlier start in this data directory had a cluster key.
 
     A start creates the local token once it has a key. node.json alone proves nothing: the first start may have crashed
     before that step. Adoption, salvage and quarantine remove the token, but leave the old node.json.
     """
-    return (folder / LOCAL_FILE).exists() or any(folder.glob(f"{NODE_FILE}.old-*"))
+    return (data_dir / LOCAL_FILE).exists() or any(data_dir.glob(f"{NODE_FILE}.old-*"))
 
 
-def keep_key(found: FoundKey, folder: Path) -> None:
+def keep_key(found: FoundKey, data_dir: Path) -> None:
     """Save a key from MESHCRON_KEY, so that the next start works without the variable. Raises OSError.
 
     If a different key is already saved, it is kept, and a warning says which key is used. Another warning is logged if
     the key file is world-readable.
     """
-    file = folder / FILE_NAME
-    if _all_can_read(found, folder):
+    file = data_dir / FILE_NAME
+    if _all_can_read(found, data_dir):
         log.warning(
             "every user of this machine can read the cluster key, and so run commands on all machines",
             remedy=f"chmod 600 {shlex.quote(found.source)}",
@@ -107,13 +107,13 @@ def keep_key(found: FoundKey, folder: Path) -> None:
         write_private(file, found.key.text + "\n")
 
 
-def _all_can_read(found: FoundKey, folder: Path) -> bool:
+def _all_can_read(found: FoundKey, data_dir: Path) -> bool:
     """Whether the key file is world-readable.
 
     A file in the data directory is not, because that directory is private.
     """
     file = Path(found.source)
-    return found.source != VARIABLE and file.parent != folder and bool(file.stat().st_mode & stat.S_IROTH)
+    return found.source != VARIABLE and file.parent != data_dir and bool(file.stat().st_mode & stat.S_IROTH)
 
 
 def _holds(file: Path, key: ClusterKey) -> bool:
@@ -134,14 +134,14 @@ def new_identity() -> Identity:
     )
 
 
-def invitation(key: ClusterKey, folder: Path, *, to_terminal: bool) -> str:
+def invitation(key: ClusterKey, data_dir: Path, *, to_terminal: bool) -> str:
     """Return the hint that shows how to add a second machine.
 
     It contains the key only on a terminal, because a log would store it.
     """
     if to_terminal:
         return f"on another machine: MESHCRON_KEY={key.text} meshcron up"
-    show = f"meshcron key show --secret --data-dir {shlex.quote(str(folder))}"
+    show = f"meshcron key show --secret --data-dir {shlex.quote(str(data_dir))}"
     return f"on another machine: MESHCRON_KEY=mk1-... meshcron up; this machine's key: {show}"
 
 
@@ -164,10 +164,10 @@ def prepare_private(file: Path, text: str) -> Callable[[], None]:
 
     def show() -> None:
         fresh.rename(file)
-        folder = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY)
+        data_dir = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY)
         try:
-            os.fsync(folder)  # otherwise a power loss may restore the old file
+            os.fsync(data_dir)  # otherwise a power loss may restore the old file
         finally:
-            os.close(folder)
+            os.close(data_dir)
 
     return show

@@ -41,7 +41,7 @@ from meshcron.formats.rows import Row
 
 ENDING = "this agent is shutting down; try another one"
 
-OF_ONE_PROCESS = (effects.StartProcess, effects.AdoptProcess, effects.SignalProcess, effects.ForgetProcess)
+PROCESS_EFFECTS = (effects.StartProcess, effects.AdoptProcess, effects.SignalProcess, effects.ForgetProcess)
 """Effects that concern only one job process. An OSError in them, such as a full disk, does not stop the agent."""
 
 DurableCallback = Callable[[Sequence[Row]], None]
@@ -58,7 +58,7 @@ It later passes a Delivered event to the driver, whether or not the delivery suc
 
 NO_DELIVERER = "this agent cannot send notifications"
 
-CHANGES_PER_TURN = 64
+EVENTS_PER_ITERATION = 64
 """Maximum number of process events per event loop iteration, about 5 ms of work.
 
 The limit lets the messages that renew the leader's lease through.
@@ -67,7 +67,7 @@ The limit lets the messages that renew the leader's lease through.
 FINISH_SECONDS = 5.0
 """How long a stopping agent waits for pending writes, so that it can start the processes that depend on them."""
 
-FINISH_LOOK_SECONDS = 0.002
+FINISH_POLL_SECONDS = 0.002
 
 log = structlog.get_logger("meshcron")
 
@@ -103,7 +103,7 @@ class Network(Protocol):
     def publish(self, topic: str, message: Message) -> None: ...
     def connect(self, effect: effects.Connect) -> None: ...
     def led_by(self, node_id: str) -> None: ...
-    def knock(self, effect: effects.SendJoinRequest) -> None: ...
+    def request_join(self, effect: effects.SendJoinRequest) -> None: ...
     def send_snapshot(self, effect: effects.SendSnapshot) -> None: ...
     def install_snapshot(self, effect: effects.InstallSnapshot) -> None: ...
 
@@ -148,14 +148,14 @@ class Driver:
         """Process events that wait for the next event loop iteration."""
         self._handling = False
         self._durable = 0
-        self._showing: deque[tuple[int, int, Sequence[Row]]] = deque()
+        self._pending_writes: deque[tuple[int, int, Sequence[Row]]] = deque()
         """Catalog writes that are not durable yet: (write number, applied log index, rows)."""
-        self._on_shown: DurableCallback | None = None
+        self._on_durable: DurableCallback | None = None
         self._deliverer: Deliverer | None = None
         self.index_on_disk = agent.state.applied[0]
         """The index of the last log entry whose effects are visible to readers of the database."""
         self._held: deque[Effect] = deque()
-        self._answers: dict[str, asyncio.Future[object]] = {}
+        self._proposals: dict[str, asyncio.Future[object]] = {}
         self._closed = False
         self._finishing = False
         """True while the closed driver waits to start the last processes."""
@@ -172,10 +172,10 @@ class Driver:
         self._closed = True
         if self._timer:
             self._timer.cancel()
-        for answer in self._answers.values():
-            if not answer.done():
+        for response in self._proposals.values():
+            if not response.done():
                 # The write may be in the log already, and other agents may commit it.
-                answer.set_result(OutcomeUnknown("this agent is shutting down; the write may still take effect"))
+                response.set_result(OutcomeUnknown("this agent is shutting down; the write may still take effect"))
 
     async def finish(self) -> None:
         """Close the driver, and wait until the pending job processes have been started.
@@ -193,12 +193,12 @@ class Driver:
         self._finishing = True
         until = self._loop.time() + FINISH_SECONDS
         while self._loop.time() < until and any_start():  # noqa: ASYNC110 - brief, and only at shutdown
-            await asyncio.sleep(FINISH_LOOK_SECONDS)
+            await asyncio.sleep(FINISH_POLL_SECONDS)
         self._finishing = False
 
     def set_durable_callback(self, on_durable: DurableCallback) -> None:
         """Set the callback that gets each write to the catalog once it is durable."""
-        self._on_shown = on_durable
+        self._on_durable = on_durable
 
     def deliver_with(self, deliverer: Deliverer) -> None:
         """Set the function that sends notifications. Until then each attempt fails, and the core retries it."""
@@ -215,24 +215,24 @@ class Driver:
             return
         if isinstance(event, ProcessEvent):
             if not self._changes:
-                self._loop.call_soon(self._tell_changes)
+                self._loop.call_soon(self._flush_process_events)
             self._changes.append(event)
             return
         self._inbox.append(event)
         if not self._handling:
             self._drain()
 
-    def _tell_changes(self) -> None:
-        some = [self._changes.popleft() for _ in range(min(len(self._changes), CHANGES_PER_TURN))]
+    def _flush_process_events(self) -> None:
+        some = [self._changes.popleft() for _ in range(min(len(self._changes), EVENTS_PER_ITERATION))]
         if self._changes:
-            self._loop.call_soon(self._tell_changes)
+            self._loop.call_soon(self._flush_process_events)
         self.handle(ProcessesChanged(tuple(some)))
 
-    def knocked(self, hello: Hello) -> GateMessage:
+    def on_join_request(self, hello: Hello) -> GateMessage:
         """Respond to a join request immediately, and also pass it to the core as an event."""
-        answer = self._agent.answer(hello, self._now())
+        response = self._agent.answer(hello, self._now())
         self.handle(HelloHeard(hello))
-        return answer
+        return response
 
     def can_vote(self, node_id: str) -> bool:
         """Whether a member may be a replica, so that its messages about the log are trusted."""
@@ -242,15 +242,15 @@ class Driver:
         """Handle the writer's report that all writes up to number `n` are durable."""
         self._durable = max(self._durable, n)
         shown = []
-        while self._showing and self._showing[0][0] <= n:
-            _, self.index_on_disk, rows = self._showing.popleft()
+        while self._pending_writes and self._pending_writes[0][0] <= n:
+            _, self.index_on_disk, rows = self._pending_writes.popleft()
             shown.append(rows)
         self.handle(Persisted(n))
         if self._finishing:
             self._start_last()
-        if self._on_shown:
+        if self._on_durable:
             for rows in shown:
-                self._on_shown(rows)
+                self._on_durable(rows)
 
     async def propose(self, command: Command, key: str = "") -> object:
         """Propose a change, and return its outcome, which may be a MeshcronError instance.
@@ -260,10 +260,10 @@ class Driver:
         if self._closed:
             return NoLeader(ENDING)
         call_id = secrets.token_hex(8)
-        answer: asyncio.Future[object] = self._loop.create_future()
-        self._answers[call_id] = answer
+        response: asyncio.Future[object] = self._loop.create_future()
+        self._proposals[call_id] = response
         self.handle(Proposed(call_id, command, key))
-        return await asyncio.shield(answer)
+        return await asyncio.shield(response)
 
     # Event processing
 
@@ -342,7 +342,7 @@ class Driver:
         try:
             self._act(effect)
         except OSError:
-            if not isinstance(effect, OF_ONE_PROCESS):
+            if not isinstance(effect, PROCESS_EFFECTS):
                 raise
             log.exception("a system call for a job process failed", effect=type(effect).__name__)
 
@@ -350,7 +350,7 @@ class Driver:
         match effect:
             case effects.Persist():
                 if effect.applied_index:
-                    self._showing.append((effect.n, effect.applied_index, effect.rows))
+                    self._pending_writes.append((effect.n, effect.applied_index, effect.rows))
                 self._writer.submit(effect.n, effect.rows)
             case effects.Send():
                 self._send(effect)
@@ -361,11 +361,11 @@ class Driver:
             case effects.Connect():
                 self._network.connect(effect)
             case effects.SendJoinRequest():
-                self._network.knock(effect)
+                self._network.request_join(effect)
             case effects.SendSnapshot():
                 self._network.send_snapshot(effect)
             case effects.InstallSnapshot():
-                self._showing.append((effect.n, effect.index, ()))
+                self._pending_writes.append((effect.n, effect.index, ()))
                 self._network.install_snapshot(effect)
             case effects.StartOver():
                 self._on_start_over(effect.why)
@@ -403,6 +403,6 @@ class Driver:
             self._deliverer(effect.message, effect.receiver)
 
     def _answer(self, effect: effects.Respond) -> None:
-        answer = self._answers.pop(effect.call_id, None)
-        if answer is not None and not answer.done():
-            answer.set_result(effect.outcome)
+        response = self._proposals.pop(effect.call_id, None)
+        if response is not None and not response.done():
+            response.set_result(effect.outcome)

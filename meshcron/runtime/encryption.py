@@ -7,7 +7,7 @@ import structlog
 from meshcron.core.agent import Agent
 from meshcron.domain.notices import ENCRYPTED_SINCE
 from meshcron.errors import MeshcronError
-from meshcron.runtime.tasks import next_look
+from meshcron.runtime.tasks import next_check
 from meshcron.service.keyring import Keyring
 
 LOOK_SECONDS = 1.0
@@ -23,7 +23,7 @@ async def keep_receivers_encrypted(agent: Agent, keyring: Keyring) -> None:
     """
     last_error = ""
     while True:
-        await next_look(LOOK_SECONDS)
+        await next_check(LOOK_SECONDS)
         if not agent.leading or agent.protocol < ENCRYPTED_SINCE or not agent.state.has_plain_receivers:
             continue
         try:

@@ -68,7 +68,7 @@ class LogFile:
         return any(event & select.POLLOUT for _, event in self._ready.poll(0))
 
 
-def without_waiting(fd: int) -> int:
+def non_blocking(fd: int) -> int:
     """Reopen a terminal as non-blocking; return any other `fd` unchanged.
 
     A terminal polls as writable when it has space for one character, and would then block on the rest of the line.
@@ -81,7 +81,7 @@ def without_waiting(fd: int) -> int:
 
 def print_line(text: str) -> None:
     """Print a line on standard output. Like a log line, it is dropped if it cannot be written."""
-    LogFile(without_waiting(STDOUT_FD)).write(f"{text}\n")
+    LogFile(non_blocking(STDOUT_FD)).write(f"{text}\n")
 
 
 def to_terminal() -> bool:
@@ -110,12 +110,12 @@ def configure_logs(level: str, form: str) -> None:
     ]
 
     def notice(lines_lost: int) -> str:
-        told: Any = {"event": NOTICE, "lines_lost": lines_lost}
+        event: Any = {"event": NOTICE, "lines_lost": lines_lost}
         for processor in processors:  # bypass structlog, which is in the middle of writing a line
-            told = processor(None, "warning", told)
-        return f"{told}\n"
+            event = processor(None, "warning", event)
+        return f"{event}\n"
 
-    file = cast("TextIO", LogFile(without_waiting(STDERR_FD), notice))
+    file = cast("TextIO", LogFile(non_blocking(STDERR_FD), notice))
     structlog.configure(
         processors=processors,
         wrapper_class=structlog.make_filtering_bound_logger(level),

@@ -32,22 +32,22 @@ It is usually ready within a second; a longer wait means that its disk hangs.
 ANNOUNCE_SECONDS = 1.0
 """After waiting this long for other agents, the agent writes `agent.json`, although it is not ready."""
 
-WONDER_SECONDS = 5.0
+LOG_WAIT_SECONDS = 5.0
 """After this time the agent logs what it waits for. The search for a cluster takes 2 s."""
 
-READY_LOOK_SECONDS = 0.002
+READY_POLL_SECONDS = 0.002
 """The polling interval of the readiness check."""
 
-WAITING_LOOK_SECONDS = 0.1
+WAITING_POLL_SECONDS = 0.1
 """The slower polling interval after `agent.json` is written. The other agents may be offline for days."""
 
 
 class Readiness:
     """Waits for one agent to become ready."""
 
-    def __init__(self, folder: Path, agent: Agent, driver: Driver, status: AgentStatus, local: Token) -> None:
+    def __init__(self, data_dir: Path, agent: Agent, driver: Driver, status: AgentStatus, local: Token) -> None:
         """`local` is this agent's local API token."""
-        self._folder = folder
+        self._data_dir = data_dir
         self._agent = agent
         self._driver = driver
         self._status = status
@@ -60,7 +60,7 @@ class Readiness:
         Meanwhile it calls `announce`, so that users can query what it is waiting for.
         """
         agent, began = self._agent, time.monotonic()
-        asked = announced = told = told_blocked = False
+        asked = announced = logged = logged_blocked = False
         while not shutdown.decided:
             waited = time.monotonic() - began
             if not announced and waited > ANNOUNCE_SECONDS and not agent.stands_alone:
@@ -68,10 +68,10 @@ class Readiness:
                 announced = True
             why = self._status.why_no_writes()
             is_blocked = why is not None and why.endswith(TRY_DOCTOR)
-            is_news = not told or (is_blocked and not told_blocked)
-            if why and is_news and waited > WONDER_SECONDS and not agent.stands_alone:
+            is_news = not logged or (is_blocked and not logged_blocked)
+            if why and is_news and waited > LOG_WAIT_SECONDS and not agent.stands_alone:
                 log.info("not ready yet", why=why)
-                told, told_blocked = True, is_blocked
+                logged, logged_blocked = True, is_blocked
             if not why:
                 if agent.state.token_by_hash(self._local.sha256) is not None or not agent.leading:
                     self._drop_unused_token()
@@ -81,16 +81,16 @@ class Readiness:
                     asked = True
             if waited > READY_SECONDS and agent.stands_alone:
                 raise StartRefused(
-                    f"{self._folder}: the disk did not respond within {READY_SECONDS:g} s; check the disk"
+                    f"{self._data_dir}: the disk did not respond within {READY_SECONDS:g} s; check the disk"
                 )
-            await asyncio.sleep(WAITING_LOOK_SECONDS if announced else READY_LOOK_SECONDS)
+            await asyncio.sleep(WAITING_POLL_SECONDS if announced else READY_POLL_SECONDS)
         if shutdown.failure:
             raise StartRefused(shutdown.failure)
 
     def _drop_unused_token(self) -> None:
         """Delete the admin token file that a new agent created, if the cluster that it joined does not know that
         token."""
-        file = self._folder / ADMIN_FILE
+        file = self._data_dir / ADMIN_FILE
         if file.exists() and self._agent.holds_log:
             digest = hashlib.sha256(file.read_text(encoding="ascii").strip().encode()).hexdigest()
             if self._agent.state.token_by_hash(digest) is None:

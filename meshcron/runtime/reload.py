@@ -10,7 +10,7 @@ import structlog
 from meshcron.config import DEFAULT_FILE, KEYS, RELOADED, Config
 from meshcron.errors import MeshcronError
 
-Tell = Callable[[dict[str, str]], None]
+TagsCallback = Callable[[dict[str, str]], None]
 """The callback that receives the new tags."""
 
 log = structlog.get_logger("meshcron")
@@ -28,12 +28,12 @@ class Reload:
         self._error = ""
         self._config = config
         self._reread = reread
-        self._tell: Tell | None = None
+        self._on_tags: TagsCallback | None = None
         self._waiting = False
 
-    def start(self, tell: Tell) -> None:
+    def start(self, on_tags: TagsCallback) -> None:
         """Set the callback once the agent runs, and handle a SIGHUP that came earlier."""
-        self._tell = tell
+        self._on_tags = on_tags
         if self._waiting:
             self.hang_up()
 
@@ -48,21 +48,21 @@ class Reload:
 
     def hang_up(self) -> None:
         """Reload the configuration. If it is invalid, log the error and keep the old one."""
-        if self._tell is None:
+        if self._on_tags is None:
             self._waiting = True
             return
-        self._error = self._apply(self._tell)
+        self._error = self._apply(self._on_tags)
         self._reloads += 1
         self._reloaded()
 
-    def _apply(self, tell: Tell) -> str:
+    def _apply(self, on_tags: TagsCallback) -> str:
         """Reload the configuration and apply its tags. Returns the error, or "" if the configuration is valid."""
         try:
             config = self._reread()
         except MeshcronError as error:
             log.warning("the configuration is invalid; keeping the previous one", why=str(error))
             return str(error)
-        tell(dict(config.tag))
+        on_tags(dict(config.tag))
         differ = (key.name for key in KEYS.values() if self._differs(config, key.attribute))
         need_a_start = [name for name in differ if name not in RELOADED]
         settings = {name: one for name, one in self._config.settings.items() if name not in RELOADED}

@@ -141,7 +141,7 @@ class AgentStatus:
     def __init__(
         self,
         agent: Agent,
-        facts: AgentInfo,
+        info: AgentInfo,
         now: Callable[[], Instant],
         refused: Callable[[], Mapping[tuple[str, str], int]] = dict,
         disk: Disk | None = None,
@@ -154,7 +154,7 @@ class AgentStatus:
         network, or "". `unreached_seconds` returns how long a member's mesh port has been disconnected.
         """
         self._agent = agent
-        self._facts = facts
+        self._info = info
         self._now = now
         self._refused = refused
         self._disk = disk
@@ -164,20 +164,20 @@ class AgentStatus:
 
     def change_key(self, fingerprint: str) -> None:
         """Update the reported fingerprint after a rotation of the cluster key."""
-        self._facts = replace(self._facts, fingerprint=fingerprint)
+        self._info = replace(self._info, fingerprint=fingerprint)
 
     def agent_view(self) -> AgentView:
         """Describe this agent and its role in the cluster."""
-        agent, facts = self._agent, self._facts
+        agent, info = self._agent, self._info
         names = {one.node_id: one.name for one in agent.roster()}
         beat = agent.ring.beat_of(agent.leader)
         state = agent.state if agent.holds_log else None  # on a non-replica, any remaining state is stale
         return AgentView(
-            name=names.get(facts.node_id, facts.name),
+            name=names.get(info.node_id, info.name),
             version=version(),
             tags=agent.known.effective_tags,
             cluster=agent.cluster,
-            fingerprint=facts.fingerprint,
+            fingerprint=info.fingerprint,
             term=max(agent.ledger.term, beat.fence.term if beat else 0),
             generation=generation_number(agent.generation),
             protocol=agent.protocol,
@@ -188,7 +188,7 @@ class AgentStatus:
             open_executions=len(state.open) if state else 0,
             paused=bool(state and state.paused),
             encrypted=True,
-            started_wall_us=facts.started_wall_us,
+            started_wall_us=info.started_wall_us,
             warnings=tuple(one.text for one in self.warnings()),
             last_backup_wall_us=last_backup_us(state.resources) if state else 0,
             refused=self._refused(),
@@ -200,7 +200,7 @@ class AgentStatus:
 
     def _warnings(self) -> Iterator[tuple[Subject, Iterable[str]]]:
         """Yield each subject with its warning texts, some of which may be empty."""
-        yield "configuration", self._facts.warnings
+        yield "configuration", self._info.warnings
         if self._disk is not None:
             yield "disk", [self._disk.warning()]
         yield "key", [self._other_clusters()]
@@ -210,8 +210,8 @@ class AgentStatus:
         yield "configuration", [self._name_conflict()]
 
     def _name_conflict(self) -> str:
-        names, wanted = {one.node_id: one.name for one in self._agent.roster()}, self._facts.name
-        if wanted not in names.values() or names.get(self._facts.node_id, wanted) == wanted:
+        names, wanted = {one.node_id: one.name for one in self._agent.roster()}, self._info.name
+        if wanted not in names.values() or names.get(self._info.node_id, wanted) == wanted:
             return ""
         return (
             f"this agent cannot be called {wanted!r}: another member has that name. "
@@ -241,8 +241,8 @@ class AgentStatus:
 
     def _member_view(self, member: MemberInfo, missing: frozenset[str] | None, now: Instant) -> MemberView:
         """Describe one member. If there is no leader, `missing` are the members that this agent considers offline."""
-        agent, facts = self._agent, self._facts
-        own = member.node_id == facts.node_id
+        agent, info = self._agent, self._info
+        own = member.node_id == info.node_id
         beat = agent.ring.beat_of(member.node_id)
         profile = agent.known.profile() if own else beat.profile if beat else None
         endpoint = member.endpoint
@@ -257,7 +257,7 @@ class AgentStatus:
             port=agent.endpoint.mesh_port if own else endpoint.mesh_port if endpoint else 0,
             tags=effective_tags(profile.tags if profile else {}, member.assigned_tags),
             assigned_tags=dict(member.assigned_tags),
-            facts=facts.machine if own else beat.profile.facts if beat else {},
+            facts=info.machine if own else beat.profile.facts if beat else {},
             status=FAILED if failed and not own else LEAVING if member.leaving else ALIVE,
             voter=member.voter,
             leader=member.node_id == agent.leader,
@@ -265,7 +265,7 @@ class AgentStatus:
             running=agent.runner.running if own else beat.running if beat else 0,
             clock_skew_ms=0 if own or not beat else self._skew_ms(member.node_id, beat.wall_us, now),
             url=_url(profile) if profile else "",
-            condition=condition(facts.slots, facts.started_wall_us) if own else beat.condition if beat else None,
+            condition=condition(info.slots, info.started_wall_us) if own else beat.condition if beat else None,
             silent_us=0 if own else agent.ring.silent_us(member.node_id, now.boot_us) if beat else None,
             protocol=profile.protocol if profile else 0,
             gates=tuple((host, profile.endpoint.gate_port) for host in hosts_of(profile)) if profile else (),
@@ -296,7 +296,7 @@ class AgentStatus:
             gone = "if that cluster is permanently gone, start with an empty data directory"
             return f"this agent is looking for the cluster that it was a member of; {gone}"
         if not agent.cluster:
-            at = f" at {' and '.join(self._facts.join)}" if self._facts.join else ""
+            at = f" at {' and '.join(self._info.join)}" if self._info.join else ""
             return f"this agent is looking for a cluster{at}"
         return self._without_majority(now) or "no leader at the moment"
 
@@ -305,7 +305,7 @@ class AgentStatus:
 
         Returns "" if there is none, or no such leader.
         """
-        agent, ring, own = self._agent, self._agent.ring, self._facts.node_id
+        agent, ring, own = self._agent, self._agent.ring, self._info.node_id
         leader = self._live_leader(now)
         if leader is None:
             return ""
@@ -356,8 +356,8 @@ class AgentStatus:
 
     def why_waiting(self, execution: Execution) -> str:
         """Return why a due execution has not started, or "" if it is not waiting or belongs to another agent."""
-        agent, slots = self._agent, self._facts.slots
-        if execution.status is not Status.ARMED or execution.stop or execution.node_id != self._facts.node_id:
+        agent, slots = self._agent, self._info.slots
+        if execution.status is not Status.ARMED or execution.stop or execution.node_id != self._info.node_id:
             return ""
         late_us = agent.clock.cluster_us(self._now()) - execution.due_cluster_us
         if late_us < WAITING_US or agent.runner.running < slots:

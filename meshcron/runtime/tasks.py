@@ -18,7 +18,7 @@ It differs for each process, so that the agents on one machine do not all wake a
 """
 
 
-def seconds_to_look(every_seconds: float, now_seconds: float) -> float:
+def seconds_to_check(every_seconds: float, now_seconds: float) -> float:
     """Return the time until the next periodic check. `now_seconds` is the event loop's time.
 
     Checks with the same interval are aligned, so an idle agent wakes once for all of them.
@@ -26,9 +26,9 @@ def seconds_to_look(every_seconds: float, now_seconds: float) -> float:
     return every_seconds - (now_seconds - _BEGAN_SECONDS) % every_seconds
 
 
-async def next_look(every_seconds: float) -> None:
+async def next_check(every_seconds: float) -> None:
     """Sleep until the next periodic check."""
-    await asyncio.sleep(seconds_to_look(every_seconds, asyncio.get_running_loop().time()))
+    await asyncio.sleep(seconds_to_check(every_seconds, asyncio.get_running_loop().time()))
 
 
 class Tasks:

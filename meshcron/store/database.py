@@ -18,9 +18,9 @@ import msgspec
 
 from meshcron.errors import StartRefused
 from meshcron.files import sync_directory, write_new
-from meshcron.store.errors import damaged, words
+from meshcron.store.errors import damaged, describe_error
 from meshcron.store.files.page_sums import PageSums, pages_of
-from meshcron.store.files.wal import WalIndex, WalReach, images
+from meshcron.store.files.wal import WalIndex, WalPosition, images
 from meshcron.store.migrations import VERSION, migrate
 from meshcron.store.statements import schema
 
@@ -46,11 +46,11 @@ class Database:
     indexed queries.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self.path = folder / DATABASE
-        self.sums = PageSums(folder / SUMS)
-        self.index = WalIndex(folder / SHM)
-        self._wal = folder / WAL
+    def __init__(self, data_dir: Path) -> None:
+        self.path = data_dir / DATABASE
+        self.sums = PageSums(data_dir / SUMS)
+        self.index = WalIndex(data_dir / SHM)
+        self._wal = data_dir / WAL
         self._close: weakref.finalize[..., Database] | None = None
         self.writer: sqlite3.Connection
         self.reader: sqlite3.Connection
@@ -78,7 +78,7 @@ class Database:
             self.index.open()
             migrate(self.writer)
 
-    def reach(self) -> WalReach:
+    def reach(self) -> WalPosition:
         """Return the position of the last commit in the WAL. Only for the writer thread. Raises ValueError."""
         return self.index.reach()
 
@@ -134,7 +134,7 @@ def create_empty(path: Path, sums: PageSums) -> None:
 
 def settle(path: Path, sums: PageSums) -> None:
     """Compute and save the page checksums of a database that is not open. Raises OSError."""
-    sums.record(pages_of(path, PAGE_BYTES), WalReach())
+    sums.record(pages_of(path, PAGE_BYTES), WalPosition())
     sums.save()
 
 
@@ -153,11 +153,11 @@ def translated(path: Path) -> Iterator[None]:
     try:
         yield
     except sqlite3.OperationalError as error:
-        raise StartRefused(words(error, path)) from error
+        raise StartRefused(describe_error(error, path)) from error
     except (sqlite3.DatabaseError, msgspec.MsgspecError, ValueError) as error:
         raise damaged(path, error) from error
     except OSError as error:
-        raise StartRefused(words(error, path)) from error
+        raise StartRefused(describe_error(error, path)) from error
 
 
 def _writing(path: Path) -> sqlite3.Connection:

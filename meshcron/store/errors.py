@@ -26,7 +26,7 @@ def what_of(error: DamagedStore) -> str:
 
 
 _FREE_SPACE = "free some space on its disk"
-_OTHER_FOLDER = "make it writable for this user, or choose another directory with --data-dir"
+_OTHER_DIRECTORY = "make it writable for this user, or choose another directory with --data-dir"
 
 _BY_ERRNO: Mapping[int, str] = MappingProxyType(
     {
@@ -35,9 +35,9 @@ _BY_ERRNO: Mapping[int, str] = MappingProxyType(
         errno.EFBIG: "raise this process's file size limit",
         errno.EMFILE: "raise this process's limit on open files",
         errno.EIO: "the disk is failing: check the system log",
-        errno.EACCES: _OTHER_FOLDER,
-        errno.EPERM: _OTHER_FOLDER,
-        errno.EROFS: _OTHER_FOLDER,
+        errno.EACCES: _OTHER_DIRECTORY,
+        errno.EPERM: _OTHER_DIRECTORY,
+        errno.EROFS: _OTHER_DIRECTORY,
     }
 )
 _BY_SQLITE: Mapping[int, str] = MappingProxyType(
@@ -46,16 +46,16 @@ _BY_SQLITE: Mapping[int, str] = MappingProxyType(
         sqlite3.SQLITE_IOERR_SHMSIZE: _FREE_SPACE,
         sqlite3.SQLITE_IOERR: "the disk is failing or this process has reached a limit: check the system log",
         sqlite3.SQLITE_BUSY: "stop the other program that has it open",
-        sqlite3.SQLITE_READONLY: _OTHER_FOLDER,
-        sqlite3.SQLITE_CANTOPEN: _OTHER_FOLDER,
-        sqlite3.SQLITE_PERM: _OTHER_FOLDER,
+        sqlite3.SQLITE_READONLY: _OTHER_DIRECTORY,
+        sqlite3.SQLITE_CANTOPEN: _OTHER_DIRECTORY,
+        sqlite3.SQLITE_PERM: _OTHER_DIRECTORY,
     }
 )
 _PRIMARY = 0xFF
 """The mask that extracts the primary result code from an extended SQLite error code."""
 
 
-def words(error: BaseException, place: Path) -> str:
+def describe_error(error: BaseException, place: Path) -> str:
     """Format an OS or SQLite error as `file: problem; remedy`. `place` is used if the error names no file."""
     if isinstance(error, OSError):
         remedy = _BY_ERRNO.get(error.errno or 0, "choose another directory with --data-dir")

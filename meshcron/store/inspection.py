@@ -24,58 +24,60 @@ _PAGES_NAMED_MAX = 5
 _HALF_WAY = 1 << 31
 
 
-def inspect(folder: Path, proof: HardState) -> WalScan:
+def inspect(data_dir: Path, recorded: HardState) -> WalScan:
     """Check the database files against their checksums and the hard state, and return the durable content of the WAL.
 
     Raises DamagedStore, and StartRefused if a newer version wrote the database.
     """
-    database, wal = folder / DATABASE, folder / WAL
+    database, wal = data_dir / DATABASE, data_dir / WAL
     if not database.exists():
         raise damaged(database, "missing, although the agent has started before")
     found = scan(wal)
     if found.damage:
         raise damaged(wal, found.damage)
-    if why := behind(found, proof):
+    if why := behind(found, recorded):
         raise damaged(wal, why)
     refuse_newer(database, wal, found)
-    sums = PageSums(folder / SUMS)
+    sums = PageSums(data_dir / SUMS)
     sums.open()
     if wrong := sums.wrong_pages(database, found.pages):
         raise damaged(database, f"{_pages(wrong)} corrupt (checksum mismatch)")
     return found
 
 
-def behind(found: WalScan, proof: HardState) -> str:
+def behind(found: WalScan, recorded: HardState) -> str:
     """Describe how the WAL is behind the position recorded in `hard_state`. Returns "" if it is not.
 
     SQLite restarts the WAL only after a complete checkpoint, and increments the first salt each time.
     """
-    if not proof.wal_frames:
+    if not recorded.wal_frames:
         return ""
     if not found.salts:
-        return "" if proof.settled else f"missing or empty; it had at least {proof.wal_frames} durable frames"
-    proven = bytes.fromhex(proof.wal_salts)
+        return "" if recorded.settled else f"missing or empty; it had at least {recorded.wal_frames} durable frames"
+    proven = bytes.fromhex(recorded.wal_salts)
     if found.salts == proven:
-        short = found.frames < proof.wal_frames
-        return f"ends after {found.frames} of at least {proof.wal_frames} durable frames" if short else ""
+        short = found.frames < recorded.wal_frames
+        return f"ends after {found.frames} of at least {recorded.wal_frames} durable frames" if short else ""
     ahead = (_first_salt(found.salts) - _first_salt(proven)) % (2 * _HALF_WAY)
     return "" if 0 < ahead < _HALF_WAY else "older than hard_state records: the directory was rolled back"
 
 
-def rolled_back(proof: HardState, ballot: BallotRow, last_index: int) -> str:
+def rolled_back(recorded: HardState, ballot: BallotRow, last_index: int) -> str:
     """Describe how the database is behind the term, vote or log index in `hard_state`. Returns "" if it is not.
 
     `hard_state` is written after the database, so after a crash the database may be ahead by any number of changes. It
     is never behind: terms only increase, and an agent votes once per term.
     """
-    if ballot.term < proof.term:
-        did = "voted in" if proof.voted_for else "entered"
-        return f"rolled back: it has term {ballot.term}, but this agent has {did} term {proof.term}"
-    if ballot.term == proof.term and proof.voted_for and ballot.voted_for != proof.voted_for:
+    if ballot.term < recorded.term:
+        did = "voted in" if recorded.voted_for else "entered"
+        return f"rolled back: it has term {ballot.term}, but this agent has {did} term {recorded.term}"
+    if ballot.term == recorded.term and recorded.voted_for and ballot.voted_for != recorded.voted_for:
         what = "another vote" if ballot.voted_for else "no vote"
         return f"rolled back: it has {what} in term {ballot.term}, in which this agent has voted"
-    if last_index < proof.last_index:
-        return f"rolled back: its log ends with entry {last_index}, but this agent has acknowledged {proof.last_index}"
+    if last_index < recorded.last_index:
+        return (
+            f"rolled back: its log ends with entry {last_index}, but this agent has acknowledged {recorded.last_index}"
+        )
     return ""
 
 

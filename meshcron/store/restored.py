@@ -24,13 +24,13 @@ ERRORS = (OSError, sqlite3.Error)
 """The exceptions that `build` raises."""
 
 
-def build(folder: Path, groups: Iterable[Iterable[Row]], applied: LogBase) -> None:
+def build(directory: Path, groups: Iterable[Iterable[Row]], applied: LogBase) -> None:
     """Durably write the catalog's rows into a new database whose log begins after the entry `applied`.
 
     There is no journal, so the files are unusable after an error. Raises ERRORS.
     """
-    path = folder / DATABASE
-    create_empty(path, PageSums(folder / SUMS))
+    path = directory / DATABASE
+    create_empty(path, PageSums(directory / SUMS))
     with closing(sqlite3.connect(path, isolation_level=None)) as connection:
         pragmas = ("journal_mode = OFF", "synchronous = OFF", "secure_delete = ON", f"cache_size = -{WRITER_CACHE_KIB}")
         for pragma in pragmas:
@@ -46,6 +46,6 @@ def build(folder: Path, groups: Iterable[Iterable[Row]], applied: LogBase) -> No
         connection.execute("PRAGMA journal_mode = WAL")
     with path.open("rb") as file:
         os.fsync(file.fileno())
-    settle(path, PageSums(folder / SUMS))
-    with closing(HardStateFile(folder / HARD_STATE)) as hard_state:
+    settle(path, PageSums(directory / SUMS))
+    with closing(HardStateFile(directory / HARD_STATE)) as hard_state:
         hard_state.create()

@@ -119,7 +119,7 @@ def _valid(shape: Shape, found: list[tuple[Any, ...]]) -> list[tuple[SqlValue, .
         return [values for one in found for values in _valid(shape, [one])]
 
 
-WORK_FOLDER = "salvage.work"
+WORK_DIRECTORY = "salvage.work"
 """The working directory in which the new database is built. The next salvage removes any leftovers of a crash."""
 
 
@@ -158,7 +158,7 @@ class _Kept(Struct, frozen=True):
     ballot: BallotRow
 
 
-def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBase]) -> SalvageReport:
+def salvage(data_dir: Path, label: str, applied: Callable[[dict[str, str]], LogBase]) -> SalvageReport:
     """Quarantine the database of a stopped agent, and replace it with its intact content. The caller must hold the
     lock.
 
@@ -168,17 +168,17 @@ def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBas
     Raises StartRefused, without changing anything, if too little is left or a newer version wrote the database. After a
     crash during the salvage, all old files still exist, and the next start rejects the directory as damaged.
     """
-    proof = _proof(folder / HARD_STATE)
-    work = folder / WORK_FOLDER
+    recorded = _read_hard_state(data_dir / HARD_STATE)
+    work = data_dir / WORK_DIRECTORY
     shutil.rmtree(work, ignore_errors=True)
     try:
-        with translated(folder / DATABASE):
+        with translated(data_dir / DATABASE):
             work.mkdir(mode=PRIVATE_DIRECTORY_MODE)
-            source = _copy(folder, work)
-            kept = _rescue(work, proof, applied)
-            newest = max(kept.newest_index, proof.last_index, _peek(folder, work))
-            set_aside = _exchange(folder, work, label)
-            _prove(folder, proof, kept)
+            source = _copy(data_dir, work)
+            kept = _rescue(work, recorded, applied)
+            newest = max(kept.newest_index, recorded.last_index, _peek(data_dir, work))
+            set_aside = _exchange(data_dir, work, label)
+            _write_hard_state(data_dir, recorded, kept)
     finally:
         shutil.rmtree(work, ignore_errors=True)
     last = log_end(kept.base, kept.log)
@@ -192,7 +192,7 @@ def salvage(folder: Path, label: str, applied: Callable[[dict[str, str]], LogBas
     )
 
 
-def _proof(path: Path) -> HardState:
+def _read_hard_state(path: Path) -> HardState:
     """Read `hard_state`, or return an empty state if both of its slots are damaged."""
     file = HardStateFile(path)
     try:
@@ -204,12 +204,12 @@ def _proof(path: Path) -> HardState:
         file.close()
 
 
-def _copy(folder: Path, work: Path) -> _Source:
+def _copy(data_dir: Path, work: Path) -> _Source:
     """Copy the trusted parts of the database into `work`.
 
     Bad pages are zeroed, so that SQLite reports an error for them.
     """
-    database, wal = folder / DATABASE, folder / WAL
+    database, wal = data_dir / DATABASE, data_dir / WAL
     if not database.exists():
         raise StartRefused(
             f"{database} is missing, so there is nothing to salvage. Restore a backup; or start with an empty data "
@@ -217,7 +217,7 @@ def _copy(folder: Path, work: Path) -> _Source:
         )
     found = scan(wal)
     refuse_newer(database, wal, found)
-    source = _source(folder, found)
+    source = _source(data_dir, found)
     shutil.copyfile(database, work / DATABASE)
     with (work / DATABASE).open("r+b") as file:
         for number in source.bad_pages:
@@ -230,24 +230,24 @@ def _copy(folder: Path, work: Path) -> _Source:
     return source
 
 
-def _source(folder: Path, found: WalScan) -> _Source:
+def _source(data_dir: Path, found: WalScan) -> _Source:
     """Decide which pages and WAL frames to trust.
 
     After a checkpoint, the database file may be newer than the intact part of the WAL.
     """
-    sums = PageSums(folder / SUMS)
+    sums = PageSums(data_dir / SUMS)
     try:
         sums.open()
     except DamagedStore:
         return _Source(found.size, [], PAGE_BYTES, verified=False)
-    alone = sums.wrong_pages(folder / DATABASE, ())
+    alone = sums.wrong_pages(data_dir / DATABASE, ())
     covered = sums.reach.salts == found.salts and sums.reach.frames >= found.frames
     if not found.frames or (covered and not alone):
         return _Source(0, alone, sums.page_bytes, verified=True)
     return _Source(found.size, [page for page in alone if page not in found.pages], sums.page_bytes, verified=True)
 
 
-def _rescue(work: Path, proof: HardState, applied: Callable[[dict[str, str]], LogBase]) -> _Kept:
+def _rescue(work: Path, recorded: HardState, applied: Callable[[dict[str, str]], LogBase]) -> _Kept:
     """Fill a new database from the working copy."""
     fresh, sums = work / "fresh", PageSums(work / SUMS)
     create_empty(fresh, sums)
@@ -267,7 +267,7 @@ def _rescue(work: Path, proof: HardState, applied: Callable[[dict[str, str]], Lo
         base, log = chain_through(entry, _base(source, found), found)
         write_base(target, base)
         write_entries(target, log)
-        ballot = max(tables.ballot(), BallotRow(proof.term, proof.voted_for), key=lambda row: row.term)
+        ballot = max(tables.ballot(), BallotRow(recorded.term, recorded.voted_for), key=lambda row: row.term)
         upsert(target, BY_TABLE["ballot"], [BY_TABLE["ballot"].values(ballot)])
         target.execute("COMMIT")
     settle(fresh, sums)
@@ -282,45 +282,45 @@ def _base(source: sqlite3.Connection, log: list[LogRow]) -> LogBase:
         return LogBase(log[0].index - 1, 0, None) if log else LogBase()
 
 
-def _peek(folder: Path, work: Path) -> int:
+def _peek(data_dir: Path, work: Path) -> int:
     """Return the index of the newest log entry in the WAL, including frames after the damage, or 0 if it is
     unreadable."""
-    if not (folder / WAL).exists():
+    if not (data_dir / WAL).exists():
         return 0
-    peep = work / "peek"
-    shutil.copyfile(folder / DATABASE, peep)
-    copy_repaired(folder / WAL, work / "peek-wal")
+    copy = work / "peek"
+    shutil.copyfile(data_dir / DATABASE, copy)
+    copy_repaired(data_dir / WAL, work / "peek-wal")
     try:
-        with closing(_connect(peep)) as connection:
+        with closing(_connect(copy)) as connection:
             return connection.execute("SELECT max(idx) FROM log").fetchone()[0] or 0
     except sqlite3.DatabaseError:
         return 0
 
 
-def _exchange(folder: Path, work: Path, label: str) -> tuple[str, ...]:
+def _exchange(data_dir: Path, work: Path, label: str) -> tuple[str, ...]:
     """Rename the damaged files, and move the new files into place.
 
     The old WAL is removed first, because SQLite would otherwise apply it to the new database.
     """
-    names = [name for name in (DATABASE, WAL, SUMS, HARD_STATE) if (folder / name).exists()]
-    aside = tuple(f"{name}.damaged-{label}" for name in names)
-    for name, kept in zip(names, aside, strict=True):
-        (folder / kept).hardlink_to(folder / name)
-    sync_directory(folder)
+    names = [name for name in (DATABASE, WAL, SUMS, HARD_STATE) if (data_dir / name).exists()]
+    quarantined = tuple(f"{name}.damaged-{label}" for name in names)
+    for name, kept in zip(names, quarantined, strict=True):
+        (data_dir / kept).hardlink_to(data_dir / name)
+    sync_directory(data_dir)
     for name in (WAL, SHM):
-        (folder / name).unlink(missing_ok=True)
-    (work / SUMS).replace(folder / SUMS)
-    (work / "fresh").replace(folder / DATABASE)
-    sync_directory(folder)
-    return aside
+        (data_dir / name).unlink(missing_ok=True)
+    (work / SUMS).replace(data_dir / SUMS)
+    (work / "fresh").replace(data_dir / DATABASE)
+    sync_directory(data_dir)
+    return quarantined
 
 
-def _prove(folder: Path, proof: HardState, kept: _Kept) -> None:
+def _write_hard_state(data_dir: Path, recorded: HardState, kept: _Kept) -> None:
     last_index = log_end(kept.base, kept.log).index
     state = HardState(
-        start=max(proof.start, 1), term=kept.ballot.term, voted_for=kept.ballot.voted_for, last_index=last_index
+        start=max(recorded.start, 1), term=kept.ballot.term, voted_for=kept.ballot.voted_for, last_index=last_index
     )
-    file = HardStateFile(folder / HARD_STATE)
+    file = HardStateFile(data_dir / HARD_STATE)
     file.create(state)
     file.close()
 

@@ -13,7 +13,7 @@ from meshcron.store.errors import damaged
 from meshcron.store.files.directory import DataDirectory, Identity
 from meshcron.store.files.hard_state import HardStateFile
 from meshcron.store.files.reserve import Reserve
-from meshcron.store.files.wal import WalReach, WalScan
+from meshcron.store.files.wal import WalPosition, WalScan
 from meshcron.store.inspection import inspect, rolled_back
 from meshcron.store.log import LogBase, log_end, read_base
 from meshcron.store.tables import Tables
@@ -101,7 +101,7 @@ class Store:
 
     def _load(self, found: WalScan) -> Loaded:
         path = self.directory.path
-        if self.database.reach() != WalReach(found.salts, found.frames) and found.frames:
+        if self.database.reach() != WalPosition(found.salts, found.frames) and found.frames:
             raise damaged(path / WAL, f"SQLite does not read the {found.frames} durable frames in this file")
         self.tables = Tables(self.database.reader)
         loaded = self.tables.load()
@@ -118,7 +118,7 @@ class Store:
         This includes a vote that only the database has after a crash, because the agent will send that vote again.
         """
         reach = self.database.reach()
-        proof = replace(
+        recorded = replace(
             self.hard_state.state,
             start=self.hard_state.state.start + 1,
             term=ballot.term,
@@ -128,4 +128,4 @@ class Store:
             wal_frames=reach.frames,
             settled=False,
         )
-        self.hard_state.write_both(proof)
+        self.hard_state.write_both(recorded)

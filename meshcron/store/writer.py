@@ -93,15 +93,15 @@ class Writer:
         self._queue: SimpleQueue[_Rows | _Install | None] = SimpleQueue()
         self._held: list[_Rows | _Install | None] = []
         self._thread = Thread(target=self._run, name="store-writer", daemon=True)
-        self._proved_at = 0.0
-        self._proof_due = False
+        self._hard_state_saved_at = 0.0
+        self._hard_state_due = False
         self._tried_frames = 0
         self._erase_at: float | None = None
         """When to try to truncate the WAL, or None if that has not been requested."""
 
     def start(self) -> None:
         """Start the writer thread."""
-        self._proved_at = self._clock()
+        self._hard_state_saved_at = self._clock()
         self._thread.start()
 
     def submit(self, n: int, rows: tuple[Row, ...]) -> None:
@@ -152,9 +152,11 @@ class Writer:
         """Wait for the next queued item. After an idle second, update hard_state and run a checkpoint if one is due."""
         while not self._held:
             try:
-                return self._queue.get(timeout=FLOOR_SECONDS if self._proof_due or self._erase_at is not None else None)
+                return self._queue.get(
+                    timeout=FLOOR_SECONDS if self._hard_state_due or self._erase_at is not None else None
+                )
             except Empty:
-                self._prove()
+                self._save_hard_state()
                 self._checkpoint_at(IDLE_CHECKPOINT_FRAMES)
                 self._erase()
         return self._held.pop()
@@ -182,14 +184,14 @@ class Writer:
         batches = list(fold(row for work in group for row in work.rows))
         if any(work.rows for work in group):
             self._transact(lambda: self._write(batches))
-            self._proof_due = True
+            self._hard_state_due = True
         if any(batch.log.erase for batch in batches):
             self._erase_at = self._clock()
         self._after(group[-1].n, _last_ballot(batches))
 
     def _commit_snapshot(self, work: _Install) -> None:
         self._transact(lambda: self._write_snapshot(work))
-        self._proof_due = True
+        self._hard_state_due = True
         self._erase_at = self._clock()  # the replaced rows may have contained credentials
         self._after(work.n, None)
 
@@ -242,12 +244,12 @@ class Writer:
         A vote is written to hard_state before the report, everything else after it.
         """
         if ballot is not None:
-            self._prove(ballot)
+            self._save_hard_state(ballot)
         self._hop(self._on_persisted, n)
-        if self._proof_due and self._clock() - self._proved_at >= FLOOR_SECONDS:
-            self._prove()
+        if self._hard_state_due and self._clock() - self._hard_state_saved_at >= FLOOR_SECONDS:
+            self._save_hard_state()
 
-    def _prove(self, ballot: BallotRow | None = None, *, settled: bool = False) -> None:
+    def _save_hard_state(self, ballot: BallotRow | None = None, *, settled: bool = False) -> None:
         """Record the database's current log index and WAL position, and any new vote, in hard_state."""
         before, reach = self._store.hard_state.state, self._database.reach()
         state = replace(
@@ -260,8 +262,8 @@ class Writer:
         if ballot is not None:
             state = replace(state, term=ballot.term, voted_for=ballot.voted_for)
         self._store.hard_state.write(state)
-        self._proved_at = self._clock()
-        self._proof_due = False
+        self._hard_state_saved_at = self._clock()
+        self._hard_state_due = False
 
     def _checkpoint_at(self, frames: int) -> None:
         """Run a checkpoint if the WAL has grown by this many frames since the last attempt."""
@@ -293,7 +295,7 @@ class Writer:
         self._erase_at = self._clock() + FLOOR_SECONDS
         if not self._checkpoint():
             return
-        self._proof_due = True
+        self._hard_state_due = True
         try:
             if self._database.truncate_wal():
                 self._erase_at, self._tried_frames = None, 0
@@ -302,7 +304,7 @@ class Writer:
                 raise
 
     def _settle(self) -> None:
-        self._prove(settled=self._checkpoint())
+        self._save_hard_state(settled=self._checkpoint())
 
     def _free_reserve(self) -> bool:
         if not self._store.reserve.release():

@@ -91,7 +91,7 @@ def read(
     `warn` is called with a line number and a message for each value that a comment seems to truncate. Raises YamlError.
     """
     try:
-        _look_ahead(text, values_max)
+        _check_limits(text, values_max)
         nodes = list(yaml.compose_all(text, Loader=_Loader))
     except yaml.MarkedYAMLError as error:
         raise _explained(error, text) from None
@@ -120,7 +120,7 @@ def _warn_of_comments(text: str, text_ends: dict[int, int], warn: Callable[[int,
             warn(line + 1, f"{why}. Put the value in quotes, or a space after the # of a comment")
 
 
-def _look_ahead(text: str, values_max: int) -> None:
+def _check_limits(text: str, values_max: int) -> None:
     """Reject input that PyYAML mishandles: deep nesting overflows its stack, and it drops a `!` before a command."""
     room = [ENTRIES_MAX]  # how many more nodes the stream and each open collection may hold
     for count, event in enumerate(yaml.parse(text, Loader=_Loader)):
@@ -144,24 +144,24 @@ def _look_ahead(text: str, values_max: int) -> None:
 
 def _explained(error: yaml.MarkedYAMLError, text: str) -> YamlError:
     """Convert a PyYAML error into a YamlError with the most likely remedy."""
-    said = " ".join(filter(None, (error.context, error.problem)))
+    summary = " ".join(filter(None, (error.context, error.problem)))
     mark = error.problem_mark or error.context_mark
     line = mark.line if mark else 0
     for at in (line, error.context_mark.line if error.context_mark else line - 1):
         if "\xa0" in "".join(text.splitlines()[at : at + 1]):
             return YamlError(at + 1, "is not YAML: the line contains a no-break space", "Type a plain space")
-    if "cannot start any token" in said:
+    if "cannot start any token" in summary:
         rest = "".join(text.splitlines()[line : line + 1])[mark.column :] if mark else ""
         remedy = "Indent with spaces, not with tabs" if rest.startswith("\t") else QUOTE_IT
         return YamlError(line + 1, f"is not YAML: an unquoted value cannot begin with {rest[:1]!r}", remedy)
     lines = _LINE_BREAK.split(text)
     for each in filter(None, (mark, error.context_mark)):
         value = _SYNTAX_AS_VALUE.match("".join(lines[each.line : each.line + 1]))
-        if value and each.column >= value.start(1) and "unknown escape" not in said:
+        if value and each.column >= value.start(1) and "unknown escape" not in summary:
             why = f"is not YAML: a value that begins with {value[1]} has a special meaning"
             return YamlError(each.line + 1, why, "Put the whole value in single quotes, or close its bracket or quote")
-    remedy = next((remedy for pattern, remedy in _HINTS if re.search(pattern, said)), "Check quotes and indentation")
-    return YamlError(line + 1, f"is not YAML: {error.problem or said}", remedy)
+    remedy = next((remedy for pattern, remedy in _HINTS if re.search(pattern, summary)), "Check quotes and indentation")
+    return YamlError(line + 1, f"is not YAML: {error.problem or summary}", remedy)
 
 
 def json_lines(text: str) -> Lines:

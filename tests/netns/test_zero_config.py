@@ -24,7 +24,7 @@ HERE_SECONDS = 3.0
 """Some ticks that are over, for the checker."""
 
 REFUSED = ("meshcron_refused_total", "gate", "handshake")
-KNOCKS = 3
+JOIN_REQUESTS = 3
 SAID = "join requests refused: the key was wrong"
 
 
@@ -114,7 +114,7 @@ def test_a_fourth_with_another_key_stays_outside(trio: Lan, tmp_path: Path) -> N
     try:
         stranger.launch("--join", "10.77.0.1")
         wait_for(lambda: not stranger.running, "its end")
-        wait_for(lambda: knocked_at.metrics()[REFUSED] >= attempts + KNOCKS, "its attempts are counted")
+        wait_for(lambda: knocked_at.metrics()[REFUSED] >= attempts + JOIN_REQUESTS, "its attempts are counted")
         stranger.launch()
         stranger.wait()
         wait_for(lambda: stranger.mesh()["leader"] == "stranger", "a cluster of its own")

@@ -456,7 +456,7 @@ def test_a_member_s_key_makes_no_second_member(scene: Scene) -> None:
 def test_the_messages_of_invitations_count_from_no_member(message: messages.Message) -> None:
     """They travel only on a connection with an invitation's credential (integration/mesh/test_invitations.py)."""
     frames = codec.encode(codec.Header("", 0), message)
-    for socket in (codec.MESH, codec.PUBLISHED, codec.KNOCKS, codec.GATE_ANSWERS):
+    for socket in (codec.MESH, codec.PUBLISHED, codec.JOIN_REQUESTS, codec.JOIN_RESPONSES):
         with pytest.raises(codec.Malformed, match="unknown message type"):
             codec.decode(frames, socket)
 

@@ -54,7 +54,7 @@ BACKLOG = 512
 """The listen backlog. It is large because all members of a cluster may reconnect at the same moment."""
 
 
-def harden(socket: zmq.Socket[bytes], pair: CurvePair, server_key: bytes = b"", patience: SocketTimeouts = LAN) -> None:
+def harden(socket: zmq.Socket[bytes], pair: CurvePair, server_key: bytes = b"", timeouts: SocketTimeouts = LAN) -> None:
     """Set the CURVE keys, timeouts and limits of a socket. Call this before bind or connect; libzmq ignores later
     changes.
 
@@ -67,15 +67,15 @@ def harden(socket: zmq.Socket[bytes], pair: CurvePair, server_key: bytes = b"", 
     socket.setsockopt(zmq.CURVE_SECRETKEY, pair.secret)
     if server_key:
         socket.setsockopt(zmq.CURVE_SERVERKEY, server_key)
-        socket.setsockopt(zmq.HEARTBEAT_IVL, patience.ping_ms)
-        socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, patience.silence_ms)
-        socket.setsockopt(zmq.HEARTBEAT_TTL, patience.ping_ms + patience.silence_ms)
+        socket.setsockopt(zmq.HEARTBEAT_IVL, timeouts.ping_ms)
+        socket.setsockopt(zmq.HEARTBEAT_TIMEOUT, timeouts.silence_ms)
+        socket.setsockopt(zmq.HEARTBEAT_TTL, timeouts.ping_ms + timeouts.silence_ms)
     else:
         socket.setsockopt(zmq.CURVE_SERVER, 1)
     socket.setsockopt(zmq.LINGER, 0)
     socket.setsockopt(zmq.MAXMSGSIZE, MESSAGE_PART_BYTES_MAX)
-    socket.setsockopt(zmq.HANDSHAKE_IVL, patience.handshake_ms)
-    socket.setsockopt(zmq.CONNECT_TIMEOUT, patience.connect_ms)
+    socket.setsockopt(zmq.HANDSHAKE_IVL, timeouts.handshake_ms)
+    socket.setsockopt(zmq.CONNECT_TIMEOUT, timeouts.connect_ms)
     socket.setsockopt(zmq.RECONNECT_IVL, RECONNECT_MS)
     socket.setsockopt(zmq.RECONNECT_IVL_MAX, RECONNECT_MAX_MS)
     socket.setsockopt(zmq.BACKLOG, BACKLOG)

@@ -17,7 +17,7 @@ EVERYWHERE = "::"
 REBIND_SECONDS = 0.002
 """The delay between attempts to bind again. libzmq releases a port only a moment after `unbind` has returned."""
 
-PATIENCE_SECONDS = 1.0
+WARN_AFTER_SECONDS = 1.0
 """If binding still fails after this time, another process has taken the port, and a warning is logged."""
 
 
@@ -35,7 +35,7 @@ class Listener:
         self._complaints = complaints
         self._endpoint = ""
         self._rebinding: asyncio.TimerHandle | None = None
-        self._patient_until = 0.0
+        self._warn_after = 0.0
 
     @property
     def listening(self) -> bool:
@@ -59,7 +59,7 @@ class Listener:
         if self._rebinding is None:
             loop = asyncio.get_running_loop()
             self._socket.unbind(self._endpoint)
-            self._patient_until = loop.time() + after_seconds + PATIENCE_SECONDS
+            self._warn_after = loop.time() + after_seconds + WARN_AFTER_SECONDS
             self._rebinding = loop.call_later(after_seconds, self._bind_again)
 
     def close(self) -> None:
@@ -73,7 +73,7 @@ class Listener:
             self._socket.bind(self._endpoint)
         except zmq.ZMQError as error:
             loop = asyncio.get_running_loop()
-            if loop.time() > self._patient_until:
+            if loop.time() > self._warn_after:
                 self._complaints.say("cannot bind the port again yet; retrying", self._endpoint, str(error))
             self._rebinding = loop.call_later(REBIND_SECONDS, self._bind_again)
 

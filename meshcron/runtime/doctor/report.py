@@ -17,7 +17,7 @@ from meshcron.domain.notices import is_sometimes_offline
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers.mesh import Mesh, MeshSettings
-from meshcron.runtime.peers.rpc import PROBE, Answered
+from meshcron.runtime.peers.rpc import PROBE, RpcResponse
 from meshcron.runtime.status import AgentStatus
 from meshcron.service.cluster_views import FAILED
 
@@ -62,12 +62,12 @@ class Reporter:
             machines=machines,
         )
 
-    async def answer(self, sender: str, _call: Call) -> Answered:
+    async def answer(self, sender: str, _call: Call) -> RpcResponse:
         """Handle a PROBE call by probing the caller's ports. The call cannot name another target."""
         member = self._agent.known.member(sender)
         async with self._answering:
             results = await self._mesh.probe(member) if member else ()
-        return Answered(HTTPStatus.OK, {}, msgspec.json.encode(results), 0)
+        return RpcResponse(HTTPStatus.OK, {}, msgspec.json.encode(results), 0)
 
     def _machines(self, probed: dict[str, tuple[Results, Results]]) -> tuple[tuple[MachineReport, ...], bool]:
         """Return a report on each member, and whether the voters' clocks agree."""
@@ -117,8 +117,12 @@ class Reporter:
         if not dials_us:  # in a large cluster
             return ()
         try:
-            answer = await self._mesh.calls.ask(node_id, PROBE, "/", {})
-            return msgspec.json.decode(answer.body, type=Results) if answer and answer.status == HTTPStatus.OK else ()
+            response = await self._mesh.calls.ask(node_id, PROBE, "/", {})
+            return (
+                msgspec.json.decode(response.body, type=Results)
+                if response and response.status == HTTPStatus.OK
+                else ()
+            )
         except (NoLeader, OutcomeUnknown, msgspec.MsgspecError):
             return ()
 

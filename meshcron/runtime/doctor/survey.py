@@ -119,9 +119,9 @@ def port_conflicts(config: Config) -> Iterator[PortConflict]:
 
 
 def _bind(host: str, port: int) -> None:
-    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as trial:
-        trial.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        trial.bind((host, port))
+    with socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) as test_socket:
+        test_socket.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        test_socket.bind((host, port))
 
 
 def _listener(port: int) -> str:
@@ -134,7 +134,7 @@ def _listener(port: int) -> str:
 
 def disk_warning(data_dir: Path) -> str:
     """Return the disk space warning for a data directory, which need not exist yet, or "" if there is enough space."""
-    folder = data_dir.absolute()
+    directory = data_dir.absolute()
     with suppress(OSError):
-        folder = next(one for one in (folder, *folder.parents) if one.exists())
-    return DataDisk(folder).warning()
+        directory = next(one for one in (directory, *directory.parents) if one.exists())
+    return DataDisk(directory).warning()

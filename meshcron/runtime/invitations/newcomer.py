@@ -18,7 +18,7 @@ from meshcron.runtime.credentials import new_identity, prepare_private, write_pr
 from meshcron.runtime.invitations.redemption import Redemption
 from meshcron.runtime.recovery import quarantine, voter_note
 from meshcron.store.database import DATABASE
-from meshcron.store.errors import words
+from meshcron.store.errors import describe_error
 from meshcron.store.files.directory import Identity, machine_id
 from meshcron.store.store import Store
 from meshcron.vault import Locked, open_sealed
@@ -35,13 +35,13 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
     If this machine has an unused cluster of its own, its database is quarantined, but only after the new key has
     arrived. The call can be repeated after an interruption. Raises StartRefused.
     """
-    folder = config.data_dir
-    store = Store(folder, machine_id())
+    data_dir = config.data_dir
+    store = Store(data_dir, machine_id())
     try:
-        _refuse_other_owner(folder)
-        quarantine.finish(folder, quiet=True)
+        _refuse_other_owner(data_dir)
+        quarantine.finish(data_dir, quiet=True)
         store.directory.lock()
-        loaded = store.open(new_identity) if (folder / DATABASE).exists() else None
+        loaded = store.open(new_identity) if (data_dir / DATABASE).exists() else None
         identity = store.directory.identity(new_identity)
         cluster = loaded.meta.get("cluster", loaded.mark.cluster) if loaded else ""
         found = _own_key(config, environment)
@@ -56,17 +56,17 @@ def accept(config: Config, environment: Mapping[str, str], code: InvitationCode)
             key, gates = _redeem(config, code, identity)
             put_key = prepare_private(file, key.text + "\n")
         if cluster:
-            aside = quarantine.begin(folder, identity.node_id, "this machine was invited to another cluster")
+            quarantined = quarantine.begin(data_dir, identity.node_id, "this machine was invited to another cluster")
             if found and put_key:
-                aside.mkdir(mode=0o700)
-                write_private(aside / FILE_NAME, found.key.text + "\n")
+                quarantined.mkdir(mode=0o700)
+                write_private(quarantined / FILE_NAME, found.key.text + "\n")
         if put_key:
             put_key()
         store.close()
-        quarantine.finish(folder, quiet=True)
-        voter_note.note_invited(folder, gates)
+        quarantine.finish(data_dir, quiet=True)
+        voter_note.note_invited(data_dir, gates)
     except OSError as error:
-        raise StartRefused(words(error, folder)) from error
+        raise StartRefused(describe_error(error, data_dir)) from error
     finally:
         store.close()
 
@@ -107,9 +107,9 @@ def _refuse_fixed(file: Path, found: FoundKey | None) -> None:
         raise StartRefused(f"cannot write the cluster key to {file}; create its directory, or run this command as root")
 
 
-def _refuse_other_owner(folder: Path) -> None:
-    if folder.exists() and (owner := folder.stat().st_uid) != os.geteuid():
-        raise StartRefused(f"{folder} belongs to the user with id {owner}; run this command as that user")
+def _refuse_other_owner(data_dir: Path) -> None:
+    if data_dir.exists() and (owner := data_dir.stat().st_uid) != os.geteuid():
+        raise StartRefused(f"{data_dir} belongs to the user with id {owner}; run this command as that user")
 
 
 def _redeem(config: Config, code: InvitationCode, identity: Identity) -> tuple[ClusterKey, tuple[tuple[str, int], ...]]:

@@ -61,7 +61,7 @@ class Redemption:
             finally:
                 await self._tasks.close()
         if not isinstance(self._answer, Granted):
-            raise StartRefused(self._answer.why if self._answer else self._why_no_answer())
+            raise StartRefused(self._answer.why if self._answer else self._timeout_message())
         return self._answer
 
     def _timeout_seconds(self) -> float:
@@ -78,14 +78,14 @@ class Redemption:
             self._take(await self._client.ask(place, self._request))
             await asyncio.sleep(RETRY_SECONDS)
 
-    def _take(self, answer: Message | None) -> None:
-        if isinstance(answer, Granted | Refused):
-            self._answer = self._answer or answer
-        elif isinstance(answer, Pending):
-            self._leader = set(answer.gates)
-            self._ask_at(answer.gates)
+    def _take(self, response: Message | None) -> None:
+        if isinstance(response, Granted | Refused):
+            self._answer = self._answer or response
+        elif isinstance(response, Pending):
+            self._leader = set(response.gates)
+            self._ask_at(response.gates)
 
-    def _why_no_answer(self) -> str:
+    def _timeout_message(self) -> str:
         rejecting, again = self._client.rejecting, "then run this command again"
         if rejecting and (self._leader is None or self._leader & rejecting):
             return (

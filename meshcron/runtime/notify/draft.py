@@ -7,7 +7,7 @@ from typing import Literal
 from msgspec import Struct
 
 from meshcron.domain.notices import Message, Notice
-from meshcron.runtime.notify.text import Letter, Words, shortened
+from meshcron.runtime.notify.text import Formatter, RenderedMessage, shortened
 
 TITLE_BYTES_MAX = 200
 """Size limit of the title that is sent alone after a receiver has rejected the full message."""
@@ -23,17 +23,17 @@ class Draft(Struct, frozen=True):
     is_title_only: bool = False
     """Set after the receiver has rejected the full message, to send only the title."""
 
-    def letter(self, bytes_max: int | None = None) -> Letter:
+    def render(self, bytes_max: int | None = None) -> RenderedMessage:
         """Format the title and the body. The body has at most `bytes_max` bytes of UTF-8, unless that is None."""
-        letter = Words(lambda: self.page).letter(self.message, self.timezone, bytes_max)
+        rendered = Formatter(lambda: self.page).render(self.message, self.timezone, bytes_max)
         if not self.is_title_only:
-            return letter
-        title = shortened(letter.title, TITLE_BYTES_MAX)
-        return Letter(title, f"{title}\n")
+            return rendered
+        title = shortened(rendered.title, TITLE_BYTES_MAX)
+        return RenderedMessage(title, f"{title}\n")
 
     def url(self, notice: Notice) -> str:
         """Return the link to a notice's run, job or machine, or "" if there is none."""
-        return Words(lambda: self.page).url(notice)
+        return Formatter(lambda: self.page).url(notice)
 
     def severity(self) -> Literal["failure", "warning", "success", "info"]:
         """Return the Apprise notification type for the most serious event in the message."""

@@ -138,16 +138,16 @@ class Mailer:
 
 def _written(receiver: Receiver, progress: _Progress, to: list[Recipient], agent: str) -> EmailMessage:
     """Compose the mail. A retry has the same `Message-ID`, whichever agent sends it."""
-    message, letter, user = progress.draft.message, progress.draft.letter(), mail_server(receiver.server).user
+    message, rendered, user = progress.draft.message, progress.draft.render(), mail_server(receiver.server).user
     known = receiver.sender or (user if "@" in user else "")
     mail = EmailMessage()
     mail["From"] = Address("meshcron", addr_spec=known or default_sender(user, [one.address for one in to], agent))
     mail["To"] = [Address(one.name, addr_spec=one.address) for one in to]
-    mail["Subject"] = letter.title
+    mail["Subject"] = rendered.title
     mail["Date"] = format_datetime(datetime.fromtimestamp(progress.wall_us // SECOND_US, UTC))
     mail["Message-ID"] = f"<{message.id}@{known.rpartition('@')[2] or 'meshcron'}>"
     mail["Auto-Submitted"] = "auto-generated"  # suppresses out-of-office replies
-    mail.set_content(letter.text)
+    mail.set_content(rendered.text)
     return mail
 
 

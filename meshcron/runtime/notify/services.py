@@ -16,7 +16,7 @@ from urllib.parse import SplitResult, parse_qs, urlsplit
 from msgspec import Struct
 
 from meshcron.domain.notices import Receiver
-from meshcron.runtime.notify.text import Letter
+from meshcron.runtime.notify.text import RenderedMessage
 
 GOTIFY_PRIORITY = 5
 """The priority of messages to Gotify. With the default of 0, its app shows no notification."""
@@ -31,43 +31,43 @@ class Service(Struct, frozen=True):
     """A regular expression that matches the service's webhook URLs, in the form `HOST/PATH?QUERY`."""
     bytes_max: int
     """The longest text that the service accepts, less room for the escapes that `body` adds."""
-    body: Callable[[Letter], object] | None
+    body: Callable[[RenderedMessage], object] | None
     """Builds the JSON body. If None, the body is plain text and the title goes into the query parameter `title`."""
     key: str = ""
     """A JSON key whose presence in a user's template identifies this service."""
 
 
-def _discord(letter: Letter) -> object:
-    return {"content": letter.text, "allowed_mentions": {"parse": []}}
+def _discord(rendered: RenderedMessage) -> object:
+    return {"content": rendered.text, "allowed_mentions": {"parse": []}}
 
 
-def _gotify(letter: Letter) -> object:
-    return {"title": letter.title, "message": letter.text, "priority": GOTIFY_PRIORITY}
+def _gotify(rendered: RenderedMessage) -> object:
+    return {"title": rendered.title, "message": rendered.text, "priority": GOTIFY_PRIORITY}
 
 
-def _mattermost(letter: Letter) -> object:
-    return {"text": re.sub(r"(?<!\w)@|<(?=[!@])", rf"\g<0>{ZERO_WIDTH_SPACE}", letter.text)}  # no mentions
+def _mattermost(rendered: RenderedMessage) -> object:
+    return {"text": re.sub(r"(?<!\w)@|<(?=[!@])", rf"\g<0>{ZERO_WIDTH_SPACE}", rendered.text)}  # no mentions
 
 
-def _slack(letter: Letter) -> object:
-    return {"text": html.escape(letter.text, quote=False)}
+def _slack(rendered: RenderedMessage) -> object:
+    return {"text": html.escape(rendered.text, quote=False)}
 
 
-def _teams(letter: Letter) -> object:
+def _teams(rendered: RenderedMessage) -> object:
     card = {
         "type": "AdaptiveCard",
         "version": "1.4",
         "body": [
-            {"type": "TextBlock", "text": letter.title, "weight": "Bolder", "wrap": True},
-            {"type": "TextBlock", "text": letter.text.replace("\n", "\n\n"), "wrap": True},  # Markdown joins lines
+            {"type": "TextBlock", "text": rendered.title, "weight": "Bolder", "wrap": True},
+            {"type": "TextBlock", "text": rendered.text.replace("\n", "\n\n"), "wrap": True},  # Markdown joins lines
         ],
     }
     attachment = {"contentType": "application/vnd.microsoft.card.adaptive", "content": card}
-    return {"type": "message", "text": letter.text, "attachments": [attachment]}
+    return {"type": "message", "text": rendered.text, "attachments": [attachment]}
 
 
-def _telegram(letter: Letter) -> object:
-    return {"text": letter.text}  # the URL has the `chat_id`
+def _telegram(rendered: RenderedMessage) -> object:
+    return {"text": rendered.text}  # the URL has the `chat_id`
 
 
 SERVICES: Mapping[str, Service] = MappingProxyType(

@@ -84,7 +84,7 @@ def explained(refusals: Refusals, server: MailServer) -> str:
     """Build the error message for rejected recipients, grouping the addresses that got the same reply."""
     by_reply: dict[str, list[str]] = {}
     for address, reply in refusals.items():
-        by_reply.setdefault(_said(*reply), []).append(address)
+        by_reply.setdefault(_reply_text(*reply), []).append(address)
     replies = "; to ".join(f"{', '.join(addresses)}: {reply}" for reply, addresses in by_reply.items())
     remedy = SENDER_REMEDY if any(map(_ABOUT_SENDER.search, by_reply)) else ""
     return f"{place(server)} refuses mail to {replies}{remedy}"
@@ -149,14 +149,14 @@ def _sign_in(connection: smtplib.SMTP, user: str, password: str) -> None:
         return
     connection.ehlo_or_helo_if_needed()  # STARTTLS clears the server's features
     offered = connection.esmtp_features.get("auth", "").upper().split()
-    answers = {"PLAIN": [f"\0{user}\0{password}"], "LOGIN": [user, password]}
-    method = next((name for name in answers if name in offered), None)
+    responses = {"PLAIN": [f"\0{user}\0{password}"], "LOGIN": [user, password]}
+    method = next((name for name in responses if name in offered), None)
     if method is None:
         raise smtplib.SMTPNotSupportedError("a user or password outside ASCII needs AUTH PLAIN or AUTH LOGIN")
     code, text = connection.docmd("AUTH", method)
-    for answer in answers[method]:
+    for response in responses[method]:
         if code == AUTH_CONTINUE:
-            code, text = connection.docmd(b64encode(answer.encode()).decode())
+            code, text = connection.docmd(b64encode(response.encode()).decode())
     if code != AUTH_ACCEPTED:
         raise smtplib.SMTPAuthenticationError(code, text)
 
@@ -191,11 +191,11 @@ def _why(error: Exception, server: MailServer) -> str:
     name = place(server)
     match error:
         case smtplib.SMTPAuthenticationError():
-            return f"{name} does not accept the user and the password: {_said(error.smtp_code, error.smtp_error)}"
+            return f"{name} does not accept the user and the password: {_reply_text(error.smtp_code, error.smtp_error)}"
         case smtplib.SMTPSenderRefused():
-            return f"{name} refuses mail from {error.sender}: {_said(error.smtp_code, error.smtp_error)}"
+            return f"{name} refuses mail from {error.sender}: {_reply_text(error.smtp_code, error.smtp_error)}"
         case smtplib.SMTPResponseException():
-            return f"{name} refuses the mail: {_said(error.smtp_code, error.smtp_error)}"
+            return f"{name} refuses the mail: {_reply_text(error.smtp_code, error.smtp_error)}"
         case smtplib.SMTPNotSupportedError():
             return f"{name} cannot do what this mail needs: {one_line(str(error))}"
         case socket.gaierror():
@@ -212,6 +212,6 @@ def _why(error: Exception, server: MailServer) -> str:
             return f"{name} closed the connection unexpectedly"
 
 
-def _said(code: int, text: bytes | str) -> str:
+def _reply_text(code: int, text: bytes | str) -> str:
     shown = text.decode("utf-8", "replace") if isinstance(text, bytes) else text
     return one_line(f"{code} {shown}")

@@ -18,7 +18,7 @@ from meshcron.domain.notices import MACHINE_EVENTS, EventType, Message, Notice, 
 from meshcron.domain.reasons import explained
 from meshcron.text.durations import short
 
-SAID_OF_ONE: Mapping[EventType, str] = MappingProxyType(
+HEADLINES: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "{job} failed",
         "recovery": "{job} recovered",
@@ -36,7 +36,7 @@ SAID_OF_ONE: Mapping[EventType, str] = MappingProxyType(
 )
 """The headline template for each event type, for one job or machine."""
 
-SAID_OF_MANY: Mapping[EventType, str] = MappingProxyType(
+PLURAL_HEADLINES: Mapping[EventType, str] = MappingProxyType(
     {
         "failure": "jobs failed",
         "recovery": "jobs recovered",
@@ -74,7 +74,7 @@ INDENT = "  "
 """The prefix of each line of job output, so that output cannot be mistaken for the notification's own text."""
 
 
-class Letter(Struct, frozen=True):
+class RenderedMessage(Struct, frozen=True):
     """A formatted notification: its title and its body."""
 
     title: str
@@ -82,7 +82,7 @@ class Letter(Struct, frozen=True):
     text: str
 
 
-class Words:
+class Formatter:
     """Formats notification messages as text.
 
     `page()` returns the URL of the web UI, or "" if only its own machine can reach it.
@@ -91,7 +91,7 @@ class Words:
     def __init__(self, page: Callable[[], str]) -> None:
         self._page = page
 
-    def letter(self, message: Message, timezone: str = "", bytes_max: int | None = None) -> Letter:
+    def render(self, message: Message, timezone: str = "", bytes_max: int | None = None) -> RenderedMessage:
         """Format a message, with times in `timezone` (default: UTC).
 
         The body is shortened to `bytes_max` bytes of UTF-8.
@@ -103,7 +103,7 @@ class Words:
         text = (
             whole.text if message.notices[0].occasion in {"test", "digest"} else self._brief(message, zone, bytes_max)
         )
-        return Letter(whole.title, shortened(text, bytes_max))
+        return RenderedMessage(whole.title, shortened(text, bytes_max))
 
     def _brief(self, message: Message, zone: tzinfo, bytes_max: int) -> str:
         """Format the body with less job output, to fit `bytes_max`.
@@ -122,15 +122,15 @@ class Words:
             return text
         return "\n".join([f"{title(notices)}:", *map(headline, notices)])
 
-    def _whole(self, message: Message, zone: tzinfo) -> Letter:
+    def _whole(self, message: Message, zone: tzinfo) -> RenderedMessage:
         notices = message.notices
         if notices[0].occasion == "test":
             agent = one_line(notices[0].agent)
             text = f"{agent} can reach the receiver {message.receiver}. Notifications about jobs arrive here.\n"
-            return Letter(f"Test from {agent}", text)
+            return RenderedMessage(f"Test from {agent}", text)
         if notices[0].occasion == "digest":
             return self._summary(notices, zone)
-        return Letter(title(notices), self._details(message, zone))
+        return RenderedMessage(title(notices), self._details(message, zone))
 
     def _details(self, message: Message, zone: tzinfo, output_max: int | None = None) -> str:
         """Format one block per notice, with the last `output_max` bytes of its output, or all of it for None."""
@@ -152,7 +152,7 @@ class Words:
         execution = f"?of={quote(notice.execution_id, safe='')}" if notice.execution_id else ""
         return f"{page}/ui/runs/{quote(notice.run_id, safe='')}{execution}"
 
-    def _summary(self, notices: tuple[Notice, ...], zone: tzinfo) -> Letter:
+    def _summary(self, notices: tuple[Notice, ...], zone: tzinfo) -> RenderedMessage:
         """Format a summary: the number of runs since the last summary, then the jobs that failed or were skipped."""
         whole, jobs = notices[0], notices[1:]
         failed = [one for one in jobs if one.status != "skipped"]
@@ -167,12 +167,12 @@ class Words:
         page = self._page()
         lines += ["", f"Read more: {page}/ui/history" if page else "Read more: meshcron history --problems"]
         if failed:
-            said = f"{counted(len(failed), 'job')} failed"
+            summary = f"{counted(len(failed), 'job')} failed"
         elif skipped:
-            said = f"{counted(len(skipped), 'job')} skipped"
+            summary = f"{counted(len(skipped), 'job')} skipped"
         else:
-            said = "all succeeded" if whole.count else "nothing failed"
-        return Letter(f"Summary: {runs}, {said}", "\n".join(lines) + "\n")
+            summary = "all succeeded" if whole.count else "nothing failed"
+        return RenderedMessage(f"Summary: {runs}, {summary}", "\n".join(lines) + "\n")
 
     def _block(self, notice: Notice, zone: tzinfo, output_max: int | None, *, is_alone: bool) -> Iterator[str]:
         began = notice.started_wall_us or notice.at_wall_us
@@ -218,7 +218,7 @@ def title(notices: tuple[Notice, ...]) -> str:
     counted = Counter(notice.occasion for notice in notices)
     alone = {notice.occasion: notice for notice in notices}
     return ", ".join(
-        f"{count} {SAID_OF_MANY[occasion]}" if count > 1 else headline(alone[occasion])
+        f"{count} {PLURAL_HEADLINES[occasion]}" if count > 1 else headline(alone[occasion])
         for occasion, count in counted.items()
     )
 
@@ -272,13 +272,13 @@ def _counted_job(notice: Notice) -> str:
 
 def headline(notice: Notice) -> str:
     """Format a notice's headline, such as `backup failed on db1`."""
-    said = SAID_OF_ONE[notice.occasion]
+    summary = HEADLINES[notice.occasion]
     if notice.occasion in MACHINE_EVENTS:
-        return one_line(said.replace("{machine}", notice.agent))
+        return one_line(summary.replace("{machine}", notice.agent))
     if notice.occasion == "failure":
-        said = ENDED.get(notice.status, said)
+        summary = ENDED.get(notice.status, summary)
     where = f" on {notice.agent}" if notice.agent and notice.occasion != "recovery" else ""
-    return one_line(said.replace("{job}", notice.job) + where)
+    return one_line(summary.replace("{job}", notice.job) + where)
 
 
 def size(text: str) -> int:

@@ -22,7 +22,7 @@ from meshcron.runtime.notify import Undelivered, is_permanent_http, is_permanent
 from meshcron.runtime.notify.draft import Draft
 from meshcron.runtime.notify.redaction import quoted, secrets_of
 from meshcron.runtime.notify.services import SERVICES
-from meshcron.runtime.notify.text import Letter, size
+from meshcron.runtime.notify.text import RenderedMessage, size
 from meshcron.text.receivers import NO_APPRISE
 
 SECONDS_MAX = 30.0
@@ -61,7 +61,7 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
     )
     try:
         async with asyncio.timeout(SECONDS_MAX):
-            answer, _ = await process.communicate(asked)
+            response, _ = await process.communicate(asked)
     except TimeoutError:
         raise Undelivered(f"the request to the service timed out after {SECONDS_MAX:g} s") from None
     finally:
@@ -69,7 +69,7 @@ async def send_through_apprise(receiver: Receiver, draft: Draft) -> None:
             process.kill()
     if process.returncode:
         raise Undelivered("Apprise exited unexpectedly")
-    result = msgspec.json.decode(answer, type=_Result)
+    result = msgspec.json.decode(response, type=_Result)
     if result.error:
         is_ours = result.error in {NO_APPRISE, UNKNOWN_URL}
         raise Undelivered(
@@ -88,19 +88,19 @@ def _send(url: str, draft: Draft) -> _Result:
     sender = apprise.Apprise()
     if not sender.add(url):
         return _Result(UNKNOWN_URL)
-    letter, result = _fitting(draft, sender[0]), _Result()
+    rendered, result = _fitting(draft, sender[0]), _Result()
     _watch_replies(result)
     with apprise.LogCapture(level=apprise.logging.WARNING, fmt="%(message)s") as warnings:
-        if sender.notify(title=letter.title, body=letter.text, body_format="text", notify_type=draft.severity()):
+        if sender.notify(title=rendered.title, body=rendered.text, body_format="text", notify_type=draft.severity()):
             return _Result()
         result.error = warnings.getvalue().strip() or "the service did not accept the message"
     return result
 
 
-def _fitting(draft: Draft, service: Any) -> Letter:
+def _fitting(draft: Draft, service: Any) -> RenderedMessage:
     """Format the message within the service's size limit, unless the URL has `overflow=split`, which makes Apprise
     split it."""
-    whole = draft.letter()
+    whole = draft.render()
     if service.overflow_mode == "split":
         return whole
     bytes_max = service.body_maxlen
@@ -108,11 +108,15 @@ def _fitting(draft: Draft, service: Any) -> Letter:
         bytes_max = min(bytes_max, known.bytes_max)
     if service.title_maxlen <= 0 or service.overflow_amalgamate_title:
         bytes_max -= size(whole.title) + SEPARATOR_BYTES
-    letter = draft.letter(bytes_max)
-    while known is SERVICES["ntfy"] and len(json.dumps(letter.title + letter.text)) > NTFY_JSON_BYTES_MAX and bytes_max:
+    rendered = draft.render(bytes_max)
+    while (
+        known is SERVICES["ntfy"]
+        and len(json.dumps(rendered.title + rendered.text)) > NTFY_JSON_BYTES_MAX
+        and bytes_max
+    ):
         bytes_max = bytes_max * 3 // 4
-        letter = draft.letter(bytes_max)
-    return letter
+        rendered = draft.render(bytes_max)
+    return rendered
 
 
 def _watch_replies(result: _Result) -> None:

@@ -50,11 +50,11 @@ def _request(receiver: Receiver, draft: Draft) -> tuple[str, str, str]:
     elif service is None:
         content = _body(draft)
     elif service.body is not None:
-        content = service.body(draft.letter(service.bytes_max))
+        content = service.body(draft.render(service.bytes_max))
     else:
-        letter, url = draft.letter(service.bytes_max), urlsplit(receiver.to)
-        query = "&".join(filter(None, (url.query, urlencode({"title": letter.title}))))
-        return url._replace(query=query).geturl(), PLAIN_TEXT, letter.text
+        rendered, url = draft.render(service.bytes_max), urlsplit(receiver.to)
+        query = "&".join(filter(None, (url.query, urlencode({"title": rendered.title}))))
+        return url._replace(query=query).geturl(), PLAIN_TEXT, rendered.text
     return confirming_url(receiver.to), "application/json", json.dumps(content, ensure_ascii=False)
 
 
@@ -71,7 +71,7 @@ def signature(key: str, message_id: str, seconds: str, body: bytes) -> str:
 
 async def send_ping(http: HttpClient, receiver: Receiver, draft: Draft) -> None:
     """POST the text to a check's ping URL, or to its `/fail` or `/log` endpoint. Raises Undelivered."""
-    url, body = urlsplit(receiver.to), draft.letter().text.encode("utf-8", "replace")
+    url, body = urlsplit(receiver.to), draft.render().text.encode("utf-8", "replace")
     if endpoint := _endpoint(draft.message.notices[-1]):
         url = url._replace(path=f"{url.path.rstrip('/')}/{endpoint}")
     response = (await http.post(receiver, url.geturl(), {"Content-Type": PLAIN_TEXT}, body)).strip()
@@ -111,12 +111,12 @@ def _longest(value: object) -> int:
 
 
 def _body(draft: Draft) -> dict[str, object]:
-    message, letter = draft.message, draft.letter()
+    message, rendered = draft.message, draft.render()
     return {
         "id": message.id,
         "receiver": message.receiver,
-        "title": letter.title,
-        "text": letter.text,
+        "title": rendered.title,
+        "text": rendered.text,
         "notices": [] if draft.is_title_only else [_notice(notice, draft.url(notice)) for notice in message.notices],
     }
 
@@ -150,15 +150,15 @@ def _notice(notice: Notice, url: str) -> dict[str, object]:
 
 def _values(draft: Draft, bytes_max: int | None) -> dict[str, str]:
     """The values for a template's placeholders. The distinct values of several notices are joined."""
-    message, letter = draft.message, draft.letter(bytes_max)
+    message, rendered = draft.message, draft.render(bytes_max)
     notices = message.notices
 
     def joined(values: Iterable[str], between: str = ", ") -> str:
         return between.join(dict.fromkeys(value for value in values if value))
 
     values = {
-        "title": letter.title,
-        "text": letter.text,
+        "title": rendered.title,
+        "text": rendered.text,
         "id": message.id,
         "job": joined(job for notice in notices for job in (notice.job, *notice.jobs)),
         "occasion": joined(notice.occasion for notice in notices),
@@ -169,7 +169,7 @@ def _values(draft: Draft, bytes_max: int | None) -> dict[str, str]:
         "url": joined((draft.url(notice) for notice in notices), "\n"),
     }
     if draft.is_title_only:
-        values |= dict.fromkeys(("reason", "output"), letter.title)
+        values |= dict.fromkeys(("reason", "output"), rendered.title)
         bytes_max = TITLE_BYTES_MAX
     if bytes_max is None:
         return values

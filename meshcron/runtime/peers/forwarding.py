@@ -19,7 +19,7 @@ from meshcron.domain.model import Execution
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown, RefusedByMembers
 from meshcron.formats.messages import Call
 from meshcron.formats.protocol import JOB_KEYS, PROTOCOL
-from meshcron.runtime.peers.rpc import OUTPUT, READS, Answered, RemoteCalls, unavailable
+from meshcron.runtime.peers.rpc import OUTPUT, READS, RemoteCalls, RpcResponse, unavailable
 from meshcron.runtime.processes.processes import Processes
 from meshcron.service.forwarder import USER_HEADER, VIA_HEADER, ForwardedResponse
 from meshcron.service.sources import OutputChunk
@@ -131,17 +131,17 @@ class MeshForwarder:
             later = next((keys for path, keys in LATER_FIELDS.items() if uri.startswith(path)), None)
             if method not in READS and later:
                 self._refuse_lost_fields(to, body, later)
-            answer = await self._calls.ask(to, method, uri, headers, body)
-            if answer is None:
+            response = await self._calls.ask(to, method, uri, headers, body)
+            if response is None:
                 replaced = True
-            elif replaced and answer.status == HTTPStatus.SERVICE_UNAVAILABLE:
+            elif replaced and response.status == HTTPStatus.SERVICE_UNAVAILABLE:
                 await asyncio.sleep(BEGIN_SECONDS)
             else:
-                return await self._told(method, answer)
+                return await self._confirmed(method, response)
             to = self._new_leader(method)
             if not to:
                 return None
-        raise self._unanswered(method, "the leader has changed, and the new leader is not ready yet")
+        raise self._no_response(method, "the leader has changed, and the new leader is not ready yet")
 
     def _refuse_lost_fields(self, leader: str, body: bytes, later: Mapping[str, int]) -> None:
         """Raise Conflict for a body with fields that an older leader would silently drop."""
@@ -163,11 +163,11 @@ class MeshForwarder:
             why = f"the leader ({name}) runs a version of meshcron that does not support this field"
             raise Conflict(lost[0], why, f"upgrade {name} and start it again; nothing was changed")
 
-    async def _told(self, method: str, answer: Answered) -> ForwardedResponse:
-        shown = not self._agent.holds_log or await self._is_shown(answer.applied_index)
+    async def _confirmed(self, method: str, response: RpcResponse) -> ForwardedResponse:
+        shown = not self._agent.holds_log or await self._wait_until_visible(response.applied_index)
         if not shown and method not in READS:
             raise OutcomeUnknown(f"the change is stored, but it did not reach this agent within {SHOWN_SECONDS:g} s")
-        return ForwardedResponse(answer.status, answer.headers, answer.body)
+        return ForwardedResponse(response.status, response.headers, response.body)
 
     def _new_leader(self, method: str) -> str:
         """Like `where`, but raise OutcomeUnknown instead of NoLeader for a write, which the previous leader may have
@@ -175,13 +175,13 @@ class MeshForwarder:
         try:
             return self.where()
         except NoLeader as error:
-            raise self._unanswered(method, str(error)) from None
+            raise self._no_response(method, str(error)) from None
 
     @staticmethod
-    def _unanswered(method: str, why: str) -> NoLeader | OutcomeUnknown:
+    def _no_response(method: str, why: str) -> NoLeader | OutcomeUnknown:
         return NoLeader(why) if method in READS else OutcomeUnknown(f"{why}; the write may have been applied")
 
-    async def _is_shown(self, index: int) -> bool:
+    async def _wait_until_visible(self, index: int) -> bool:
         """Wait until the log entry `index` is visible to readers on this agent. Returns False after a timeout."""
         waited = 0.0
         while self._index_on_disk() < index:
@@ -206,26 +206,26 @@ class MeshForwarder:
         """
         headers = {"offset": str(offset), "most": str(most)}
         try:
-            answer = await self._piece(execution, headers)
+            response = await self._request_chunk(execution, headers)
         except NoLeader:
             if offset or not execution.status.final:
                 raise
             tail = execution.output_tail.encode()
             return OutputChunk(tail, len(tail), True)
-        if answer.headers.get("ended") == "1" and not answer.body and not offset and execution.status.final:
+        if response.headers.get("ended") == "1" and not response.body and not offset and execution.status.final:
             tail = execution.output_tail.encode()
             return OutputChunk(tail, len(tail), True)
-        return OutputChunk(answer.body, int(answer.headers["next"]), answer.headers["ended"] == "1")
+        return OutputChunk(response.body, int(response.headers["next"]), response.headers["ended"] == "1")
 
-    async def _piece(self, execution: Execution, headers: dict[str, str]) -> Answered:
+    async def _request_chunk(self, execution: Execution, headers: dict[str, str]) -> RpcResponse:
         """Request a chunk of output from the execution's agent. Raises NoLeader if it does not deliver one."""
-        answer = await self._calls.ask(execution.node_id, OUTPUT, execution.id, headers)
-        if answer is None or answer.status != HTTPStatus.OK:
+        response = await self._calls.ask(execution.node_id, OUTPUT, execution.id, headers)
+        if response is None or response.status != HTTPStatus.OK:
             raise NoLeader("the machine of this run cannot serve its output at the moment; try again")
-        return answer
+        return response
 
 
-class Answering:
+class RequestServer:
     """Serves the requests that other agents forward to this one."""
 
     def __init__(self, agent: Agent, read_output: ReadOutput, own_api: OwnApi, secret: str) -> None:
@@ -235,7 +235,7 @@ class Answering:
         self._own_api = own_api
         self._secret = secret
 
-    async def __call__(self, sender: str, call: Call) -> Answered:
+    async def __call__(self, sender: str, call: Call) -> RpcResponse:
         """Handle an RPC from `sender`: a request for output, or a forwarded API request."""
         if call.method == OUTPUT:
             return self._output(sender, call)
@@ -243,22 +243,22 @@ class Answering:
         headers = {**given, VIA_HEADER: f"{self._secret} {sender}"}
         try:
             async with asyncio.timeout(REQUEST_SECONDS):
-                told = await self._own_api(call.method, call.path, headers, b"".join(call.payload))
+                forwarded = await self._own_api(call.method, call.path, headers, b"".join(call.payload))
         except TimeoutError:
-            return self._without_answer(call, f"timed out after {REQUEST_SECONDS:g} s")
-        if told is None:
-            return self._without_answer(call, "aborted its response, or the response is too large to forward")
-        own = {name: value for name, value in told.headers.items() if name.lower() not in HOP_HEADERS}
-        return Answered(told.status, own, told.body, self._agent.state.applied[0])
+            return self._error_response(call, f"timed out after {REQUEST_SECONDS:g} s")
+        if forwarded is None:
+            return self._error_response(call, "aborted its response, or the response is too large to forward")
+        own = {name: value for name, value in forwarded.headers.items() if name.lower() not in HOP_HEADERS}
+        return RpcResponse(forwarded.status, own, forwarded.body, self._agent.state.applied[0])
 
     @staticmethod
-    def _without_answer(call: Call, why: str) -> Answered:
+    def _error_response(call: Call, why: str) -> RpcResponse:
         log.warning("cannot serve a forwarded request", method=call.method, path=call.path, why=why)
         if call.method in READS:
             return unavailable(NoLeader(f"the API of the other agent {why}"))
         return unavailable(OutcomeUnknown(f"the leader's API {why}; the write may have been applied"))
 
-    def _output(self, sender: str, call: Call) -> Answered:
+    def _output(self, sender: str, call: Call) -> RpcResponse:
         """Serve job output, but only to an agent that may be a replica, because no other agent can verify the reader's
         token."""
         if not self._agent.can_vote(sender):
@@ -266,7 +266,7 @@ class Answering:
         offset, most = _whole(call.headers, "offset"), min(_whole(call.headers, "most"), OUTPUT_BYTES_MAX)
         chunk = self._read_output(call.path, offset, most)
         headers = {"next": str(chunk.next_offset), "ended": str(int(chunk.ended))}
-        return Answered(200, headers, chunk.data, 0)
+        return RpcResponse(200, headers, chunk.data, 0)
 
 
 def read_here(processes: Processes) -> ReadOutput:

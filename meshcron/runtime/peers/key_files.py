@@ -22,30 +22,30 @@ log = structlog.get_logger("meshcron")
 class KeyFiles:
     """Manages this agent's cluster key files. All methods block."""
 
-    def __init__(self, found: FoundKey, folder: Path) -> None:
-        """`folder` is the data directory."""
+    def __init__(self, found: FoundKey, data_dir: Path) -> None:
+        """`data_dir` is the data directory."""
         self.found = found
-        self._folder = folder
+        self._data_dir = data_dir
         self._source = found.outdated or found.source
         self._failure = ""
         """The reason why the last key could not be written to `_source`, or ""."""
 
     def old_keys(self) -> list[ClusterKey]:
         """Read the retired keys. A run that was dispatched before a rotation still needs one to decrypt its secrets."""
-        return [key for key in map(_key_in, sorted((self._folder / OLD_KEYS).glob("*.key"))) if key]
+        return [key for key in map(_key_in, sorted((self._data_dir / OLD_KEYS).glob("*.key"))) if key]
 
     def replace(self, new: ClusterKey) -> None:
         """Store a new key. After a crash at any point, the agent starts with either key and still has the old one."""
-        rotated = self._folder / ROTATED_FILE
+        rotated = self._data_dir / ROTATED_FILE
         try:
             self._save_old()
             write_private(rotated, new.text + "\n")
         except OSError as error:
-            self._failure = f"the new key could not be stored in {self._folder} ({error.strerror})"
+            self._failure = f"the new key could not be stored in {self._data_dir} ({error.strerror})"
             self.found = self.found._replace(key=new)
             log.warning("cannot store the new cluster key; the agent gets it again after a restart", why=str(error))
             return
-        if (copy := self._folder / FILE_NAME) != Path(self._source):
+        if (copy := self._data_dir / FILE_NAME) != Path(self._source):
             self._rewrite(copy, new)  # the copy of MESHCRON_KEY, if there is one
         self._failure = self._why_read_only() or self._rewrite(Path(self._source), new)
         if self._failure:
@@ -59,12 +59,12 @@ class KeyFiles:
     def report(self) -> KeyReport:
         """Report the key in use, and whether its source can be rewritten."""
         problem = self._failure or self._why_read_only()
-        return KeyReport(self.found.key.fingerprint, self._source, problem, str((self._folder / OLD_KEYS).absolute()))
+        return KeyReport(self.found.key.fingerprint, self._source, problem, str((self._data_dir / OLD_KEYS).absolute()))
 
     def _save_old(self) -> None:
-        (self._folder / OLD_KEYS).mkdir(PRIVATE_DIRECTORY_MODE, exist_ok=True)
-        write_private(old_key_file(self._folder, self.found.key), self.found.key.text + "\n")
-        sync_directory(self._folder)
+        (self._data_dir / OLD_KEYS).mkdir(PRIVATE_DIRECTORY_MODE, exist_ok=True)
+        write_private(old_key_file(self._data_dir, self.found.key), self.found.key.text + "\n")
+        sync_directory(self._data_dir)
 
     def _why_read_only(self) -> str:
         if self._source == VARIABLE:
@@ -86,7 +86,7 @@ class KeyFiles:
         held = _key_in(file)
         if held == new:
             return ""  # several agents share the file
-        if held is None or not old_key_file(self._folder, held).exists():
+        if held is None or not old_key_file(self._data_dir, held).exists():
             return "it was changed after the agent started"
         try:
             _replace_text(file.resolve(), new.text + "\n")

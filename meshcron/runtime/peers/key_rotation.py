@@ -20,8 +20,8 @@ from meshcron.formats.messages import Call
 from meshcron.net.keys import ClusterKey, parse_key, raw_key
 from meshcron.runtime.credentials import new_key
 from meshcron.runtime.peers.key_files import KeyFiles
-from meshcron.runtime.peers.rpc import KEY, Answered, RemoteCalls, unavailable
-from meshcron.runtime.tasks import Tasks, seconds_to_look
+from meshcron.runtime.peers.rpc import KEY, RemoteCalls, RpcResponse, unavailable
+from meshcron.runtime.tasks import Tasks, seconds_to_check
 from meshcron.service.cluster_views import FAILED, MemberView
 from meshcron.service.keyring import Keyring
 from meshcron.service.service import Service
@@ -93,13 +93,13 @@ class KeyRotation:
         if self._accept(self._rotation):
             self._tasks.start("new cluster key", self._save())
 
-    async def answer(self, sender: str, call: Call) -> Answered:
+    async def answer(self, sender: str, call: Call) -> RpcResponse:
         """Handle a KEY call: switch to the key that it carries, if any, and report which key this agent uses."""
         if not self._agent.can_vote(sender):
             return unavailable(NoLeader("only a replica may request the status of the cluster key"))
         if call.payload:
             self._accept(msgspec.json.decode(b"".join(call.payload), type=Rotation))
-        return Answered(HTTPStatus.OK, {}, msgspec.json.encode(await self._report()), 0)
+        return RpcResponse(HTTPStatus.OK, {}, msgspec.json.encode(await self._report()), 0)
 
     def _accept(self, rotation: Rotation) -> bool:
         """Adopt a rotation's key only if it retires the current key, so that a late message cannot restore an old
@@ -142,12 +142,12 @@ class KeyRotation:
         Returns None if it does not respond, and an empty report if it rejects the call, as older versions do.
         """
         try:
-            answer = await self._calls.ask(node_id, KEY, "", {}, body)
+            response = await self._calls.ask(node_id, KEY, "", {}, body)
         except (NoLeader, OutcomeUnknown):
             return None
-        if answer is not None and answer.status == HTTPStatus.OK:
+        if response is not None and response.status == HTTPStatus.OK:
             with suppress(msgspec.MsgspecError):
-                return msgspec.json.decode(answer.body, type=KeyReport)
+                return msgspec.json.decode(response.body, type=KeyReport)
         return KeyReport()
 
     async def rotate(self, fingerprint: str, actor: str, request: str = "") -> str:
@@ -211,7 +211,7 @@ class KeyRotation:
                     with suppress(MeshcronError):  # the next iteration or the next leader retries
                         await self._keyring.finish_rotation(set(rotation.retired.values()))
             with suppress(TimeoutError):
-                async with asyncio.timeout(seconds_to_look(LOOK_SECONDS, asyncio.get_running_loop().time())):
+                async with asyncio.timeout(seconds_to_check(LOOK_SECONDS, asyncio.get_running_loop().time())):
                     await self._rotated.wait()
             self._rotated.clear()
 

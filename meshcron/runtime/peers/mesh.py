@@ -61,7 +61,7 @@ from meshcron.store.log import LogBase
 from meshcron.store.snapshot import Chunk
 from meshcron.text.values import Address
 
-KNOCKS_MAX = 8
+JOIN_REQUESTS_MAX = 8
 """Maximum number of concurrent join requests.
 
 Each needs three file descriptors, and takes two seconds for a dead address.
@@ -97,7 +97,7 @@ class Core(Protocol):
     """The driver's methods that the mesh calls."""
 
     def handle(self, event: Event) -> None: ...
-    def knocked(self, hello: Hello) -> GateMessage: ...
+    def on_join_request(self, hello: Hello) -> GateMessage: ...
     def can_vote(self, node_id: str) -> bool: ...
 
 
@@ -130,15 +130,15 @@ class Mesh:
         self._fingerprint = key.fingerprint
         self._tasks = Tasks()
         self._core: Core
-        self._knocking: set[tuple[str, int]] = set()
-        self._to_knock: dict[tuple[str, int], SendJoinRequest] = {}
+        self._joining: set[tuple[str, int]] = set()
+        self._queued_joins: dict[tuple[str, int], SendJoinRequest] = {}
         """Queued join requests. The newest is sent first, because the core repeats the requests that it still needs."""
         self._own_gates: set[tuple[str, int]] = set()
         """The addresses that turned out to be this agent's own gate. `join` may be the same list on every machine."""
         self._addresses = OwnAddresses(
             bind=place.bind, advertise=place.advertise, mdns_interfaces=place.mdns_interfaces
         )
-        patience = SLOW if place.slow_links else LAN
+        timeouts = SLOW if place.slow_links else LAN
         self._transport = Transport(
             pair=pair,
             bind=place.bind,
@@ -147,16 +147,16 @@ class Mesh:
             heard=self._heard,
             gone=self._gone,
             clock=time.monotonic,
-            patience=patience,
-            knocked=lambda hello, address: self._knocked(seen_at(hello, address)),
+            timeouts=timeouts,
+            on_join_request=lambda hello, address: self._on_join_request(seen_at(hello, address)),
         )
         self._gate = Gate(
             key=key,
             pair=pair,
             bind=place.bind,
             port=place.gate_port,
-            knocked=self._knocked,
-            patience=patience,
+            on_join_request=self._on_join_request,
+            timeouts=timeouts,
             seen=seen_at,
         )
         self._discovery: Discovery | None = None
@@ -385,34 +385,34 @@ class Mesh:
         """Replace the catalog and the log with the snapshot that has just arrived."""
         self._install(effect.n, LogBase(effect.index, effect.term, effect.crc), self._snapshots.take())
 
-    def knock(self, effect: SendJoinRequest) -> None:
+    def request_join(self, effect: SendJoinRequest) -> None:
         """Queue a join request to a gate, unless one to that gate is already in progress."""
         where = effect.host, effect.port
-        if where not in self._knocking:
-            self._to_knock.pop(where, None)
-            self._to_knock[where] = effect
-            self._knock_some()
+        if where not in self._joining:
+            self._queued_joins.pop(where, None)
+            self._queued_joins[where] = effect
+            self._send_queued_joins()
 
-    def _knock_some(self) -> None:
-        while self._to_knock and len(self._knocking) < KNOCKS_MAX:
-            where, effect = self._to_knock.popitem()
-            self._knocking.add(where)
-            self._tasks.start(f"join request to {effect.host}:{effect.port}", self._knock(effect))
+    def _send_queued_joins(self) -> None:
+        while self._queued_joins and len(self._joining) < JOIN_REQUESTS_MAX:
+            where, effect = self._queued_joins.popitem()
+            self._joining.add(where)
+            self._tasks.start(f"join request to {effect.host}:{effect.port}", self._request_join(effect))
 
-    async def _knock(self, effect: SendJoinRequest) -> None:
+    async def _request_join(self, effect: SendJoinRequest) -> None:
         try:
-            answer = await self._gate.knock(effect.host, effect.port, effect.hello)
-            if answer is None and self._gate.was_refused(effect.host, effect.port):
-                answer = await self._knock_at_voter(effect)
+            response = await self._gate.request_join(effect.host, effect.port, effect.hello)
+            if response is None and self._gate.was_refused(effect.host, effect.port):
+                response = await self._request_join_at_voter(effect)
         finally:
-            self._knocking.discard((effect.host, effect.port))
-        self._knock_some()
-        if isinstance(answer, Welcome | Wait) and answer.profile.node_id == self._node_id:
+            self._joining.discard((effect.host, effect.port))
+        self._send_queued_joins()
+        if isinstance(response, Welcome | Wait) and response.profile.node_id == self._node_id:
             self._own_gates.add((effect.host, effect.port))
-        if answer is not None:
-            self._core.handle(JoinResponded(effect.host, effect.port, answer))
+        if response is not None:
+            self._core.handle(JoinResponded(effect.host, effect.port, response))
 
-    async def _knock_at_voter(self, effect: SendJoinRequest) -> GateMessage | None:
+    async def _request_join_at_voter(self, effect: SendJoinRequest) -> GateMessage | None:
         """Send a join request to the mesh port of a machine whose gate has another key, in case either side missed a
         rotation.
 
@@ -420,11 +420,11 @@ class Mesh:
         """
         voters = [one for one in self._contacts if one.endpoint.gate_port == effect.port]
         for one in sorted(voters, key=lambda one: one.endpoint.host != effect.host):
-            answer = await self._gate.request_join_at_member(
+            response = await self._gate.request_join_at_member(
                 effect.host, one.endpoint.mesh_port, one.public_key, effect.hello
             )
-            if answer is not None:
-                return answer
+            if response is not None:
+                return response
         return None
 
     # Incoming messages
@@ -433,8 +433,8 @@ class Mesh:
         self.calls.gone(node_id)
         self._core.handle(PeerGone(node_id))
 
-    def _knocked(self, hello: Hello) -> GateMessage:
-        return self._core.knocked(replace(hello, gate_key=self._fingerprint))
+    def _on_join_request(self, hello: Hello) -> GateMessage:
+        return self._core.on_join_request(replace(hello, gate_key=self._fingerprint))
 
     def _heard(self, sender: str, generation: int, message: Message) -> None:
         if generation != self._generation:

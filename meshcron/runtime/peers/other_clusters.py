@@ -8,7 +8,7 @@ from typing import Protocol
 import structlog
 
 from meshcron.core.agent import Agent
-from meshcron.runtime.tasks import next_look
+from meshcron.runtime.tasks import next_check
 
 LOOK_SECONDS = 1.0
 """How often the agent checks for another cluster."""
@@ -68,4 +68,4 @@ class OtherClusters:
             if warning := self.warning():
                 log.warning(warning)
                 return
-            await next_look(LOOK_SECONDS)
+            await next_check(LOOK_SECONDS)

@@ -8,8 +8,8 @@ from typing import Protocol
 import structlog
 
 from meshcron.formats.messages import ADDRESSES_MAX
-from meshcron.net.interfaces import AddressNotices, OwnAddress, own_addresses
-from meshcron.runtime.tasks import next_look
+from meshcron.net.interfaces import AddressMonitor, OwnAddress, own_addresses
+from meshcron.runtime.tasks import next_check
 
 IPV4 = "0.0.0.0"
 EVERYWHERE = "::"
@@ -26,7 +26,7 @@ log = structlog.get_logger("meshcron")
 class Announcer(Protocol):
     """The part of mDNS discovery that is restarted when the addresses change."""
 
-    async def move(self, addresses: Sequence[str], *, anew: bool = False) -> None: ...
+    async def move(self, addresses: Sequence[str], *, force: bool = False) -> None: ...
 
 
 class OwnAddresses:
@@ -37,7 +37,7 @@ class OwnAddresses:
         self._ipv4_only = bind == IPV4
         self._wanted = tuple(mdns_interfaces) or bound
         self._told = (advertise,) if advertise else bound
-        self._notices = AddressNotices()
+        self._notices = AddressMonitor()
         self._stale = False
         self._found: list[OwnAddress] = []
         self._look()
@@ -55,7 +55,7 @@ class OwnAddresses:
     async def watch(self, moved: Callable[[], None], announcer: Announcer | None) -> None:
         """Keep watching the addresses: call `moved` when `hosts` changes, and move mDNS to the new addresses."""
         while True:
-            await next_look(LOOK_SECONDS)
+            await next_check(LOOK_SECONDS)
             before, hosts = self._found, self.hosts
             if self._notices.came() or self._stale:
                 self._look()
@@ -64,7 +64,7 @@ class OwnAddresses:
                 moved()
             if announcer is not None and self._found:
                 # A re-plugged interface has its old address, but mDNS must rejoin its multicast group.
-                await announcer.move(self.announced, anew=self._found != before)
+                await announcer.move(self.announced, force=self._found != before)
 
     def _look(self) -> None:
         """Refresh the addresses. The first one may appear only after the agent has started.

@@ -13,7 +13,7 @@ from meshcron.core.agent import Agent
 from meshcron.domain.notices import Message, Receiver, ReceiverTestResult
 from meshcron.errors import NoLeader, OutcomeUnknown
 from meshcron.formats.messages import Call, MemberInfo
-from meshcron.runtime.peers.rpc import TEST_RECEIVER, Answered, RemoteCalls, unavailable
+from meshcron.runtime.peers.rpc import TEST_RECEIVER, RemoteCalls, RpcResponse, unavailable
 
 SECONDS_MAX = 20.0
 """The timeout of one test. The calling agent waits slightly longer, and the CLI waits 30 s."""
@@ -37,9 +37,9 @@ class ReceiverTests:
     async def __call__(self, message: Message, receiver: Receiver) -> list[ReceiverTestResult]:
         """Have every voter send the message, each with its own message ID, and return the results."""
         voters = sorted((one for one in self._agent.roster() if one.voter), key=lambda one: one.name)
-        return list(await asyncio.gather(*(self._trial(voter, message, receiver) for voter in voters)))
+        return list(await asyncio.gather(*(self._test_at(voter, message, receiver) for voter in voters)))
 
-    async def answer(self, sender: str, call: Call) -> Answered:
+    async def answer(self, sender: str, call: Call) -> RpcResponse:
         """Send a test notification on behalf of another agent.
 
         Only replicas know the receivers, so only they may request this.
@@ -47,32 +47,32 @@ class ReceiverTests:
         if not self._agent.can_vote(sender):
             return unavailable(NoLeader("only a replica may request a notification"))
         message, receiver = _asked.decode(b"".join(call.payload))
-        trial = await self._try(message.notices[0].agent, message, receiver)
-        return Answered(HTTPStatus.OK, {}, msgspec.json.encode(trial), 0)
+        result = await self._test_here(message.notices[0].agent, message, receiver)
+        return RpcResponse(HTTPStatus.OK, {}, msgspec.json.encode(result), 0)
 
-    async def _trial(self, voter: MemberInfo, message: Message, receiver: Receiver) -> ReceiverTestResult:
+    async def _test_at(self, voter: MemberInfo, message: Message, receiver: Receiver) -> ReceiverTestResult:
         notices = tuple(replace(notice, agent=voter.name) for notice in message.notices)
         theirs = replace(message, id=f"{message.id}-{voter.node_id[:8]}", notices=notices)
         if voter.node_id == self._node_id:
-            return await self._try(voter.name, theirs, receiver)
+            return await self._test_here(voter.name, theirs, receiver)
         if voter.node_id in self._agent.ring.failed:
             return ReceiverTestResult(agent=voter.name, said="this machine is offline")
         try:
-            answer = await self._calls.ask(
+            response = await self._calls.ask(
                 voter.node_id, TEST_RECEIVER, "", {}, msgspec.json.encode((theirs, receiver))
             )
         except (NoLeader, OutcomeUnknown):
             return ReceiverTestResult(agent=voter.name, said="this machine did not respond")
-        if answer is None or answer.status != HTTPStatus.OK:
+        if response is None or response.status != HTTPStatus.OK:
             return ReceiverTestResult(agent=voter.name, said="this machine could not run the test")
-        return _answer.decode(answer.body)
+        return _answer.decode(response.body)
 
-    async def _try(self, name: str, message: Message, receiver: Receiver) -> ReceiverTestResult:
+    async def _test_here(self, name: str, message: Message, receiver: Receiver) -> ReceiverTestResult:
         loop = asyncio.get_running_loop()
         began = loop.time()
         try:
             async with asyncio.timeout(SECONDS_MAX):
-                said = await self._send(message, receiver)
+                error = await self._send(message, receiver)
         except TimeoutError:
-            said = f"the delivery timed out after {SECONDS_MAX:g} s"
-        return ReceiverTestResult(agent=name, said=said, took_ms=round(1000 * (loop.time() - began)))
+            error = f"the delivery timed out after {SECONDS_MAX:g} s"
+        return ReceiverTestResult(agent=name, said=error, took_ms=round(1000 * (loop.time() - began)))

@@ -19,7 +19,7 @@ from meshcron.errors import NoLeader, OutcomeUnknown, TooLarge
 from meshcron.formats.messages import Call, Message, Reply
 from meshcron.runtime.tasks import Tasks
 
-PIECE_BYTES = 256 * 1024
+CHUNK_BYTES = 256 * 1024
 """Maximum bytes of a response body in one Reply message, well below the 512 KiB limit of a message."""
 
 RESPONSE_BYTES_MAX = 64 * 1024 * 1024
@@ -61,7 +61,7 @@ DIRECT_SECONDS: Mapping[str, float] = MappingProxyType(
 log = structlog.get_logger("meshcron")
 
 
-class Answered(Struct, frozen=True):
+class RpcResponse(Struct, frozen=True):
     """The response to an RPC."""
 
     status: int
@@ -71,7 +71,7 @@ class Answered(Struct, frozen=True):
     """The last log index that the responder has applied. The caller confirms a write only after applying it too."""
 
 
-class Unanswered(Struct, frozen=True):
+class NoResponse(Struct, frozen=True):
     """The outcome of an RPC that will get no response. `moved` is True if the cause is a leader change."""
 
     why: str
@@ -83,12 +83,12 @@ class PendingCall(Struct):
 
     to: str
     for_leader: bool
-    done: asyncio.Future[Answered | Unanswered]
+    done: asyncio.Future[RpcResponse | NoResponse]
     first: Reply | None = None
-    pieces: list[bytes] = []
+    chunks: list[bytes] = []
     size: int = 0
 
-    def end(self, how: Answered | Unanswered) -> None:
+    def end(self, how: RpcResponse | NoResponse) -> None:
         """Complete the call. Only the first outcome counts."""
         if not self.done.done():
             self.done.set_result(how)
@@ -115,7 +115,7 @@ This is four times the number of clients in the busiest benchmark. With the larg
 
 TOO_MANY = f"{OPEN_MAX} requests from this agent are already waiting for the leader; try again"
 
-Serve = Callable[[str, Call], Awaitable[Answered]]
+Serve = Callable[[str, Call], Awaitable[RpcResponse]]
 """An RPC handler. It takes the caller's node ID and the call, and returns the response."""
 
 
@@ -141,7 +141,7 @@ class RemoteCalls:
         self._waiting: dict[str, PendingCall] = {}
         self._incarnations: dict[str, int] = {}
         self._leader = ""
-        self._taken = Taken()
+        self._tracker = CallTracker()
 
     # Outgoing calls
 
@@ -157,10 +157,12 @@ class RemoteCalls:
 
     def _move(self) -> None:
         for waiting in self._waiting.values():
-            if waiting.for_leader and self._leader not in {"", waiting.to} and not waiting.pieces:
-                waiting.end(Unanswered("it is no longer the leader", moved=True))
+            if waiting.for_leader and self._leader not in {"", waiting.to} and not waiting.chunks:
+                waiting.end(NoResponse("it is no longer the leader", moved=True))
 
-    async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Answered | None:
+    async def ask(
+        self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b""
+    ) -> RpcResponse | None:
         """Call another agent: the leader, or, for the methods in DIRECT_SECONDS, one specific agent.
 
         Returns None if the leader has changed and the call can safely be retried at the new leader. If the agent exits
@@ -179,15 +181,15 @@ class RemoteCalls:
             incarnation=self._incarnations.get(to, 0),
             payload=(body,) if body else (),
         )
-        answer = await self._answer_or_why(call, to)
-        if isinstance(answer, Answered):
-            return answer
-        if answer.moved and (method in READS or headers.get(KEY_HEADER)):
+        response = await self._call_with_timeout(call, to)
+        if isinstance(response, RpcResponse):
+            return response
+        if response.moved and (method in READS or headers.get(KEY_HEADER)):
             return None
         if method in READS:
-            raise NoLeader(f"cannot reach {self._described(to, method)}: {answer.why}")
+            raise NoLeader(f"cannot reach {self._described(to, method)}: {response.why}")
         raise OutcomeUnknown(
-            f"no response from {self._described(to, method)}: {answer.why}; the change may be stored now or later, "
+            f"no response from {self._described(to, method)}: {response.why}; the change may be stored now or later, "
             "so check before you repeat it"
         )
 
@@ -195,19 +197,19 @@ class RemoteCalls:
         name = self._name_of(node_id)
         return name if method in DIRECT_SECONDS else f"the leader ({name})"
 
-    async def _answer_or_why(self, call: Call, to: str) -> Answered | Unanswered:
+    async def _call_with_timeout(self, call: Call, to: str) -> RpcResponse | NoResponse:
         seconds = DIRECT_SECONDS.get(call.method, CALL_SECONDS)
         waiting = PendingCall(to, call.method not in DIRECT_SECONDS, asyncio.get_running_loop().create_future())
         self._waiting[call.call_id] = waiting
         try:
             async with asyncio.timeout(seconds):
-                return await self._answer_to(call, waiting)
+                return await self._await_response(call, waiting)
         except TimeoutError:
-            return Unanswered(f"timed out after {seconds:g} s")
+            return NoResponse(f"timed out after {seconds:g} s")
         finally:
             del self._waiting[call.call_id]
 
-    async def _answer_to(self, call: Call, waiting: PendingCall) -> Answered | Unanswered:
+    async def _await_response(self, call: Call, waiting: PendingCall) -> RpcResponse | NoResponse:
         pause = REPEAT_SECONDS
         self._send(waiting.to, call)
         while call.incarnation or call.method in READS:
@@ -215,7 +217,7 @@ class RemoteCalls:
             if done:
                 break
             pause *= 2
-            if not waiting.pieces:
+            if not waiting.chunks:
                 self._send(waiting.to, call)
         return await waiting.done
 
@@ -223,7 +225,7 @@ class RemoteCalls:
         """Fail the pending calls to an agent whose process has exited."""
         for waiting in self._waiting.values():
             if waiting.to == node_id:
-                waiting.end(Unanswered("its agent has exited"))
+                waiting.end(NoResponse("its agent has exited"))
 
     def answered(self, sender: str, reply: Reply) -> None:
         """Handle one chunk of a response.
@@ -231,21 +233,21 @@ class RemoteCalls:
         Chunks on one connection arrive in order, so a gap means that one was lost.
         """
         waiting = self._waiting.get(reply.call_id)
-        if waiting is None or waiting.to != sender or waiting.done.done() or reply.number != len(waiting.pieces):
+        if waiting is None or waiting.to != sender or waiting.done.done() or reply.number != len(waiting.chunks):
             return
         if reply.number == 0 and reply.status == ENDED:
-            waiting.end(Unanswered("its agent was restarted, or has forgotten the request"))
+            waiting.end(NoResponse("its agent was restarted, or has forgotten the request"))
             return
         waiting.first = waiting.first or reply
-        piece = b"".join(reply.payload)
-        waiting.pieces.append(piece)
-        waiting.size += len(piece)
+        chunk = b"".join(reply.payload)
+        waiting.chunks.append(chunk)
+        waiting.size += len(chunk)
         if waiting.size > RESPONSE_BYTES_MAX:
-            waiting.end(Unanswered(f"its response exceeds {RESPONSE_BYTES_MAX} bytes"))
+            waiting.end(NoResponse(f"its response exceeds {RESPONSE_BYTES_MAX} bytes"))
         elif reply.last:
             first = waiting.first
-            body = b"".join(waiting.pieces)
-            waiting.end(Answered(first.status, first.headers, body, first.applied_index))
+            body = b"".join(waiting.chunks)
+            waiting.end(RpcResponse(first.status, first.headers, body, first.applied_index))
 
     # Incoming calls
 
@@ -254,7 +256,7 @@ class RemoteCalls:
 
         A call addressed to an earlier start of this agent is not run, because it may have run already.
         """
-        key, taken, reads = (sender, call.call_id), self._taken, call.method in READS
+        key, taken, reads = (sender, call.call_id), self._tracker, call.method in READS
         if call.incarnation not in {0, self._incarnation}:
             self._send(sender, _ended(call))
         elif key in taken:
@@ -265,23 +267,23 @@ class RemoteCalls:
         elif taken.is_full(sender):
             if not reads:
                 taken.forget(key)  # we respond that nothing was done, so a duplicate in transit must not run
-            self._send(sender, _pieces(call.call_id, unavailable(NoLeader(TOO_MANY)))[0])
+            self._send(sender, _replies_for(call.call_id, unavailable(NoLeader(TOO_MANY)))[0])
         else:
             taken.begin(key)
             self._tasks.start(f"call from {sender[:8]}", self._answer(sender, call))
 
     async def _answer(self, sender: str, call: Call) -> None:
-        replies = _pieces(call.call_id, await self._served(sender, call))
+        replies = _replies_for(call.call_id, await self._served(sender, call))
         for reply in replies:
             self._send(sender, reply)
         key = sender, call.call_id
         if call.method in READS:
-            self._taken.end(key)
+            self._tracker.end(key)
         else:
             # A response with several chunks is not cached. If the caller resends the call, it gets "outcome unknown".
-            self._taken.keep(key, replies[0] if len(replies) == 1 else _ended(call))
+            self._tracker.keep(key, replies[0] if len(replies) == 1 else _ended(call))
 
-    async def _served(self, sender: str, call: Call) -> Answered:
+    async def _served(self, sender: str, call: Call) -> RpcResponse:
         """Serve a call, and convert any exception into an error response."""
         try:
             return await self._serve(sender, call)
@@ -293,19 +295,19 @@ class RemoteCalls:
             return _error(500, "internal", "the other agent had an internal error; its log has the reason", {})
 
 
-def _pieces(call_id: str, answer: Answered) -> list[Reply]:
-    pieces = [answer.body[at : at + PIECE_BYTES] for at in range(0, len(answer.body), PIECE_BYTES)] or [b""]
+def _replies_for(call_id: str, response: RpcResponse) -> list[Reply]:
+    chunks = [response.body[at : at + CHUNK_BYTES] for at in range(0, len(response.body), CHUNK_BYTES)] or [b""]
     return [
         Reply(
             call_id=call_id,
             number=number,
-            last=number == len(pieces) - 1,
-            status=answer.status if number == 0 else 0,
-            headers=dict(answer.headers) if number == 0 else {},
-            applied_index=answer.applied_index if number == 0 else 0,
-            payload=(piece,),
+            last=number == len(chunks) - 1,
+            status=response.status if number == 0 else 0,
+            headers=dict(response.headers) if number == 0 else {},
+            applied_index=response.applied_index if number == 0 else 0,
+            payload=(chunk,),
         )
-        for number, piece in enumerate(pieces)
+        for number, chunk in enumerate(chunks)
     ]
 
 
@@ -313,14 +315,14 @@ def _ended(call: Call) -> Reply:
     return Reply(call_id=call.call_id, number=0, last=True, status=ENDED)
 
 
-def unavailable(error: NoLeader | OutcomeUnknown) -> Answered:
+def unavailable(error: NoLeader | OutcomeUnknown) -> RpcResponse:
     """Build the 503 response that the API returns for this error."""
     return _error(503, error.code, str(error), {"Retry-After": "1"})
 
 
-def _error(status: int, code: str, why: str, headers: dict[str, str]) -> Answered:
+def _error(status: int, code: str, why: str, headers: dict[str, str]) -> RpcResponse:
     body = {"error": {"code": code, "message": why, "field": "", "hint": ""}}
-    return Answered(
+    return RpcResponse(
         status, {"Content-Type": "application/json; charset=UTF-8", **headers}, json.dumps(body).encode(), 0
     )
 
@@ -346,7 +348,7 @@ class Kept(Struct, frozen=True):
     """The size of the response body in bytes."""
 
 
-class Taken:
+class CallTracker:
     """Tracks running and completed incoming calls, to detect duplicates.
 
     The limits are OPEN_MAX running calls per member and KEPT_MAX cached responses.

@@ -25,7 +25,7 @@ from meshcron.formats.rows import (
     PendingRow,
     TokenRow,
 )
-from meshcron.runtime.tasks import next_look
+from meshcron.runtime.tasks import next_check
 from meshcron.store.snapshot import READ_ERRORS, Chunk, Snapshot, is_sound, is_whole, open_chunk
 
 STALLED_SECONDS = 10.0
@@ -140,7 +140,7 @@ class Snapshots:
     async def watch(self) -> None:
         """Periodically resend unacknowledged chunks, abort stalled transfers and discard abandoned snapshots."""
         while True:
-            await next_look(REPEAT_SECONDS)
+            await next_check(REPEAT_SECONDS)
             self._look()
 
     def _look(self) -> None:

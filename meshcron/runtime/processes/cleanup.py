@@ -15,7 +15,7 @@ from typing import Protocol
 import structlog
 
 from meshcron.domain.model import MINUTE_US, Execution
-from meshcron.runtime.processes.folder import Remains
+from meshcron.runtime.processes.directories import ExecutionFiles
 
 SWEEP_SECONDS = 3600.0
 """The time from the end of one sweep to the next. Pruned outputs may use disk space for this long."""
@@ -50,7 +50,7 @@ class Outputs(Protocol):
 
     @property
     def kept_bytes(self) -> int: ...
-    def remains(self) -> Iterator[Remains]: ...
+    def remains(self) -> Iterator[ExecutionFiles]: ...
     def is_over(self, execution_id: str) -> bool: ...
     def forget(self, execution_id: str) -> None: ...
     def drop_output(self, execution_ids: Iterable[str]) -> None: ...
@@ -146,7 +146,7 @@ class Cleanup:
         if self._total_bytes > self._total_bytes_max:
             yield from self._make_room(written)
 
-    def _compare(self, some: list[Remains], written: Counter[int]) -> None:
+    def _compare(self, some: list[ExecutionFiles], written: Counter[int]) -> None:
         """Delete outputs without a record.
 
         Add the sizes of the others to `written`, by the minute of their last write.
@@ -158,12 +158,12 @@ class Cleanup:
             if over and record is None and self._may_go(remains):
                 gone.append(remains.execution_id)
                 continue
-            if over and record is not None and record.status.final and remains.folder:
+            if over and record is not None and record.status.final and remains.has_directory:
                 self._outputs.forget(remains.execution_id)  # the agent stopped before it could do this
             written[remains.wall_us // MINUTE_US] += remains.bytes
         self._outputs.drop_output(gone)
 
-    def _may_go(self, remains: Remains) -> bool:
+    def _may_go(self, remains: ExecutionFiles) -> bool:
         if self._holds_log() and remains.wall_us >= self._recovered_wall_us():
             return True
         return self._wall_clock_us() - remains.wall_us >= self._orphan_age_us
@@ -192,6 +192,6 @@ class Cleanup:
             log.info("deleted old output: output_total_max was reached", outputs=dropped, left_bytes=self._total_bytes)
 
 
-def _slices(remains: Iterator[Remains]) -> Iterator[list[Remains]]:
+def _slices(remains: Iterator[ExecutionFiles]) -> Iterator[list[ExecutionFiles]]:
     while some := list(islice(remains, SLICE)):
         yield some

@@ -186,33 +186,33 @@ def send(opener: OpenerDirector, config: Mapping[str, str], codes: list[int]) ->
     body = filled(template, body_escape(template, headers)).encode() or None
     seconds = None if config.get("has_timeout") else SILENT_SECONDS
     for _ in range(REDIRECTS_MAX + 1):
-        answer: HTTPResponse = opener.open(request_of(method, url, headers, body), timeout=seconds)
-        if answer.status not in REDIRECTS or answer.status in codes or "Location" not in answer.headers:
-            return answer
-        answer.close()
-        before, url = urlsplit(url), urljoin(url, answer.headers["Location"])
+        response: HTTPResponse = opener.open(request_of(method, url, headers, body), timeout=seconds)
+        if response.status not in REDIRECTS or response.status in codes or "Location" not in response.headers:
+            return response
+        response.close()
+        before, url = urlsplit(url), urljoin(url, response.headers["Location"])
         if urlsplit(url)[:2] not in {before[:2], ("https", before.netloc)}:  # never send tokens to another server
             headers = {name: value for name, value in headers.items() if name.lower() == "content-type"}
-        if answer.status not in REPEATING and method != "HEAD":
+        if response.status not in REPEATING and method != "HEAD":
             method, body = "GET", None
     raise HTTPException(f"more than {REDIRECTS_MAX} redirects")
 
 
-def show(answer: HTTPResponse) -> str:
+def show(response: HTTPResponse) -> str:
     """Print the status and stream the body to standard output. Returns the beginning of the body."""
     out, kept, last = sys.stdout.buffer, bytearray(), b"\n"
-    out.write(f"HTTP {answer.status} {answer.reason}\n".encode())
-    while piece := answer.read1(SEARCHED_BYTES):
-        out.write(piece)
+    out.write(f"HTTP {response.status} {response.reason}\n".encode())
+    while chunk := response.read1(SEARCHED_BYTES):
+        out.write(chunk)
         out.flush()
-        kept += piece[: SEARCHED_BYTES - len(kept)]
-        last = piece
+        kept += chunk[: SEARCHED_BYTES - len(kept)]
+        last = chunk
     if not last.endswith(b"\n"):
         out.write(b"\n")
-    if answer.length:
-        raise HTTPException(f"the response ended {answer.length} bytes early")
+    if response.length:
+        raise HTTPException(f"the response ended {response.length} bytes early")
     try:
-        return kept.decode(answer.headers.get_content_charset("utf-8"), "replace")
+        return kept.decode(response.headers.get_content_charset("utf-8"), "replace")
     except LookupError:
         return kept.decode("utf-8", "replace")
 
@@ -230,12 +230,12 @@ def why_failed(config: Mapping[str, str]) -> str | None:
         files = ", ".join(value for key, value in config.items() if key.endswith("File") and value)
         return f"Cannot read the certificates in {files}: {error}"
     try:
-        with send(opener, config, codes) as answer:
-            text = show(answer)
+        with send(opener, config, codes) as response:
+            text = show(response)
     except (OSError, HTTPException, ValueError) as error:
         return f"The request to {host} failed: {cause(getattr(error, 'reason', error), config)}"
-    if answer.status not in (codes or range(200, 300)):
-        return f"{host} returned {answer.status}, and the job expects {config.get('expectCode') or '200 to 299'}"
+    if response.status not in (codes or range(200, 300)):
+        return f"{host} returned {response.status}, and the job expects {config.get('expectCode') or '200 to 299'}"
     expected = config.get("expectBody", "")
     if expected not in text and not re.search(expected, text):
         return f"The response of {host} does not contain {expected!r}"

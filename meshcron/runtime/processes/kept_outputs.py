@@ -8,11 +8,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from meshcron.runtime.processes.folder import ExecutionDirectories, Remains
+from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
 from meshcron.runtime.processes.output import read_output
 from meshcron.runtime.processes.record import Process
 
-DROPS_PER_TURN = 50
+DROPS_PER_ITERATION = 50
 """Maximum number of outputs deleted in one event loop iteration. Each takes about 50 us."""
 
 
@@ -32,8 +32,8 @@ class KeptOutputs:
     The size limit still applies if a background process keeps writing (`sleep 9 &`).
     """
 
-    def __init__(self, folders: ExecutionDirectories, bytes_max: int) -> None:
-        self._folders = folders
+    def __init__(self, directories: ExecutionDirectories, bytes_max: int) -> None:
+        self._directories = directories
         self._bytes_max = bytes_max
         self._left: dict[str, _Left] = {}
         self._written: dict[str, Process] = {}
@@ -85,11 +85,11 @@ class KeptOutputs:
         if execution_id in self._left:
             self._left[execution_id] = _Left(size == 0, owner=None, bytes=size)
         elif not size:
-            self._folders.drop(execution_id)
+            self._directories.drop(execution_id)
 
     def path(self, execution_id: str) -> Path | None:
         """Return the output file of a running or finished execution, or None if there is none."""
-        return self._folders.output(execution_id)
+        return self._directories.output(execution_id)
 
     def read(self, execution_id: str, offset: int, most: int) -> tuple[bytes, int, bool]:
         """Read a chunk of an execution's output; see `output.read_output`. An unknown execution reads as empty."""
@@ -104,11 +104,11 @@ class KeptOutputs:
             size = path.stat().st_size if path else 0
             left = _Left(size == 0, owner=None, bytes=min(size, self._bytes_max))
         self.kept_bytes += left.bytes
-        self._folders.retire(execution_id, empty=left.empty, owner=left.owner)
+        self._directories.retire(execution_id, empty=left.empty, owner=left.owner)
 
-    def remains(self) -> Iterator[Remains]:
+    def remains(self) -> Iterator[ExecutionFiles]:
         """Yield a summary of each execution's files; see `ExecutionDirectories.remains`."""
-        return self._folders.remains()
+        return self._directories.remains()
 
     def is_left(self, execution_id: str) -> bool:
         """Whether a finished execution is still tracked here: its result is not committed yet, or a process still
@@ -121,9 +121,9 @@ class KeptOutputs:
         loop.call_soon(self._drop_some, loop)
 
     def _drop_some(self, loop: AbstractEventLoop) -> None:
-        slice_, self._drops = self._drops[:DROPS_PER_TURN], self._drops[DROPS_PER_TURN:]
+        slice_, self._drops = self._drops[:DROPS_PER_ITERATION], self._drops[DROPS_PER_ITERATION:]
         for execution_id in slice_:
             self._left.pop(execution_id, None)
-            self._folders.drop(execution_id)
+            self._directories.drop(execution_id)
         if self._drops:
             loop.call_soon(self._drop_some, loop)

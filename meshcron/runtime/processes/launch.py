@@ -26,7 +26,7 @@ from meshcron.errors import InvalidRequest
 from meshcron.runtime.processes.host.agent_limits import lowering
 from meshcron.runtime.processes.host.network_mounts import NetworkMounts
 from meshcron.runtime.processes.host.table import ENV_MARK, threads_of
-from meshcron.runtime.processes.secrets import NONE, Opened, files_root, folder_of, open_secrets, with_encoded_forms
+from meshcron.runtime.processes.secrets import NONE, Opened, directory_of, files_root, open_secrets, with_encoded_forms
 from meshcron.runtime.processes.trampoline import PLAIN, SHELL, SWITCHED, job_script, removing
 from meshcron.vault import Vault
 
@@ -34,7 +34,7 @@ ROOT_PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
 USER_PATH = "/usr/local/bin:/usr/bin:/bin"
 """The PATH of a job, as login sets it (Debian's login.defs: ENV_SUPATH and ENV_PATH, without the games)."""
 
-WORD_BYTES_MAX = 128 * 1024 - 1
+ARGUMENT_BYTES_MAX = 128 * 1024 - 1
 """The longest single argument or environment string that Linux accepts (MAX_ARG_STRLEN: 32 pages, including the
 NUL)."""
 
@@ -157,14 +157,14 @@ class Planner:
         self._first = "" if open_files is None else lowering(open_files)
         self._vector_bytes_max = os.sysconf("SC_ARG_MAX")
 
-    def plan(self, launch: Launch, folder: str) -> Plan:
-        """Build the spawn plan for `launch`. `folder` is the execution's directory.
+    def plan(self, launch: Launch, directory: str) -> Plan:
+        """Build the spawn plan for `launch`. `directory` is the execution's directory.
 
         Raises InvalidRequest, with the remedy, if the command certainly cannot run.
         """
         user = self._user(launch.run_as_user)
-        files_folder = folder_of(self._files_root, launch.execution_id)
-        secrets = open_secrets(launch, self._vault, files_folder)
+        files_directory = directory_of(self._files_root, launch.execution_id)
+        secrets = open_secrets(launch, self._vault, files_directory)
         env = {**user.environment(), **launch.env, **secrets.env}
         _check_texts(launch, env)
         if script_text := _script(launch):
@@ -172,19 +172,19 @@ class Planner:
             secrets = dataclasses.replace(secrets, files=files)
         if launch.executor == "http" and launch.secrets:
             secrets = with_encoded_forms(secrets, launch.payload, env)
-        folders = self._folders(launch.cwd, user.home)
-        words = [*self._wrapping(launch, user), *self._words(launch, env, folders[0])]
+        directories = self._working_directories(launch.cwd, user.home)
+        arguments = [*self._wrapping(launch, user), *self._command(launch, env, directories[0])]
         mark = f"{ENV_MARK}={env[ENV_MARK]}" if env.get(ENV_MARK) else ""
-        self._check_size([*words, *(f"{name}={value}" for name, value in env.items())])
+        self._check_size([*arguments, *(f"{name}={value}" for name, value in env.items())])
         payload = _bytes("payload", launch.payload)
         first = f"{self._first}umask {launch.umask or DEFAULT_UMASK}; "
         if secrets.files:
-            first += removing(files_folder)
+            first += removing(files_directory)
         if user is self._own:
-            argv = [SHELL, "-c", first + PLAIN, folder, folders[0], *words]
+            argv = [SHELL, "-c", first + PLAIN, directory, directories[0], *arguments]
             return Plan(argv, env, b"", payload, user.uid, None, mark.encode(), launch.limits.memory_bytes, secrets)
-        argv = [*self._switch(user), SHELL, "-c", first + SWITCHED, folder]
-        script = job_script(env, folders, words)
+        argv = [*self._switch(user), SHELL, "-c", first + SWITCHED, directory]
+        script = job_script(env, directories, arguments)
         env = user.environment()
         return Plan(argv, env, script, payload, user.uid, user.gid, mark.encode(), launch.limits.memory_bytes, secrets)
 
@@ -233,12 +233,12 @@ class Planner:
 
         A job never gets more than the agent's hard limit, or a higher priority than the agent.
         """
-        words: list[str] = []
+        arguments: list[str] = []
         if launch.nice > 0:
-            words += [self._tool("nice", "nice", self._tools.nice), "-n", str(launch.nice)]
+            arguments += [self._tool("nice", "nice", self._tools.nice), "-n", str(launch.nice)]
         if launch.limits.processes:
-            words += self._process_limit(launch.limits.processes, user)
-        return words
+            arguments += self._process_limit(launch.limits.processes, user)
+        return arguments
 
     def _process_limit(self, processes: int, user: User) -> list[str]:
         """Return the prlimit command for a process limit.
@@ -252,7 +252,7 @@ class Planner:
         wanted = threads_of(user.uid) + 1 + processes
         return [prlimit, f"--nproc={_lowered(resource.RLIMIT_NPROC, wanted)}", "--"]
 
-    def _folders(self, cwd: str, home: str) -> tuple[str, ...]:
+    def _working_directories(self, cwd: str, home: str) -> tuple[str, ...]:
         """Return the working directories to try in order: `cwd` if set, otherwise the user's home directory and then
         /."""
         if not cwd:
@@ -270,23 +270,23 @@ class Planner:
         except ValueError:  # the path contains a NUL
             return False
 
-    def _words(self, launch: Launch, env: Mapping[str, str], folder: str) -> list[str]:
+    def _command(self, launch: Launch, env: Mapping[str, str], directory: str) -> list[str]:
         if launch.executor == "http":
             return list(HTTP_REQUEST)
         if script := _script(launch):
             interpreter, *argument = script[2:].partition("\n")[0].strip().split(maxsplit=1) or [""]
             if not interpreter:
                 raise InvalidRequest("command", "its first line names no interpreter", "such as #!/bin/bash")
-            return [self._program(interpreter, env.get("PATH", ""), folder), *argument, self._script_path(launch)]
+            return [self._program(interpreter, env.get("PATH", ""), directory), *argument, self._script_path(launch)]
         if launch.shell:
             return [SHELL, "-c", launch.command]
         try:
-            words = shlex.split(launch.command)
+            arguments = shlex.split(launch.command)
         except ValueError as error:
             raise InvalidRequest("command", f"cannot be split into words: {error}", "close the quotation") from None
-        if not words:
+        if not arguments:
             raise InvalidRequest("command", "is empty", "name a program")
-        return [self._program(words[0], env.get("PATH", ""), folder), *words[1:]]
+        return [self._program(arguments[0], env.get("PATH", ""), directory), *arguments[1:]]
 
     def _script_path(self, launch: Launch) -> str:
         """Return the path of a job's script file, which is created and deleted with its secret files. No secret's name
@@ -294,19 +294,19 @@ class Planner:
 
         The interpreter gets the path as an argument, so this works on a file system that is mounted noexec.
         """
-        return f"{folder_of(self._files_root, launch.execution_id)}/job.script"
+        return f"{directory_of(self._files_root, launch.execution_id)}/job.script"
 
-    def _program(self, name: str, path: str, folder: str) -> str:
+    def _program(self, name: str, path: str, directory: str) -> str:
         """Resolve a program that runs without a shell to its full path, so that the trampoline cannot mistake it for a
         builtin."""
-        named = Path(folder, name)
+        named = Path(directory, name)
         if "/" in name and self._network.hold(named):
             return str(named)
         found = shutil.which(named if "/" in name else name, path=path)
         if found is None:
-            where = f"searched in {folder} and PATH={path}"
+            where = f"searched in {directory} and PATH={path}"
             raise InvalidRequest("command", f"no program {name!r} on this machine", where)
-        return str(Path(folder, found))
+        return str(Path(directory, found))
 
     @staticmethod
     def _tool(field: str, name: str, path: str) -> str:
@@ -317,9 +317,11 @@ class Planner:
 
     def _check_size(self, strings: Sequence[str]) -> None:
         sizes = [len(os.fsencode(text)) for text in strings]
-        if max(sizes) > WORD_BYTES_MAX:
+        if max(sizes) > ARGUMENT_BYTES_MAX:
             raise InvalidRequest(
-                "command", f"one word or variable of it has more than {WORD_BYTES_MAX} bytes", "use the payload for it"
+                "command",
+                f"one word or variable of it has more than {ARGUMENT_BYTES_MAX} bytes",
+                "use the payload for it",
             )
         # Leave a quarter of the kernel's limit for the trampoline's own arguments and the pointers.
         if sum(sizes) > self._vector_bytes_max * 3 // 4:

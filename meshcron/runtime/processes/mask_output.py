@@ -38,9 +38,9 @@ class Masker:
         self._held = b""
         """The end of the last chunk, held back because it may be the start of a secret."""
 
-    def masked(self, piece: bytes) -> bytes:
+    def masked(self, chunk: bytes) -> bytes:
         """Add a chunk, and return the masked bytes that are safe to write."""
-        data, at, shown = self._held + piece, 0, []
+        data, at, shown = self._held + chunk, 0, []
         until = len(data) - begun(data, self._values)
         while (found := self._pattern.search(data, at)) and found.start() < until:
             shown += [data[at : found.start()], MASK]
@@ -69,8 +69,8 @@ def main() -> None:
     """Copy standard input to standard output, masking the secrets."""
     with os.fdopen(VALUES_FD, "rb") as file:
         masker = Masker(bytes.fromhex(line.decode()) for line in file)
-    while piece := os.read(0, READ_BYTES):
-        write(masker.masked(piece))
+    while chunk := os.read(0, READ_BYTES):
+        write(masker.masked(chunk))
     write(masker.end())
 
 

@@ -17,9 +17,9 @@ from pathlib import Path
 from meshcron.core.events import Event, ProcessEnded, ProcessLost, ProcessStarted
 from meshcron.domain.model import Launch
 from meshcron.domain.reasons import MACHINE_RESTARTED
-from meshcron.runtime.processes.folder import ExecutionDirectories, Remains
+from meshcron.runtime.processes.directories import ExecutionDirectories, ExecutionFiles
 from meshcron.runtime.processes.host import syscalls
-from meshcron.runtime.processes.host.agent_limits import go_before_jobs
+from meshcron.runtime.processes.host.agent_limits import raise_priority
 from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.host.memory import Excess, Limited, MemoryWatch
 from meshcron.runtime.processes.host.reaper import Reaper
@@ -32,7 +32,7 @@ from meshcron.runtime.processes.secrets import remove_files
 from meshcron.runtime.processes.spawn import become_subreaper, guard_descriptors
 from meshcron.runtime.processes.starts import Starts
 from meshcron.runtime.processes.trampoline import read_status, shell_reports_deaths
-from meshcron.runtime.tasks import seconds_to_look
+from meshcron.runtime.tasks import seconds_to_check
 from meshcron.vault import Vault
 
 WATCH_SECONDS = 0.1
@@ -82,7 +82,7 @@ class Processes:
 
     def __init__(
         self,
-        folder: Path,
+        directory: Path,
         emit: Callable[[Event], None],
         *,
         policy: RunAsPolicy,
@@ -96,15 +96,15 @@ class Processes:
         `vault` decrypts the secrets of jobs.
         """
         self._vault = vault
-        self._folders = ExecutionDirectories(folder.absolute())
-        self._disk = DataDisk(folder.absolute().parent)
+        self._directories = ExecutionDirectories(directory.absolute())
+        self._disk = DataDisk(directory.absolute().parent)
         self._emit = emit
         self._policy = policy
         self._open_files = open_files
         self._output_bytes_max = max(output_bytes_max, OUTPUT_BYTES_MIN)
-        self._outputs = KeptOutputs(self._folders, self._output_bytes_max)
+        self._outputs = KeptOutputs(self._directories, self._output_bytes_max)
         self._wall_clock_us = wall_clock_us
-        self._starts = Starts(self._folders, self._open_output, self._started, emit, wall_clock_us)
+        self._starts = Starts(self._directories, self._open_output, self._started, emit, wall_clock_us)
         self._running: dict[str, Process] = {}
         self._memory = MemoryWatch(self._limited, self._exceeded)
         self._children: dict[int, Process] = {}
@@ -128,8 +128,8 @@ class Processes:
         self._loop = asyncio.get_running_loop()
         guard_descriptors()
         become_subreaper()
-        go_before_jobs()
-        self._folders.start()
+        raise_priority()
+        self._directories.start()
         planner = Planner(self._policy, User.own(), Tools.found(), self._open_files, self._vault)
         self._starts.start(self._loop, planner)
         self._shell_reports = shell_reports_deaths()
@@ -195,20 +195,22 @@ class Processes:
         if self._is_open(execution_id):
             return
         try:
-            folder = self._folders.path(execution_id)
-            started_wall_us = Path(folder).stat().st_ctime_ns // 1000  # last changed when the directory was allocated
+            directory = self._directories.path(execution_id)
+            started_wall_us = (
+                Path(directory).stat().st_ctime_ns // 1000
+            )  # last changed when the directory was allocated
         except (OSError, ValueError):
             remove_files(execution_id)
             why = "there is no trace of it: the agent ended before it started it"
             # A new directory is not synced, so a reboot may have lost it.
             self._emit(ProcessLost(execution_id, MACHINE_RESTARTED if rebooted else why))
             return
-        status = read_status(Path(folder, "status"), execution_id)
-        stopped = self._folders.stop_mark(execution_id).exists()
-        process = self._find(execution_id, folder, pid, process_start) if status.code is None else None
+        status = read_status(Path(directory, "status"), execution_id)
+        stopped = self._directories.stop_mark(execution_id).exists()
+        process = self._find(execution_id, directory, pid, process_start) if status.code is None else None
         if process is None:
             session = pid if stopped and not rebooted else 0  # after a reboot, the PID belongs to another process
-            process = Process(execution_id, session, process_start, -1, self._open_output(folder), over=True)
+            process = Process(execution_id, session, process_start, -1, self._open_output(directory), over=True)
             if rebooted and status.is_interrupted():
                 process.why = MACHINE_RESTARTED
         process.stopped, process.memory_bytes = stopped, memory_bytes
@@ -221,9 +223,9 @@ class Processes:
         if stopped:  # the agent process that would have sent KILL has exited
             self._loop.call_later(STOP_GRACE_SECONDS, self.signal, execution_id, True)
 
-    def _find(self, execution_id: str, folder: str, pid: int, process_start: int) -> Process | None:
+    def _find(self, execution_id: str, directory: str, pid: int, process_start: int) -> Process | None:
         """Find the running trampoline of an execution, and open a pidfd, which guards against PID reuse."""
-        pid = pid or self._processes().trampolines(self._folders.prefix).get(folder, 0)
+        pid = pid or self._processes().trampolines(self._directories.prefix).get(directory, 0)
         try:
             pidfd = syscalls.pidfd_open(pid) if pid else -1
         except OSError:
@@ -232,12 +234,12 @@ class Processes:
         late = stat.start - process_start if stat and process_start else 0
         # Also check the directory in its arguments: after a reboot another process may have the same PID and start
         # time.
-        if stat is None or not 0 <= late <= START_LATE_TICKS or not is_trampoline(pid, folder):
+        if stat is None or not 0 <= late <= START_LATE_TICKS or not is_trampoline(pid, directory):
             if pidfd >= 0:
                 os.close(pidfd)
             return None
         try:
-            output = self._open_output(folder)
+            output = self._open_output(directory)
         except OSError:
             if pidfd >= 0:
                 os.close(pidfd)
@@ -254,8 +256,8 @@ class Processes:
     def _lose_table(self) -> None:
         self._table = None
 
-    def _open_output(self, folder: str) -> OutputFile:
-        return OutputFile.open(f"{folder}/output", self._output_bytes_max)
+    def _open_output(self, directory: str) -> OutputFile:
+        return OutputFile.open(f"{directory}/output", self._output_bytes_max)
 
     # Signalling
 
@@ -276,13 +278,13 @@ class Processes:
             table = None
         if not process.stopped:
             with suppress(OSError):  # a full disk must not prevent stopping a job
-                self._folders.stop_mark(execution_id).touch()
+                self._directories.stop_mark(execution_id).touch()
         if force:
             process.signal(signal.SIGKILL, table)
-            process.hunt(self._loop, self._processes)
+            process.repeat_kill(self._loop, self._processes)
         else:
             process.signal(signal.SIGTERM, table)
-            process.insist(self._loop, self._processes)
+            process.repeat_term(self._loop, self._processes)
 
     # Exits
 
@@ -346,10 +348,10 @@ class Processes:
 
     def _conclude(self, process: Process, started_wall_us: int = 0) -> None:
         """Emit the result of a trampoline that has exited, or ProcessLost if the result is unknown."""
-        folder = self._folders.path(process.execution_id)
+        directory = self._directories.path(process.execution_id)
         why = process.why or "its process is gone and left no exit status"
         try:
-            ending = ending_of(process, folder, self._wall_clock_us(), self._shell_reports)
+            ending = ending_of(process, directory, self._wall_clock_us(), self._shell_reports)
         except OSError as error:
             if error.errno in _SHORT:
                 self._loop.call_later(WATCH_SECONDS, self._conclude, process, started_wall_us)
@@ -360,7 +362,7 @@ class Processes:
             process.why = f"exit code {ending.exit_code}; {self._disk.warning()}"
         if process.stopped:
             with suppress(OSError):
-                self._folders.stop_mark(process.execution_id).unlink(missing_ok=True)
+                self._directories.stop_mark(process.execution_id).unlink(missing_ok=True)
         remove_files(process.execution_id)
         self._outputs.settle(process)
         self._watch_within(WATCH_SECONDS)
@@ -374,7 +376,7 @@ class Processes:
     def _limited(self) -> list[Limited]:
         """The running executions that have a memory limit."""
         return [
-            Limited(process.execution_id, process.quarry(), process.known, process.memory_bytes)
+            Limited(process.execution_id, process.criteria(), process.known, process.memory_bytes)
             for process in self._running.values()
             if process.memory_bytes
         ]
@@ -408,7 +410,7 @@ class Processes:
         elif self._running or written:
             self._watch_within(WATCH_SECONDS)
         elif parent:
-            self._watch_within(seconds_to_look(WATCH_IDLE_SECONDS, self._loop.time()))
+            self._watch_within(seconds_to_check(WATCH_IDLE_SECONDS, self._loop.time()))
 
     def _ended(self, pid: int) -> bool:
         process = self._children.get(pid)
@@ -439,7 +441,7 @@ class Processes:
         if not self._is_open(execution_id):
             self._outputs.forget(execution_id)
 
-    def remains(self) -> Iterator[Remains]:
+    def remains(self) -> Iterator[ExecutionFiles]:
         """Yield a summary of each execution's files, including running ones.
 
         The caller may iterate slowly. Raises OSError.

@@ -13,19 +13,26 @@ import structlog
 from msgspec import Struct
 
 from meshcron.domain.model import Ending
-from meshcron.runtime.processes.host.table import ProcessStat, Quarry, Table, hears_by_default, signal_process
+from meshcron.runtime.processes.host.table import (
+    ProcessCriteria,
+    ProcessStat,
+    Table,
+    has_default_action,
+    signal_process,
+)
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.trampoline import Exit, StatusFile, exit_of, read_status
 
-HUNT_SECONDS = 0.05
-HUNTS_MAX = 20
+KILL_AGAIN_SECONDS = 0.05
+KILLS_MAX = 20
 """Maximum number of searches after a KILL for processes that left the process group.
 
-The search repeats every HUNT_SECONDS until it finds none. A job that forks faster than that needs a process limit.
+The search repeats every KILL_AGAIN_SECONDS until it finds none. A job that forks faster than that needs a process
+limit.
 """
 
-INSIST_SECONDS = 0.02
-INSISTS_MAX = 100
+TERM_AGAIN_SECONDS = 0.02
+TERM_CHECKS_MAX = 100
 """The interval and number of checks for whether the command has started, so that an early TERM can be resent.
 
 They add up to 2 s; the usual wait is a millisecond.
@@ -80,7 +87,7 @@ class Process(Struct):
         self.stopped = True
         if table:
             self.mark = self.mark or table.mark(self.pid)
-            self.known = table.family(self.quarry(), self.known)
+            self.known = table.family(self.criteria(), self.known)
         if number == signal.SIGKILL or not table or not table.job(self.pid):
             self.fatal = number
         if not self.over:
@@ -98,7 +105,7 @@ class Process(Struct):
         self.known |= survivors
         return bool(survivors)
 
-    def insist(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
+    def repeat_term(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
         """Resend a TERM that may have reached the trampoline before its command started.
 
         The trampoline catches TERM to outlive its command, and a child that was just forked may inherit the handler. So
@@ -111,37 +118,37 @@ class Process(Struct):
             try:
                 job = table().job(self.pid)
             except OSError:  # out of descriptors
-                loop.call_later(INSIST_SECONDS, again, left)
+                loop.call_later(TERM_AGAIN_SECONDS, again, left)
                 return
-            if job and hears_by_default(job, signal.SIGTERM):
+            if job and has_default_action(job, signal.SIGTERM):
                 with suppress(ProcessLookupError, PermissionError):
                     os.killpg(self.pid, signal.SIGTERM)
             elif left:
-                loop.call_later(INSIST_SECONDS, again, left - 1)
+                loop.call_later(TERM_AGAIN_SECONDS, again, left - 1)
 
         if self.fatal == signal.SIGTERM:
-            loop.call_later(INSIST_SECONDS, again, INSISTS_MAX)
+            loop.call_later(TERM_AGAIN_SECONDS, again, TERM_CHECKS_MAX)
 
-    def hunt(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
+    def repeat_kill(self, loop: AbstractEventLoop, table: Callable[[], Table]) -> None:
         """After a KILL, keep killing processes that were forked meanwhile, until none is found."""
-        quarry, known = self.quarry(), self.known
+        criteria, known = self.criteria(), self.known
 
         def again(left: int) -> None:
             try:
-                found = table().family(quarry, known)
+                found = table().family(criteria, known)
             except OSError:  # out of descriptors
-                loop.call_later(HUNT_SECONDS, again, left)
+                loop.call_later(KILL_AGAIN_SECONDS, again, left)
                 return
             for stat in found:
                 signal_process(stat, signal.SIGKILL)
             if found and left:
-                loop.call_later(HUNT_SECONDS, again, left - 1)
+                loop.call_later(KILL_AGAIN_SECONDS, again, left - 1)
 
-        loop.call_later(HUNT_SECONDS, again, HUNTS_MAX)
+        loop.call_later(KILL_AGAIN_SECONDS, again, KILLS_MAX)
 
-    def quarry(self) -> Quarry:
+    def criteria(self) -> ProcessCriteria:
         """The criteria by which the execution's processes are found."""
-        return Quarry(0 if self.over else self.pid, self.start, self.output.identity(), self.mark)
+        return ProcessCriteria(0 if self.over else self.pid, self.start, self.output.identity(), self.mark)
 
     def still_written(self) -> bool | None:
         """Whether a process can still write to the output.
@@ -170,21 +177,23 @@ class Process(Struct):
             return False
 
 
-def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bool) -> Ending | None:
+def ending_of(process: Process, directory: str, now_wall_us: int, shell_reports: bool) -> Ending | None:
     """Determine the result of an execution whose trampoline has exited. Returns None if the result is unknown.
 
-    `folder` is the execution's directory, and `shell_reports` the result of `trampoline.shell_reports_deaths`. Raises
-    OSError if the files cannot be read.
+    `directory` is the execution's directory, and `shell_reports` the result of `trampoline.shell_reports_deaths`.
+    Raises OSError if the files cannot be read.
     """
     # The usual case needs no status file: the trampoline was our child and exited with 0.
-    status = StatusFile(0, "") if process.waited == 0 else read_status(Path(folder, "status"), process.execution_id)
+    status = StatusFile(0, "") if process.waited == 0 else read_status(Path(directory, "status"), process.execution_id)
     how = exit_of(process.waited, status, shell_reports)
     if how is None and process.fatal:
         how = Exit(None, process.fatal)  # adopted, and our signal killed the trampoline too
     if how is None:
         return None
     if process.waited is None and status.code is not None:
-        now_wall_us = Path(folder, "status").stat().st_mtime_ns // 1000  # it may have exited while no agent was running
+        now_wall_us = (
+            Path(directory, "status").stat().st_mtime_ns // 1000
+        )  # it may have exited while no agent was running
     process.keep_bounded()
     output = process.output
     return Ending(
@@ -192,7 +201,7 @@ def ending_of(process: Process, folder: str, now_wall_us: int, shell_reports: bo
         signal=how.signal,
         finished_wall_us=now_wall_us,
         # Without any output, show the trampoline's own error, such as an inaccessible working directory.
-        output_tail=_tail(output) or (status.said if how.signal is None else ""),
+        output_tail=_tail(output) or (status.messages if how.signal is None else ""),
         output_bytes=output.total_bytes,
         output_truncated=output.truncated,
     )

@@ -66,8 +66,8 @@ def files_root() -> str:
     return RUN if is_usable else SHARED_MEMORY
 
 
-def open_secrets(launch: Launch, vault: Vault, folder: str) -> Opened:
-    """Decrypt the secrets of an execution. Those passed as files get paths in `folder`.
+def open_secrets(launch: Launch, vault: Vault, directory: str) -> Opened:
+    """Decrypt the secrets of an execution. Those passed as files get paths in `directory`.
 
     Raises InvalidRequest, whose message names the remedy and never a value.
     """
@@ -86,7 +86,7 @@ def open_secrets(launch: Launch, vault: Vault, folder: str) -> Opened:
             raise InvalidRequest(f"secrets.{secret.name}", f"the secret cannot be opened: {locked}", remedy) from None
         masked |= _masked(value.encode())
         if secret.form == "file":
-            env[secret.name] = f"{folder}/{secret.name}"
+            env[secret.name] = f"{directory}/{secret.name}"
             files[env[secret.name]] = value.encode()
         else:
             env[secret.name] = value
@@ -106,7 +106,7 @@ def _masked(value: bytes) -> set[bytes]:
     return {value.strip(b"\r\n")} | {line for line in lines if len(line) >= LINE_BYTES_MIN}
 
 
-def folder_of(root: str, execution_id: str) -> str:
+def directory_of(root: str, execution_id: str) -> str:
     """Return the directory for the secret files of an execution."""
     return f"{root}/meshcron-{execution_id}"
 
@@ -115,11 +115,11 @@ def write_files(files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
     """Write a job's secret files into one new directory, readable only by the job's user. Raises OSError."""
     if not files:
         return
-    [folder] = {Path(path).parent for path in files}
-    if folder.parent == Path(RUN):
-        folder.parent.mkdir(0o711, exist_ok=True)
-        folder.parent.chmod(0o711)  # regardless of the umask, job users must reach their directories
-    folder.mkdir(0o700)  # fails if the path already exists, even as a link
+    [directory] = {Path(path).parent for path in files}
+    if directory.parent == Path(RUN):
+        directory.parent.mkdir(0o711, exist_ok=True)
+        directory.parent.chmod(0o711)  # regardless of the umask, job users must reach their directories
+    directory.mkdir(0o700)  # fails if the path already exists, even as a link
     for path, content in files.items():
         descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_NOFOLLOW | os.O_CLOEXEC, 0o600)
         with os.fdopen(descriptor, "wb") as file:
@@ -127,12 +127,12 @@ def write_files(files: Mapping[str, bytes], uid: int, gid: int | None) -> None:
             if gid is not None:
                 os.fchown(descriptor, uid, gid)
     if gid is not None:
-        os.chown(folder, uid, gid)
+        os.chown(directory, uid, gid)
 
 
 def remove_files(execution_id: str) -> None:
     """Delete the secret files of a finished execution from both roots, since an earlier start of the agent may have
     used either."""
     for root in (RUN, SHARED_MEMORY):
-        if os.path.lexists(folder := folder_of(root, execution_id)):
-            shutil.rmtree(folder, ignore_errors=True)
+        if os.path.lexists(directory := directory_of(root, execution_id)):
+            shutil.rmtree(directory, ignore_errors=True)

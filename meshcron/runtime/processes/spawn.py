@@ -66,8 +66,8 @@ def guard_descriptors() -> None:
     os.close(fd)
 
 
-def spawn(plan: Plan, folder: str) -> int:
-    """Start the trampoline of `plan` in its own session, using the files in `folder`, and return its PID.
+def spawn(plan: Plan, directory: str) -> int:
+    """Start the trampoline of `plan` in its own session, using the files in `directory`, and return its PID.
 
     Blocks until the exec, while other threads keep running. Raises OSError if the spawn failed, in which case nothing
     ran.
@@ -75,7 +75,7 @@ def spawn(plan: Plan, folder: str) -> int:
     payload = _memory_file("payload", plan.payload) if plan.payload else -1
     script = masked = -1
     try:
-        masked = _masked(plan, f"{folder}/output") if plan.secrets.masked else -1
+        masked = _masked(plan, f"{directory}/output") if plan.secrets.masked else -1
         script = _memory_file("job", plan.script) if plan.script else -1
         with _FileActions() as actions:
             if plan.payload:
@@ -85,8 +85,8 @@ def spawn(plan: Plan, folder: str) -> int:
             if masked >= 0:
                 actions.dup2(masked, 1)
             else:
-                actions.open(1, f"{folder}/output", os.O_WRONLY | os.O_APPEND, 0)
-            actions.open(2, f"{folder}/status", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+                actions.open(1, f"{directory}/output", os.O_WRONLY | os.O_APPEND, 0)
+            actions.open(2, f"{directory}/status", os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
             if plan.script:
                 actions.dup2(script, JOB_SCRIPT_FD)
             environment = (f"{name}={value}" for name, value in plan.env.items())
@@ -129,9 +129,9 @@ def _masked(plan: Plan, output: str) -> int:
 
 def _posix_spawn(argv: Sequence[str], environment: Iterable[str], actions: _FileActions) -> int:
     pid = ctypes.c_int()
-    words, variables = _vector(argv), _vector(environment)
+    arguments, variables = _vector(argv), _vector(environment)
     path = os.fsencode(argv[0])
-    _check(_waiting.posix_spawn(ctypes.byref(pid), path, actions.pointer, _ATTRIBUTES, words, variables))
+    _check(_waiting.posix_spawn(ctypes.byref(pid), path, actions.pointer, _ATTRIBUTES, arguments, variables))
     return pid.value
 
 

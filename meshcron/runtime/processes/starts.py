@@ -18,9 +18,9 @@ from msgspec import Struct
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
 from meshcron.domain.model import Launch
 from meshcron.errors import InvalidRequest
-from meshcron.runtime.processes.folder import ExecutionDirectories
+from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.host import syscalls
-from meshcron.runtime.processes.host.agent_limits import be_as_jobs
+from meshcron.runtime.processes.host.agent_limits import use_job_priority
 from meshcron.runtime.processes.host.table import process_stat
 from meshcron.runtime.processes.launch import Plan, Planner, why_not
 from meshcron.runtime.processes.output import OutputFile
@@ -69,7 +69,7 @@ An OSError means that nothing ran. Any other exception is a bug, and the process
 class _Wanted(Struct, frozen=True):
     execution_id: str
     plan: Plan
-    folder: str
+    directory: str
 
 
 class Spawner:
@@ -89,7 +89,7 @@ class Spawner:
         """Set the event loop. The threads are created only at the first spawn."""
         self._loop = loop
 
-    def spawn(self, execution_id: str, plan: Plan, folder: str) -> None:
+    def spawn(self, execution_id: str, plan: Plan, directory: str) -> None:
         """Queue the spawn of a plan. Spawns begin in the order of the calls."""
         with suppress(RuntimeError):  # the limit on threads is reached: the next call tries again
             while len(self._threads) < THREADS:
@@ -97,7 +97,7 @@ class Spawner:
                 thread.start()
                 self._threads.append(thread)
         if self._threads:
-            self._wanted.put(_Wanted(execution_id, plan, folder))
+            self._wanted.put(_Wanted(execution_id, plan, directory))
         else:
             self._done(execution_id, OSError(errno.EAGAIN, os.strerror(errno.EAGAIN)))
 
@@ -114,7 +114,7 @@ class Spawner:
         self._deliver()
 
     def _run(self) -> None:
-        be_as_jobs()
+        use_job_priority()
         while (wanted := self._wanted.get()) is not None:
             try:
                 outcome = self._start(wanted)
@@ -130,7 +130,7 @@ class Spawner:
     def _start(self, wanted: _Wanted) -> Outcome:
         before_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
         try:
-            pid = spawn(wanted.plan, wanted.folder)
+            pid = spawn(wanted.plan, wanted.directory)
         except OSError as error:
             return error
         after_ns = time.clock_gettime_ns(time.CLOCK_BOOTTIME)
@@ -159,7 +159,7 @@ def _start_ticks(pid: int, before_ns: int, after_ns: int) -> int:
     return stat.start if stat else start
 
 
-UNDER_WAY_MAX = 32
+PENDING_SPAWNS_MAX = 32
 """Maximum number of spawns passed to the threads at once: enough for a long event loop iteration.
 
 Queued launches can still be cancelled.
@@ -169,7 +169,7 @@ TURN_SECONDS = 0.003
 """The time limit for preparing spawns in one event loop iteration. Each takes about 0.1 ms."""
 
 
-class _UnderWay(Struct):
+class _PendingSpawn(Struct):
     """A spawn that has been passed to a thread and has not completed yet."""
 
     plan: Plan
@@ -183,7 +183,7 @@ class _UnderWay(Struct):
 Started = Callable[[Process, int, bool | None], None]
 """The callback for a started process.
 
-It takes the process, its wall-clock start time and any pending stop (see `_UnderWay`).
+It takes the process, its wall-clock start time and any pending stop (see `_PendingSpawn`).
 """
 
 
@@ -196,19 +196,19 @@ class Starts:
 
     def __init__(
         self,
-        folders: ExecutionDirectories,
+        directories: ExecutionDirectories,
         open_output: Callable[[str], OutputFile],
         started: Started,
         emit: Callable[[Event], None],
         wall_clock_us: Callable[[], int],
     ) -> None:
-        self._folders = folders
+        self._directories = directories
         self._open_output = open_output
         self._started = started
         self._emit = emit
         self._spawner = Spawner(self._spawned, wall_clock_us)
         self._queue: OrderedDict[str, Launch] = OrderedDict()
-        self._under_way: OrderedDict[str, _UnderWay] = OrderedDict()
+        self._pending: OrderedDict[str, _PendingSpawn] = OrderedDict()
         self._count = 0
         self._stranger = 0, 0
         self._coming = False
@@ -217,7 +217,7 @@ class Starts:
         self._planner: Planner
 
     def __contains__(self, execution_id: str) -> bool:
-        return execution_id in self._queue or execution_id in self._under_way
+        return execution_id in self._queue or execution_id in self._pending
 
     def start(self, loop: AbstractEventLoop, planner: Planner) -> None:
         """Set the event loop and the planner."""
@@ -240,7 +240,7 @@ class Starts:
         """Cancel a queued launch. A launch that is being spawned is signalled as soon as it has started."""
         if self._queue.pop(execution_id, None):
             self._emit(ProcessNotStarted(execution_id, "stopped before it was started"))
-        elif asked := self._under_way.get(execution_id):
+        elif asked := self._pending.get(execution_id):
             asked.stop = force or bool(asked.stop)
 
     def may_have_made(self, pid: int) -> bool:
@@ -250,21 +250,21 @@ class Starts:
         """
         if self._stranger[0] != pid:
             self._stranger = pid, self._count
-        oldest = next(iter(self._under_way.values()), None)
+        oldest = next(iter(self._pending.values()), None)
         if oldest is not None and oldest.number <= self._stranger[1]:
             return True
         self._stranger = 0, 0
         return False
 
     def _start_soon(self) -> None:
-        if self._queue and not self._coming and len(self._under_way) < UNDER_WAY_MAX:
+        if self._queue and not self._coming and len(self._pending) < PENDING_SPAWNS_MAX:
             self._coming = True
             self._loop.call_soon(self._start_some)
 
     def _start_some(self) -> None:
         self._coming = False
         until = self._loop.time() + TURN_SECONDS
-        while self._queue and len(self._under_way) < UNDER_WAY_MAX and self._loop.time() < until:
+        while self._queue and len(self._pending) < PENDING_SPAWNS_MAX and self._loop.time() < until:
             self._start(self._queue.popitem(last=False)[1])
         self._start_soon()
 
@@ -279,9 +279,9 @@ class Starts:
     def _hand_over(self, launch: Launch) -> None:
         execution_id = launch.execution_id
         try:
-            folder = self._folders.path(execution_id)
-            plan = self._planner.plan(launch, folder)
-            self._folders.take(execution_id, plan.uid)
+            directory = self._directories.path(execution_id)
+            plan = self._planner.plan(launch, directory)
+            self._directories.take(execution_id, plan.uid)
         except FileExistsError:
             self._emit(ProcessLost(execution_id, "it was started before, and is not started twice"))
             return
@@ -290,20 +290,20 @@ class Starts:
             return
         try:
             write_files(plan.secrets.files, plan.uid, plan.gid)
-            output = self._output(plan, folder)
+            output = self._output(plan, directory)
         except OSError as error:
             self._failed(execution_id, error)
             return
         self._count += 1
-        self._under_way[execution_id] = _UnderWay(plan, output, self._count)
-        self._spawner.spawn(execution_id, plan, folder)
+        self._pending[execution_id] = _PendingSpawn(plan, output, self._count)
+        self._spawner.spawn(execution_id, plan, directory)
 
-    def _output(self, plan: Plan, folder: str) -> OutputFile:
-        output = self._open_output(folder)
+    def _output(self, plan: Plan, directory: str) -> OutputFile:
+        output = self._open_output(directory)
         if output.total_bytes:  # the reused file is not empty, and its content is not from this execution
             output.close()
-            os.unlink(f"{folder}/output")  # noqa: PTH108 - a hot path, like all of a launch
-            output = self._open_output(folder)
+            os.unlink(f"{directory}/output")  # noqa: PTH108 - a hot path, like all of a launch
+            output = self._open_output(directory)
         try:
             if plan.gid is not None:
                 output.give_to(plan.uid, plan.gid)
@@ -314,11 +314,11 @@ class Starts:
 
     def _failed(self, execution_id: str, error: OSError) -> None:
         remove_files(execution_id)
-        self._folders.retire(execution_id, empty=True, owner=None)
+        self._directories.retire(execution_id, empty=True, owner=None)
         self._emit(ProcessNotStarted(execution_id, why_not(error)))
 
     def _spawned(self, execution_id: str, outcome: Outcome) -> None:
-        asked = self._under_way.pop(execution_id)
+        asked = self._pending.pop(execution_id)
         if self._closed:
             _let_go(asked, outcome)
             return
@@ -342,7 +342,7 @@ def _internal(error: Exception) -> str:
     return f"internal error while starting it: {error!r}"
 
 
-def _let_go(asked: _UnderWay, outcome: Outcome) -> None:
+def _let_go(asked: _PendingSpawn, outcome: Outcome) -> None:
     asked.output.close()
     if isinstance(outcome, Spawned) and outcome.pidfd >= 0:
         os.close(outcome.pidfd)

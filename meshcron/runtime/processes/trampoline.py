@@ -67,7 +67,7 @@ class StatusFile(Struct, frozen=True):
     """One execution's section of a status file. `code` is None if the trampoline is still running or was killed."""
 
     code: int | None
-    said: str
+    messages: str
     """The messages printed by the shell or setpriv: a failure to start, or the name of a fatal signal."""
     got_term: bool = False
 
@@ -76,28 +76,38 @@ class StatusFile(Struct, frozen=True):
         return self.got_term or self.code in {None, 128 + signal.SIGTERM, 128 + signal.SIGHUP}
 
 
-def removing(folder: str) -> str:
-    """Return the shell command that makes a trampoline delete `folder` on exit, even if no agent is running then.
+def removing(directory: str) -> str:
+    """Return the shell command that makes a trampoline delete `directory` on exit, even if no agent is running then.
 
     TERM cancels this (_TRAPS), because a stopped job's programs may outlive the trampoline and need the files to shut
     down. The agent deletes what is left, including the empty directory if the job's user is not permitted to.
     """
-    command = f"{{ command -p rm -rf -- {shlex.quote(folder)}; }} 2>/dev/null"
+    command = f"{{ command -p rm -rf -- {shlex.quote(directory)}; }} 2>/dev/null"
     return f"trap {shlex.quote(command)} EXIT; "
 
 
-def job_script(env: Mapping[str, str], folders: Sequence[str], words: Sequence[str]) -> bytes:
+def job_script(env: Mapping[str, str], directories: Sequence[str], arguments: Sequence[str]) -> bytes:
     """Build the shell script that sets a job's environment and working directory, and then execs its command.
 
     The process that reads it already runs as the job's user, so `env` never reaches a more privileged process. The
-    script is passed through a descriptor, so `ps` does not show it. `folders` are tried in order. The error for the
+    script is passed through a descriptor, so `ps` does not show it. `directories` are tried in order. The error for the
     last one goes to the job's output.
     """
     exports = "\n".join(f"command export {name}={shlex.quote(value)}" for name, value in env.items())
-    tries = [f"cd -- {shlex.quote(folder)} 2>/dev/null" for folder in folders[:-1]]
-    cd = " || ".join([*tries, f"cd -- {shlex.quote(folders[-1])}", "exit 126"])
+    tries = [f"cd -- {shlex.quote(directory)} 2>/dev/null" for directory in directories[:-1]]
+    cd = " || ".join([*tries, f"cd -- {shlex.quote(directories[-1])}", "exit 126"])
     # With `command`, a read-only variable (bash: UID) does not end the script.
-    lines = ["exec 2>&1 3<&-", "{", ":", exports, "} 2>/dev/null", cd, "unset OLDPWD", "exec " + shlex.join(words), ""]
+    lines = [
+        "exec 2>&1 3<&-",
+        "{",
+        ":",
+        exports,
+        "} 2>/dev/null",
+        cd,
+        "unset OLDPWD",
+        "exec " + shlex.join(arguments),
+        "",
+    ]
     return "\n".join(lines).encode("utf-8", "surrogateescape")
 
 
@@ -143,7 +153,7 @@ def exit_of(waited: int | None, status: StatusFile, shell_reports: bool) -> Exit
         number = signal.Signals(status.code - 128)
     except ValueError:
         return Exit(status.code, None)
-    if status.said or not shell_reports or number in _AMBIGUOUS:
+    if status.messages or not shell_reports or number in _AMBIGUOUS:
         return Exit(None, int(number))
     return Exit(status.code, None)
 

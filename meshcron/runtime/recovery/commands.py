@@ -22,7 +22,7 @@ from meshcron.runtime.credentials import new_identity
 from meshcron.runtime.recovery import old_cluster, quarantine, voter_note
 from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery, begin_recovery, recovery, votes_elsewhere
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS, NO_LOG, Held, Inquiry, held, why_not
-from meshcron.store.errors import words
+from meshcron.store.errors import describe_error
 from meshcron.store.files.directory import NODE_FILE, DataDirectory, machine_id
 from meshcron.store.log import LogBase
 from meshcron.store.salvage import salvage as salvage_files
@@ -31,36 +31,38 @@ from meshcron.systemd import HOW_TO_START
 from meshcron.text.values import Address
 
 
-def recover(folder: Path, key_file: Path | None, join: Sequence[Address], interfaces: tuple[str, ...] | None) -> str:
+def recover(data_dir: Path, key_file: Path | None, join: Sequence[Address], interfaces: tuple[str, ...] | None) -> str:
     """Make this agent the cluster's only voter, after the majority of the voters is permanently lost.
 
     The other agents are queried first, at `join` and by mDNS on `interfaces` (None disables mDNS). Returns a report for
     the operator. Raises StartRefused with the remedy if the others can continue.
     """
-    _refuse_unused(folder)
-    store = Store(folder, machine_id())
+    _refuse_unused(data_dir)
+    store = Store(data_dir, machine_id())
     try:
         store.directory.lock()
-        is_copy, begun = store.directory.is_copy(), recovery(folder)
+        is_copy, begun = store.directory.is_copy(), recovery(data_dir)
         loaded = store.open_copy() if is_copy else store.open(new_identity)
-        is_stranded = votes_elsewhere(folder, loaded)  # it already has a new node ID, and found no cluster to join
+        is_stranded = votes_elsewhere(data_dir, loaded)  # it already has a new node ID, and found no cluster to join
         if begun is not None and not is_copy and not is_stranded:
-            raise StartRefused(f"{folder}: a recovery has already begun; start the agent with {HOW_TO_START}")
+            raise StartRefused(f"{data_dir}: a recovery has already begun; start the agent with {HOW_TO_START}")
         ours = held(loaded, store.identity.node_id)
-        key = find_key(key_file, folder, os.environ)
+        key = find_key(key_file, data_dir, os.environ)
         if key is None:
-            raise StartRefused(f"{folder}: the cluster key is needed to ask the other agents; give it with --key-file")
+            raise StartRefused(
+                f"{data_dir}: the cluster key is needed to ask the other agents; give it with --key-file"
+            )
         if is_copy or is_stranded:
             return _recover_copy(store.directory, ours, key.key, join, interfaces)
-        answers = asyncio.run(_ask_survivors(ours, store, key.key, join, interfaces))
-        if why := why_not(ours, answers):
+        responses = asyncio.run(_ask_survivors(ours, store, key.key, join, interfaces))
+        if why := why_not(ours, responses):
             raise StartRefused(f"nothing was changed: {why}")
-        begin_recovery(folder, Recovery("alone"))
+        begin_recovery(data_dir, Recovery("alone"))
     except OSError as error:
-        raise StartRefused(words(error, folder)) from error
+        raise StartRefused(describe_error(error, data_dir)) from error
     finally:
         store.close()
-    return "\n".join(_recovered_lines(ours, answers))
+    return "\n".join(_recovered_lines(ours, responses))
 
 
 def _recover_copy(
@@ -68,25 +70,25 @@ def _recover_copy(
 ) -> str:
     """Recover from a copied data directory with a new node ID, provided that no other replica of its cluster is
     running."""
-    folder = directory.path
+    data_dir = directory.path
     if not ours.has_log:
         raise StartRefused(f"nothing was changed: {NO_LOG}")
-    old = asyncio.run(old_cluster.look_for(ours.cluster, key, voter_note.gates(folder), join, interfaces))
+    old = asyncio.run(old_cluster.look_for(ours.cluster, key, voter_note.gates(data_dir), join, interfaces))
     if old.why_alive:
         raise StartRefused(f"nothing was changed: {old.why_alive}")
     generation = restored_generation(max(ours.generation, old.generation), int(time.time()))
-    begin_recovery(folder, Recovery("alone", generation=generation))
+    begin_recovery(data_dir, Recovery("alone", generation=generation))
     for name in (LOCAL_FILE, voter_note.OTHERS_FILE):  # they belong to the old node ID
-        (folder / name).unlink(missing_ok=True)
+        (data_dir / name).unlink(missing_ok=True)
     directory.adopt(new_identity)
     lines = _recovered_lines(replace(ours, node_id="", generation=max(ours.generation, old.generation)), ())
     return "\n".join(
-        [f"{folder} is a copy: it continues with a new node ID, and with the data from the time of the copy", *lines]
+        [f"{data_dir} is a copy: it continues with a new node ID, and with the data from the time of the copy", *lines]
     )
 
 
-async def refuse_to_join_nobody(
-    folder: Path, cluster: str, key: ClusterKey | None, join: Sequence[Address], interfaces: tuple[str, ...] | None
+async def require_reachable_replica(
+    data_dir: Path, cluster: str, key: ClusterKey | None, join: Sequence[Address], interfaces: tuple[str, ...] | None
 ) -> None:
     """Raise StartRefused unless a replica of the cluster responds at the addresses that a new agent would try.
 
@@ -99,7 +101,7 @@ async def refuse_to_join_nobody(
         if key is not None and (await old_cluster.look_for(cluster, key, (), join, interfaces)).replicas:
             return
     raise StartRefused(
-        f"{folder} has the data of a cluster with other voters, and none of them responds. The data is unchanged. If "
+        f"{data_dir} has the data of a cluster with other voters, and none of them responds. The data is unchanged. If "
         'they are permanently gone, run "meshcron recover". Otherwise start them, or name one with --join.'
     )
 
@@ -112,8 +114,8 @@ async def _ask_survivors(
     return await inquiry.ask([(address.host, address.port) for address in join], interfaces)
 
 
-def _recovered_lines(ours: Held, answers: Sequence[GateMessage]) -> list[str]:
-    reached = {ours.node_id, *(one.profile.node_id for one in answers if isinstance(one, Welcome))}
+def _recovered_lines(ours: Held, responses: Sequence[GateMessage]) -> list[str]:
+    reached = {ours.node_id, *(one.profile.node_id for one in responses if isinstance(one, Welcome))}
     silent = sorted(name for node_id, name in ours.names.items() if node_id not in reached)
     number = generation_number(ours.next_generation)
     lines = [
@@ -126,34 +128,34 @@ def _recovered_lines(ours: Held, answers: Sequence[GateMessage]) -> list[str]:
     return lines
 
 
-def salvage(folder: Path) -> str:
+def salvage(data_dir: Path) -> str:
     """Quarantine a damaged database, and keep its intact parts under a new node ID.
 
     Returns a report for the operator. Raises StartRefused if an agent is using the directory or too little is intact.
     """
-    directory = DataDirectory(folder, machine_id())
-    _refuse_unused(folder)
+    directory = DataDirectory(data_dir, machine_id())
+    _refuse_unused(data_dir)
     directory.lock()
     try:
         label = str(int(time.time()))
-        before = _begun(folder)
+        before = _begun(data_dir)
         # Write the marker first: after a crash or a full disk, the agent must not continue as if nothing were lost.
-        begin_recovery(folder, Recovery("salvaged"))
+        begin_recovery(data_dir, Recovery("salvaged"))
         try:
-            report = salvage_files(folder, label, _applied_entry)
+            report = salvage_files(data_dir, label, _applied_entry)
         except StartRefused:
             if before is None:
-                (folder / RECOVERED_FILE).unlink()
+                (data_dir / RECOVERED_FILE).unlink()
             else:
-                begin_recovery(folder, before)
+                begin_recovery(data_dir, before)
             raise
         directory.rename(new_identity())
-        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node ID
+        (data_dir / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node ID
     except OSError as error:
-        raise StartRefused(words(error, folder)) from error
+        raise StartRefused(describe_error(error, data_dir)) from error
     finally:
         directory.close()
-    lines = [f"salvaged {folder}: the log continues after entry {report.last.index}"]
+    lines = [f"salvaged {data_dir}: the log continues after entry {report.last.index}"]
     lines.append(
         f"at most {report.entries_lost_max} acknowledged entries are gone; unfinished runs are recorded as lost"
     )
@@ -164,20 +166,20 @@ def salvage(folder: Path) -> str:
     return "\n".join(lines)
 
 
-def _begun(folder: Path) -> Recovery | None:
+def _begun(data_dir: Path) -> Recovery | None:
     """Read the marker of an earlier recovery, salvage or adoption, so that a failed salvage can restore it."""
     try:
-        return recovery(folder)
+        return recovery(data_dir)
     except StartRefused:
         return Recovery("salvaged")  # the safe assumption for a corrupt marker
 
 
-def _refuse_unused(folder: Path) -> None:
+def _refuse_unused(data_dir: Path) -> None:
     """Raise StartRefused if no agent has run in this directory, or its database is being quarantined."""
-    if not (folder / NODE_FILE).exists():
-        raise StartRefused(f"{folder}: no agent has ever run here; give the agent's data directory with --data-dir")
-    if quarantine.is_begun(folder):
-        raise StartRefused(f"{folder}: its database is being quarantined; start the agent with {HOW_TO_START}")
+    if not (data_dir / NODE_FILE).exists():
+        raise StartRefused(f"{data_dir}: no agent has ever run here; give the agent's data directory with --data-dir")
+    if quarantine.is_begun(data_dir):
+        raise StartRefused(f"{data_dir}: its database is being quarantined; start the agent with {HOW_TO_START}")
 
 
 def _applied_entry(meta: dict[str, str]) -> LogBase:

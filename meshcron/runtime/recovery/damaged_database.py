@@ -17,7 +17,7 @@ from meshcron.store.store import Store
 from meshcron.text.values import Address
 
 
-async def why_it_may_go(
+async def confirm_rejoin(
     damage: DamagedStore,
     store: Store,
     key: ClusterKey | None,

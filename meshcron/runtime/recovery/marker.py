@@ -39,9 +39,9 @@ class Recovery(Struct, frozen=True):
     """The generation that the first start chose, or 0. If that start crashes, the next one uses the same generation."""
 
 
-def recovery(folder: Path) -> Recovery | None:
+def recovery(data_dir: Path) -> Recovery | None:
     """Read the marker of an unfinished recovery, if there is one. Raises OSError, StartRefused."""
-    file = folder / RECOVERED_FILE
+    file = data_dir / RECOVERED_FILE
     try:
         return msgspec.json.decode(file.read_bytes(), type=Recovery)
     except FileNotFoundError:
@@ -50,71 +50,71 @@ def recovery(folder: Path) -> Recovery | None:
         raise StartRefused(f'{file} is corrupt; "meshcron recover --salvage" recreates it') from None
 
 
-def begin_recovery(folder: Path, begun: Recovery) -> None:
+def begin_recovery(data_dir: Path, begun: Recovery) -> None:
     """Durably write the marker that makes the next start record what may be lost. Raises OSError."""
-    write_private(folder / RECOVERED_FILE, msgspec.json.encode(begun).decode() + "\n")
+    write_private(data_dir / RECOVERED_FILE, msgspec.json.encode(begun).decode() + "\n")
 
 
-def drawn_identity(folder: Path) -> Identity:
+def create_identity(data_dir: Path) -> Identity:
     """Create an identity, for a first start or an adopted directory. Raises OSError, StartRefused.
 
     An adopted directory also gets a recovery marker. Its data may be out of date, as after a salvage, and its old
     identity may still be in use elsewhere.
     """
-    if (file := folder / NODE_FILE).exists():
+    if (file := data_dir / NODE_FILE).exists():
         former = str(json.loads(file.read_text()).get("identity", {}).get("node_id", ""))
-        begun = recovery(folder)
-        begin_recovery(folder, Recovery("adopted", (*(begun.formers if begun else ()), former)))
-        (folder / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node ID
+        begun = recovery(data_dir)
+        begin_recovery(data_dir, Recovery("adopted", (*(begun.formers if begun else ()), former)))
+        (data_dir / LOCAL_FILE).unlink(missing_ok=True)  # the token belonged to the old node ID
     return new_identity()
 
 
-def opened_generation(folder: Path, loaded: Loaded, node_id: str) -> int:
+def opened_generation(data_dir: Path, loaded: Loaded, node_id: str) -> int:
     """Return the new generation that this start begins because data may be lost, or 0 if no recovery is pending.
 
     The generation is saved first, so that interrupted starts all use the same one. Raises OSError, StartRefused.
     """
-    begun = recovery(folder)
+    begun = recovery(data_dir)
     if "cluster" not in loaded.meta or begun is None:
         return 0
     if not begun.generation:
         begun = replace(begun, generation=held(loaded, node_id).next_generation)
-        begin_recovery(folder, begun)
+        begin_recovery(data_dir, begun)
     return begun.generation
 
 
-def votes_elsewhere(folder: Path, loaded: Loaded) -> bool:
+def votes_elsewhere(data_dir: Path, loaded: Loaded) -> bool:
     """Whether an adopted or salvaged directory belongs to a cluster with other voters.
 
     Continuing with it would create a second cluster with the same jobs. Raises OSError, StartRefused.
     """
-    begun = recovery(folder)
+    begun = recovery(data_dir)
     if begun is None or begun.why == "alone":
         return False
     voters = {member.node_id for member in loaded.members if member.voter}
     return bool(voters - set(begun.formers)) if begun.why == "adopted" else len(voters) > 1
 
 
-def as_itself(folder: Path, loaded: Loaded) -> Loaded:
+def without_old_mark(data_dir: Path, loaded: Loaded) -> Loaded:
     """Reset the runner's stored position (`mark`) in an adopted or salvaged directory that is not a replica.
 
     That position belongs to the old node ID. The new node ID has received no orders, and no cluster has removed it.
     Raises OSError, StartRefused.
     """
-    begun = recovery(folder)
+    begun = recovery(data_dir)
     if "cluster" in loaded.meta or begun is None or begun.why == "alone":
         return loaded
     return replace(loaded, mark=MarkRow(0, 0, 0))
 
 
-def mark_copy(folder: Path, agent: Agent) -> None:
+def mark_copy(data_dir: Path, agent: Agent) -> None:
     """Create the copy marker if other agents have found this directory to be a copy, so that --adopt-data-dir works at
     any path."""
     if agent.is_copy:
-        (folder / COPY_FILE).touch(mode=0o600)
+        (data_dir / COPY_FILE).touch(mode=0o600)
 
 
-def drop(folder: Path) -> None:
+def drop(data_dir: Path) -> None:
     """Delete the copy marker and the recovery marker, once they have been handled."""
     for name in (COPY_FILE, RECOVERED_FILE):
-        (folder / name).unlink(missing_ok=True)
+        (data_dir / name).unlink(missing_ok=True)

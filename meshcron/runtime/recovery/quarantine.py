@@ -22,7 +22,7 @@ from meshcron.runtime.credentials import ADMIN_FILE, new_identity, write_private
 from meshcron.runtime.recovery import marker
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE
 from meshcron.store.database import DATABASE
-from meshcron.store.errors import words
+from meshcron.store.errors import describe_error
 from meshcron.store.files.directory import DataDirectory, machine_id
 from meshcron.store.store import HARD_STATE
 
@@ -47,83 +47,85 @@ class Quarantine(Struct, frozen=True):
     """The node ID to retire. The agent has voted under it, and must not do so again without the record of its votes."""
 
 
-def begin(folder: Path, node_id: str, why: str) -> Path:
+def begin(data_dir: Path, node_id: str, why: str) -> Path:
     """Durably write the plan to quarantine the database, and return the target directory. Raises OSError.
 
     `finish` carries out the plan, at the next start if necessary.
     """
-    free = _free_name(folder)
-    write_private(folder / PLAN_FILE, msgspec.json.encode(Quarantine(why, free, node_id)).decode() + "\n")
-    return folder / free
+    free = _free_name(data_dir)
+    write_private(data_dir / PLAN_FILE, msgspec.json.encode(Quarantine(why, free, node_id)).decode() + "\n")
+    return data_dir / free
 
 
-def make_room(folder: Path, why: str) -> Path | None:
+def make_room(data_dir: Path, why: str) -> Path | None:
     """Quarantine the database and the cluster key immediately, for a restore. Returns their new directory, or None if
     there were no files.
 
     The caller must hold the lock and have retired the node ID. Raises OSError.
     """
-    (folder / PLAN_FILE).unlink(missing_ok=True)
-    marker.drop(folder)
-    files = [file for file in sorted(folder.iterdir()) if _belongs_to_database(file) or file.name in KEY_FILES]
+    (data_dir / PLAN_FILE).unlink(missing_ok=True)
+    marker.drop(data_dir)
+    files = [file for file in sorted(data_dir.iterdir()) if _belongs_to_database(file) or file.name in KEY_FILES]
     if not files:
         return None
-    aside = folder / _free_name(folder)
-    _move(files, aside)
-    write_private(aside / "why", msgspec.json.encode(Quarantine(why, aside.name, "")).decode() + "\n")
-    return aside
+    quarantined = data_dir / _free_name(data_dir)
+    _move(files, quarantined)
+    write_private(quarantined / "why", msgspec.json.encode(Quarantine(why, quarantined.name, "")).decode() + "\n")
+    return quarantined
 
 
-def _free_name(folder: Path) -> str:
+def _free_name(data_dir: Path) -> str:
     stamp = datetime.now(UTC).strftime("%Y%m%dT%H%M%SZ")
     names = (f"{PLAN_FILE}-{stamp}" + (f"-{n}" if n else "") for n in count())
-    return next(name for name in names if not (folder / name).exists())
+    return next(name for name in names if not (data_dir / name).exists())
 
 
 def _belongs_to_database(file: Path) -> bool:
     return file.name.startswith(DATABASE) or file.name in {HARD_STATE, ADMIN_FILE, LOCAL_FILE, OTHERS_FILE}
 
 
-def _move(files: list[Path], aside: Path) -> None:
-    aside.mkdir(mode=PRIVATE_DIRECTORY_MODE, exist_ok=True)
+def _move(files: list[Path], quarantined: Path) -> None:
+    quarantined.mkdir(mode=PRIVATE_DIRECTORY_MODE, exist_ok=True)
     for file in files:
-        file.rename(aside / file.name)
-    sync_directory(aside)
+        file.rename(quarantined / file.name)
+    sync_directory(quarantined)
 
 
-def is_begun(folder: Path) -> bool:
+def is_begun(data_dir: Path) -> bool:
     """Whether a quarantine is in progress, so that some files may be missing."""
-    return (folder / PLAN_FILE).exists()
+    return (data_dir / PLAN_FILE).exists()
 
 
-def finish(folder: Path, *, quiet: bool = False) -> None:
+def finish(data_dir: Path, *, quiet: bool = False) -> None:
     """Carry out or resume a planned quarantine, if there is one.
 
     Raises StartRefused if the directory cannot be used.
     """
-    directory = DataDirectory(folder, machine_id())
+    directory = DataDirectory(data_dir, machine_id())
     try:
-        if is_begun(folder):
+        if is_begun(data_dir):
             directory.lock()
-            plan = msgspec.json.decode((folder / PLAN_FILE).read_bytes(), type=Quarantine)
+            plan = msgspec.json.decode((data_dir / PLAN_FILE).read_bytes(), type=Quarantine)
             _finish(directory, plan)
             if not quiet:
                 what = "the database was quarantined; this agent joins as a new member"
                 log.warning(what, why=plan.why, folder=plan.folder)
     except (msgspec.MsgspecError, UnicodeDecodeError):
-        raise StartRefused(f"{folder / PLAN_FILE} is corrupt: replace this data directory with an empty one") from None
+        raise StartRefused(
+            f"{data_dir / PLAN_FILE} is corrupt: replace this data directory with an empty one"
+        ) from None
     except OSError as error:
-        raise StartRefused(words(error, folder)) from error
+        raise StartRefused(describe_error(error, data_dir)) from error
     finally:
         directory.close()
 
 
 def _finish(directory: DataDirectory, plan: Quarantine) -> None:
-    folder, aside = directory.path, directory.path / plan.folder
+    data_dir, quarantined = directory.path, directory.path / plan.folder
     if directory.node_id == plan.node_id:
         directory.rename(new_identity())
-    _move([file for file in sorted(folder.iterdir()) if _belongs_to_database(file)], aside)
-    marker.drop(folder)
-    sync_directory(folder)
-    (folder / PLAN_FILE).rename(aside / "why")  # last, so that an interrupted move is resumed
-    sync_directory(folder)
+    _move([file for file in sorted(data_dir.iterdir()) if _belongs_to_database(file)], quarantined)
+    marker.drop(data_dir)
+    sync_directory(data_dir)
+    (data_dir / PLAN_FILE).rename(quarantined / "why")  # last, so that an interrupted move is resumed
+    sync_directory(data_dir)

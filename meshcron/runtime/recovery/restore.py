@@ -29,10 +29,10 @@ from meshcron.runtime.credentials import new_identity, new_key, random_id
 from meshcron.runtime.recovery import marker, old_cluster, quarantine, restored_rows, voter_note
 from meshcron.store import restored
 from meshcron.store.database import DATABASE
-from meshcron.store.errors import words
+from meshcron.store.errors import describe_error
 from meshcron.store.files.directory import NODE_FILE, RESTORE_DIRECTORY, RESTORING_FILE, DataDirectory, machine_id
 
-LOOK_VALID_SECONDS = 10.0
+CHECK_VALID_SECONDS = 10.0
 """How long the check for a running old cluster stays valid. If confirming and building take longer, it is repeated."""
 
 
@@ -42,8 +42,8 @@ class Restore:
     def __init__(self, config: Config, file: BinaryIO, *, as_new_cluster: bool) -> None:
         """`config` is the configuration that the agent will start with. `file` is read several times."""
         self._config = config
-        self._folder = Path(config.data_dir)
-        self._directory = DataDirectory(self._folder, machine_id())
+        self._data_dir = Path(config.data_dir)
+        self._directory = DataDirectory(self._data_dir, machine_id())
         self._file = file
         self._as_new_cluster = as_new_cluster
         self._key: ClusterKey
@@ -66,7 +66,7 @@ class Restore:
         restored_rows.refuse_newer(self._manifest)
         self._contents = restored_rows.contents_of(chunks)
         self._refuse_other_key()
-        if self._folder.exists():
+        if self._data_dir.exists():
             self._lock()
         self._look_for_old_cluster()
         kept = [one.name for one in self._contents.members if not one.can_vote and not self._as_new_cluster]
@@ -78,7 +78,7 @@ class Restore:
             counts=dict(self._contents.counts),
             removed=tuple(sorted(one.name for one in self._contents.members if one.name not in kept)),
             kept=tuple(sorted(kept)),
-            replaces_data=(self._folder / DATABASE).exists(),
+            replaces_data=(self._data_dir / DATABASE).exists(),
         )
 
     def apply(self, progress: Callable[[int], None] = lambda _: None) -> Path | None:
@@ -87,7 +87,7 @@ class Restore:
         `progress` is called with the number of rows written so far.
         """
         self._lock()
-        staging = self._folder / RESTORE_DIRECTORY
+        staging = self._data_dir / RESTORE_DIRECTORY
         key = new_key() if self._as_new_cluster else self._key
         try:
             shutil.rmtree(staging, ignore_errors=True)
@@ -95,15 +95,17 @@ class Restore:
             base = restored_rows.log_base(self._contents, time.time_ns() // 1000 - self._manifest.taken_wall_us)
             restored.build(staging, chain(self._rows(progress), [self._changes(key)]), base)
             write_new(staging / FILE_NAME, key.text.encode() + b"\n")
-            if time.monotonic() - self._looked_at > LOOK_VALID_SECONDS:
+            if time.monotonic() - self._looked_at > CHECK_VALID_SECONDS:
                 self._look_for_old_cluster()
-            aside = self._swap(staging, restored_generation(self._generation, int(time.time())))
+            quarantined = self._swap(staging, restored_generation(self._generation, int(time.time())))
         except restored.ERRORS as error:
-            raise StartRefused(f"the restore failed: {words(error, self._folder)}; fix that and run it again") from None
+            raise StartRefused(
+                f"the restore failed: {describe_error(error, self._data_dir)}; fix that and run it again"
+            ) from None
         finally:
             shutil.rmtree(staging, ignore_errors=True)
         self.fingerprint = key.fingerprint
-        return aside
+        return quarantined
 
     def close(self) -> None:
         """Unlock the data directory."""
@@ -119,11 +121,11 @@ class Restore:
                     f"the passphrase is wrong; give the right one, or the cluster key {header.fingerprint} (--key-file)"
                 )
             return parse_key(text)
-        found = None if given else find_key(self._config.key_file, self._folder, os.environ)
+        found = None if given else find_key(self._config.key_file, self._data_dir, os.environ)
         key = found.key if found else given
         if key is not None and key.fingerprint == header.fingerprint:
             return key
-        if given is None and (old := self._folder / OLD_KEYS / f"{header.fingerprint}.key").is_file():
+        if given is None and (old := self._data_dir / OLD_KEYS / f"{header.fingerprint}.key").is_file():
             return read_key(old)
         wrong = f", but {found.source if found else '--key-file'} has {key.fingerprint}" if key else ""
         remedy = "give its passphrase with --passphrase-file, or" if header.key else "it has no passphrase, so"
@@ -136,7 +138,7 @@ class Restore:
         """Raise StartRefused if a key configured elsewhere would override the one that the restore writes into the data
         directory."""
         found = find_key(self._config.key_file, Path(os.devnull), os.environ)  # all sources except the data directory
-        if found is None or Path(found.source).absolute() == (self._folder / FILE_NAME).absolute():
+        if found is None or Path(found.source).absolute() == (self._data_dir / FILE_NAME).absolute():
             return
         why = f"the agent would start with the key {found.key.fingerprint} from {found.source}"
         if self._as_new_cluster:
@@ -152,7 +154,7 @@ class Restore:
         if not self._as_new_cluster:
             config, manifest = self._config, self._manifest
             interfaces = None if config.no_mdns else config.mdns_interface
-            noted = voter_note.noted(self._folder)  # machines may have joined or moved since the backup
+            noted = voter_note.noted(self._data_dir)  # machines may have joined or moved since the backup
             gates = {*manifest.gates, *(noted.gates if noted and noted.cluster == manifest.cluster else ())}
             old = asyncio.run(old_cluster.look_for(manifest.cluster, self._key, sorted(gates), config.join, interfaces))
             if old.why_alive:
@@ -166,8 +168,12 @@ class Restore:
         except StartRefused as refused:
             remedy = 'stop the agent ("systemctl stop meshcron"), or choose another --data-dir'
             raise StartRefused(f"nothing was changed: {refused}; {remedy}") from None
-        if self._as_new_cluster and (self._folder / DATABASE).exists() and not (self._folder / RESTORING_FILE).exists():
-            why = f"{self._folder} has the data of a cluster, and a drill never replaces data"
+        if (
+            self._as_new_cluster
+            and (self._data_dir / DATABASE).exists()
+            and not (self._data_dir / RESTORING_FILE).exists()
+        ):
+            why = f"{self._data_dir} has the data of a cluster, and a drill never replaces data"
             raise StartRefused(f"nothing was changed: {why}; choose an empty --data-dir, or another machine")
 
     # Building the new files
@@ -197,17 +203,17 @@ class Restore:
 
     def _swap(self, staging: Path, generation: int) -> Path | None:
         """Move the new files into place, with a new node ID. RESTORING_FILE keeps an agent from starting meanwhile."""
-        folder = self._folder
-        write_new(folder / RESTORING_FILE, b"")
-        sync_directory(folder)
-        if (folder / NODE_FILE).exists():
+        data_dir = self._data_dir
+        write_new(data_dir / RESTORING_FILE, b"")
+        sync_directory(data_dir)
+        if (data_dir / NODE_FILE).exists():
             self._directory.rename(new_identity())
         else:
             self._directory.identity(new_identity)
-        aside = quarantine.make_room(folder, "a backup was restored")
+        quarantined = quarantine.make_room(data_dir, "a backup was restored")
         for name in (*restored.FILES, FILE_NAME):
-            (staging / name).rename(folder / name)
-        marker.begin_recovery(folder, marker.Recovery("alone", generation=generation))
-        (folder / RESTORING_FILE).unlink()
-        sync_directory(folder)
-        return aside
+            (staging / name).rename(data_dir / name)
+        marker.begin_recovery(data_dir, marker.Recovery("alone", generation=generation))
+        (data_dir / RESTORING_FILE).unlink()
+        sync_directory(data_dir)
+        return quarantined

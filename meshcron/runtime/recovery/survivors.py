@@ -73,20 +73,20 @@ def held(loaded: Loaded, node_id: str) -> Held:
     )
 
 
-def why_not(ours: Held, answers: Iterable[GateMessage]) -> str:
+def why_not(ours: Held, responses: Iterable[GateMessage]) -> str:
     """Return the reason, with the remedy, why the agent must not continue alone, or "" if it may."""
     if not ours.has_log:
         return NO_LOG
     if ours.voters == {ours.node_id}:
         return f"this agent is the only voter of its cluster: there is nothing to recover, start it with {HOW_TO_START}"
     present = {ours.node_id}
-    for answer in answers:
-        if isinstance(answer, Refused):
-            return f"a member refuses this agent: {answer.why}"
-        if isinstance(answer, Welcome) and answer.cluster == ours.cluster:
-            if why := _why_not_beside(ours, answer):
+    for response in responses:
+        if isinstance(response, Refused):
+            return f"a member refuses this agent: {response.why}"
+        if isinstance(response, Welcome) and response.cluster == ours.cluster:
+            if why := _why_not_beside(ours, response):
                 return why
-            present.add(answer.profile.node_id)
+            present.add(response.profile.node_id)
     voting = present & ours.voters
     if 2 * len(voting) > len(ours.voters):
         why = f"{len(voting)} of {len(ours.voters)} voters are available, enough to elect a leader"
@@ -132,7 +132,7 @@ class Inquiry:
             pair=key.curve_pair(GATE_CLIENT),
             bind="",
             port=0,
-            knocked=lambda _: None,
+            on_join_request=lambda _: None,
             gate_key=key.curve_pair(GATE).public,
         )
         self._places: list[tuple[str, int]] = []
@@ -150,7 +150,7 @@ class Inquiry:
             asked = 0
             while new := self._places[asked:]:
                 asked = len(self._places)
-                await asyncio.gather(*(self._knock(host, port) for host, port in new))
+                await asyncio.gather(*(self._request_join(host, port) for host, port in new))
         finally:
             await self._gate.close()
         return list(self.answers.values())
@@ -174,12 +174,12 @@ class Inquiry:
         if port and (host, port) not in self._places:
             self._places.append((host, port))
 
-    async def _knock(self, host: str, port: int) -> None:
-        answer = await self._gate.knock(host, port, self._hello)
-        if answer is None:
+    async def _request_join(self, host: str, port: int) -> None:
+        response = await self._gate.request_join(host, port, self._hello)
+        if response is None:
             return
-        self.answers[host, port] = answer
-        for one in answer.members if isinstance(answer, Welcome) else ():
+        self.answers[host, port] = response
+        for one in response.members if isinstance(response, Welcome) else ():
             if one.endpoint is not None and one.node_id != self._ours.node_id:
                 for place in hosts_of(one):
                     self._learn(place, one.endpoint.gate_port)

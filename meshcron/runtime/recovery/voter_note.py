@@ -21,7 +21,7 @@ from meshcron.formats.messages import GateMessage, MemberInfo, Welcome
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.credentials import write_private
 from meshcron.runtime.recovery.survivors import LOOK_SECONDS, Held, Inquiry
-from meshcron.runtime.tasks import next_look
+from meshcron.runtime.tasks import next_check
 from meshcron.store.files.directory import Identity
 
 OTHERS_FILE = "others"
@@ -48,35 +48,35 @@ class Others(Struct, frozen=True):
     """The keys and endpoints of the other voters, used if their gates reject this agent's cluster key."""
 
 
-def noted(folder: Path) -> Others | None:
+def noted(data_dir: Path) -> Others | None:
     """Read the saved voter addresses. Returns None if the file is missing or corrupt. Raises OSError."""
     try:
-        return msgspec.json.decode((folder / OTHERS_FILE).read_bytes(), type=Others)
+        return msgspec.json.decode((data_dir / OTHERS_FILE).read_bytes(), type=Others)
     except (FileNotFoundError, msgspec.MsgspecError, UnicodeDecodeError):
         return None
 
 
-def gates(folder: Path) -> tuple[tuple[str, int], ...]:
+def gates(data_dir: Path) -> tuple[tuple[str, int], ...]:
     """Return the other voters' gate addresses from when this agent last ran, or nothing if none are saved."""
     try:
-        known = noted(folder)
+        known = noted(data_dir)
     except OSError:
         return ()
     return known.gates if known is not None else ()
 
 
-def note_invited(folder: Path, places: Sequence[tuple[str, int]]) -> None:
+def note_invited(data_dir: Path, places: Sequence[tuple[str, int]]) -> None:
     """Save the gate addresses of an invitation, so that the agent finds its cluster without mDNS. Raises OSError."""
-    _write(folder, Others("", tuple(places)))
+    _write(data_dir, Others("", tuple(places)))
 
 
-def is_invited(folder: Path) -> bool:
+def is_invited(data_dir: Path) -> bool:
     """Whether the saved addresses come from an invitation.
 
     The agent then waits for that cluster instead of forming its own.
     """
     with suppress(OSError):
-        return (known := noted(folder)) is not None and not known.cluster
+        return (known := noted(data_dir)) is not None and not known.cluster
     return False
 
 
@@ -104,24 +104,24 @@ def others_of(cluster: str, node_id: str, members: Sequence[MemberInfo], before:
     return Others(cluster, tuple(sorted(places)), _contacts(voters, before)) if places else None
 
 
-async def keep_noted(folder: Path, agent: Agent, node_id: str, remember: Callable[[Sequence[Contact]], None]) -> None:
+async def keep_noted(data_dir: Path, agent: Agent, node_id: str, remember: Callable[[Sequence[Contact]], None]) -> None:
     """Keep OTHERS_FILE up to date while the agent runs, and pass its contacts to `remember`."""
-    written = noted(folder)
+    written = noted(data_dir)
     while True:
         found = others_of(agent.cluster, node_id, agent.roster(), written)
         remember(found.contacts if found else ())
         if found != written:
             with suppress(OSError):  # a full disk is reported elsewhere
-                await asyncio.to_thread(_write, folder, found)
+                await asyncio.to_thread(_write, data_dir, found)
                 written = found
-        await next_look(NOTE_SECONDS)
+        await next_check(NOTE_SECONDS)
 
 
-def _write(folder: Path, found: Others | None) -> None:
+def _write(data_dir: Path, found: Others | None) -> None:
     if found is None:
-        (folder / OTHERS_FILE).unlink(missing_ok=True)
+        (data_dir / OTHERS_FILE).unlink(missing_ok=True)
     else:
-        write_private(folder / OTHERS_FILE, msgspec.json.encode(found).decode() + "\n")
+        write_private(data_dir / OTHERS_FILE, msgspec.json.encode(found).decode() + "\n")
 
 
 async def leader_without(
@@ -135,20 +135,20 @@ async def leader_without(
     for _ in range(ROUNDS):
         if interfaces is None:
             await asyncio.sleep(LOOK_SECONDS)  # the others need a moment to notice that this agent is gone
-        answers = await Inquiry(ours, us.public_key, 0, key).ask([*known.gates, *join], interfaces)
-        for answer in answers:
-            if leader := leads_without(us.node_id, known.cluster, answer):
+        responses = await Inquiry(ours, us.public_key, 0, key).ask([*known.gates, *join], interfaces)
+        for response in responses:
+            if leader := leads_without(us.node_id, known.cluster, response):
                 return leader
     return ""
 
 
-def leads_without(node_id: str, cluster: str, answer: GateMessage) -> str:
+def leads_without(node_id: str, cluster: str, response: GateMessage) -> str:
     """Return the name of the leader in a gate's response if the voters have a majority without `node_id`, otherwise
     ""."""
-    if not isinstance(answer, Welcome) or answer.cluster != cluster:
+    if not isinstance(response, Welcome) or response.cluster != cluster:
         return ""
-    voters = {one.node_id: one.name for one in answer.members if one.voter}
+    voters = {one.node_id: one.name for one in response.members if one.voter}
     others = voters.keys() - {node_id}
-    if answer.leader not in others or 2 * len(others) <= len(voters):
+    if response.leader not in others or 2 * len(others) <= len(voters):
         return ""
-    return voters[answer.leader]
+    return voters[response.leader]

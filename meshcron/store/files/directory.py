@@ -18,7 +18,7 @@ from msgspec import UNSET, Struct, UnsetType
 
 from meshcron.errors import StartRefused
 from meshcron.files import PRIVATE_DIRECTORY_MODE, PRIVATE_FILE_MODE, replace_whole
-from meshcron.store.errors import words
+from meshcron.store.errors import describe_error
 
 FORMAT = 1
 """The format version of node.json. A newer version is rejected."""
@@ -105,7 +105,7 @@ class DataDirectory:
             self._lock = self._flock()
             self.path.chmod(PRIVATE_DIRECTORY_MODE)
         except OSError as error:
-            raise StartRefused(f"the data directory cannot be used: {words(error, self.path)}") from error
+            raise StartRefused(f"the data directory cannot be used: {describe_error(error, self.path)}") from error
 
     def identity(self, make: Callable[[], Identity]) -> Identity:
         """Return this agent's identity. At the first start, create it with `make` and save it durably.
@@ -189,7 +189,7 @@ class DataDirectory:
         try:
             kept.hardlink_to(self.path / NODE_FILE)
         except OSError as error:
-            raise StartRefused(f"the old {NODE_FILE} cannot be kept: {words(error, self.path)}") from error
+            raise StartRefused(f"the old {NODE_FILE} cannot be kept: {describe_error(error, self.path)}") from error
         return self._write(identity)
 
     def close(self) -> None:
@@ -230,18 +230,18 @@ class DataDirectory:
         except FileNotFoundError:
             return None
         except OSError as error:
-            raise StartRefused(words(error, path)) from error
+            raise StartRefused(describe_error(error, path)) from error
         except (msgspec.MsgspecError, UnicodeDecodeError) as error:
-            raise StartRefused(f"{path} is corrupt ({error}). {_GARBLED_HINT}") from None
+            raise StartRefused(f"{path} is corrupt ({error}). {_CORRUPT_HINT}") from None
         if kept.check != _check(kept) or not _is_identity(kept.identity):
-            raise StartRefused(f"{path} is corrupt (its checksum does not match). {_GARBLED_HINT}")
+            raise StartRefused(f"{path} is corrupt (its checksum does not match). {_CORRUPT_HINT}")
         return kept
 
     def _write(self, identity: Identity) -> Identity:
         try:
             self._replace(_NodeFile(identity=identity, place=self._place()))
         except OSError as error:
-            raise StartRefused(f"{NODE_FILE} cannot be written: {words(error, self.path)}") from error
+            raise StartRefused(f"{NODE_FILE} cannot be written: {describe_error(error, self.path)}") from error
         return identity
 
     def _replace(self, file: _NodeFile) -> None:
@@ -261,7 +261,7 @@ class DataDirectory:
         return ""
 
 
-_GARBLED_HINT = "Nothing was changed. Restore it from a backup, or move the directory away and start with a new one."
+_CORRUPT_HINT = "Nothing was changed. Restore it from a backup, or move the directory away and start with a new one."
 
 
 def machine_id() -> str:

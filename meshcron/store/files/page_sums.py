@@ -15,7 +15,7 @@ from pathlib import Path
 
 from meshcron.files import replace_whole
 from meshcron.store.errors import damaged
-from meshcron.store.files.wal import READ_BYTES, WalReach
+from meshcron.store.files.wal import READ_BYTES, WalPosition
 
 _MAGIC = b"mcsums1\0"
 _HEAD = struct.Struct(">8sII8sI")  # magic, page size, page count, WAL position (salts, frames)
@@ -32,7 +32,7 @@ class PageSums:
         self._path = path
         self._sums = array("I")
         self.page_bytes = 0
-        self.reach = WalReach()
+        self.reach = WalPosition()
         """The WAL position up to which the checksums are current."""
 
     def open(self) -> None:
@@ -47,10 +47,10 @@ class PageSums:
         magic, self.page_bytes, count, salts, frames = _HEAD.unpack(head)
         if magic != _MAGIC or not self.page_bytes or len(body) != 4 * count:
             raise damaged(self._path, "not a page checksum file")
-        self.reach = WalReach(salts, frames) if frames else WalReach()
+        self.reach = WalPosition(salts, frames) if frames else WalPosition()
         self._sums = array("I", struct.unpack(f"<{count}I", body))
 
-    def record(self, pages: Iterable[tuple[int, bytes]], reach: WalReach) -> None:
+    def record(self, pages: Iterable[tuple[int, bytes]], reach: WalPosition) -> None:
         """Update the checksums from (page number, content) pairs, which cover the WAL up to `reach`.
 
         Page numbers start at 1.

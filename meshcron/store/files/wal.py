@@ -188,7 +188,7 @@ def _checksum(words: tuple[int, ...], before: tuple[int, int]) -> tuple[int, int
     return first, second
 
 
-class WalReach(Struct, frozen=True):
+class WalPosition(Struct, frozen=True):
     """The position of the last commit in the WAL: its generation (salts) and frame count.
 
     Both are empty for an empty WAL.
@@ -216,7 +216,7 @@ class WalIndex:
         self._descriptor = os.open(self._path, os.O_RDONLY)
         self._map = mmap.mmap(self._descriptor, 2 * _INDEX.size, access=mmap.ACCESS_READ)
 
-    def reach(self) -> WalReach:
+    def reach(self) -> WalPosition:
         """Return the current commit position of the WAL.
 
         Only the writer thread may call this. Raises ValueError if the index has an unknown format.
@@ -227,7 +227,7 @@ class WalIndex:
         copies_agree = self._map[: _INDEX.size] == self._map[_INDEX.size : 2 * _INDEX.size]
         if version != _VERSION or not initialised or not copies_agree:
             raise ValueError(f"{self._path}: not a WAL index of version {_VERSION}")
-        return WalReach(salts, frames) if frames else WalReach()
+        return WalPosition(salts, frames) if frames else WalPosition()
 
     def close(self) -> None:
         """Unmap and close the file. Idempotent."""

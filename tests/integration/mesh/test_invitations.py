@@ -20,8 +20,8 @@ from meshcron.errors import StartRefused
 from meshcron.formats.invitation_code import InvitationCode, parse_code
 from meshcron.formats.messages import Endpoint, Granted, Hello, Profile, Redeem
 from meshcron.formats.protocol import PROTOCOL
+from meshcron.net.join_connection import JoinConnection
 from meshcron.net.keys import CurvePair, curve_pair_of, new_curve_pair, raw_key, read_key
-from meshcron.net.knock import JoinConnection
 from meshcron.net.redeem import InvitedClient
 from meshcron.net.sockets.curve import LAN
 from meshcron.runtime.invitations import newcomer

@@ -105,7 +105,7 @@ class Station:
             heard=lambda *what: self.heard.append(what),
             gone=self.gone.append,
             clock=time.monotonic,
-            patience=self.timeouts,
+            timeouts=self.timeouts,
         )
         self.transport.start()
         if cluster:

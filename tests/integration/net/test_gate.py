@@ -49,14 +49,16 @@ def welcome(to: Hello, members: int = 1) -> Welcome:
 
 @asynccontextmanager
 async def gate(
-    knocked: Callable[[Hello], GateMessage | None] = welcome,
+    on_join_request: Callable[[Hello], GateMessage | None] = welcome,
     key: ClusterKey | None = KEY,
     pair: CurvePair | None = None,
     gate_key: bytes = b"",
-    patience: SocketTimeouts = LAN,
+    timeouts: SocketTimeouts = LAN,
 ) -> AsyncIterator[Gate]:
     pair = pair or new_curve_pair()
-    made = Gate(key=key, pair=pair, bind=HOST, port=0, knocked=knocked, gate_key=gate_key, patience=patience)
+    made = Gate(
+        key=key, pair=pair, bind=HOST, port=0, on_join_request=on_join_request, gate_key=gate_key, timeouts=timeouts
+    )
     made.start()
     try:
         yield made
@@ -67,14 +69,14 @@ async def gate(
 async def test_after_a_rotation_only_the_new_key_counts() -> None:
     """In both directions, and for an answer that was on its way."""
     async with gate() as rotated, gate() as old, gate(key=OTHER_KEY) as new:
-        pending = asyncio.create_task(rotated.knock(HOST, old.port, hello()))
+        pending = asyncio.create_task(rotated.request_join(HOST, old.port, hello()))
         await asyncio.sleep(0)
         rotated.change_key(OTHER_KEY)
         assert await pending is None
-        assert await new.knock(HOST, rotated.port, hello()) == welcome(hello())
-        assert await rotated.knock(HOST, new.port, hello()) == welcome(hello())
-        assert await old.knock(HOST, rotated.port, hello()) is None
-        assert await rotated.knock(HOST, old.port, hello()) is None
+        assert await new.request_join(HOST, rotated.port, hello()) == welcome(hello())
+        assert await rotated.request_join(HOST, new.port, hello()) == welcome(hello())
+        assert await old.request_join(HOST, rotated.port, hello()) is None
+        assert await rotated.request_join(HOST, old.port, hello()) is None
         assert (old.was_refused(HOST, rotated.port), rotated.was_refused(HOST, old.port)) == (True, True)
 
 
@@ -82,7 +84,7 @@ async def test_after_a_rotation_only_the_new_key_counts() -> None:
 async def test_only_a_member_is_answered_at_the_mesh_port() -> None:
     """It must speak for itself. The cluster key is of no use there."""
     async with stations("ab") as (a, b), gate(pair=b.pair) as member, gate() as stranger:
-        a.transport._knocked, a.transport._kinds = lambda asked, _address: welcome(asked), ALL
+        a.transport._on_join_request, a.transport._kinds = lambda asked, _address: welcome(asked), ALL
         own = sample(Hello, profile=sample(Profile, public_key=b.pair.public.decode()))
         knocks = [(member, own), (member, hello()), (stranger, own)]
         where = HOST, a.transport.mesh_port, a.pair.public.decode()
@@ -94,7 +96,7 @@ async def test_who_holds_the_key_is_answered() -> None:
     """Each client gets the answer to its own question, however many ask at once."""
     async with gate() as server, gate() as client:
         asked = [hello(f"n{number}") for number in range(50)]
-        answers = await asyncio.gather(*(client.knock(HOST, server.port, each) for each in asked))
+        answers = await asyncio.gather(*(client.request_join(HOST, server.port, each) for each in asked))
         assert answers == [welcome(each) for each in asked]
         assert client.counters == server.counters
         assert server.counters.refused == 0
@@ -112,38 +114,38 @@ async def test_who_holds_the_key_is_answered() -> None:
 async def test_every_answer_comes_through(answer: GateMessage) -> None:
     """Refused and Wait are answers as well."""
     async with gate(lambda _hello: answer) as server, gate() as client:
-        assert await client.knock(HOST, server.port, hello()) == answer
+        assert await client.request_join(HOST, server.port, hello()) == answer
 
 
 async def test_a_large_cluster_fits() -> None:
     """A thousand members in one Welcome."""
     answer = welcome(hello(), 1000)  # before the knock, whose timeout would count this time
     async with gate(lambda _hello: answer) as server, gate() as client:
-        assert await client.knock(HOST, server.port, hello()) == answer
+        assert await client.request_join(HOST, server.port, hello()) == answer
 
 
 async def test_another_key_is_told_apart_from_nobody(stalls: Stalls) -> None:
     """A gate that does not know our key, or is no gate, is counted; a host that is not there is not. All say None."""
-    async with gate() as server, gate(key=OTHER_KEY, patience=SocketTimeouts(handshake_ms=1000)) as client:
+    async with gate() as server, gate(key=OTHER_KEY, timeouts=SocketTimeouts(handshake_ms=1000)) as client:
         with stalls.at_most(1.0, "the refusal"):
-            assert await client.knock(HOST, server.port, hello()) is None
+            assert await client.request_join(HOST, server.port, hello()) is None
         assert client.counters.another_key == 1
         assert server.counters.refused >= 1
         with socket.socket() as nobody:
             nobody.bind((HOST, 0))
-            assert await client.knock(HOST, nobody.getsockname()[1], hello()) is None
+            assert await client.request_join(HOST, nobody.getsockname()[1], hello()) is None
         assert client.counters.another_key == 1
-        assert await client.knock("", 1, hello()) is None
-        assert await client.knock("a" * 500, 1, hello()) is None
-        assert await client.knock("no.such.host.invalid", 1, hello()) is None
-        assert await client.knock(HOST, 0, hello()) is None
-        assert await client.knock(HOST, 70_000, hello()) is None
+        assert await client.request_join("", 1, hello()) is None
+        assert await client.request_join("a" * 500, 1, hello()) is None
+        assert await client.request_join("no.such.host.invalid", 1, hello()) is None
+        assert await client.request_join(HOST, 0, hello()) is None
+        assert await client.request_join(HOST, 70_000, hello()) is None
 
 
 async def test_no_answer_is_none_within_its_time() -> None:
     """A gate that has nothing to say says nothing."""
-    async with gate(lambda _hello: None) as server, gate(patience=SocketTimeouts(handshake_ms=100)) as client:
-        assert await client.knock(HOST, server.port, hello()) is None
+    async with gate(lambda _hello: None) as server, gate(timeouts=SocketTimeouts(handshake_ms=100)) as client:
+        assert await client.request_join(HOST, server.port, hello()) is None
         assert client.counters == module.GateCounters()
 
 
@@ -155,20 +157,20 @@ async def test_a_member_enters_with_its_own_key() -> None:
     own = sample(Hello, profile=sample(Profile, node_id="n", public_key=node.public.decode()))
     async with gate() as server, gate(key=None, pair=node, gate_key=gates) as client:
         assert client.port == 0
-        assert await client.knock(HOST, server.port, own) is None
+        assert await client.request_join(HOST, server.port, own) is None
         assert client.counters.another_key == 1
         server.set_members([new_curve_pair().public.decode(), node.public.decode()])
-        assert await client.knock(HOST, server.port, own) == welcome(own)
+        assert await client.request_join(HOST, server.port, own) == welcome(own)
         with capture_logs() as lines:
-            assert await client.knock(HOST, server.port, hello("a friend")) is None
+            assert await client.request_join(HOST, server.port, hello("a friend")) is None
         assert [line["event"] for line in lines] == [
             "ignored join requests that use a member's key but name another agent"
         ]
         assert server.counters.uninvited == 1
         server.set_members([])
-        assert await client.knock(HOST, server.port, own) is None
+        assert await client.request_join(HOST, server.port, own) is None
     async with gate(key=None, pair=node) as client:
-        assert await client.knock(HOST, 1, own) is None
+        assert await client.request_join(HOST, 1, own) is None
 
 
 async def test_a_removed_member_that_is_still_connected() -> None:
@@ -198,8 +200,8 @@ async def test_another_key_is_said_once_in_words() -> None:
     async with gate() as server, gate() as second, gate(key=OTHER_KEY) as client:
         with capture_logs() as lines:
             for _ in range(5):
-                assert await client.knock(HOST, server.port, hello()) is None
-            assert await client.knock(HOST, second.port, hello()) is None
+                assert await client.request_join(HOST, server.port, hello()) is None
+            assert await client.request_join(HOST, second.port, hello()) is None
         said = [line["event"] for line in lines if "does not accept" in line["event"]]
         assert said == [
             f"the agent at {HOST}:{port} does not accept this cluster key; it may belong to another cluster"
@@ -211,7 +213,7 @@ async def test_another_key_is_said_once_in_words() -> None:
 async def test_a_host_name_is_looked_up() -> None:
     """`--join` takes names."""
     async with gate() as server, gate() as client:
-        assert await client.knock("localhost", server.port, hello()) == welcome(hello())
+        assert await client.request_join("localhost", server.port, hello()) == welcome(hello())
 
 
 async def test_a_name_without_an_address_is_said_once_in_words() -> None:
@@ -219,8 +221,8 @@ async def test_a_name_without_an_address_is_said_once_in_words() -> None:
     async with gate() as client:
         with capture_logs() as lines:
             for _ in range(3):
-                assert await client.knock("nowhere..invalid", 7, hello()) is None
-            assert await client.knock(HOST, 7, hello()) is None
+                assert await client.request_join("nowhere..invalid", 7, hello()) is None
+            assert await client.request_join(HOST, 7, hello()) is None
     assert [(line["event"], line["sender"], "why" in line) for line in lines] == [
         (module.NO_ADDRESS, "nowhere..invalid", True)
     ]
@@ -240,7 +242,7 @@ async def test_what_is_no_hello_is_dropped() -> None:
                     raw.send_multipart(frames)
                 await until(lambda: server.counters.malformed == 5)
             assert [line["sender"] for line in lines if line["event"] == "malformed join request"] == [HOST]
-            assert await client.knock(HOST, server.port, hello()) == welcome(hello())
+            assert await client.request_join(HOST, server.port, hello()) == welcome(hello())
         finally:
             context.destroy(linger=0)
 
@@ -256,7 +258,7 @@ async def test_an_answer_that_is_none_is_none() -> None:
         try:
             for nonsense in (b"{}", b"", msgspec.json.encode({"type": "hello"})):
                 before = client.counters.malformed
-                asking = asyncio.create_task(client.knock(HOST, port, hello()))
+                asking = asyncio.create_task(client.request_join(HOST, port, hello()))
                 await until(lambda: raw.poll(0))
                 raw.send_multipart([raw.recv_multipart()[0], nonsense])
                 assert await asking is None
@@ -269,13 +271,13 @@ async def test_its_sockets_have_curve_and_a_zap_domain() -> None:
     """The server's and a knock's, in a context that the mesh does not share."""
     seen: list[int] = []
 
-    def knocked(who: Hello) -> GateMessage:
+    def on_join_request(who: Hello) -> GateMessage:
         for context in (server._context, client._context):
             seen.extend(inspected(context))
         return welcome(who)
 
-    async with gate(knocked) as server, gate() as client:
-        await client.knock(HOST, server.port, hello())
+    async with gate(on_join_request) as server, gate() as client:
+        await client.request_join(HOST, server.port, hello())
         assert sorted(seen) == sorted([zmq.ROUTER, zmq.ROUTER, zmq.DEALER])
         assert server._context is not client._context
 
@@ -290,7 +292,7 @@ async def test_noise_does_not_disturb_it() -> None:
                 caller = socket.create_connection((HOST, server.port), timeout=5)
                 caller.send(noise)
                 callers.append(caller)
-            assert await client.knock(HOST, server.port, hello()) == welcome(hello())
+            assert await client.request_join(HOST, server.port, hello()) == welcome(hello())
             for caller in callers:
                 caller.close()
         assert server.counters.malformed == 0
@@ -302,7 +304,7 @@ async def test_half_open_connections_do_not_keep_newcomers_out() -> None:
         callers = [socket.create_connection((HOST, server.port), timeout=5) for _ in range(500)]
         try:
             began = time.monotonic()
-            assert await client.knock(HOST, server.port, hello()) == welcome(hello())
+            assert await client.request_join(HOST, server.port, hello()) == welcome(hello())
             print(f"answered behind 500 half-open connections after {time.monotonic() - began:.3f} s")
             for caller in callers:
                 caller.setblocking(False)
@@ -339,7 +341,7 @@ async def test_a_flood_shuts_it_for_a_moment(monkeypatch: pytest.MonkeyPatch) ->
             caller.close()
         await until(lambda: listening(server.port))
         await until(lambda: len(server._open) < 50)
-        answers = [await client.knock(HOST, server.port, hello()) for _ in range(5)]
+        answers = [await client.request_join(HOST, server.port, hello()) for _ in range(5)]
         assert welcome(hello()) in answers
 
 
@@ -351,7 +353,7 @@ def listening(port: int) -> bool:
 async def test_a_taken_port_is_named_with_its_remedy() -> None:
     """As the mesh ports are."""
     async with gate() as server:
-        second = Gate(key=KEY, pair=new_curve_pair(), bind=HOST, port=server.port, knocked=welcome)
+        second = Gate(key=KEY, pair=new_curve_pair(), bind=HOST, port=server.port, on_join_request=welcome)
         with pytest.raises(StartRefused, match=f"gate-port {server.port} on {HOST}: .*--gate-port"):
             second.start()
 
@@ -359,7 +361,7 @@ async def test_a_taken_port_is_named_with_its_remedy() -> None:
 @pytest.mark.parametrize(("bind", "port", "remedy"), [("192.0.2.99", 0, "--bind"), ("::1", 0, "")])
 async def test_an_address_that_is_not_ours(bind: str, port: int, remedy: str) -> None:
     """Refused with the remedy; IPv6 is an address like any other."""
-    made = Gate(key=KEY, pair=new_curve_pair(), bind=bind, port=port, knocked=welcome)
+    made = Gate(key=KEY, pair=new_curve_pair(), bind=bind, port=port, on_join_request=welcome)
     if remedy:
         with pytest.raises(StartRefused, match=remedy):
             made.start()
@@ -367,6 +369,6 @@ async def test_an_address_that_is_not_ours(bind: str, port: int, remedy: str) ->
     made.start()
     try:
         async with gate() as client:
-            assert await client.knock(bind, made.port, hello()) == welcome(hello())
+            assert await client.request_join(bind, made.port, hello()) == welcome(hello())
     finally:
         await made.close()

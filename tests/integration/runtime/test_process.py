@@ -23,7 +23,7 @@ from meshcron.runtime.processes import processes
 from meshcron.runtime.processes.host import reaper
 from meshcron.runtime.processes.host.table import ProcessStat, Table, children, process_stat
 from meshcron.runtime.processes.output import OutputFile
-from meshcron.runtime.processes.starts import UNDER_WAY_MAX
+from meshcron.runtime.processes.starts import PENDING_SPAWNS_MAX
 from tests.integration.agent.real_agent import until_there
 
 Play = Callable[..., None]
@@ -444,7 +444,7 @@ def test_a_burst_is_started_in_slices(play: Play) -> None:
         while seen < len(names):
             await asyncio.sleep(0)
             now = sum(isinstance(event, ProcessStarted) for event in stage.events)
-            assert now - seen <= UNDER_WAY_MAX
+            assert now - seen <= PENDING_SPAWNS_MAX
             seen = now
         for name in names:
             assert (await stage.ended(name)).exit_code == 0

@@ -48,7 +48,7 @@ def machine_with(monkeypatch: pytest.MonkeyPatch, cards: dict[str, Card], routed
     monkeypatch.setattr(psutil, "net_if_addrs", addresses)
     monkeypatch.setattr(psutil, "net_if_stats", lambda: stats)
     monkeypatch.setattr(socket, "if_nameindex", lambda: list(enumerate(cards, 1)))
-    monkeypatch.setattr(interfaces, "_cards_with_default_route", lambda: frozenset({routed}))
+    monkeypatch.setattr(interfaces, "_interfaces_with_default_route", lambda: frozenset({routed}))
 
 
 def _address(host: str) -> SimpleNamespace:

@@ -96,7 +96,7 @@ class World:
     def led_by(self, node_id: str) -> None:
         self.did.append(("led by", node_id))
 
-    def knock(self, effect: effects.SendJoinRequest) -> None:
+    def request_join(self, effect: effects.SendJoinRequest) -> None:
         self.did.append(("knock", effect))
 
     def send_snapshot(self, effect: effects.SendSnapshot) -> None:

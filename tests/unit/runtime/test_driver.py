@@ -18,7 +18,7 @@ from meshcron.domain.notices import Message, Notice, Receiver, SendResult
 from meshcron.errors import OutcomeUnknown
 from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, ResultAck
 from meshcron.formats.rows import BallotRow
-from meshcron.runtime.driver import CHANGES_PER_TURN, NO_DELIVERER
+from meshcron.runtime.driver import EVENTS_PER_ITERATION, NO_DELIVERER
 from tests.unit.runtime.scripted import FAR_US, NODE, World, start, story
 
 ROW = BallotRow(1, NODE)
@@ -161,7 +161,7 @@ def test_who_knocks_is_answered_at_once() -> None:
 
     def tell(world: World) -> None:
         world.driver.start()
-        assert world.driver.knocked(HELLO) == Refused("after 0 events")
+        assert world.driver.on_join_request(HELLO) == Refused("after 0 events")
         assert world.core.heard == [events.HelloHeard(HELLO)]
 
     story(tell)
@@ -275,7 +275,7 @@ def test_what_happens_to_processes_is_told_together() -> None:
 
     async def tell(world: World) -> None:
         world.driver.start()
-        ends = [events.ProcessLost(f"x{number}", "gone") for number in range(CHANGES_PER_TURN + 1)]
+        ends = [events.ProcessLost(f"x{number}", "gone") for number in range(EVENTS_PER_ITERATION + 1)]
         for end in ends:
             world.driver.handle(end)
         world.driver.handle(events.Woke())

@@ -19,7 +19,7 @@ import pytest
 import structlog
 
 from meshcron.runtime import logs
-from meshcron.runtime.logs import NOTICE, LogFile, configure_logs, without_waiting
+from meshcron.runtime.logs import NOTICE, LogFile, configure_logs, non_blocking
 
 SCRIPT = """
 import structlog
@@ -91,7 +91,7 @@ def test_a_reader_that_stalls_holds_nobody_up(open_pair: Callable[[], tuple[Any,
     """Lines that find no room are lost, and it is said how many once there is room again."""
     ends = open_pair()
     reader, writer = (os.dup(end if isinstance(end, int) else end.fileno()) for end in ends)
-    file = LogFile(without_waiting(writer), lambda lost: f"{lost} lost\n")
+    file = LogFile(non_blocking(writer), lambda lost: f"{lost} lost\n")
     line = "x" * 150 + "\n"
     for _ in range(5_000):
         file.write(line)

@@ -18,7 +18,7 @@ from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
 from meshcron.runtime import readiness
 from meshcron.runtime.credentials import ADMIN_FILE, admin_token, local_token
-from meshcron.runtime.readiness import READY_LOOK_SECONDS, WAITING_LOOK_SECONDS, Readiness
+from meshcron.runtime.readiness import READY_POLL_SECONDS, WAITING_POLL_SECONDS, Readiness
 from meshcron.runtime.shutdown import Shutdown
 from meshcron.runtime.status import AgentStatus
 from tests.unit.core.disk import NODE
@@ -79,12 +79,12 @@ def stuck(*, alone: bool) -> SimpleNamespace:
 
 
 @pytest.mark.parametrize(
-    ("patience", "announced", "pause"), [(0.0, ["here"], WAITING_LOOK_SECONDS), (1e6, [], READY_LOOK_SECONDS)]
+    ("delay", "announced", "pause"), [(0.0, ["here"], WAITING_POLL_SECONDS), (1e6, [], READY_POLL_SECONDS)]
 )
 def test_a_member_that_waits_for_others_can_be_asked_meanwhile(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, patience: float, announced: list[str], pause: float
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, delay: float, announced: list[str], pause: float
 ) -> None:
-    """It is announced before it is ready, and not again then; no patience runs out. One for whom all goes well is ready
+    """It is announced before it is ready, and not again then; no delay runs out. One for whom all goes well is ready
     at once; who waits for long costs little."""
     pauses: list[float] = []
 
@@ -92,7 +92,7 @@ def test_a_member_that_waits_for_others_can_be_asked_meanwhile(
         pauses.append(seconds)
 
     monkeypatch.setattr(readiness, "asyncio", SimpleNamespace(sleep=sleep))
-    monkeypatch.setattr(readiness, "ANNOUNCE_SECONDS", patience)
+    monkeypatch.setattr(readiness, "ANNOUNCE_SECONDS", delay)
     monkeypatch.setattr(readiness, "READY_SECONDS", 0.0)
     looks = iter([*["no leader"] * 5, None])
     assert wait(tmp_path, stuck(alone=False), print, lambda: next(looks), local_token(tmp_path, NODE, 7)) == announced
@@ -102,7 +102,7 @@ def test_a_member_that_waits_for_others_can_be_asked_meanwhile(
 
 def test_what_a_member_waits_for_is_in_its_log(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """`--join` names an address where nobody answers: somebody who looks at the terminal sees that, once."""
-    monkeypatch.setattr(readiness, "WONDER_SECONDS", 0.0)
+    monkeypatch.setattr(readiness, "LOG_WAIT_SECONDS", 0.0)
     why = "this agent is looking for a cluster at 192.0.2.7:8946"
     looks = iter([why, why, why, None])
     with capture_logs() as lines:

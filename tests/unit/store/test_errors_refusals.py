@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.store.errors import words
+from meshcron.store.errors import describe_error
 
 PLACE = Path("/data")
 
@@ -26,13 +26,13 @@ PLACE = Path("/data")
 def test_an_error_of_the_system(number: int, remedy: str) -> None:
     """The file it names, else the place; what is wrong; what to do."""
     said = os.strerror(number)
-    assert words(OSError(number, said, "/data/lock"), PLACE) == f"/data/lock: {said}; {remedy}"
-    assert words(OSError(number, said), PLACE) == f"/data: {said}; {remedy}"
+    assert describe_error(OSError(number, said, "/data/lock"), PLACE) == f"/data/lock: {said}; {remedy}"
+    assert describe_error(OSError(number, said), PLACE) == f"/data: {said}; {remedy}"
 
 
 def test_an_error_without_a_number() -> None:
     """Raised by a library: its text."""
-    assert words(OSError("odd"), PLACE) == "/data: odd; choose another directory with --data-dir"
+    assert describe_error(OSError("odd"), PLACE) == "/data: odd; choose another directory with --data-dir"
 
 
 def test_a_full_database(tmp_path: Path) -> None:
@@ -42,11 +42,11 @@ def test_a_full_database(tmp_path: Path) -> None:
     with pytest.raises(sqlite3.OperationalError) as full:
         connection.executescript("CREATE TABLE t (a); INSERT INTO t VALUES (zeroblob(9999))")
     connection.close()
-    assert words(full.value, PLACE) == "/data: database or disk is full; free some space on its disk"
+    assert describe_error(full.value, PLACE) == "/data: database or disk is full; free some space on its disk"
 
 
 def test_an_extended_code_is_of_its_kind(tmp_path: Path) -> None:
     """SQLITE_CANTOPEN_ISDIR and the like."""
     with pytest.raises(sqlite3.OperationalError) as missing:
         sqlite3.connect(f"{(tmp_path / 'd').as_uri()}?mode=ro", uri=True)
-    assert words(missing.value, PLACE).endswith("choose another directory with --data-dir")
+    assert describe_error(missing.value, PLACE).endswith("choose another directory with --data-dir")

@@ -9,7 +9,7 @@ import pytest
 
 from meshcron.domain.model import HOUR_US, Status
 from meshcron.domain.notices import Message, Notice
-from meshcron.runtime.notify.text import Words
+from meshcron.runtime.notify.text import Formatter
 from meshcron.service.last_success import with_last_successes
 from tests.unit.api.test_last_run import run
 from tests.unit.web.test_pages import page, words
@@ -30,7 +30,7 @@ def mail(cluster):
         last_success_wall_us=view.last_success_wall_us,
     )
     message = with_last_successes(cluster.service(), Message(id="m", receiver="ops", notices=(stored,)))
-    return message.notices[0], Words(lambda: "").letter(message).text
+    return message.notices[0], Formatter(lambda: "").render(message).text
 
 
 def pages(admin, cluster):

@@ -46,7 +46,7 @@ def raise_limit(wanted: int = OPEN_FILES_WANTED) -> int:
     return soft
 
 
-def fill_standard() -> None:
+def open_standard_streams() -> None:
     """Open /dev/null as standard input, output or error if they are closed.
 
     Otherwise the next opened file would get that descriptor, and log lines would go into it.
@@ -68,7 +68,7 @@ def lowering(soft: int) -> str:
     return f"ulimit -S -n {'unlimited' if soft == resource.RLIM_INFINITY else soft}; "
 
 
-def go_before_jobs() -> None:
+def raise_priority() -> None:
     """Raise the CPU priority of all threads of the agent. Later threads inherit it."""
     nice = max(NICE_MIN, _JOB_NICE - STEPS)
     with suppress(OSError):  # not permitted: keep the current priority
@@ -78,7 +78,7 @@ def go_before_jobs() -> None:
             Path("/proc/self/autogroup").write_text(str(nice))
 
 
-def be_as_jobs() -> None:
+def use_job_priority() -> None:
     """Reset the niceness of the calling thread, and of the processes that it starts, to that of jobs."""
     with suppress(OSError):  # the agent was reniced; its jobs inherit that niceness
         os.setpriority(os.PRIO_PROCESS, threading.get_native_id(), _JOB_NICE)

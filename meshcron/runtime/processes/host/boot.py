@@ -41,12 +41,12 @@ def this_boot() -> str:
     return f"{boot_id} {first.start if first else 0}"
 
 
-def first_start(folder: Path, node_id: str, start: int, boot: str) -> int:
+def first_start(data_dir: Path, node_id: str, start: int, boot: str) -> int:
     """Return the number of the agent's first start in this boot. `start` is the number of the current start.
 
     The result is saved durably. If it cannot be saved, each start counts as the first.
     """
-    file = folder / BOOT_FILE
+    file = data_dir / BOOT_FILE
     try:
         kept = msgspec.json.decode(file.read_bytes(), type=FirstStart)
     except (OSError, msgspec.MsgspecError, UnicodeDecodeError):

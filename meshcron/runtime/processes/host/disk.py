@@ -18,8 +18,8 @@ class DataDisk:
     Nothing is cached, because a check takes only microseconds.
     """
 
-    def __init__(self, folder: Path) -> None:
-        self._folder = folder
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
 
     def is_full(self, uid: int | None = None) -> bool:
         """Whether the disk is full for `uid` (default: this process). Other disk errors do not count as full."""
@@ -33,18 +33,18 @@ class DataDisk:
         try:
             free = self._free_bytes(None)
         except OSError as error:
-            return f"cannot access the disk of {self._folder} ({error.strerror}): check the disk"
+            return f"cannot access the disk of {self._data_dir} ({error.strerror}): check the disk"
         if free >= LOW_BYTES:
             return ""
         left = "full" if free < FULL_BYTES else f"almost full ({free / 2**20:.1f} MiB are free)"
-        return f"the disk of {self._folder} is {left}: free some space"
+        return f"the disk of {self._data_dir} is {left}: free some space"
 
     def _free_bytes(self, uid: int | None) -> int:
         """Return the free bytes available to `uid`, or 0 if no inode is left. Raises OSError.
 
         Some file systems reserve a part for root.
         """
-        disk = os.statvfs(self._folder)
+        disk = os.statvfs(self._data_dir)
         as_root = (os.geteuid() if uid is None else uid) == 0
         blocks, inodes = (disk.f_bfree, disk.f_ffree) if as_root else (disk.f_bavail, disk.f_favail)
         return 0 if disk.f_files and not inodes else blocks * disk.f_frsize

@@ -14,7 +14,7 @@ from contextlib import suppress
 import structlog
 from msgspec import Struct
 
-from meshcron.runtime.processes.host.table import PROC, ProcessStat, Quarry, Table
+from meshcron.runtime.processes.host.table import PROC, ProcessCriteria, ProcessStat, Table
 
 LOOK_SECONDS = 1.0
 """The time between two checks."""
@@ -28,7 +28,7 @@ class Limited(Struct, frozen=True):
     """A running execution that has a memory limit."""
 
     execution_id: str
-    quarry: Quarry
+    criteria: ProcessCriteria
     known: frozenset[ProcessStat]
     bytes_max: int
 
@@ -95,7 +95,7 @@ def excesses(limited: Iterable[Limited]) -> list[Excess]:
     table = Table.taken()
     found = []
     for one in limited:
-        used_bytes = memory_of([stat.pid for stat in table.family(one.quarry, one.known)], one.bytes_max)
+        used_bytes = memory_of([stat.pid for stat in table.family(one.criteria, one.known)], one.bytes_max)
         if used_bytes > one.bytes_max:
             found.append(Excess(one.execution_id, used_bytes, one.bytes_max))
     return found

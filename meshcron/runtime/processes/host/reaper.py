@@ -59,11 +59,11 @@ class Reaper:
                 if self._now() >= self._behind_at:
                     self._behind_at = self._now() + BEHIND_SECONDS
                     with suppress(OSError):  # out of descriptors: the next check tries again
-                        self._look_behind()
+                        self._scan_zombies()
                 return True
             os.waitpid(found.si_pid, os.WNOHANG)
 
-    def _look_behind(self) -> None:
+    def _scan_zombies(self) -> None:
         """Scan /proc and reap all zombie children; those in the agent's session only after UNCLAIMED_SECONDS."""
         now, own, before = self._now(), os.getsid(0), self._alone
         self._alone = {}

@@ -99,25 +99,25 @@ def signal_process(stat: ProcessStat, number: int) -> None:
         os.close(pidfd)
 
 
-def is_trampoline(pid: int, folder: str) -> bool:
+def is_trampoline(pid: int, directory: str) -> bool:
     """Whether a process is the wrapper shell (trampoline) of the execution with this directory.
 
     Its arguments name the directory, but any user could fake that. So its standard error must also be the directory's
     status file, if the kernel lets us check. A process in the middle of its exec shows no arguments. On a busy machine
     this lasts for milliseconds after the spawn returns (fs/exec.c releases the parent together with the old memory).
     """
-    words = _words(pid)
-    if any(words) and os.fsencode(folder) not in words:
+    arguments = _arguments(pid)
+    if any(arguments) and os.fsencode(directory) not in arguments:
         return False
     try:
-        return (PROC / str(pid) / "fd" / "2").samefile(Path(folder, "status"))
+        return (PROC / str(pid) / "fd" / "2").samefile(Path(directory, "status"))
     except PermissionError:
-        return any(words)
+        return any(arguments)
     except OSError:
         return False
 
 
-def hears_by_default(pid: int, number: int) -> bool:
+def has_default_action(pid: int, number: int) -> bool:
     """Whether a process neither catches, ignores nor blocks a signal. False if the process is gone."""
     try:
         lines = (PROC / str(pid) / "status").read_text(errors="replace").splitlines()
@@ -127,7 +127,7 @@ def hears_by_default(pid: int, number: int) -> bool:
     return bool(masks) and not any(mask >> (number - 1) & 1 for mask in masks)
 
 
-class Quarry(Struct, frozen=True):
+class ProcessCriteria(Struct, frozen=True):
     """The criteria for finding the processes of an execution."""
 
     session: int
@@ -170,13 +170,18 @@ class Table:
         """
         start = os.fsencode(prefix)
         leaders = (stat.pid for stat in self._by_pid.values() if stat.session == stat.pid)
-        named = ((os.fsdecode(word), pid) for pid in leaders for word in _folders(pid) if word.startswith(start))
-        return {folder: pid for folder, pid in named if is_trampoline(pid, folder)}
+        named = (
+            (os.fsdecode(argument), pid)
+            for pid in leaders
+            for argument in _directory_candidates(pid)
+            if argument.startswith(start)
+        )
+        return {directory: pid for directory, pid in named if is_trampoline(pid, directory)}
 
     def job(self, pid: int) -> int:
         """Return the PID of the job's command under the trampoline `pid`, or 0 if it has not been exec'ed yet."""
         for child in self._by_parent[pid]:
-            if _words(child.pid) != _words(pid):  # between fork and exec they are the same
+            if _arguments(child.pid) != _arguments(pid):  # between fork and exec they are the same
                 return child.pid
         return 0
 
@@ -186,7 +191,7 @@ class Table:
         job = self.job(pid)
         return next((entry for entry in self._trace(job).environment if entry.startswith(start)), b"") if job else b""
 
-    def family(self, quarry: Quarry, known: Iterable[ProcessStat] = ()) -> frozenset[ProcessStat]:
+    def family(self, criteria: ProcessCriteria, known: Iterable[ProcessStat] = ()) -> frozenset[ProcessStat]:
         """Find all processes of an execution. `known` are those found earlier.
 
         They are the members of its session, descendants that left the session (setsid), and orphans that still write to
@@ -194,9 +199,9 @@ class Table:
         left the session, closed the output and cleared its environment cannot be found.
         """
         found = {stat for stat in known if self._by_pid.get(stat.pid, stat).start == stat.start}
-        if quarry.session:
-            found.update(self._by_session[quarry.session])
-        found.update(orphan for orphan in self._orphans(quarry) if self._trace(orphan.pid).leads_to(quarry))
+        if criteria.session:
+            found.update(self._by_session[criteria.session])
+        found.update(orphan for orphan in self._orphans(criteria) if self._trace(orphan.pid).leads_to(criteria))
         fresh = found
         while fresh:
             fresh = {child for stat in fresh for child in self._by_parent[stat.pid]} - found
@@ -205,7 +210,10 @@ class Table:
         return frozenset(
             stat
             for stat in found
-            if stat.pid in self._by_pid and stat.pid != 1 and stat.session != own_session and stat.start >= quarry.start
+            if stat.pid in self._by_pid
+            and stat.pid != 1
+            and stat.session != own_session
+            and stat.start >= criteria.start
         )
 
     def left_behind(self, session: int, start: int) -> frozenset[ProcessStat]:
@@ -218,13 +226,13 @@ class Table:
             return frozenset()
         return frozenset(stat for stat in self._by_session[session] if stat.start >= start)
 
-    def _orphans(self, quarry: Quarry) -> list[ProcessStat]:
+    def _orphans(self, criteria: ProcessCriteria) -> list[ProcessStat]:
         """Return the candidates for orphans of an execution: the children of the agent, of process 1, or of a subreaper
         between them."""
         heirs = {os.getpid(), 1}
-        if trampoline := self._by_pid.get(quarry.session):
+        if trampoline := self._by_pid.get(criteria.session):
             heirs.add(trampoline.parent)
-        return [stat for heir in heirs for stat in self._by_parent[heir] if stat.start >= quarry.start]
+        return [stat for heir in heirs for stat in self._by_parent[heir] if stat.start >= criteria.start]
 
     def _trace(self, pid: int) -> _Trace:
         if pid not in self._traces:
@@ -247,27 +255,27 @@ class _Trace(Struct, frozen=True):
             environment = b""
         return _Trace(files, frozenset(environment.split(b"\0")))
 
-    def leads_to(self, quarry: Quarry) -> bool:
-        return quarry.output in self.files or (bool(quarry.mark) and quarry.mark in self.environment)
+    def leads_to(self, criteria: ProcessCriteria) -> bool:
+        return criteria.output in self.files or (bool(criteria.mark) and criteria.mark in self.environment)
 
 
 def _pids() -> list[int]:
     return [int(name) for name in os.listdir(PROC) if name.isdigit()]  # noqa: PTH208 - names only, no paths
 
 
-def _words(pid: int) -> list[bytes]:
+def _arguments(pid: int) -> list[bytes]:
     try:
         return (PROC / str(pid) / "cmdline").read_bytes().split(b"\0")
     except OSError:
         return []
 
 
-def _folders(pid: int) -> list[bytes]:
+def _directory_candidates(pid: int) -> list[bytes]:
     """Return the candidates for a trampoline's directory: its arguments or, during its exec, the directory of its
     status file."""
-    words = _words(pid)
-    if any(words):
-        return words
+    arguments = _arguments(pid)
+    if any(arguments):
+        return arguments
     try:
         return [os.fsencode((PROC / str(pid) / "fd" / "2").readlink().parent)]
     except OSError:

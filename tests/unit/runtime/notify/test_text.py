@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from meshcron.domain.model import DAY_US, SECOND_US
 from meshcron.domain.notices import EventType, Message, Notice
-from meshcron.runtime.notify.text import Words, headline, ordinal, plain
+from meshcron.runtime.notify.text import Formatter, headline, ordinal, plain
 
 NOW_US = 1_893_456_000 * SECOND_US
 """2030-01-01T00:00:00Z."""
@@ -15,15 +15,15 @@ NOW_US = 1_893_456_000 * SECOND_US
 FAILED = Notice(occasion="failure", job="backup", at_wall_us=NOW_US, agent="db1")
 
 
-def letter(*notices: Notice, page: str = "", timezone: str = "") -> tuple[str, str]:
-    found = Words(lambda: page).letter(Message(id="m", receiver="ops", notices=notices), timezone)
+def rendered(*notices: Notice, page: str = "", timezone: str = "") -> tuple[str, str]:
+    found = Formatter(lambda: page).render(Message(id="m", receiver="ops", notices=notices), timezone)
     return found.title, found.text
 
 
 def test_several_notices_are_one_message() -> None:
     """The title counts them. Each has its reason and its last lines, without a click."""
     output = "1\n2\n3\n4\n"
-    title, text = letter(
+    title, text = rendered(
         replace(FAILED, reason="no space", output_tail=output, execution_id="x1"),
         Notice(occasion="recovery", job="mail", at_wall_us=NOW_US),
         replace(FAILED, job="sync", count=3),
@@ -58,9 +58,9 @@ def test_a_summary_names_what_did_not_go_well() -> None:
     day = Notice(
         occasion="digest", job="", at_wall_us=NOW_US, count=82, started_wall_us=NOW_US - DAY_US, finished_wall_us=NOW_US
     )
-    assert letter(day)[0] == "Summary: 82 runs, all succeeded"
+    assert rendered(day)[0] == "Summary: 82 runs, all succeeded"
     failed = replace(day, job="backup", status="failed", count=3, reason="no space")
-    title, text = letter(day, failed, replace(failed, job="sync", status="skipped", count=1, reason="agent down"))
+    title, text = rendered(day, failed, replace(failed, job="sync", status="skipped", count=1, reason="agent down"))
     assert title == "Summary: 82 runs, 1 job failed"
     assert text == (
         "82 runs from Mon 31 Dec, 00:00 UTC to Tue 1 Jan, 00:00 UTC.\n"
@@ -91,7 +91,7 @@ def test_the_headline_says_what_happened(occasion: EventType, status: str, said:
 
 def test_a_test_says_who_sends_it() -> None:
     """Each agent that may lead sends one."""
-    assert letter(Notice(occasion="test", job="", at_wall_us=NOW_US, agent="db1")) == (
+    assert rendered(Notice(occasion="test", job="", at_wall_us=NOW_US, agent="db1")) == (
         "Test from db1",
         "db1 can reach the receiver ops. Notifications about jobs arrive here.\n",
     )
@@ -99,7 +99,7 @@ def test_a_test_says_who_sends_it() -> None:
 
 def test_a_link_leads_to_the_run_or_the_job() -> None:
     """Names are quoted."""
-    words = Words(lambda: "http://one.lan:8080")
+    words = Formatter(lambda: "http://one.lan:8080")
     assert words.url(replace(FAILED, job="a/b ü")) == "http://one.lan:8080/ui/jobs/a%2Fb%20%C3%BC"
     assert words.url(replace(FAILED, run_id="r", execution_id="x")) == "http://one.lan:8080/ui/runs/r?of=x"
 
@@ -126,12 +126,12 @@ def test_the_title_of_a_summary_counts_skipped_jobs() -> None:
     """No job failed, but a job was skipped. The title must not say that all went well."""
     day = Notice(occasion="digest", job="", at_wall_us=NOW_US, count=82)
     skipped = replace(day, job="sync", status="skipped", count=3, reason="agent down")
-    assert letter(day, skipped)[0] == "Summary: 82 runs, 1 job skipped"
+    assert rendered(day, skipped)[0] == "Summary: 82 runs, 1 job skipped"
 
 
 @pytest.mark.parametrize(("count", "bytes_max"), [(1, None), (2, None), (1, 300)])
 def test_the_error_line_is_named_even_if_the_output_is_shortened(count, bytes_max):
     output = "tar: write: No space left on device\n" + "copied a file\n" * 100
     notices = (replace(FAILED, reason="killed by signal 9", output_tail=output),) * count
-    text = Words(lambda: "").letter(Message(id="m", receiver="ops", notices=notices), "", bytes_max).text
+    text = Formatter(lambda: "").render(Message(id="m", receiver="ops", notices=notices), "", bytes_max).text
     assert "Reason: killed by signal 9 (out of memory?)\nError: tar: write: No space left on device\n" in text

@@ -14,8 +14,8 @@ from meshcron.domain.model import Execution, Status
 from meshcron.errors import Conflict, NoLeader, OutcomeUnknown
 from meshcron.formats.messages import Call
 from meshcron.runtime.peers import forwarding
-from meshcron.runtime.peers.forwarding import Answering, MeshForwarder
-from meshcron.runtime.peers.rpc import Answered, RemoteCalls
+from meshcron.runtime.peers.forwarding import MeshForwarder, RequestServer
+from meshcron.runtime.peers.rpc import RemoteCalls, RpcResponse
 from meshcron.service.forwarder import VIA_HEADER, ForwardedResponse
 from meshcron.service.sources import OutputChunk
 from tests.unit import virtual_time
@@ -53,7 +53,7 @@ def no_output(execution_id: str, offset: int, most: int) -> OutputChunk:
 
 def answer(own_api: OwnApi, headers: dict[str, str] | None = None) -> Any:
     call = Call(call_id="c", method="POST", path="/v1/jobs", headers=headers or {}, incarnation=1, payload=(b"{", b"}"))
-    answering = Answering(cast(Agent, FakeAgent()), no_output, own_api, "secret")
+    answering = RequestServer(cast(Agent, FakeAgent()), no_output, own_api, "secret")
     return virtual_time.run(answering("node-2", call))
 
 
@@ -94,12 +94,14 @@ def test_more_than_a_call_carries_is_refused() -> None:
 class FakeCalls:
     """Answers as scripted; knows whom it asked."""
 
-    def __init__(self, *answers: Answered | None) -> None:
+    def __init__(self, *answers: RpcResponse | None) -> None:
         self.answers = list(answers)
         self.asked: list[str] = []
         self.sent: list[dict[str, str]] = []
 
-    async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b"") -> Answered | None:
+    async def ask(
+        self, to: str, method: str, path: str, headers: dict[str, str], body: bytes = b""
+    ) -> RpcResponse | None:
         self.asked.append(to)
         self.sent.append(headers)
         return self.answers.pop(0)
@@ -142,8 +144,8 @@ class Worker(Follower):
     worker = True
 
 
-DONE = Answered(201, {}, b"done", 0)
-BEGINNING = Answered(503, {}, b"no_leader", 0)
+DONE = RpcResponse(201, {}, b"done", 0)
+BEGINNING = RpcResponse(503, {}, b"no_leader", 0)
 
 
 def others(
@@ -206,7 +208,7 @@ def test_the_token_that_speaks_for_a_caller_who_needs_none(
 def test_a_write_is_answered_once_it_is_on_this_disk(method: str) -> None:
     """Whoever wrote through this agent reads executions here, which are read from the disk."""
     looks = iter((7, 7, 8))
-    asking = others(Holder(), FakeCalls(Answered(201, {}, b"done", 8)), lambda: next(looks))
+    asking = others(Holder(), FakeCalls(RpcResponse(201, {}, b"done", 8)), lambda: next(looks))
     assert virtual_time.run(asking.ask("old", method, "/v1/jobs", {}, b"")) == ForwardedResponse(201, {}, b"done")
     assert next(looks, None) is None
 
@@ -214,7 +216,7 @@ def test_a_write_is_answered_once_it_is_on_this_disk(method: str) -> None:
 def test_a_write_that_does_not_come_to_this_disk_is_not_called_done(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is done, and the next read here would not show it. A read is answered all the same."""
     monkeypatch.setattr(forwarding, "SHOWN_SECONDS", 0.0)
-    written = Answered(200, {}, b"done", 8)
+    written = RpcResponse(200, {}, b"done", 8)
     with pytest.raises(OutcomeUnknown, match="did not reach this agent"):
         virtual_time.run(others(Holder(), FakeCalls(written)).ask("old", "POST", "/v1/jobs", {}, b""))
     assert virtual_time.run(others(Holder(), FakeCalls(written)).ask("old", "GET", "/v1/jobs", {}, b"")) is not None
@@ -274,9 +276,9 @@ class Asks:
 
     asked = 0
 
-    async def ask(self, *_: object) -> Answered:
+    async def ask(self, *_: object) -> RpcResponse:
         self.asked += 1
-        return Answered(201, {}, b"", 0)
+        return RpcResponse(201, {}, b"", 0)
 
 
 def test_an_old_leader_gets_no_field_that_it_would_drop() -> None:

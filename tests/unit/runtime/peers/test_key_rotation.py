@@ -209,5 +209,5 @@ def test_an_order_with_secrets_waits_for_the_new_key(tmp_path: Path) -> None:
 
 def test_a_knock_cannot_claim_another_gate_key(tmp_path: Path) -> None:
     mesh = unopened_mesh(tmp_path)
-    mesh._core = SimpleNamespace(knocked=lambda hello: hello.gate_key)
-    assert mesh._knocked(Hello(None, "", 0, gate_key=OLD.fingerprint)) == mesh._fingerprint
+    mesh._core = SimpleNamespace(on_join_request=lambda hello: hello.gate_key)
+    assert mesh._on_join_request(Hello(None, "", 0, gate_key=OLD.fingerprint)) == mesh._fingerprint

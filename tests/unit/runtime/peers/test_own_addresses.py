@@ -8,7 +8,7 @@ from collections.abc import Sequence
 
 import pytest
 
-from meshcron.net.interfaces import AddressNotices, OwnAddress
+from meshcron.net.interfaces import AddressMonitor, OwnAddress
 from meshcron.runtime.peers import own_addresses as module
 from meshcron.runtime.peers.own_addresses import OwnAddresses
 
@@ -24,8 +24,8 @@ class Announcer:
         self.enough = asyncio.Event()
         self._looks = looks
 
-    async def move(self, addresses: Sequence[str], *, anew: bool = False) -> None:
-        self.told.append((tuple(addresses), anew))
+    async def move(self, addresses: Sequence[str], *, force: bool = False) -> None:
+        self.told.append((tuple(addresses), force))
         if len(self.told) == self._looks:
             self.enough.set()
 
@@ -37,7 +37,7 @@ class Machine:
         self._looks = list(looks)
         monkeypatch.setattr(module, "LOOK_SECONDS", 0.001)
         monkeypatch.setattr(module, "own_addresses", self.look)
-        monkeypatch.setattr(AddressNotices, "came", lambda _: True)
+        monkeypatch.setattr(AddressMonitor, "came", lambda _: True)
 
     def look(self, _wanted: object) -> list[OwnAddress]:
         found = self._looks.pop(0) if len(self._looks) > 1 else self._looks[0]

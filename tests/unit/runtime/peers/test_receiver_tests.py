@@ -15,7 +15,7 @@ from meshcron.errors import OutcomeUnknown
 from meshcron.formats.messages import Call, MemberInfo
 from meshcron.runtime.peers import receiver_tests
 from meshcron.runtime.peers.receiver_tests import ReceiverTests
-from meshcron.runtime.peers.rpc import TEST_RECEIVER, Answered, RemoteCalls
+from meshcron.runtime.peers.rpc import TEST_RECEIVER, RemoteCalls, RpcResponse
 from tests.unit import virtual_time
 
 RECEIVER = Receiver(kind="webhook", to="https://example.org/")
@@ -45,7 +45,7 @@ class Others:
         self.sent.append((message.id, message.notices[0].agent))
         return ""
 
-    async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes) -> Answered:
+    async def ask(self, to: str, method: str, path: str, headers: dict[str, str], body: bytes) -> RpcResponse:
         if to == "three-node-id":
             raise OutcomeUnknown("silent")
         call = Call(call_id="c", method=method, path=path, headers=headers, incarnation=1, payload=(body,))

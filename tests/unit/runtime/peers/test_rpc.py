@@ -8,17 +8,17 @@ import pytest
 
 from meshcron.errors import NoLeader, OutcomeUnknown, TooLarge
 from meshcron.formats.messages import Call, Message, Reply
-from meshcron.runtime.peers.rpc import BODY_BYTES_MAX, ENDED, OUTPUT, PIECE_BYTES, Answered, RemoteCalls
+from meshcron.runtime.peers.rpc import BODY_BYTES_MAX, CHUNK_BYTES, ENDED, OUTPUT, RemoteCalls, RpcResponse
 from meshcron.runtime.tasks import Tasks
 from tests.unit import virtual_time
 
-BODY = b"x" * (PIECE_BYTES + 1)
+BODY = b"x" * (CHUNK_BYTES + 1)
 
 
-async def serve(sender: str, call: Call) -> Answered:
+async def serve(sender: str, call: Call) -> RpcResponse:
     """Says who asked what; who reads hears it at length."""
     body = BODY if call.method == "GET" else b"x"
-    return Answered(200, {"asked": f"{sender} {call.method} {call.path}"}, body, 7)
+    return RpcResponse(200, {"asked": f"{sender} {call.method} {call.path}"}, body, 7)
 
 
 class Pair:
@@ -34,7 +34,7 @@ class Pair:
         self.a = RemoteCalls(self._from_a, self._serve, self.tasks, incarnation=1)
         self.b = RemoteCalls(self._from_b, self._serve, self.tasks, incarnation=2)
 
-    async def _serve(self, sender: str, call: Call) -> Answered:
+    async def _serve(self, sender: str, call: Call) -> RpcResponse:
         self.asked.append(call.path)
         return await serve(sender, call)
 
@@ -48,7 +48,7 @@ class Pair:
         if isinstance(message, Reply) and not self.mute:
             self.a.answered("b", message)
 
-    def ask(self, method: str = "POST", **headers: str) -> asyncio.Task[Answered | None]:
+    def ask(self, method: str = "POST", **headers: str) -> asyncio.Task[RpcResponse | None]:
         """a asks b, who takes itself for the leader."""
         return asyncio.ensure_future(self.a.ask("b", method, "/", headers))
 
@@ -77,7 +77,7 @@ def test_an_answer_arrives_whole() -> None:
     async def story() -> None:
         pair = Pair()
         answer = await pair.a.ask("b", "GET", "/v1/jobs", {})
-        assert answer == Answered(200, {"asked": "a GET /v1/jobs"}, BODY, 7)
+        assert answer == RpcResponse(200, {"asked": "a GET /v1/jobs"}, BODY, 7)
         await pair.tasks.close()
 
     virtual_time.run(story())
@@ -202,7 +202,7 @@ def test_one_agent_piles_up_no_calls(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story() -> None:
         pair, free = Pair(), asyncio.Event()
 
-        async def slow(sender: str, call: Call) -> Answered:
+        async def slow(sender: str, call: Call) -> RpcResponse:
             await free.wait()
             return await pair._serve(sender, call)
 
@@ -241,7 +241,7 @@ def test_whatever_goes_wrong_is_answered(method: str, error: Exception, status: 
     async def story() -> None:
         pair = Pair()
 
-        async def fails(_sender: str, _call: Call) -> Answered:
+        async def fails(_sender: str, _call: Call) -> RpcResponse:
             raise error
 
         pair.b = RemoteCalls(pair._from_b, fails, pair.tasks, incarnation=2)
@@ -320,7 +320,7 @@ def test_a_body_that_no_message_holds_is_refused() -> None:
 
 def test_an_answer_without_end_is_given_up(monkeypatch: pytest.MonkeyPatch) -> None:
     """It is not gathered beyond the limit."""
-    monkeypatch.setattr("meshcron.runtime.peers.rpc.RESPONSE_BYTES_MAX", PIECE_BYTES)
+    monkeypatch.setattr("meshcron.runtime.peers.rpc.RESPONSE_BYTES_MAX", CHUNK_BYTES)
 
     async def story() -> None:
         pair = Pair()

@@ -19,7 +19,7 @@ from meshcron.runtime.processes.cleanup import (
     SWEEP_SECONDS,
     Cleanup,
 )
-from meshcron.runtime.processes.folder import Remains
+from meshcron.runtime.processes.directories import ExecutionFiles
 
 NOW_US = 1_900_000_000 * SECOND_US
 DAY_US = 86_400 * SECOND_US
@@ -29,7 +29,7 @@ class Disk:
     """What lies there, and what was asked of it."""
 
     def __init__(self) -> None:
-        self.there: dict[str, Remains] = {}
+        self.there: dict[str, ExecutionFiles] = {}
         self.records: dict[str, Execution] = {}
         self.busy: set[str] = set()
         self.forgotten: list[str] = []
@@ -40,14 +40,14 @@ class Disk:
         self, name: str, *, minutes_ago: int = 1, size: int = 100, status: str = "success", folder: bool = False
     ) -> None:
         """An output; `status` "" = without a record."""
-        self.there[name] = Remains(name, NOW_US - minutes_ago * MINUTE_US, size, folder)
+        self.there[name] = ExecutionFiles(name, NOW_US - minutes_ago * MINUTE_US, size, folder)
         if status:
             self.records[name] = Execution(
                 id=name, uid=1, run_id="r", index=1, revision=1, attempt=1, trigger="schedule", scheduled_wall_us=0,
                 due_cluster_us=0, start_by_cluster_us=0, status=Status(status),
             )  # fmt: skip
 
-    def remains(self) -> Iterator[Remains]:
+    def remains(self) -> Iterator[ExecutionFiles]:
         self.walks += 1
         yield from list(self.there.values())
 
@@ -93,7 +93,7 @@ def test_nothing_that_may_still_change_is_touched() -> None:
     """It runs, is written by what it left behind, or waits to be committed: neither age nor the cap counts."""
     disk = Disk()
     disk.add("old", status="", minutes_ago=10**6, size=50_000)
-    disk.add("open", status="running", folder=True, size=50_000)
+    disk.add("open", status="running", has_directory=True, size=50_000)
     disk.busy = {"old", "open"}
     assert sweep(disk) == ["old", "open"]
     assert disk.forgotten == []
@@ -122,8 +122,8 @@ def test_what_a_damaged_database_may_have_forgotten_stays_for_a_while() -> None:
 def test_a_folder_an_earlier_session_left_is_put_away() -> None:
     """Its outcome is committed, nobody forgot it: its output is kept as any other. One that is open is adopted."""
     disk = Disk()
-    disk.add("over", folder=True)
-    disk.add("open", folder=True, status="running")
+    disk.add("over", has_directory=True)
+    disk.add("open", has_directory=True, status="running")
     disk.add("plain")
     assert sweep(disk) == ["open", "over", "plain"]
     assert disk.forgotten == ["over"]
@@ -239,7 +239,7 @@ def test_an_error_is_not_the_end_of_it(loop: Loop, broken: Exception, monkeypatc
     keep = keeper(disk)
     keep.start()
 
-    def remains() -> Iterator[Remains]:
+    def remains() -> Iterator[ExecutionFiles]:
         raise broken
 
     with monkeypatch.context() as patched:

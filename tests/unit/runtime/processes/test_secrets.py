@@ -45,7 +45,7 @@ def memory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 def test_a_variable_and_a_file(memory: Path) -> None:
     """The file is for its user alone, and goes with the run. A representation shows no value."""
     given = launch(sealed("PASSWORD", "variable", "hunter2"), sealed("TLS", "file", PEM))
-    found = secrets.open_secrets(given, VAULT, secrets.folder_of(str(memory), "x1"))
+    found = secrets.open_secrets(given, VAULT, secrets.directory_of(str(memory), "x1"))
     path = memory / "meshcron-x1" / "TLS"
     assert found.env == {"PASSWORD": "hunter2", "TLS": str(path)}
     assert found.masked == {b"hunter2", PEM.strip().encode(), b"-----BEGIN", b"MIIEvgIBADANBg"}

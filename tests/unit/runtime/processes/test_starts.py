@@ -13,11 +13,11 @@ import pytest
 from meshcron.core.events import Event, ProcessLost, ProcessNotStarted
 from meshcron.domain.model import Launch, Limits
 from meshcron.runtime.processes import starts
-from meshcron.runtime.processes.folder import ExecutionDirectories
+from meshcron.runtime.processes.directories import ExecutionDirectories
 from meshcron.runtime.processes.launch import Plan, Planner, RunAsPolicy, Tools, User
 from meshcron.runtime.processes.output import OutputFile
 from meshcron.runtime.processes.record import Process
-from meshcron.runtime.processes.starts import UNDER_WAY_MAX, Outcome, Spawned, Starts
+from meshcron.runtime.processes.starts import PENDING_SPAWNS_MAX, Outcome, Spawned, Starts
 
 PID = 5_000_000
 """Above any pid that the kernel gives."""
@@ -148,17 +148,17 @@ def test_what_was_not_handed_over_can_be_withdrawn(play: Play) -> None:
     """Only so many starts are under way; one behind them is stopped before anything ran, and its id is free."""
 
     async def story(stage: Stage) -> None:
-        for number in range(UNDER_WAY_MAX + 2):
+        for number in range(PENDING_SPAWNS_MAX + 2):
             stage.launch(f"{number}")
-        await stage.handed_over(UNDER_WAY_MAX)
-        waiting = f"{UNDER_WAY_MAX}"
+        await stage.handed_over(PENDING_SPAWNS_MAX)
+        waiting = f"{PENDING_SPAWNS_MAX}"
         stage.starts.stop(waiting, force=False)
         assert stage.events == [ProcessNotStarted(waiting, "stopped before it was started")]
         assert waiting not in stage.starts
         stage.kernel.done(stage.kernel.wanted[0], OSError(11, "no"))
-        await stage.handed_over(UNDER_WAY_MAX + 1)
+        await stage.handed_over(PENDING_SPAWNS_MAX + 1)
         assert stage.kernel.wanted.pop(0) == "0"
-        assert stage.kernel.wanted[-1] == f"{UNDER_WAY_MAX + 1}"
+        assert stage.kernel.wanted[-1] == f"{PENDING_SPAWNS_MAX + 1}"
 
     play(story)
 
@@ -181,9 +181,9 @@ def test_nothing_starts_with_the_output_of_another(play: Play, tmp_path: Path) -
 
     async def story(stage: Stage) -> None:
         spare = tmp_path / "executions" / "open" / "spare"
-        stage.starts._folders.take("spare", os.geteuid())
+        stage.starts._directories.take("spare", os.geteuid())
         (spare / "output").write_text("of another")
-        stage.starts._folders.retire("spare", empty=True, owner=os.geteuid())
+        stage.starts._directories.retire("spare", empty=True, owner=os.geteuid())
         stage.launch("a")
         await stage.handed_over(1)
         assert (tmp_path / "executions" / "open" / "a" / "output").read_text() == ""
@@ -233,11 +233,11 @@ def test_closing_starts_what_waits_and_lets_go_of_it(play: Play) -> None:
     """It runs on for the next session; nobody is told, no descriptor stays open, nothing is started later."""
 
     async def story(stage: Stage) -> None:
-        for number in range(UNDER_WAY_MAX + 1):
+        for number in range(PENDING_SPAWNS_MAX + 1):
             stage.launch(f"{number}")
-        await stage.handed_over(UNDER_WAY_MAX)
+        await stage.handed_over(PENDING_SPAWNS_MAX)
         stage.starts.close()
-        assert len(stage.kernel.wanted) == UNDER_WAY_MAX + 1
+        assert len(stage.kernel.wanted) == PENDING_SPAWNS_MAX + 1
         stage.kernel.wanted.clear()
         await asyncio.sleep(0)
         assert (stage.kernel.wanted, stage.processes, stage.events) == ([], [], [])

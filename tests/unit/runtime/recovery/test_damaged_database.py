@@ -13,7 +13,7 @@ from meshcron.errors import DamagedStore
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.credentials import new_identity, new_key
 from meshcron.runtime.recovery import voter_note
-from meshcron.runtime.recovery.damaged_database import why_it_may_go
+from meshcron.runtime.recovery.damaged_database import confirm_rejoin
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE, Others
 from meshcron.store.errors import SALVAGE_HINT
 from meshcron.store.files.directory import machine_id
@@ -32,7 +32,7 @@ def decided(folder: Path, others: Others | None, key: ClusterKey | None) -> str:
         store.open(new_identity)
         if others is not None:
             (folder / OTHERS_FILE).write_bytes(msgspec.json.encode(others))
-        return asyncio.run(why_it_may_go(DAMAGE, store, key, [Address("192.0.2.7", 1)], None))
+        return asyncio.run(confirm_rejoin(DAMAGE, store, key, [Address("192.0.2.7", 1)], None))
     except DamagedStore as error:
         return str(error)
     finally:

@@ -14,7 +14,7 @@ from meshcron.formats import entries
 from meshcron.formats.ledger_messages import next_generation
 from meshcron.formats.rows import MarkRow, MetaRow
 from meshcron.runtime.recovery import marker
-from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery, begin_recovery, drawn_identity
+from meshcron.runtime.recovery.marker import RECOVERED_FILE, Recovery, begin_recovery, create_identity
 from meshcron.store.files.directory import COPY_FILE, NODE_FILE
 from tests.unit.core.disk import CLUSTER, NODE
 from tests.unit.core.lab import Lab
@@ -27,11 +27,11 @@ def voted_as(folder: Path, node_id: str) -> None:
 
 def test_an_adopted_folder_is_recovered(tmp_path: Path) -> None:
     """What it holds may be behind: the mark stands before the new identity does. A first start recovers nothing."""
-    first = drawn_identity(tmp_path)
+    first = create_identity(tmp_path)
     assert marker.recovery(tmp_path) is None
     voted_as(tmp_path, "former")
     (tmp_path / LOCAL_FILE).write_text("token of the old node id")
-    assert drawn_identity(tmp_path).node_id != first.node_id
+    assert create_identity(tmp_path).node_id != first.node_id
     assert marker.recovery(tmp_path) == Recovery("adopted", ("former",))
     assert (tmp_path / RECOVERED_FILE).stat().st_mode & 0o777 == 0o600
     assert not (tmp_path / LOCAL_FILE).exists()
@@ -43,7 +43,7 @@ def test_an_adoption_that_died_half_way_is_done_again(tmp_path: Path) -> None:
     lab.advance(2)
     voted_as(tmp_path, NODE)
     for node_id in ("second", "third"):
-        drawn_identity(tmp_path)
+        create_identity(tmp_path)
         assert not marker.votes_elsewhere(tmp_path, lab.disk.load())
         voted_as(tmp_path, node_id)
     assert marker.recovery(tmp_path) == Recovery("adopted", (NODE, "second"))
@@ -97,9 +97,9 @@ def test_what_another_node_id_obeyed_is_no_memory_of_this_one(
     lab.disk.write([mark])
     if why is not None:
         begin_recovery(tmp_path, Recovery(why))
-    assert marker.as_itself(tmp_path, lab.disk.load()).mark == (MarkRow(0, 0, 0) if is_forgotten else mark)
+    assert marker.without_old_mark(tmp_path, lab.disk.load()).mark == (MarkRow(0, 0, 0) if is_forgotten else mark)
     lab.disk.write([MetaRow("cluster", CLUSTER)])
-    assert marker.as_itself(tmp_path, lab.disk.load()).mark == mark
+    assert marker.without_old_mark(tmp_path, lab.disk.load()).mark == mark
 
 
 def test_a_garbled_marker_is_no_licence(tmp_path: Path) -> None:

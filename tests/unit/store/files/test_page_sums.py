@@ -8,10 +8,10 @@ import pytest
 
 from meshcron.errors import DamagedStore
 from meshcron.store.files.page_sums import PageSums, pages_of
-from meshcron.store.files.wal import WalReach
+from meshcron.store.files.wal import WalPosition
 
 PAGE = 512
-REACH = WalReach(b"saltsalt", 7)
+REACH = WalPosition(b"saltsalt", 7)
 
 
 @pytest.fixture

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 
-from meshcron.store.files.wal import WAL_HEADER_BYTES, WalIndex, WalReach, copy_repaired, images, scan
+from meshcron.store.files.wal import WAL_HEADER_BYTES, WalIndex, WalPosition, copy_repaired, images, scan
 
 COMMITS = 12
 FRAME = 24 + 4096
@@ -261,7 +261,7 @@ def index_of(path: Path, data: bytes) -> WalIndex:
 def test_it_tells_salts_and_frames(tmp_path: Path) -> None:
     """The index is made by hand here; test_database.py asks SQLite's own."""
     index = index_of(tmp_path / "shm", INDEX * 2)
-    assert index.reach() == WalReach(b"saltsalt", 5)
+    assert index.reach() == WalPosition(b"saltsalt", 5)
     index.close()
     index.close()
 
@@ -286,7 +286,7 @@ def test_an_index_of_another_kind_is_an_error(tmp_path: Path, data: bytes) -> No
 def test_an_empty_wal_reaches_nowhere(tmp_path: Path) -> None:
     """Its salts mean nothing yet."""
     index = index_of(tmp_path / "shm", struct.pack("=I8xBxHI12x8s8x", 3007000, 1, 4096, 0, b"saltsalt") * 2)
-    assert index.reach() == WalReach()
+    assert index.reach() == WalPosition()
     index.close()
 
 

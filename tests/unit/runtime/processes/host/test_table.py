@@ -11,10 +11,10 @@ import pytest
 
 from meshcron.runtime.processes.host import table
 from meshcron.runtime.processes.host.table import (
+    ProcessCriteria,
     ProcessStat,
-    Quarry,
     Table,
-    hears_by_default,
+    has_default_action,
     is_trampoline,
     parse_stat,
     process_stat,
@@ -23,7 +23,7 @@ from meshcron.runtime.processes.host.table import (
 
 AGENT = os.getpid()
 TRAMPOLINE = 5_000_000  # above any pid the kernel gives: /proc knows nothing of these
-QUARRY = Quarry(TRAMPOLINE, 100, (0, 0), b"")
+QUARRY = ProcessCriteria(TRAMPOLINE, 100, (0, 0), b"")
 
 
 def stat(pid: int, parent: int, session: int, start: int = 100, state: str = "S") -> ProcessStat:
@@ -74,7 +74,7 @@ def test_the_agent_is_never_family() -> None:
     """Whatever the table says, the agent and its session are not to be killed."""
     own = process_stat(AGENT)
     assert own
-    assert not Table([own, stat(0, -1, 0)]).family(Quarry(TRAMPOLINE, 0, (0, 0), b""), [own]) & {own}
+    assert not Table([own, stat(0, -1, 0)]).family(ProcessCriteria(TRAMPOLINE, 0, (0, 0), b""), [own]) & {own}
 
 
 @pytest.mark.parametrize("words", [[b""], []], ids=["no words", "gone"])
@@ -105,12 +105,12 @@ def test_a_trampoline_in_its_exec_is_known_by_its_status_file(
 @pytest.mark.parametrize(("pid", "answer"), [(TRAMPOLINE, False), (AGENT, False)], ids=["nobody", "this process"])
 def test_who_dies_of_a_signal(pid: int, answer: bool) -> None:
     """Nobody there does not; Python, which catches INT, does not either."""
-    assert hears_by_default(pid, 2) is answer
+    assert has_default_action(pid, 2) is answer
 
 
 def test_who_does_not_care_about_a_signal() -> None:
     """A test runner has no handler for USR2 and would die of it."""
-    assert hears_by_default(AGENT, 12)
+    assert has_default_action(AGENT, 12)
 
 
 def test_what_a_session_leaves_behind_is_found_without_its_leader() -> None:

@@ -56,7 +56,7 @@ class _Spare(Struct, frozen=True):
     uses: int
 
 
-class Remains(Struct, frozen=True):
+class ExecutionFiles(Struct, frozen=True):
     """A summary of the files that one execution has on disk."""
 
     execution_id: str
@@ -64,7 +64,7 @@ class Remains(Struct, frozen=True):
     """The time of the last write to the output."""
     bytes: int
     """The disk space used by the output, excluding holes."""
-    folder: bool
+    has_directory: bool
     """True if the execution still has a directory: it is running, or an earlier start of the agent left the directory
     behind."""
 
@@ -79,7 +79,7 @@ class ExecutionDirectories:
         self.prefix = f"{root}/open/"
         """The common path prefix of all execution directories."""
         self._uses: dict[str, int] = {}
-        self._folders: defaultdict[int, deque[_Spare]] = defaultdict(deque)  # by the owner of the output file
+        self._directories: defaultdict[int, deque[_Spare]] = defaultdict(deque)  # by the owner of the output file
         self._outputs: defaultdict[int, deque[str]] = defaultdict(deque)  # names in spare/, by owner
 
     def start(self) -> None:
@@ -90,9 +90,9 @@ class ExecutionDirectories:
             self._outputs[path.stat().st_uid].append(path.name)
 
     def _make(self) -> None:
-        for folder in (self._root, Path(self.prefix), self._kept, self._spare):
-            folder.mkdir(mode=0o700, exist_ok=True)
-            folder.chmod(0o700)
+        for directory in (self._root, Path(self.prefix), self._kept, self._spare):
+            directory.mkdir(mode=0o700, exist_ok=True)
+            directory.chmod(0o700)
 
     def path(self, execution_id: str) -> str:
         """Return the path of an execution's directory, which need not exist.
@@ -110,9 +110,9 @@ class ExecutionDirectories:
         OSError if no directory can be created.
         """
         path = self.path(execution_id)
-        if self._folders[uid] and self._reuse(self._folders[uid].popleft(), execution_id):
+        if self._directories[uid] and self._reuse(self._directories[uid].popleft(), execution_id):
             return path
-        if not (self._folders[_NO_OUTPUT] and self._reuse(self._folders[_NO_OUTPUT].popleft(), execution_id)):
+        if not (self._directories[_NO_OUTPUT] and self._reuse(self._directories[_NO_OUTPUT].popleft(), execution_id)):
             self._mkdir(path)
         if self._outputs[uid]:
             with suppress(OSError):  # the spare was deleted: opening the output creates a new file
@@ -168,9 +168,9 @@ class ExecutionDirectories:
         except OSError as error:
             log.warning("cannot move the output of a run", execution=execution_id, why=str(error))
             return
-        if uses < USES_MAX and sum(map(len, self._folders.values())) < SPARES_MAX:
+        if uses < USES_MAX and sum(map(len, self._directories.values())) < SPARES_MAX:
             key = owner if empty and owner is not None else _NO_OUTPUT
-            self._folders[key].append(_Spare(execution_id, uses))
+            self._directories[key].append(_Spare(execution_id, uses))
         else:
             shutil.rmtree(path, ignore_errors=True)
 
@@ -190,26 +190,26 @@ class ExecutionDirectories:
                 return candidate
         return None
 
-    def remains(self) -> Iterator[Remains]:
+    def remains(self) -> Iterator[ExecutionFiles]:
         """Yield a summary of each execution's files, skipping spares. Raises OSError.
 
         The caller may iterate slowly. Files that are added or removed meanwhile may or may not appear.
         """
         with os.scandir(self._kept) as entries:
             for entry in entries:
-                if found := _remains(entry.path, entry.name, folder=False):
+                if found := _remains(entry.path, entry.name, has_directory=False):
                     yield found
         with os.scandir(self.prefix) as entries:
             for entry in entries:
                 if self._is_spare(entry.name):
                     continue
-                if found := _remains(f"{entry.path}/output", entry.name, folder=True) or _remains(
-                    entry.path, entry.name, folder=True
+                if found := _remains(f"{entry.path}/output", entry.name, has_directory=True) or _remains(
+                    entry.path, entry.name, has_directory=True
                 ):
                     yield found
 
     def _is_spare(self, execution_id: str) -> bool:
-        return any(spare.execution_id == execution_id for spares in self._folders.values() for spare in spares)
+        return any(spare.execution_id == execution_id for spares in self._directories.values() for spare in spares)
 
     def drop(self, execution_id: str) -> None:
         """Remove the files of an execution, if there are any."""
@@ -218,7 +218,7 @@ class ExecutionDirectories:
             with suppress(OSError):  # missing, or left for the next sweep
                 self._empty(execution_id)
             self._uses.pop(execution_id, None)
-            for spares in self._folders.values():
+            for spares in self._directories.values():
                 for spare in [spare for spare in spares if spare.execution_id == execution_id]:
                     spares.remove(spare)
             shutil.rmtree(path, ignore_errors=True)
@@ -239,9 +239,9 @@ class ExecutionDirectories:
             file.close()
 
 
-def _remains(path: str, execution_id: str, *, folder: bool) -> Remains | None:
+def _remains(path: str, execution_id: str, *, has_directory: bool) -> ExecutionFiles | None:
     try:
         found = os.lstat(path)
     except OSError:  # deleted meanwhile
         return None
-    return Remains(execution_id, found.st_mtime_ns // 1000, found.st_blocks * _STAT_BLOCK_BYTES, folder)
+    return ExecutionFiles(execution_id, found.st_mtime_ns // 1000, found.st_blocks * _STAT_BLOCK_BYTES, has_directory)

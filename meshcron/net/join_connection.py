@@ -10,7 +10,7 @@ import zmq
 
 from meshcron.formats.messages import GateMessage, Hello, Message
 from meshcron.net.address import endpoint
-from meshcron.net.codec import GATE_ANSWERS, Header, Kind, Malformed, decode, encode
+from meshcron.net.codec import JOIN_RESPONSES, Header, Kind, Malformed, decode, encode
 from meshcron.net.keys import CurvePair
 from meshcron.net.sockets.curve import SocketTimeouts, harden
 from meshcron.net.sockets.monitor import HANDSHAKE_FAILED, Monitor
@@ -32,7 +32,7 @@ class JoinConnection:
     """
 
     def __init__(
-        self, context: zmq.Context[zmq.Socket[bytes]], client: CurvePair, gate_key: bytes, patience: SocketTimeouts
+        self, context: zmq.Context[zmq.Socket[bytes]], client: CurvePair, gate_key: bytes, timeouts: SocketTimeouts
     ) -> None:
         self.refused = 0
         """1 if the port accepted the connection but the handshake failed: the gate has another key, or it is not a
@@ -42,17 +42,17 @@ class JoinConnection:
         self._context = context
         self._client = client
         self._gate_key = gate_key
-        self._patience = patience
+        self._timeouts = timeouts
         self._answer: asyncio.Future[Message | None]
 
     async def ask(self, address: str, port: int, hello: Hello) -> GateMessage | None:
         """Send a Hello and return the gate's response. See `exchange` for timeouts and errors."""
-        answer = await self.exchange(address, port, Header(hello.cluster, hello.generation), hello, GATE_ANSWERS)
-        assert answer is None or isinstance(answer, GateMessage)
-        return answer
+        response = await self.exchange(address, port, Header(hello.cluster, hello.generation), hello, JOIN_RESPONSES)
+        assert response is None or isinstance(response, GateMessage)
+        return response
 
     async def exchange(
-        self, address: str, port: int, header: Header, request: Message, answers: Mapping[str, Kind]
+        self, address: str, port: int, header: Header, request: Message, responses: Mapping[str, Kind]
     ) -> Message | None:
         """Send a request and return the gate's response, or None if the gate rejected the handshake.
 
@@ -62,11 +62,11 @@ class JoinConnection:
         with ExitStack() as opened:
             socket = self._context.socket(zmq.DEALER)
             opened.callback(socket.close)
-            harden(socket, self._client, self._gate_key, self._patience)
+            harden(socket, self._client, self._gate_key, self._timeouts)
             monitor = Monitor(self._context, socket, HANDSHAKE_FAILED, self._failed)
             opened.callback(monitor.close)
             monitor.start()
-            reader = Reader(socket, lambda parts: self._take(parts, answers))
+            reader = Reader(socket, lambda parts: self._take(parts, responses))
             opened.callback(reader.close)
             socket.setsockopt(zmq.IPV6, int(":" in address))
             socket.connect(endpoint(address, port))
@@ -78,15 +78,15 @@ class JoinConnection:
         self.refused = 1
         self._settle(None)
 
-    def _take(self, parts: list[zmq.Frame], answers: Mapping[str, Kind]) -> None:
+    def _take(self, parts: list[zmq.Frame], responses: Mapping[str, Kind]) -> None:
         try:
-            _header, answer = decode([part.bytes for part in parts], answers)
+            _header, response = decode([part.bytes for part in parts], responses)
         except Malformed:
             self.malformed = 1
             self._settle(None)
         else:
-            self._settle(answer)
+            self._settle(response)
 
-    def _settle(self, answer: Message | None) -> None:
+    def _settle(self, response: Message | None) -> None:
         if not self._answer.done():
-            self._answer.set_result(answer)
+            self._answer.set_result(response)

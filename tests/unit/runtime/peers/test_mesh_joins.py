@@ -7,7 +7,7 @@ from pathlib import Path
 from typing import Any, cast
 
 from meshcron.core.effects import SendJoinRequest
-from meshcron.runtime.peers.mesh import KNOCKS_MAX
+from meshcron.runtime.peers.mesh import JOIN_REQUESTS_MAX
 from tests.unit.runtime.mesh_stage import unopened_mesh
 
 
@@ -17,7 +17,7 @@ class Gates:
     def __init__(self) -> None:
         self.asked: dict[int, asyncio.Future[None]] = {}
 
-    async def knock(self, host: str, port: int, hello: Any) -> None:
+    async def request_join(self, host: str, port: int, hello: Any) -> None:
         self.asked[port] = asyncio.get_running_loop().create_future()
         await self.asked[port]
 
@@ -38,17 +38,17 @@ def test_a_few_knocks_are_under_way_at_once(tmp_path: Path) -> None:
         made._gate = cast("Any", gates)
         for port in range(1, 31):
             for _ in range(2):
-                made.knock(SendJoinRequest("192.0.2.1", port, cast("Any", None)))
+                made.request_join(SendJoinRequest("192.0.2.1", port, cast("Any", None)))
         await some_turns()
-        assert list(gates.asked) == list(range(1, KNOCKS_MAX + 1))
+        assert list(gates.asked) == list(range(1, JOIN_REQUESTS_MAX + 1))
         gates.asked[1].set_result(None)
         await some_turns()
-        assert list(gates.asked) == [*range(1, KNOCKS_MAX + 1), 30]
+        assert list(gates.asked) == [*range(1, JOIN_REQUESTS_MAX + 1), 30]
         while waiting := [one for one in gates.asked.values() if not one.done()]:
-            assert len(waiting) <= KNOCKS_MAX
+            assert len(waiting) <= JOIN_REQUESTS_MAX
             waiting[0].set_result(None)
             await some_turns()
         assert sorted(gates.asked) == list(range(1, 31))
-        assert (made._knocking, made._to_knock) == (set(), {})
+        assert (made._joining, made._queued_joins) == (set(), {})
 
     asyncio.run(story())

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.runtime.processes.folder import SPARES_MAX, USES_MAX, ExecutionDirectories
+from meshcron.runtime.processes.directories import SPARES_MAX, USES_MAX, ExecutionDirectories
 
 UID = os.geteuid()
 
@@ -204,7 +204,7 @@ def test_remains_are_what_executions_left(folders: ExecutionDirectories, tmp_pat
     os.utime(Path(folders.path("runs")) / "output", ns=(0, 7_000_000))
     found = {remains.execution_id: remains for remains in folders.remains()}
     assert set(found) == {"kept", "runs"}
-    assert (found["kept"].folder, found["runs"].folder) == (False, True)
+    assert (found["kept"].has_directory, found["runs"].has_directory) == (False, True)
     assert found["runs"].wall_us == 7000
     assert 0 < found["runs"].bytes <= 64 * 1024
     later = ExecutionDirectories(tmp_path / "executions")
