@@ -17,6 +17,9 @@ AGENT_FILE = "agent.json"
 LOCAL_FILE = "local.token"
 """The file in the data directory that contains the API token for local programs."""
 
+MOUNTS = Path("/proc/self/mountinfo")
+"""The kernel's list of mounted file systems."""
+
 SAVE_AS_UTF_8 = "save it as UTF-8"
 
 PRIVATE_FILE_MODE = 0o600

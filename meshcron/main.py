@@ -38,7 +38,6 @@ from meshcron.formats.protocol import PROTOCOL_SCHEMA
 from meshcron.formats.rows import Loaded, Row
 from meshcron.net.keys import FILE_NAME, GATE, ClusterKey, CurvePair, FoundKey, find_key
 from meshcron.net.throttled_log import ThrottledLog
-from meshcron.runtime import removal
 from meshcron.runtime.agent_file import prepare, update_config, update_key, withdraw
 from meshcron.runtime.credentials import (
     admin_token,
@@ -70,7 +69,7 @@ from meshcron.runtime.processes.host.disk import DataDisk
 from meshcron.runtime.processes.launch import RunAsPolicy
 from meshcron.runtime.processes.processes import Processes
 from meshcron.runtime.readiness import Readiness
-from meshcron.runtime.recovery import backup, commands, damaged_database, marker, quarantine, voter_note
+from meshcron.runtime.recovery import backup, commands, marker, quarantine, voter_note
 from meshcron.runtime.reload import Reload
 from meshcron.runtime.shutdown import START_OVER, Shutdown
 from meshcron.runtime.status import AgentStatus, condition
@@ -194,7 +193,7 @@ class AgentProcess:
             try:
                 loaded = self._store.open(lambda: marker.create_identity(self._data_dir), adopt=config.adopt_data_dir)
             except DamagedStore as damage:
-                why = await damaged_database.confirm_rejoin(damage, self._store, key, config.join, interfaces)
+                why = await quarantine.confirm_rejoin(damage, self._store, key, config.join, interfaces)
                 return self._rejoin_as_new(sockets, why, loud=True)
             PROTOCOL_SCHEMA.refuse_newer_disk(loaded)
             if marker.votes_elsewhere(self._data_dir, loaded):
@@ -607,9 +606,9 @@ def begin_restore(config: Config, file: BinaryIO, *, as_new_cluster: bool) -> Re
 def quarantine_data_dir(data_dir: Path) -> Path:
     """Move the database of a stopped agent into quarantine, and return its new path. Raises StartRefused, OSError."""
     configure_logs("error", "text")
-    return removal.set_aside(data_dir)
+    return commands.quarantine_data(data_dir)
 
 
 def delete_data(data_dir: Path) -> None:
     """Delete the data directory of a stopped agent. Raises StartRefused and OSError."""
-    removal.delete(data_dir)
+    commands.delete_data(data_dir)

@@ -6,7 +6,7 @@ import asyncio
 import re
 import socket
 
-PORT_MAX = 65535
+from meshcron.text.values import PORT_MAX
 
 NAME = re.compile(r"[A-Za-z0-9_][A-Za-z0-9_.-]{0,252}")
 

@@ -18,7 +18,7 @@ import structlog
 
 from meshcron.domain.model import Token
 from meshcron.errors import StartRefused
-from meshcron.files import LOCAL_FILE
+from meshcron.files import LOCAL_FILE, sync_directory
 from meshcron.net.keys import FILE_NAME, SYSTEM_FILE, VARIABLE, ClusterKey, FoundKey, new_curve_pair, read_key
 from meshcron.store.files.directory import NODE_FILE, Identity
 
@@ -162,12 +162,8 @@ def prepare_private(file: Path, text: str) -> Callable[[], None]:
         stream.flush()
         os.fsync(stream.fileno())
 
-    def show() -> None:
+    def rename() -> None:
         fresh.rename(file)
-        data_dir = os.open(file.parent, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            os.fsync(data_dir)  # otherwise a power loss may restore the old file
-        finally:
-            os.close(data_dir)
+        sync_directory(file.parent)
 
-    return show
+    return rename

@@ -31,7 +31,7 @@ ROOMS: dict[str, set[str]] = {
     "service": {"service", "domain", "formats", "text.receivers", "errors", "vault", "cache", "pacing"},
     "core": INNER | {"core"},
     "store": INNER | {"store", "files"},
-    "net": INNER | {"net", "files"},
+    "net": INNER | {"net", "files", "text.values"},
     "runtime": INNER
     | {"runtime", "core", "store", "net", "service", "config", "files", "vault", "version"}
     | {"cache", "pacing", "systemd", "text.receivers", "text.values"},
@@ -129,7 +129,6 @@ WALLS: dict[str, str] = {
         "runtime.status"
     ),
     "runtime.invitations": "core.agent core.members runtime.credentials runtime.recovery runtime.tasks",
-    "runtime.removal": "runtime.recovery",
 }
 """What a package or file of the core or the runtime may import of the others: only some above it."""
 

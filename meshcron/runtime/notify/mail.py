@@ -3,14 +3,18 @@
 from __future__ import annotations
 
 import asyncio
+import re
+import socket
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
+from contextlib import suppress
 from datetime import UTC, datetime
 from email.errors import MessageError
 from email.headerregistry import Address
 from email.message import EmailMessage
 from email.utils import format_datetime
+from pathlib import Path
 from typing import TypeVar
 
 import structlog
@@ -21,7 +25,6 @@ from meshcron.domain.notices import Message, Receiver
 from meshcron.errors import InvalidRequest
 from meshcron.runtime.notify import Undelivered, is_permanent_smtp, sendmail, smtp
 from meshcron.runtime.notify.draft import Draft
-from meshcron.runtime.notify.mail_addresses import default_sender, with_domain
 from meshcron.text.receivers import Recipient, mail_server, recipients
 
 SECONDS_MAX = 480.0
@@ -32,6 +35,12 @@ UNFINISHED_MAX = 200
 
 UNFINISHED_US = 24 * HOUR_US
 """How long a partially delivered mail is tracked."""
+
+MAILNAME = Path("/etc/mailname")
+"""The file in which Debian stores a machine's mail domain."""
+
+_QUALIFIED = re.compile(r"([a-z0-9-]+\.)+(?!(local|localdomain|arpa)$)[a-z][a-z0-9-]*", re.IGNORECASE)
+
 
 T = TypeVar("T")
 
@@ -164,3 +173,30 @@ async def _in_thread(work: Callable[[], T]) -> T:
 
     threading.Thread(target=run, name="mail", daemon=True).start()
     return await asyncio.wrap_future(done)
+
+
+def machine_domain() -> str:
+    """Return this machine's fully qualified mail domain, or "" if it has none. May block on DNS."""
+    with suppress(OSError, ValueError):
+        if _QUALIFIED.fullmatch(name := MAILNAME.read_text(encoding="ascii").strip()):
+            return name
+    name = socket.getfqdn()
+    return name if _QUALIFIED.fullmatch(name) else ""
+
+
+def default_sender(user: str, recipients: Sequence[str], agent: str) -> str:
+    """Choose the From address for a receiver that configures none. `user` is the SMTP login. May block on DNS."""
+    parts = [one.rpartition("@") for one in recipients]
+    qualified = [(name, domain) for name, _, domain in parts if name and _QUALIFIED.fullmatch(domain)]
+    for name, domain in qualified:
+        if name == user:
+            return f"{name}@{domain}"
+    return f"meshcron@{machine_domain() or (qualified[0][1] if qualified else agent)}"
+
+
+def with_domain(recipient: Recipient, *, is_local_server: bool) -> Recipient:
+    """Add a domain to a recipient that is a bare user name, such as `root`, as SMTP requires. May block on DNS."""
+    if "@" in recipient.address:
+        return recipient
+    domain = "" if is_local_server else machine_domain()
+    return Recipient(recipient.name, f"{recipient.address}@{domain or 'localhost'}")

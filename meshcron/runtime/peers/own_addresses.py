@@ -9,11 +9,11 @@ import structlog
 
 from meshcron.formats.messages import ADDRESSES_MAX
 from meshcron.net.interfaces import AddressMonitor, OwnAddress, own_addresses
+from meshcron.net.sockets.listener import EVERYWHERE
 from meshcron.runtime.tasks import next_check
 
 IPV4 = "0.0.0.0"
-EVERYWHERE = "::"
-"""The values of `bind` for all IPv4 addresses, and for all IPv4 and IPv6 addresses."""
+"""The value of `bind` for all IPv4 addresses."""
 
 LOOPBACK = "127.0.0.1"
 

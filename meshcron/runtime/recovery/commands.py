@@ -1,14 +1,17 @@
-"""The offline commands `recover` (continue as the only voter) and `recover --salvage` (rescue a damaged database).
+"""The commands that change the data directory of a stopped agent: `recover`, `recover --salvage` and `uninstall`.
 
-Both leave a marker file, which makes the next start begin a new generation and record what may be lost.
+`recover` continues as the only voter, and `--salvage` rescues a damaged database. Both leave a marker file, which makes
+the next start begin a new generation and record what may be lost.
 """
 
 from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import time
 from collections.abc import Sequence
+from contextlib import closing, suppress
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -186,3 +189,29 @@ def _applied_entry(meta: dict[str, str]) -> LogBase:
     """The last log entry that was applied to the catalog's rows. Raises KeyError, ValueError."""
     index, term, crc = meta["applied"].split()
     return LogBase(int(index), int(term), int(crc))
+
+
+def quarantine_data(path: Path) -> Path:
+    """Quarantine the database of a removed member, so that the next start joins as a new member. Returns its new path.
+
+    Raises StartRefused and OSError.
+    """
+    with closing(DataDirectory(path, machine_id())) as directory:
+        directory.lock()
+        target = quarantine.begin(path, directory.node_id, "this machine left its cluster when it was uninstalled")
+    quarantine.finish(path)
+    return target
+
+
+def delete_data(path: Path) -> None:
+    """Delete a data directory. Raises StartRefused if it is in use or is not a data directory, and OSError."""
+    with closing(DataDirectory(path, machine_id())) as directory:
+        directory.lock()
+        # Delete node.json last: without it, an interrupted deletion would leave an unrecognizable directory.
+        for entry in sorted(path.iterdir(), key=lambda entry: entry.name == NODE_FILE):
+            if entry.is_symlink() or not entry.is_dir():
+                entry.unlink()
+            elif entry.name != "lost+found":
+                shutil.rmtree(entry)
+    with suppress(OSError):  # a mount point or a symbolic link stays
+        path.rmdir()

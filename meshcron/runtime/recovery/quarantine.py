@@ -7,6 +7,7 @@ interrupted move.
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import UTC, datetime
 from itertools import count
 from pathlib import Path
@@ -15,16 +16,17 @@ import msgspec
 import structlog
 from msgspec import Struct
 
-from meshcron.errors import StartRefused
+from meshcron.errors import DamagedStore, StartRefused
 from meshcron.files import LOCAL_FILE, PRIVATE_DIRECTORY_MODE, sync_directory
-from meshcron.net.keys import FILE_NAME, ROTATED_FILE
+from meshcron.net.keys import FILE_NAME, ROTATED_FILE, ClusterKey
 from meshcron.runtime.credentials import ADMIN_FILE, new_identity, write_private
-from meshcron.runtime.recovery import marker
+from meshcron.runtime.recovery import marker, voter_note
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE
 from meshcron.store.database import DATABASE
-from meshcron.store.errors import describe_error
+from meshcron.store.errors import describe_error, what_of
 from meshcron.store.files.directory import DataDirectory, machine_id
-from meshcron.store.store import HARD_STATE
+from meshcron.store.store import HARD_STATE, Store
+from meshcron.text.values import Address
 
 PLAN_FILE = "set-aside"
 """The plan file, which exists while the files are being moved.
@@ -129,3 +131,32 @@ def _finish(directory: DataDirectory, plan: Quarantine) -> None:
     sync_directory(data_dir)
     (data_dir / PLAN_FILE).rename(quarantined / "why")  # last, so that an interrupted move is resumed
     sync_directory(data_dir)
+
+
+async def confirm_rejoin(
+    damage: DamagedStore,
+    store: Store,
+    key: ClusterKey | None,
+    join: Sequence[Address],
+    interfaces: tuple[str, ...] | None,
+) -> str:
+    """Check that the cluster has a leader without this agent, and return why its damaged database can be quarantined.
+
+    Without such a leader the damaged files may be the best remaining copy, so an operator must decide what to do
+    (`meshcron recover --salvage`).
+
+    Raises DamagedStore if the database must be kept; for the only voter of a cluster, it does so at once. `damage` is
+    the error from the start. Other agents are queried at the saved voter addresses, at `join`, and by mDNS on
+    `interfaces` (None disables mDNS).
+    """
+    known = voter_note.noted(store.directory.path)
+    if known is None:
+        raise damage
+    store.directory.lock()  # the failed open has released the lock
+    if key is None:
+        raise DamagedStore(f"{damage} The cluster key is missing, so this agent cannot rejoin by itself.")
+    places = [(address.host, address.port) for address in join]
+    leader = await voter_note.leader_without(known, store.identity, key, places, interfaces)
+    if not leader:
+        raise DamagedStore(f"{damage} No member reports another leader, so this agent cannot rejoin by itself.")
+    return f"{what_of(damage)}; {leader} leads the cluster, which continues without this agent"

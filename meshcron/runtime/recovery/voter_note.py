@@ -2,7 +2,7 @@
 
 The agent updates the file while it runs, and each start sends join requests to the gates in it. A start that finds the
 database damaged or rolled back queries these gates, because the database cannot name the other voters.
-damaged_database.py decides what to do with their responses.
+`quarantine.confirm_rejoin` decides what to do with their responses.
 """
 
 from __future__ import annotations

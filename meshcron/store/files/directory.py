@@ -17,7 +17,7 @@ import msgspec
 from msgspec import UNSET, Struct, UnsetType
 
 from meshcron.errors import StartRefused
-from meshcron.files import PRIVATE_DIRECTORY_MODE, PRIVATE_FILE_MODE, replace_whole
+from meshcron.files import MOUNTS, PRIVATE_DIRECTORY_MODE, PRIVATE_FILE_MODE, replace_whole
 from meshcron.store.errors import describe_error
 
 FORMAT = 1
@@ -38,7 +38,6 @@ BEFORE_FIRST_START = frozenset(
 and a cluster key that an operator put there."""
 
 MACHINE_ID = Path("/etc/machine-id")
-MOUNTS = Path("/proc/self/mountinfo")
 MEMORY_FILE_SYSTEMS = frozenset({"tmpfs", "ramfs"})
 _NODE_ID_DIGITS = 32
 _Z85_KEY_LENGTH = 40

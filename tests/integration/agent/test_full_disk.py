@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.store.files.reserve import RESERVE_BYTES
+from meshcron.store.store import RESERVE_BYTES
 from tests.integration.agent.real_agent import RealAgent, contents, refusal, wait_for
 
 KIB = 1024

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.runtime.notify import mail_addresses
+from meshcron.runtime.notify import mail
 
 
 @pytest.fixture(autouse=True)
@@ -21,4 +21,4 @@ def no_proxy_variables(monkeypatch: pytest.MonkeyPatch) -> None:
 def unqualified_host(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """The machine is `one`, and has no domain."""
     monkeypatch.setattr(socket, "getfqdn", lambda name="": name or "one")
-    monkeypatch.setattr(mail_addresses, "MAILNAME", tmp_path / "mailname")
+    monkeypatch.setattr(mail, "MAILNAME", tmp_path / "mailname")

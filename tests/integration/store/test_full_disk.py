@@ -11,8 +11,7 @@ from pathlib import Path
 import pytest
 
 from meshcron.store.files.directory import Identity
-from meshcron.store.files.reserve import RESERVE_BYTES, ROOM_FACTOR
-from meshcron.store.store import Store
+from meshcron.store.store import RESERVE_BYTES, ROOM_FACTOR, Store
 
 WRITING = Path(__file__).with_name("writing_process.py")
 DEADLINE_SECONDS = 60

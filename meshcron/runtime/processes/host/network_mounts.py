@@ -10,7 +10,7 @@ import time
 from collections import deque
 from pathlib import Path
 
-MOUNTS = Path("/proc/self/mountinfo")
+from meshcron.files import MOUNTS
 
 REMOTE_TYPES = re.compile(r"(nfs4?|cifs|smb3|smbfs|ceph|9p|afs|lustre|gpfs|beegfs|glusterfs|autofs|fuse(\..*)?)\Z")
 """File system types as in mountinfo(5): network file systems, FUSE (such as sshfs) and automounts."""

@@ -13,7 +13,7 @@ from meshcron.errors import DamagedStore
 from meshcron.net.keys import ClusterKey
 from meshcron.runtime.credentials import new_identity, new_key
 from meshcron.runtime.recovery import voter_note
-from meshcron.runtime.recovery.damaged_database import confirm_rejoin
+from meshcron.runtime.recovery.quarantine import confirm_rejoin
 from meshcron.runtime.recovery.voter_note import OTHERS_FILE, Others
 from meshcron.store.errors import SALVAGE_HINT
 from meshcron.store.files.directory import machine_id

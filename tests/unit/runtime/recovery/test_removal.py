@@ -5,15 +5,15 @@ from contextlib import closing
 import pytest
 
 from meshcron.errors import StartRefused
-from meshcron.runtime import removal
 from meshcron.runtime.credentials import new_identity
+from meshcron.runtime.recovery import commands
 from meshcron.store.files.directory import DataDirectory
 
 
 def test_a_directory_with_other_files_is_kept(tmp_path):
     (tmp_path / "photos").touch()
     with pytest.raises(StartRefused):
-        removal.delete(tmp_path)
+        commands.delete_data(tmp_path)
     assert (tmp_path / "photos").exists()
 
 
@@ -25,6 +25,6 @@ def test_a_directory_is_deleted_once_its_agent_has_stopped_but_no_target_of_a_li
         directory.identity(new_identity)
         (data / "link").symlink_to(outside)
         with pytest.raises(StartRefused):
-            removal.delete(data)
-    removal.delete(data)
+            commands.delete_data(data)
+    commands.delete_data(data)
     assert sorted(tmp_path.rglob("*")) == [outside, outside / "kept"]

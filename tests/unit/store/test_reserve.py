@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from meshcron.store.files.reserve import RESERVE_BYTES, Reserve
+from meshcron.store.store import RESERVE_BYTES, Reserve
 
 
 def test_it_takes_real_blocks_and_gives_them_back(tmp_path: Path) -> None:
