@@ -9,12 +9,12 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
-from itertools import islice
 from typing import Protocol
 
 import structlog
 
 from meshcron.domain.model import MINUTE_US, Execution
+from meshcron.pacing import BUDGET_SECONDS, batches
 from meshcron.runtime.processes.directories import ExecutionFiles
 
 SWEEP_SECONDS = 3600.0
@@ -29,10 +29,8 @@ LOOK_SECONDS = 10.0
 CAP_SWEEP_SECONDS = 60.0
 """The minimum time between two sweeps that the size limit triggers."""
 
-SLICE = 50
-"""Executions per batch of a sweep. Each takes 50 us for the record, 5 us for the file, and 50 us if it is deleted."""
 
-PAUSE_SECONDS = 0.02
+PAUSE_SECONDS = 10 * BUDGET_SECONDS
 """The pause between two batches.
 
 A sweep then uses at most a tenth of the event loop, and 100,000 outputs take a minute.
@@ -139,29 +137,26 @@ class Cleanup:
         """Check all outputs once, processing one batch per `next` call. Raises OSError."""
         self._kept_bytes = self._outputs.kept_bytes
         written: Counter[int] = Counter()
-        for some in _slices(self._outputs.remains()):
-            self._compare(some, written)
+        for some in batches(self._check(files, written) for files in self._outputs.remains()):
+            self._outputs.drop_output([orphan for orphan in some if orphan])
             yield
         self._total_bytes = sum(written.values())
         if self._total_bytes > self._total_bytes_max:
             yield from self._make_room(written)
 
-    def _compare(self, some: list[ExecutionFiles], written: Counter[int]) -> None:
-        """Delete outputs without a record.
+    def _check(self, files: ExecutionFiles, written: Counter[int]) -> str:
+        """Return the execution ID if an output has no record and must be deleted.
 
-        Add the sizes of the others to `written`, by the minute of their last write.
+        Otherwise return "", and add the output's size to `written`, by the minute of its last write.
         """
-        gone = []
-        for remains in some:
-            over = self._outputs.is_over(remains.execution_id)
-            record = self._record(remains.execution_id)
-            if over and record is None and self._may_go(remains):
-                gone.append(remains.execution_id)
-                continue
-            if over and record is not None and record.status.final and remains.has_directory:
-                self._outputs.forget(remains.execution_id)  # the agent stopped before it could do this
-            written[remains.wall_us // MINUTE_US] += remains.bytes
-        self._outputs.drop_output(gone)
+        over = self._outputs.is_over(files.execution_id)
+        record = self._record(files.execution_id)
+        if over and record is None and self._may_go(files):
+            return files.execution_id
+        if over and record is not None and record.status.final and files.has_directory:
+            self._outputs.forget(files.execution_id)  # the agent stopped before it could do this
+        written[files.wall_us // MINUTE_US] += files.bytes
+        return ""
 
     def _may_go(self, remains: ExecutionFiles) -> bool:
         if self._holds_log() and remains.wall_us >= self._recovered_wall_us():
@@ -177,7 +172,7 @@ class Cleanup:
                 break
             last, left_bytes = minute, left_bytes - written[minute]
         dropped = 0
-        for some in _slices(self._outputs.remains()):
+        for some in batches(self._outputs.remains()):
             gone = []
             for remains in some:
                 if self._total_bytes <= target_bytes:
@@ -190,8 +185,3 @@ class Cleanup:
             yield
         if dropped:
             log.info("deleted old output: output_total_max was reached", outputs=dropped, left_bytes=self._total_bytes)
-
-
-def _slices(remains: Iterator[ExecutionFiles]) -> Iterator[list[ExecutionFiles]]:
-    while some := list(islice(remains, SLICE)):
-        yield some

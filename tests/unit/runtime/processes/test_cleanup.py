@@ -9,13 +9,13 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from meshcron import pacing
 from meshcron.domain.model import SECOND_US, Execution, Status
 from meshcron.runtime.processes.cleanup import (
     CAP_SWEEP_SECONDS,
     FIRST_SWEEP_SECONDS,
     LOOK_SECONDS,
     MINUTE_US,
-    SLICE,
     SWEEP_SECONDS,
     Cleanup,
 )
@@ -147,13 +147,15 @@ def test_of_one_minute_no_more_go_than_need_to() -> None:
     assert len(sweep(disk, total_bytes_max=2000)) == 180
 
 
-def test_a_slice_is_small() -> None:
-    """No turn takes too long: so many executions a turn, and no more."""
+def test_a_batch_is_small(monkeypatch: pytest.MonkeyPatch) -> None:
+    """A batch ends when the lookups of its records have used up the time budget."""
     disk = Disk()
     asked: list[int] = []
-    for number in range(3 * SLICE + 1):
+    for number in range(31):
         disk.add(f"e{number}")
     count = 0
+    monkeypatch.setattr(pacing, "BUDGET_SECONDS", 10)
+    monkeypatch.setattr(pacing, "perf_counter", lambda: sum(asked) + count)  # each lookup takes a second
 
     def record(execution_id: str) -> Execution | None:
         nonlocal count
@@ -167,8 +169,8 @@ def test_a_slice_is_small() -> None:
     for _ in keep.sweep():
         asked.append(count)
         count = 0
-    assert max(asked) == SLICE
-    assert sum(asked) == 3 * SLICE + 1
+    assert max(asked) == 10
+    assert sum(asked) == 31
 
 
 class Loop:
