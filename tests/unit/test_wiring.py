@@ -97,6 +97,6 @@ def test_an_open_api_is_told_and_warned_of() -> None:
     config = told(auth="off", trust_lan=True, http="192.0.2.1:8080", log_level="debug")
     api = wiring.api_settings(config, "ab" * 16, "")
     assert (api.auth_on, api.trust_lan, api.access_log) == (False, True, True)
-    facts = wiring.facts(config, "ab" * 16, "fingerprint", 7)
+    facts = wiring.agent_info(config, "ab" * 16, "fingerprint", 7)
     assert (facts.fingerprint, facts.started_wall_us, facts.name) == ("fingerprint", 7, "one")
     assert list(facts.warnings) == list(config.warnings()) != []

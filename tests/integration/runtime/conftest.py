@@ -98,7 +98,7 @@ Play = Callable[..., None]
 def play(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Play:
     """Run a story, a coroutine function that takes a Stage; whatever it leaves running is killed behind it.
     The tests keep their own priority."""
-    monkeypatch.setattr(processes, "go_before_jobs", lambda: None)
+    monkeypatch.setattr(processes, "raise_priority", lambda: None)
 
     def perform(
         story: Callable[[Stage], Awaitable[None]],

@@ -37,10 +37,10 @@ class Disk:
         self.walks = 0
 
     def add(
-        self, name: str, *, minutes_ago: int = 1, size: int = 100, status: str = "success", folder: bool = False
+        self, name: str, *, minutes_ago: int = 1, size: int = 100, status: str = "success", has_directory: bool = False
     ) -> None:
         """An output; `status` "" = without a record."""
-        self.there[name] = ExecutionFiles(name, NOW_US - minutes_ago * MINUTE_US, size, folder)
+        self.there[name] = ExecutionFiles(name, NOW_US - minutes_ago * MINUTE_US, size, has_directory)
         if status:
             self.records[name] = Execution(
                 id=name, uid=1, run_id="r", index=1, revision=1, attempt=1, trigger="schedule", scheduled_wall_us=0,

@@ -89,7 +89,8 @@ def test_the_trampoline_lowers_it_first() -> None:
 def test_no_file_becomes_standard_output(closed: str) -> None:
     """The next one that is opened has a number of its own, whichever of the three were closed."""
     script = (
-        "import os; from meshcron.runtime.processes.host.agent_limits import fill_standard as fill; fill(); fill(); "
+        "import os; from meshcron.runtime.processes.host import agent_limits as a; a.open_standard_streams(); "
+        "a.open_standard_streams(); "
         "os._exit(os.open('/dev/null', os.O_RDONLY))"
     )
     done = subprocess.run(["/bin/sh", "-c", f'exec "$@" {closed}', "sh", sys.executable, "-c", script], check=False)
