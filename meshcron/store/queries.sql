@@ -1,7 +1,7 @@
--- Every statement that reads, by name. A `from_` is completed by tables.py, which adds columns, order and page.
+-- All read queries, by name. tables.py completes each `from_` query with columns, order and paging.
 
 -- name: previous_crc
--- The chain CRC of the entry before a row about to be written: a row of the log, or what was cut off last.
+-- The CRC of the entry that precedes a new one: either a log row, or the last compacted entry.
 SELECT crc FROM log WHERE idx = :index UNION ALL SELECT crc FROM log_base WHERE idx = :index;
 
 -- name: log
@@ -9,19 +9,19 @@ SELECT crc FROM log WHERE idx = :index UNION ALL SELECT crc FROM log_base WHERE 
 SELECT idx, term, crc, body FROM log ORDER BY idx;
 
 -- name: log_base
--- The entry that was cut off last.
+-- The last compacted entry.
 SELECT idx, term, crc FROM log_base;
 
 -- name: applied_index
--- The last entry that the catalog shows: the first of three numbers.
+-- The index of the last applied entry. The stored value is "index term crc".
 SELECT (SELECT CAST(value AS INTEGER) FROM meta WHERE key = 'applied');
 
 -- name: audit
--- Records of who changed what, newest first.
+-- Audit records, newest first.
 SELECT value FROM meta WHERE key > :first AND key < :before ORDER BY key DESC LIMIT :limit;
 
 -- name: open_executions
--- What a leader must still bring to an end, oldest first.
+-- Unfinished executions, oldest first.
 SELECT :columns FROM executions INDEXED BY executions_open WHERE status IN ('armed', 'running')
 ORDER BY idx, rowid;
 
@@ -40,7 +40,7 @@ AND NOT (scheduled_wall_us > :due_wall_us AND trigger = 'schedule' AND (status =
 ORDER BY idx, rowid LIMIT :limit OFFSET :offset;
 
 -- name: skipped_executions
--- Why a job's newest run started nowhere, and the time of its tick; no row where it started on some agent.
+-- The reason and tick time if a job's latest run started on no agent. Otherwise no row.
 SELECT reason, max(scheduled_wall_us, until_wall_us) FROM executions AS newest
 WHERE newest.rowid = (
     SELECT rowid FROM executions INDEXED BY executions_by_job WHERE uid = :uid ORDER BY idx DESC, rowid DESC LIMIT 1
@@ -52,28 +52,28 @@ AND status = 'skipped' AND attempt = 1 AND NOT EXISTS (
 );
 
 -- name: execution_count
--- How many executions of a job are kept, open ones included.
+-- The number of stored executions of a job, including unfinished ones.
 SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid;
 
 -- name: pruned_successes
--- How many successes a job has counted whose records are gone.
+-- The number of a job's successes whose records were pruned.
 SELECT max(success_count)
 - (SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND status = 'success')
 FROM job_states WHERE uid = :uid;
 
 -- name: listed_count
--- The length of the list that the two queries for a page of one job's executions read.
+-- The total row count for the two queries that page through a job's executions.
 SELECT count(*) FROM executions INDEXED BY executions_by_job WHERE uid = :uid
 AND (:status = '' OR status = :status)
 AND NOT (scheduled_wall_us > :due_wall_us AND trigger = 'schedule' AND (status = 'armed' OR status = 'skipped'));
 
 -- name: count_due
--- How many executions of all jobs were due in some time. The index alone answers.
+-- The number of executions of all jobs that were due in a period. The index covers this query.
 SELECT count(*) FROM executions INDEXED BY executions_by_time
 WHERE scheduled_wall_us >= :since_wall_us AND scheduled_wall_us < :until_wall_us;
 
 -- name: failed_executions
--- Of which job, and when they ended: executions with one of the outcomes that are not success, by when they were due.
+-- The job and end time of the executions with a given unsuccessful status, ordered by due time.
 SELECT uid, finished_wall_us FROM executions INDEXED BY executions_amiss
 WHERE status NOT IN ('armed', 'running', 'success')
 AND status = :status AND scheduled_wall_us >= :since_wall_us AND scheduled_wall_us < :until_wall_us
@@ -84,13 +84,13 @@ ORDER BY scheduled_wall_us, rowid LIMIT :limit OFFSET :offset;
 SELECT max(idx) FROM executions INDEXED BY executions_by_job WHERE uid = :uid;
 
 -- name: execution_by_public_id
--- One execution by the parts of the id people see; `none` stands for no agent.
+-- One execution by the parts of its public ID; `none` stands for no agent.
 SELECT :columns FROM executions INDEXED BY executions_by_job WHERE uid = :uid AND idx = :index
 AND scheduled_wall_us >= :second * 1000000 AND scheduled_wall_us < (:second + 1) * 1000000
 AND (agent = :agent OR (agent = '' AND :agent = 'none')) ORDER BY rowid;
 
 -- name: execution_by_id
--- One execution by the cluster's own id.
+-- One execution by its internal ID.
 SELECT :columns FROM executions WHERE id = :id;
 
 -- name: run_executions
@@ -115,15 +115,15 @@ FROM executions INDEXED BY executions_by_agent
 WHERE agent = :agent AND scheduled_wall_us BETWEEN :since_wall_us AND :until_wall_us
 AND (:status = '' OR status = :status);
 
--- name: from_history_amiss
--- Executions that ended in one of the ways that are not success.
+-- name: from_history_failed
+-- Executions with a given unsuccessful status.
 FROM executions INDEXED BY executions_amiss
 WHERE status NOT IN ('armed', 'running', 'success')
 AND status = :status AND scheduled_wall_us BETWEEN :since_wall_us AND :until_wall_us
 AND (:agent = '' OR agent = :agent);
 
 -- name: from_history_open
--- Executions not ended yet: few, so that they are put in order each time.
+-- Unfinished executions. There are few, so they are sorted on each query.
 FROM executions INDEXED BY executions_open
 WHERE status IN ('armed', 'running')
 AND status = :status AND scheduled_wall_us BETWEEN :since_wall_us AND :until_wall_us

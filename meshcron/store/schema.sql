@@ -1,6 +1,6 @@
 -- Version 6 of the database. Times are integers in microseconds; booleans are 0 and 1.
 
--- This agent's own: never part of a snapshot.
+-- Local state of this agent: never part of a snapshot.
 CREATE TABLE ballot (id INTEGER PRIMARY KEY, term INTEGER NOT NULL, voted_for TEXT NOT NULL);
 CREATE TABLE mark (
     id INTEGER PRIMARY KEY, cluster_us INTEGER NOT NULL, generation INTEGER NOT NULL, term INTEGER NOT NULL,
@@ -13,11 +13,11 @@ CREATE TABLE seen (
 );
 CREATE TABLE specs (digest TEXT PRIMARY KEY, spec TEXT NOT NULL);
 
--- The replicated log, and the entry that was cut off last: `crc` is NULL where nobody told us.
+-- The replicated log, and the last compacted entry, whose `crc` is NULL if unknown.
 CREATE TABLE log (idx INTEGER PRIMARY KEY, term INTEGER NOT NULL, crc INTEGER NOT NULL, body BLOB NOT NULL);
 CREATE TABLE log_base (id INTEGER PRIMARY KEY, idx INTEGER NOT NULL, term INTEGER NOT NULL, crc INTEGER);
 
--- The catalog: a function of the log.
+-- The catalog: the state derived from the log.
 CREATE TABLE meta (key TEXT PRIMARY KEY, value TEXT NOT NULL);
 CREATE TABLE jobs (
     uid INTEGER NOT NULL, revision INTEGER NOT NULL, name TEXT NOT NULL, definition TEXT NOT NULL,
@@ -60,7 +60,7 @@ CREATE TABLE executions (
 -- A page of a job's executions, its newest ones, and the end of its history.
 CREATE INDEX executions_by_job ON executions (uid, idx);
 CREATE INDEX executions_by_run ON executions (run_id);
--- History across jobs, in order of time; what went well is most of it and needs no index of its own.
+-- History across jobs, by time. Successes are most of it, so they need no index of their own.
 CREATE INDEX executions_by_time ON executions (scheduled_wall_us);
 CREATE INDEX executions_by_agent ON executions (agent, scheduled_wall_us);
 CREATE INDEX executions_amiss ON executions (status, scheduled_wall_us)

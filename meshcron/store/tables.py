@@ -189,7 +189,7 @@ def _history(filters: Mapping[str, object]) -> tuple[str, str, dict[str, object]
     if chosen.status in OPEN_STATUSES:
         name = "from_history_open"
     elif chosen.status not in {None, Status.SUCCESS}:
-        name = "from_history_amiss"
+        name = "from_history_failed"
     elif chosen.agent:
         name = "from_history_of_agent"
     else:
