@@ -33,6 +33,11 @@ STEPS = 40
 PROGRAM = Path(__file__).with_name("old_rows.py")
 
 
+def released_name(row: object) -> str:
+    """The name of a row's class in the releases. Class names are not stored, so they may change."""
+    return {"PendingRow": "OwedRow"}.get(name := type(row).__name__, name)
+
+
 class OldBook(Book):
     """Applies only the entries that exist in `protocol`, and records the rows of each."""
 
@@ -53,7 +58,7 @@ class OldBook(Book):
         applied = super().apply(entry)
         self.down += isinstance(entry, entries.Intents) and any(item.down for item in entry.items)
         self.bodies.append(entries.encode(entry).decode())
-        self.produced.append(sorted([type(row).__name__, msgspec.json.encode(row).decode()] for row in self.rows))
+        self.produced.append(sorted([released_name(row), msgspec.json.encode(row).decode()] for row in self.rows))
         return applied
 
 
