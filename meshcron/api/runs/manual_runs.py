@@ -51,8 +51,8 @@ class RunOnInput(runs.RunInput):
 class RunOnHandler(Handler):
     """`POST /v1/jobs/{name}/run-on`: runs a job on the machines that the body names.
 
-    This is a path of its own, because a leader of an older version would ignore the names and run the job everywhere
-    that its tags select.
+    This is a path of its own, because a leader of an older version would ignore the names and run the job on every
+    machine that its tags select.
     """
 
     @operation(

@@ -114,9 +114,8 @@ async def start(handler: Handler, name: str, on: tuple[str, ...] = ()) -> JobJso
     if "If-Match" in handler.request.headers:
         check(handler.request.headers, service.job(name).revision)
     seconds = wait_seconds(handler)
-    return await run_response(
-        handler, await run_job(service, handler.caller, name, env=env, on=on, key=handler.key), seconds
-    )
+    started = await run_job(service, handler.caller, name, env=env, on=on, key=handler.key)
+    return await run_response(handler, started, seconds)
 
 
 async def run_response(handler: Handler, response: JobResponse, seconds: float) -> JobJson:
