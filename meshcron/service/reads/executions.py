@@ -31,7 +31,9 @@ async def definition_of(service: Service, view: JobView, revision: int) -> Job |
         if at <= revision:
             break
         record = next(iter(service.audit(at + 1, 1)), None)
-        if not (record and record.index == at and record.replaced and record.old and record.new):
+        if not record or (record.index, record.note.name) != (at, view.job.name):
+            return None
+        if not (record.replaced and record.old and record.new):
             return None
         old, new, at = record.old, record.new, record.replaced
         changed = (name for name in job.__struct_fields__ if getattr(old, name) != getattr(new, name))

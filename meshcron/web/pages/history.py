@@ -161,7 +161,8 @@ class HistoryPage(Page):
     async def get(self) -> None:
         service, query, times = self.context.service, self.query, self.times()
         texts = {name: query.text(name) or "" for name in ("job", "agent", "q", "all", "from", "to")}
-        status, at = fields.choice(*RESULTS)(query.text("status") or "", "status"), query.whole("at") or 0
+        status = fields.choice(*RESULTS)(query.text("status") or "", "status")
+        at = query.whole("at", 0, (times.now_us + DAY_US) // HALF_HOUR_US) or 0
         since_us = _midnight(texts["from"], "from", times)
         end_us = _midnight(texts["to"], "to", times, days_later=1)
         is_reversed = 0 < end_us <= since_us

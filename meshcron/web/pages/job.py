@@ -18,6 +18,7 @@ from meshcron.service.reads.chains import chain_of
 from meshcron.service.seen import seen_of
 from meshcron.service.sources import JobAttributes
 from meshcron.service.timeline import usual_us
+from meshcron.web.job_status import Statuses
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.pages.run import machines_to_retry
 from meshcron.web.widgets import chain, charts, links, states, where
@@ -54,7 +55,7 @@ class JobPage(Page):
             can_retry=last and machines_to_retry(last) and not service.run_goes_on(last.run_id),
             usual=usual,
             chart=charts.durations(runs, usual, job.timeout_us, times),
-            chain=self._graph(view, times),
+            chain=await self._graph(view, times),
             children=view.dependents,
             conditions=chain.CONDITIONS,
             upcoming=job_cache.next_ticks(attributes, times.now_us, NEXT_SHOWN),
@@ -108,18 +109,19 @@ class JobPage(Page):
         effect = "The job and its history are deleted permanently."
         self.confirm(f"Delete the job {name}?", effect, "Delete", links.job_url(name), {"do": "delete"}, warning)
 
-    def _graph(self, view: JobView, times: Times) -> Markup:
+    async def _graph(self, view: JobView, times: Times) -> Markup:
+        """The dependency graph, with the state that the Jobs page shows for each job."""
         found = chain_of(self.context.service, view)
-        nodes = {name: chain.Node(self._result(name, times), links.job_url(name)) for name in found.jobs}
+        if len(found.jobs) == 1:
+            return Markup()
+        jobs, nodes = [self._attributes(name) for name in found.jobs], {}
+        statuses = await Statuses(self.job_cache, times.now_us).of_all(jobs)
+        for one in jobs:
+            state, ended_us = statuses[one.uid].state, max(one.last_success_wall_us, one.last_error_wall_us)
+            when = tag("small", times.when(ended_us)) if ended_us and (state == "success" or state in FAILURES) else ""
+            result = join(states.status(state, mended=seen_of(one) is not None), " ", when)
+            nodes[one.job.name] = chain.Node(result, links.job_url(one.job.name))
         return chain.graph(found, nodes)
-
-    def _result(self, name: str, times: Times) -> Markup:
-        """The state of a job in the graph, and when its last run ended."""
-        attributes = self._attributes(name)
-        state = self.job_cache.state(attributes)
-        ended_us = max(attributes.last_success_wall_us, attributes.last_error_wall_us)
-        when = tag("small", times.when(ended_us)) if ended_us and (state == "success" or state in FAILURES) else ""
-        return join(states.status(state, mended=seen_of(attributes) is not None), " ", when)
 
     def _attributes(self, name: str) -> JobAttributes:
         """Raises UnknownJob."""

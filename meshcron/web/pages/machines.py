@@ -7,14 +7,14 @@ from itertools import groupby
 from math import cos, pi, sin
 from typing import ClassVar
 
-from meshcron.domain.model import FACT_PREFIX, MINUTE_US, Execution, Status
+from meshcron.domain.model import DAY_US, FACT_PREFIX, MINUTE_US, Execution, Status
 from meshcron.domain.pauses import Paused
 from meshcron.domain.results import FAILURES
 from meshcron.formats.invitation_code import COMMAND
 from meshcron.pacing import paced
 from meshcron.service.cluster_views import ALIVE, FAILED, MemberView
 from meshcron.service.service import Service
-from meshcron.service.timeline import PAST_US, RunSummary, run_of
+from meshcron.service.timeline import RunSummary, Window, run_of
 from meshcron.web.page import Page, unknown_action
 from meshcron.web.widgets import day, links, text
 from meshcron.web.widgets.markup import Markup, join, tag
@@ -30,6 +30,9 @@ LONG_US = MINUTE_US
 
 MARKED = FAILURES | {"killed"}
 """A machine's row shows runs with these results, however short they were."""
+
+MARGIN_US = 150 * MINUTE_US
+"""The timeline ends this long after now, which leaves room for the label of the current time."""
 
 RADIUS, WIDTH, HEIGHT = 80, 400, 270
 GAP = 0.06
@@ -48,6 +51,7 @@ class MachinesPage(Page):
     async def get(self) -> None:
         service, times = self.context.service, self.times()
         members, problem, agent = service.members(), service.why_not_ready(), service.agent()
+        window = Window(times.now_us - DAY_US, times.now_us + MARGIN_US)
         issued = self.context.members.invitations() if self.may("admin") else ()
         self.show_page(
             "machines.html",
@@ -57,11 +61,9 @@ class MachinesPage(Page):
             ring=ring(members),
             skewed=[one for one in members if one.status != FAILED and abs(one.clock_skew_ms) > SKEW_MS_SHOWN],
             invitations=[one for one in issued if one.state(agent.fingerprint, times.now_us) == "open"],
-            activity={
-                one.name: day.row(self._runs(one.name, times.now_us), (), 0, times) async for one in paced(members)
-            },
-            axis=day.axis(times),
-            grid=day.grid(times),
+            activity={one.name: self._row(one, window, times) async for one in paced(members)},
+            axis=day.axis(times, window),
+            grid=day.grid(times, window),
             **summary(members, problem),
             **machine_states(service, times.now_us),
         )
@@ -79,10 +81,15 @@ class MachinesPage(Page):
             case _:
                 raise unknown_action()
 
+    def _row(self, member: MemberView, window: Window, times: text.Times) -> Markup:
+        runs = self._runs(member.name, times.now_us)
+        stalled = {run.run_id for run in runs if run.status == "running" and member.status == FAILED}
+        return day.row(runs, (), 0, times, window=window, stalled=stalled)
+
     def _runs(self, machine: str, now_us: int) -> list[RunSummary]:
         """The runs that were long, failed or were killed on a machine, newest first."""
         service = self.context.service
-        since = {"agent": machine, "since_wall_us": now_us - PAST_US}
+        since = {"agent": machine, "since_wall_us": now_us - DAY_US}
         newest = {one.id: one for one in service.history(filters=since, limit=NEWEST_MAX)}
         found = dict(newest)
         for status in MARKED:

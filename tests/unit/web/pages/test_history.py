@@ -39,7 +39,7 @@ def test_filters(admin: Browser, cluster: FakeCluster) -> None:
     assert (found(admin, "agent=agent2"), found(admin, "job=a"), found(admin, "q=DISK")) == (["c"], ["a"], ["b"])
     assert found(admin, f"at={(NOW_US - 3600 * SECOND_US) // HALF_HOUR_US}") == ["b"]
     assert "No runs found." in words(page(admin, "/ui/history?q=nothing"))
-    assert admin.get("/ui/history?status=odd").status == 400
+    assert [admin.get(f"/ui/history?{query}").status for query in ("status=odd", f"at={2**50}")] == [400, 400]
 
 
 def test_routine_is_left_out(admin: Browser, cluster: FakeCluster) -> None:
