@@ -303,7 +303,7 @@ def served(cluster: FakeCluster) -> Iterator[str]:
     async def start() -> ApiServer:
         app = make_app(
             cluster.service(),
-            replace(SETTINGS, agent=cluster.agent_view().name),
+            replace(SETTINGS, agent=cluster.agent_view().name, gate_key=lambda: bytes(32)),
             wall_clock_us=lambda: cluster.wall_us,
             monotonic=lambda: cluster.monotonic_seconds,
             more_routes=ROUTES,
