@@ -1,6 +1,6 @@
-"""The base of all pages: finished HTML in a common frame, forms with a hidden field, errors as pages.
+"""The base class of all pages: the common frame, form handling and error pages.
 
-A page is a class with a template. `get` gathers its facts and calls `show_page`; a form POSTs to the page's own URL,
+A page is a class with a template. `get` collects its data and calls `show_page`. A form posts to the page's own URL,
 and `post` ends with `go`, so that a reload repeats nothing.
 """
 
@@ -37,22 +37,22 @@ READING = frozenset({"local", "viewer"})
 """The read-only roles."""
 
 FORM_KEY = "form_key"
-"""Name of the hidden field that a page of another site cannot know."""
+"""The hidden field that protects forms against cross-site request forgery."""
 
 STATE_HEADER = "X-Page-State"
 """An open page sends this header to ask whether it is still up to date (static/frame.js)."""
 
 OTHERS_MAX = 3
-"""How many other agents the page links to when its own agent does not answer."""
+"""How many other agents the page links to when its own agent does not respond."""
 
 FIELDS_MAX = 1000
-"""Fields of one form."""
+"""The maximum number of fields in a form."""
 
 TITLES = MappingProxyType(
     {
-        HTTPStatus.FORBIDDEN: "You may not do this.",
-        HTTPStatus.NOT_FOUND: "There is no such page.",
-        HTTPStatus.SERVICE_UNAVAILABLE: "This does not work at the moment.",
+        HTTPStatus.FORBIDDEN: "Permission denied",
+        HTTPStatus.NOT_FOUND: "Not found",
+        HTTPStatus.SERVICE_UNAVAILABLE: "Temporarily unavailable",
     }
 )
 """The headline of an error page by status. Other statuses get a general headline."""
@@ -64,7 +64,7 @@ class MenuEntry(NamedTuple):
     path: str
     title: str
     need: Role = "viewer"
-    """The role that a person needs to see it."""
+    """The role that a user needs to see it."""
 
 
 MENU = (
@@ -74,7 +74,6 @@ MENU = (
     MenuEntry(links.page_url("machines"), "Machines"),
     MenuEntry(links.page_url("settings"), "Settings", "admin"),
 )
-"""The menu of every page."""
 
 
 class Alert(NamedTuple):
@@ -107,7 +106,7 @@ class Form(dict[str, str]):
         self._given = given
 
     def all(self, name: str) -> list[str]:
-        """Every value of a field, such as of boxes that are ticked."""
+        """Every value of a field, such as of selected checkboxes."""
         return [value for key, value in self._given if key == name]
 
 
@@ -121,23 +120,23 @@ class Page(Handler):
     """The state of the cluster before the page was built. Any later change makes the page out of date."""
 
     def set_default_headers(self) -> None:
-        """The headers of every page, also of errors and redirects."""
+        """Sets the headers of every page, including errors and redirects."""
         super().set_default_headers()
         for name, value in HEADERS.items():
             self.set_header(name, value)
 
     def prepare(self) -> Awaitable[None] | None:
-        """Answers 204 if an open page asks for changes and there are none."""
-        passed_on = super().prepare()
+        """Responds with 204 if an open page asks for changes and there are none."""
+        forwarding = super().prepare()
         self.made_of = self._state()
-        if passed_on is None and self.request.headers.get(STATE_HEADER) == self.made_of:
+        if forwarding is None and self.request.headers.get(STATE_HEADER) == self.made_of:
             self.set_status(HTTPStatus.NO_CONTENT)
             self.clear_header("Content-Type")
             self.finish()
             return None
-        if passed_on is None and self.clearance.caller is not None and not self.job_cache.has_results:
+        if forwarding is None and self.clearance.caller is not None and not self.job_cache.has_results:
             return self.job_cache.load_results()
-        return passed_on
+        return forwarding
 
     # What a page uses
 
@@ -151,19 +150,21 @@ class Page(Handler):
         if not self.may(role):
             raise Forbidden(f"this needs a token with the role {role}")
 
-    def show_page(self, template: str, title: str, **facts: object) -> None:
-        """Answers with a template of this package. In it every expression is escaped (markup.py)."""
-        page = templates().load(template).generate(**self._frame(title), **_tools(self.times()), **facts)
+    def show_page(self, template: str, title: str, **values: object) -> None:
+        """Renders a template as the response. Every expression in it is escaped (markup.py)."""
+        page = templates().load(template).generate(**self._frame(title), **_tools(self.times()), **values)
         self.finish(page)
 
     def form(self) -> Form:
-        """The form that was sent. Raises Forbidden where it is not ours, InvalidRequest where it is garbled."""
+        """The submitted form. Raises Forbidden if its form key is wrong, and InvalidRequest if it is malformed."""
         try:
             given = Form(parse_qsl(self.request.body.decode(), keep_blank_values=True, max_num_fields=FIELDS_MAX))
         except ValueError:
             raise InvalidRequest("form", "cannot be read") from None
         if not hmac.compare_digest(given.get(FORM_KEY, "").encode(), self._form_key().encode()):
-            raise Forbidden("this form belongs to another session. Try: go back, reload the page, send the form again")
+            raise Forbidden(
+                "this form belongs to another session. Try: go back, reload the page and submit the form again"
+            )
         return given
 
     def confirm(
@@ -206,14 +207,14 @@ class Page(Handler):
         return {
             "title": title,
             "here": self.HERE,
-            "menu": [place for place in MENU if self.may(place.need)],
+            "menu": [entry for entry in MENU if self.may(entry.need)],
             "need_count": len(needing),
             "agent": agent if signed_in else None,
             "has_cookie": signed_in and bool(self.get_cookie(self.context.authenticator.tickets.cookie)),
             "others": self._others(members),
             "request": self.request,
             "page_state": (self.made_of or self._state()) if signed_in else "",
-            "has_events": signed_in and not self.clearance.via,  # an agent without the log has none
+            "has_events": signed_in and not self.clearance.via,  # a worker has no event stream
             "alerts": _alerts(agent, members, len(needing)),
             # Without a leader nobody can write, so the buttons that write are hidden.
             "may": {role: self.may(role) and (bool(agent.leader) or role in READING) for role in RANKS},
@@ -222,7 +223,7 @@ class Page(Handler):
         }
 
     def _others(self, members: Sequence[MemberView]) -> list[MemberView]:
-        """Other agents that a browser can reach. The open page offers them if its own agent dies."""
+        """Other agents that a browser can reach. The open page offers them if its own agent stops responding."""
         asked = self.clearance.via or self.context.settings.node_id
         return [one for one in members if one.url and one.status == ALIVE and one.node_id != asked][:OTHERS_MAX]
 
@@ -235,20 +236,20 @@ class Page(Handler):
         if isinstance(error, Unauthenticated) and self.request.method in {"GET", "HEAD"}:
             self.redirect(links.page_url("login", next=self.request.uri))
             return
-        refusal = self.context.refusal(error or Exception(), self.request.headers)
-        status = refusal.status if error else status_code
+        failure = self.context.refusal(error or Exception(), self.request.headers)
+        status = failure.status if error else status_code
         self.set_status(status)
-        for name, value in refusal.headers.items():
+        for name, value in failure.headers.items():
             if name != "WWW-Authenticate":  # a browser would ask for a password
                 self.set_header(name, value)
-        headline = TITLES.get(HTTPStatus(status), "That did not work.")
-        self.show_page("error.html", headline, message=refusal.error["message"], hint=refusal.error["hint"])
+        headline = TITLES.get(HTTPStatus(status), "The request failed")
+        self.show_page("error.html", headline, message=failure.error["message"], hint=failure.error["hint"])
 
-    def _relay(self, told: ForwardedResponse) -> None:
-        """Relays the answer of another agent. A JSON answer means that the agent is too old to have this page."""
-        if told.headers.get("Content-Type", "").startswith("application/json"):
-            raise Forbidden("the agent that leads does not have this page yet. Try: upgrade meshcron on all machines")
-        super()._relay(told)
+    def _relay(self, response: ForwardedResponse) -> None:
+        """Relays another agent's response. JSON means that its version is too old to have this page."""
+        if response.headers.get("Content-Type", "").startswith("application/json"):
+            raise Forbidden("the leader's version does not have this page. Try: upgrade meshcron on all machines")
+        super()._relay(response)
 
 
 def unknown_action() -> InvalidRequest:
@@ -256,21 +257,21 @@ def unknown_action() -> InvalidRequest:
     return InvalidRequest("do", "is not an action of this page", "reload the page")
 
 
-def part(template: str, times: text.Times, **facts: object) -> Markup:
+def part(template: str, times: text.Times, **values: object) -> Markup:
     """Renders a part of a page that is the same for all users. Its template gets neither the caller nor the role."""
-    return Markup(templates().load(template).generate(**_tools(times), **facts).decode())
+    return Markup(templates().load(template).generate(**_tools(times), **values).decode())
 
 
 def _tools(times: text.Times) -> dict[str, object]:
-    """What every template may use."""
+    """The helpers that are available in every template."""
     return {"t": times, "links": links, "pictures": pictures, "states": states, "text": text}
 
 
 class NoSuchPage(Page):
-    """Answers for paths under `/ui/` that have no page."""
+    """Handles paths under `/ui/` that have no page."""
 
     def get(self, *_: str) -> None:
-        """404."""
+        """Responds with 404."""
         self.set_status(HTTPStatus.NOT_FOUND)
         message = "check the address, or choose a page from the menu"
         self.show_page("error.html", TITLES[HTTPStatus.NOT_FOUND], message=message, hint="")

@@ -1,4 +1,4 @@
-"""Serves the style sheet, scripts and icons. Each URL holds a digest of all files, so browsers can cache them."""
+"""Serves the style sheet, scripts and icons. Each URL contains a digest of all files, so browsers can cache them."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ TYPES = MappingProxyType(
 )
 """File name extension -> media type."""
 
-KEPT = "private, max-age=31536000, immutable"
+CACHE_CONTROL = "private, max-age=31536000, immutable"
 """Browsers may cache a file for a year, because a changed file has another URL."""
 
 VERSION_DIGITS = 12
@@ -35,8 +35,8 @@ class StaticFiles(Struct, frozen=True):
 @cache
 def static_files() -> StaticFiles:
     """Reads all files once and keeps them in memory. They are small."""
-    folder = Path(__file__).with_name("static")
-    contents = {file.name: file.read_bytes() for file in folder.iterdir() if file.name.rpartition(".")[2] in TYPES}
+    directory = Path(__file__).with_name("static")
+    contents = {file.name: file.read_bytes() for file in directory.iterdir() if file.name.rpartition(".")[2] in TYPES}
     digest = hashlib.sha256()
     for name in sorted(contents):
         digest.update(name.encode() + contents[name])
@@ -65,5 +65,5 @@ class StaticFileHandler(Handler):
             raise HTTPError(HTTPStatus.NOT_FOUND)
         self.set_header("Content-Type", TYPES[name.rpartition(".")[2]])
         if version == found.version:
-            self.set_header("Cache-Control", KEPT)
+            self.set_header("Cache-Control", CACHE_CONTROL)
         self.finish(content)

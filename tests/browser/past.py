@@ -20,12 +20,6 @@ RUNS_MAX = 1000
 """More runs than any job in a test has."""
 
 
-def write(folder: Path, rows: Sequence[ExecutionRow | JobStateRow]) -> None:
-    """Adds rows, or replaces those with the same key."""
-    with _opened(folder) as (store, _):
-        _write(store, rows)
-
-
 def make_older(folder: Path, name: str, by_us: int) -> None:
     """Move the whole history of a job back by `by_us`."""
     with _opened(folder) as (store, loaded):

@@ -51,7 +51,7 @@ def test_from_the_overview(page: Page) -> None:
     need = page.locator(".need", has_text="photos")
     expect(need).to_contain_text("failed 9 h ago")
     expect(need).to_contain_text(FULL)
-    need.get_by_role("link", name="View log").click()
+    need.get_by_role("link", name="View output").click()
     expect(page.locator(".log li.last")).to_have_text(FULL)
     expect(page.locator(".log li.last")).to_be_in_viewport()
 

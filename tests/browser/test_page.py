@@ -36,7 +36,7 @@ def test_from_the_failure_to_its_log(page: Page) -> None:
     """Woken at night: the headline, the reason, the log, and once more."""
     expect(page.get_by_role("heading", level=1)).to_have_text("1 job needs attention.")
     expect(page.locator(".need pre")).to_have_text("copying <script>alert(1)</script><img src=x onerror=alert(2)>")
-    page.get_by_role("link", name="View log").click()
+    page.get_by_role("link", name="View output").click()
     expect(page.locator(".log li:last-child")).to_contain_text("<script>alert(1)</script>")
     before = page.url
     page.get_by_role("button", name="Run again").click()
@@ -162,8 +162,8 @@ def test_import_a_crontab(page: Page, agent: RealAgent) -> None:
     page.get_by_label("Crontab").fill("15 4 * * * /opt/tidy.sh\n30 25 * * * late")
     page.get_by_role("button", name="Show the plan").click()
     page.get_by_text("'25' cannot be the hour: use 0-23").wait_for()
-    page.get_by_label("Name of the job of line 1").fill("pasted")
-    page.get_by_role("button", name="Add 1 job, switched off").click()
+    page.get_by_label("Job name for line 1").fill("pasted")
+    page.get_by_role("button", name="Add 1 job as disabled").click()
     page.get_by_role("link", name="pasted").wait_for()
     job = agent.call("DELETE", "/v1/jobs/pasted")  # other tests count the jobs that are off
     assert (job["schedule"], job["command"], job["disabled"]) == ("15 4 * * *", "/opt/tidy.sh", True)
@@ -176,7 +176,7 @@ def test_signed_out_over_a_form(page: Page, agent: RealAgent) -> None:
     page.get_by_label("Name", exact=True).fill("long-text")
     page.get_by_role("textbox", name="Command", exact=True).fill("one\ntwo")
     page.context.clear_cookies()
-    page.get_by_label("Or a token").fill(agent.token, timeout=3 * WAIT_MS)  # the page finds out after some 17 s
+    page.get_by_label("Or enter a token").fill(agent.token, timeout=3 * WAIT_MS)  # the page finds out after some 17 s
     page.get_by_role("button", name="Sign in").click()
     expect(page.get_by_label("Name", exact=True)).to_have_value("long-text")
     expect(page.get_by_role("textbox", name="Command", exact=True)).to_have_value("one\ntwo")
@@ -191,7 +191,7 @@ def test_token_signs_somebody_in(page: Page, with_script: bool) -> None:
     page.get_by_role("button", name="Create token").click()
     secret = page.locator(".banner .type").inner_text()
     page.goto(re.sub("/ui/.*", "/ui/login", page.url))
-    page.get_by_label("Or a token").fill(secret)
+    page.get_by_label("Or enter a token").fill(secret)
     page.get_by_role("button", name="Sign in").click()
     expect(page.get_by_role("link", name="Machines")).to_be_visible()
     expect(page.get_by_role("link", name="Settings")).to_have_count(0)
@@ -238,7 +238,7 @@ def test_everybody_can_read_it(agent: RealAgent, chromium: Browser, scheme: str,
     page = context.new_page()
     page.set_default_timeout(WAIT_MS)
     page.goto(link(agent.folder))
-    run = page.get_by_role("link", name="View log").get_attribute("href")
+    run = page.get_by_role("link", name="View output").get_attribute("href")
     assert run
     for path in (*PAGES, run):
         page.goto(agent.url + path)

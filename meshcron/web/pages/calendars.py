@@ -19,7 +19,7 @@ from meshcron.web.widgets.form_fields import FormFields
 
 BLANK = MappingProxyType({"name": "", "text": ""})
 
-COMING_SHOWN = 3
+UPCOMING_SHOWN = 3
 
 
 class ShownCalendar(Struct, frozen=True):
@@ -28,7 +28,7 @@ class ShownCalendar(Struct, frozen=True):
     name: str
     count: int
     """The number of days or ranges of days."""
-    coming: list[str]
+    upcoming: list[str]
     """The next few days or ranges."""
     jobs: list[str]
 
@@ -44,7 +44,7 @@ class CalendarsPage(Page):
         self._show(BLANK)
 
     async def post(self) -> None:
-        """Sets a calendar, or removes one that no job needs."""
+        """Sets a calendar, or removes one that no job uses."""
         form = self.form()
         texts = {key: form.get(key, "") for key in BLANK}
         warnings: Sequence[str] = ()
@@ -70,14 +70,15 @@ class CalendarsPage(Page):
         users = self.context.calendars.users()
         known: list[Any] = [calendar_json(one, users) for one in self.context.calendars.all()]
         found = [
-            ShownCalendar(one["name"], len(one["days"]), _coming(one["days"], today), one["jobs"]) for one in known
+            ShownCalendar(one["name"], len(one["days"]), _upcoming(one["days"], today), one["jobs"]) for one in known
         ]
         self.show_page("calendars.html", "Calendars", known=found, form=FormFields(texts, wrong), warnings=warnings)
 
 
-def _coming(days: list[dict[str, str]], today: str) -> list[str]:
+def _upcoming(days: list[dict[str, str]], today: str) -> list[str]:
     """The next days, `2027-01-01 New Year`."""
     ahead = sorted((day["from"], day["to"], day["name"]) for day in days if day["to"] >= today)
     return [
-        f"{first}{f' to {last}' if last != first else ''} {name}".rstrip() for first, last, name in ahead[:COMING_SHOWN]
+        f"{first}{f' to {last}' if last != first else ''} {name}".rstrip()
+        for first, last, name in ahead[:UPCOMING_SHOWN]
     ]

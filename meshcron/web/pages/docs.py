@@ -24,7 +24,7 @@ class DocsPage(Page):
 @cache
 def _reference(router: Router, version: str) -> Markup:
     """The page without its frame. It never changes while the agent runs."""
-    from meshcron.api.openapi import document  # noqa: PLC0415 - only an agent that is asked pays for it
+    from meshcron.api.openapi import document  # noqa: PLC0415 - slow to import, and rarely needed
 
     described = document(router, version)
     sections: dict[str, list[tuple[str, str, Schema]]] = {section["name"]: [] for section in described["tags"]}

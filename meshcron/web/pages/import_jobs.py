@@ -32,8 +32,12 @@ class ImportPage(Page):
     def get(self) -> None:
         """The empty form."""
         settings = self.context.settings
-        facts = next((one.facts for one in self.context.service.members() if one.name == settings.agent), {})
-        given = {"agent": settings.agent, "user": facts.get("meshcron.user", "root"), "timezone": settings.job_timezone}
+        attributes = next((one.facts for one in self.context.service.members() if one.name == settings.agent), {})
+        given = {
+            "agent": settings.agent,
+            "user": attributes.get("meshcron.user", "root"),
+            "timezone": settings.job_timezone,
+        }
         self._show(dict.fromkeys(NAMES, "") | given, {})
 
     async def post(self) -> None:
@@ -58,13 +62,15 @@ class ImportPage(Page):
             if isinstance(error, InvalidRequest) and error.field in NAMES:
                 self._show(texts, {error.field: error})
             else:
-                self._show(texts, {}, said=f"Not all jobs were added: {error}. Show the plan again to add the rest.")
+                self._show(
+                    texts, {}, error_text=f"Not all jobs were added: {error}. Show the plan again to add the rest."
+                )
             return
-        why = "a name below needs a change" if wrong else "the form has changed, so look at the new plan first"
-        self._show(texts, wrong, lines, f"No job was added: {why}." if add else "")
+        reason = "correct the job names below" if wrong else "the form has changed. Review the new plan first"
+        self._show(texts, wrong, lines, f"No jobs were added: {reason}." if add else "")
 
     def _rename(self, lines: list[Planned], form: Form) -> dict[str, object]:
-        """Give the new jobs the names that somebody typed. Returns what is wrong with them, by field."""
+        """Gives the new jobs the names from the form. Returns the errors by field."""
         wrong: dict[str, object] = {}
         used: set[str] = set()
         for at, line in enumerate(lines):
@@ -81,7 +87,9 @@ class ImportPage(Page):
             used.add(name)
         return wrong
 
-    def _show(self, texts: Texts, wrong: Mapping[str, object], lines: Sequence[Planned] = (), said: str = "") -> None:
+    def _show(
+        self, texts: Texts, wrong: Mapping[str, object], lines: Sequence[Planned] = (), error_text: str = ""
+    ) -> None:
         remarks = [line.remarks for line in lines if line.body]
         shared = [one for one in remarks[0] if all(one in other for other in remarks)] if len(remarks) > 1 else []
         self.show_page(
@@ -96,5 +104,5 @@ class ImportPage(Page):
             shared=shared,
             unlike_cron=UNLIKE_CRON,
             wrong=wrong,
-            said=said,
+            error=error_text,
         )

@@ -21,8 +21,8 @@ from meshcron.service.forwarder import ForwardedResponse
 from meshcron.web.page import Page
 from meshcron.web.widgets import links
 
-NOT_VALID = "This token is not valid here."
-OLD_LINK = "This link was used already, is too old, or is for another machine. Run meshcron ui on this page's machine."
+NOT_VALID = "This token is not valid."
+OLD_LINK = "This link has been used, has expired, or is for another machine. Run meshcron ui on this machine."
 
 
 def _cookie_path(handler: Handler) -> str:
@@ -31,7 +31,7 @@ def _cookie_path(handler: Handler) -> str:
 
 
 class TokenKeeper(Handler):
-    """A handler that needs the tokens. This agent answers, even without a leader. An agent without the log knows no
+    """A handler that needs the tokens. This agent responds, even without a leader. A worker has no
     tokens, so it forwards the request to the leader."""
 
     LOCAL = True
@@ -77,22 +77,22 @@ class Login(TokenKeeper, Page):
         else:
             self._sign_in(token_hash(token))
 
-    def _refuse(self, why: str) -> None:
+    def _refuse(self, message: str) -> None:
         self.set_status(HTTPStatus.UNAUTHORIZED)
-        self.show_page("login.html", "Sign in", wrong=why)
+        self.show_page("login.html", "Sign in", wrong=message)
 
     def _uses_tls(self) -> bool:
         """Whether the browser uses https, to this agent or to a proxy. A forged header only restricts the cookie."""
         headers = self.request.headers
         return "https" in {self.request.protocol, scheme(headers), headers.get("Origin", "").partition(":")[0]}
 
-    def _relay(self, told: ForwardedResponse) -> None:
+    def _relay(self, response: ForwardedResponse) -> None:
         """Marks a forwarded cookie as Secure. The agent that set it cannot see how the browser connects."""
         headers = {
             name: f"{value}; Secure" if name.lower() == "set-cookie" and self._uses_tls() else value
-            for name, value in told.headers.items()
+            for name, value in response.headers.items()
         }
-        super()._relay(replace(told, headers=headers))
+        super()._relay(replace(response, headers=headers))
 
     def _sign_in(self, token_sha256: str) -> None:
         tickets, now_us = self.context.authenticator.tickets, self.context.wall_clock_us()
@@ -116,7 +116,7 @@ class LogoutPage(Page):
     LOCAL = True
 
     def post(self) -> None:
-        """Forgets the cookie."""
+        """Deletes the session cookie."""
         self.form()
         self.clear_cookie(self.context.authenticator.tickets.cookie, path=_cookie_path(self))
         self.go(links.page_url("login"))
@@ -139,7 +139,7 @@ class LoginLinks(TokenKeeper):
             return self._link(links.HOME, 0)
         secret = secret_of(authorization)
         if not secret:
-            raise Forbidden("a link is made with a token, not with a cookie")
+            raise Forbidden("a sign-in link requires a token, not a session cookie")
         node_id, nonce = self.context.settings.node_id, bytes.fromhex(new_id())
         ticket = self.context.authenticator.tickets.link(token_hash(secret), node_id, nonce, now_us)
         return self._link(links.page_url("login", link=ticket), LINK_US // SECOND_US)

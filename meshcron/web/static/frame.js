@@ -1,31 +1,33 @@
-// What all pages share: keys, the clock, and parts that renew themselves. Without this file every page still works.
+// Shared by all pages: live updates, the clock and keyboard shortcuts. Every page also works without this file.
 export const $ = (selector, from = document) => from.querySelector(selector);
 export const $$ = (selector, from = document) => [...from.querySelectorAll(selector)];
 
 const ASK_MS = 2000, RENEW_MS = 15000, STALE_MS = 30000, REST_MS = 1000;
-const SHARE = 30, REST_MAX_MS = 10000; // many open pages leave a busy agent time for its jobs
+const SHARE = 30, REST_MAX_MS = 10000; // slow responses are requested less often, to spare a busy agent
 
-// ---- Parts of the page are asked for again, and swapped where they differ.
-let heard = Date.now(), renewed = heard, took = 0; // the last answer; the last that was a page, and how long it took
+// ---- Live updates: fetch the page again, and replace the parts that differ.
+let heard = Date.now(), renewed = heard, took = 0; // the last response, the last full page, and its duration
 
-const inUse = part => part.querySelector('details[open], [type=checkbox]:checked') || (part.contains(document.activeElement) && document.activeElement.matches('input, textarea, select')) || !getSelection().isCollapsed;
+const inUse = part => part.querySelector('details[open], [type=checkbox]:checked')
+  || (part.contains(document.activeElement) && document.activeElement.matches('input, textarea, select'))
+  || !getSelection().isCollapsed;
 
 export async function renew(anyway = true) {
   const asked = Date.now();
   let page;
-  try { // a page that is still true is not sent again, but for its "3 min ago"
+  try { // an unchanged page is sent only every RENEW_MS, to update times such as "3 min ago"
     const state = anyway || Date.now() - renewed > RENEW_MS ? '' : document.body.dataset.state;
-    const answer = await fetch(location.href, {headers: {Accept: 'text/html', 'X-Page-State': state}});
-    if (answer.redirected) return location.reload(); // signed out
-    if (!answer.ok) throw new Error(answer.status);
+    const response = await fetch(location.href, {headers: {Accept: 'text/html', 'X-Page-State': state}});
+    if (response.redirected) return location.reload(); // signed out
+    if (!response.ok) throw new Error(response.status);
     heard = Date.now();
-    if (answer.status === 200) {
+    if (response.status === 200) {
       renewed = heard;
-      page = new DOMParser().parseFromString(await answer.text(), 'text/html');
+      page = new DOMParser().parseFromString(await response.text(), 'text/html');
       document.body.dataset.state = page.body.dataset.state;
       took = Date.now() - asked;
     }
-  } catch { /* said below, once it lasts */ }
+  } catch { /* reported below if it persists */ }
   const stale = Date.now() - heard > STALE_MS;
   document.body.classList.toggle('stale', stale);
   const status = stale ? `No response since ${new Date(heard).toTimeString().slice(0, 8)}, retrying` : 'Live';
@@ -44,8 +46,8 @@ export async function renew(anyway = true) {
 if ($('[data-live]')) {
   $('.live').hidden = false;
   for (const place of $$('[data-live]')) place.textContent = 'Live';
-  // The agent says when something has changed. Where it cannot, the page asks every two seconds. A page that nobody sees
-  // does neither: a browser opens only six connections to an agent.
+  // The agent sends an event for each change. Without events, the page polls every two seconds. A hidden page does
+  // neither, because a browser opens only six connections to an agent.
   let events, timer = 0, whole = false, last = 0;
   const soon = anyway => {
     whole ||= anyway;
@@ -60,12 +62,12 @@ if ($('[data-live]')) {
     if (document.hidden || !('events' in document.body.dataset)) return;
     events = new EventSource(new URL('../../../v1/events', import.meta.url)); // keeps a path prefix
     for (const kind of ['job', 'run', 'leader']) events.addEventListener(kind, () => soon(false));
-    events.addEventListener('member', () => soon(true)); // the log, which the state of a page names, does not tell this
-    events.addEventListener('open', () => soon(false)); // what happened before
+    events.addEventListener('member', () => soon(true)); // the page state does not cover machines going offline
+    events.addEventListener('open', () => soon(false)); // catches up on earlier changes
   };
-  const isTold = () => events?.readyState === EventSource.OPEN && Date.now() - heard < RENEW_MS;
+  const isConnected = () => events?.readyState === EventSource.OPEN && Date.now() - heard < RENEW_MS;
   watch();
-  setInterval(() => document.hidden || isTold() || soon(false), ASK_MS);
+  setInterval(() => document.hidden || isConnected() || soon(false), ASK_MS);
   document.addEventListener('visibilitychange', () => { watch(); document.hidden || soon(true); });
 }
 
@@ -81,14 +83,15 @@ if ($('[data-soon]')) reloadIn(700); // a run that is about to start
 // ---- The clock of the agent, which may differ from the browser's.
 const clock = $('[data-clock]');
 if (clock) {
-  const [h, m, s] = clock.textContent.split(':').map(Number), began = performance.now(), two = n => String(n).padStart(2, '0');
+  const [h, m, s] = clock.textContent.split(':').map(Number), began = performance.now();
+  const two = n => String(n).padStart(2, '0');
   setInterval(() => {
     const now = (h * 3600 + m * 60 + s + Math.floor((performance.now() - began) / 1000)) % 86400;
     clock.textContent = [now / 3600, now % 3600 / 60, now % 60].map(n => two(Math.floor(n))).join(':');
   }, 1000);
 }
 
-// ---- A second click on a button does not send its form twice; a menu closes by a click beside it.
+// ---- Forms and menus: a double click submits only once, and a click outside a menu closes it.
 document.addEventListener('submit', event => {
   if (event.target.method !== 'post' || event.submitter?.formMethod === 'dialog') return;
   if (event.target.dataset.sent) event.preventDefault();
@@ -112,8 +115,12 @@ document.addEventListener('change', event => {
   $('output', form).textContent = count;
 });
 
-// ---- Keys: "/" finds, "j" and "k" move through rows, Escape leaves a field.
+// ---- Keys: "/" searches, "j" and "k" move through rows, Escape leaves a field.
 document.addEventListener('keydown', event => {
+  if (event.key === 'Enter' && event.target.matches('.menu input')) { // or the form's first button would be pressed
+    event.preventDefault();
+    $('button', event.target.closest('.menu')).click();
+  }
   if (event.target.matches('input, textarea, select') || event.ctrlKey || event.metaKey || event.altKey) {
     if (event.key === 'Escape') event.target.blur();
     return;

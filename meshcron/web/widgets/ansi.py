@@ -13,7 +13,7 @@ _COLOURS = (30, 90)
 
 
 def coloured(lines: str) -> Iterator[Markup]:
-    """Each line as HTML. A colour goes on over the end of its line, as on a terminal."""
+    """Each line as HTML. A colour continues on the next line, as on a terminal."""
     classes: tuple[str, ...] = ()
     for line in lines.split("\n"):
         parts, at, text = list[str](), 0, overwritten(line)

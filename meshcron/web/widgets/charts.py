@@ -86,18 +86,20 @@ def durations(runs: Sequence[RunSummary], usual_us: int, timeout_us: int, times:
             label("limit", 100, y(limit_us) - 5, f"timeout {span(limit_us)}"),
         ]
     found += _ends(shown, times)
-    says = f"Durations of the last {plural(len(shown), 'run')}, at most {span(top)}"
-    return join(svg("chart", CHART_HEIGHT, behind), svg("chart plot", CHART_HEIGHT + 22, found, says, links=True))
+    description = f"Durations of the last {plural(len(shown), 'run')}, at most {span(top)}"
+    return join(
+        svg("chart", CHART_HEIGHT, behind), svg("chart plot", CHART_HEIGHT + 22, found, description, links=True)
+    )
 
 
 def _ends(shown: Sequence[RunSummary], times: Times) -> list[Markup]:
     """The time labels of the first run and, if there is room, of the last run."""
     first_us, last_us, y = shown[0].due_us, shown[-1].due_us, CHART_HEIGHT + 17
-    said = times.clock if times.date(first_us) == times.date(last_us) else times.date
+    text = times.clock if times.date(first_us) == times.date(last_us) else times.date
     width = 100 * len(shown) / max(len(shown), BARS)
     return [
-        label("", 0, y, said(first_us)),
-        *([label("end", width, y, said(last_us))] if width > LABELS_PERCENT else []),
+        label("", 0, y, text(first_us)),
+        *([label("end", width, y, text(last_us))] if width > LABELS_PERCENT else []),
     ]
 
 
@@ -108,8 +110,8 @@ def _scale(us: int) -> str:
 
 def _bar(run: RunSummary, at: int, count: int, y: Callable[[float], float], times: Times) -> Markup:
     took_us = run.took_us(times.now_us)
-    said = f"{times.stamp(run.due_us)}: {WORDS.get(run.status, run.status)}, {span(took_us)}"
+    text = f"{times.stamp(run.due_us)}: {WORDS.get(run.status, run.status)}, {span(took_us)}"
     width = 78 / max(count, BARS)
     top = y(took_us) - 2
     shape = rect(tone(run.status, mended=run.mended), 100 * at / max(count, BARS), top, width, CHART_HEIGHT - top)
-    return tag("a", join(tag("title", said), shape), href=run_url(run.run_id), tabindex=-1)
+    return tag("a", join(tag("title", text), shape), href=run_url(run.run_id), tabindex=-1)

@@ -11,7 +11,7 @@ from pathlib import Path
 from tornado.template import DictLoader
 
 WITHOUT_END = frozenset({"input"})
-"""Elements that hold nothing, and have no end tag."""
+"""Void elements, which have no end tag."""
 
 EXPRESSION = re.compile(r"\{\{(.*?)\}\}", re.DOTALL)
 """An expression in a template: `{{ job.name }}`."""
@@ -46,16 +46,16 @@ def put(value: object) -> str:
 def tag(name: str, /, *content: object, **attributes: object) -> Markup:
     """An element. `class_` is the attribute `class`, and `aria_label` is `aria-label`. An attribute that is None or
     False is left out."""
-    said = "".join(
+    written = "".join(
         f' {key.rstrip("_").replace("_", "-")}="{"" if value is True else put(value)}"'
         for key, value in attributes.items()
         if value is not None and value is not False
     )
-    return Markup(f"<{name}{said}>" if name in WITHOUT_END else f"<{name}{said}>{put(content)}</{name}>")
+    return Markup(f"<{name}{written}>" if name in WITHOUT_END else f"<{name}{written}>{put(content)}</{name}>")
 
 
 def join(*parts: object) -> Markup:
-    """Joins values into one piece of HTML."""
+    """Joins values into one Markup."""
     return Markup(put(parts))
 
 

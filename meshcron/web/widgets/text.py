@@ -65,23 +65,23 @@ class Times:
 
     def when(self, wall_us: int) -> Markup:
         """`25 min ago`, `in 7 min`."""
-        away_us = wall_us - self.now_us
-        if abs(away_us) < SECOND_US:
-            return self._time(wall_us, "just now" if away_us < 0 else "now")
-        return self._time(wall_us, f"in {span(away_us)}" if away_us > 0 else f"{span(-away_us)} ago")
+        distance_us = wall_us - self.now_us
+        if abs(distance_us) < SECOND_US:
+            return self._time(wall_us, "just now" if distance_us < 0 else "now")
+        return self._time(wall_us, f"in {span(distance_us)}" if distance_us > 0 else f"{span(-distance_us)} ago")
 
     def soon(self, wall_us: int) -> Markup:
         """`in 7 min`, later today `17:00`, this week `Mon 02:00`, then the date."""
-        away_us = wall_us - self.now_us
-        if away_us < ALMOST_AN_HOUR_US:
-            said = f"in {span(away_us)}" if away_us > 0 else "now"
+        distance_us = wall_us - self.now_us
+        if distance_us < ALMOST_AN_HOUR_US:
+            text = f"in {span(distance_us)}" if distance_us > 0 else "now"
         elif self.date(wall_us) == self.date(self.now_us):
-            said = self.clock(wall_us)
-        elif away_us < WEEKDAY_US:
-            said = f"{self.local(wall_us):%a %H:%M}"
+            text = self.clock(wall_us)
+        elif distance_us < WEEKDAY_US:
+            text = f"{self.local(wall_us):%a %H:%M}"
         else:
-            said = self.date(wall_us)
-        return self._time(wall_us, said)
+            text = self.date(wall_us)
+        return self._time(wall_us, text)
 
     def at(self, wall_us: int) -> Markup:
         """`02:00` today, else with its date."""
@@ -93,8 +93,8 @@ class Times:
         end = join(" until ", self.at(paused.until_wall_us)) if paused.until_wall_us else ""
         return join(end, f" by {paused.by}" if paused.by else "")
 
-    def _time(self, wall_us: int, said: str) -> Markup:
-        return tag("time", said, datetime=f"{self.local(wall_us):%Y-%m-%dT%H:%M:%S%z}", title=self.full(wall_us))
+    def _time(self, wall_us: int, text: str) -> Markup:
+        return tag("time", text, datetime=f"{self.local(wall_us):%Y-%m-%dT%H:%M:%S%z}", title=self.full(wall_us))
 
 
 span = rounded

@@ -50,7 +50,7 @@ def test_error_is_a_page(admin: Browser) -> None:
     answer = admin.get("/ui/%3Cscript%3E")
     page = answer.body.decode()
     assert answer.status == 404
-    assert "There is no such page." in page
+    assert "<h1>Not found</h1>" in page
     assert "Check the address" in page
     assert "<script>" not in page
 

@@ -17,7 +17,7 @@ LATER = f"{Times(NOW_US).local(NOW_US + 3 * HOUR_US):%Y-%m-%dT%H:%M}"
 
 def test_a_job(admin: Browser, cluster: FakeCluster) -> None:
     cluster.add_job("backup")
-    assert "Pause until" in words(page(admin, "/ui/jobs/backup"))
+    assert "Pause Until" in words(page(admin, "/ui/jobs/backup"))
     admin.send("/ui/jobs/backup", do="pause", until=LATER)
     assert abs(cluster.views["backup"].job.paused_until - NOW_US - 3 * HOUR_US) <= 60 * SECOND_US
     said = words(page(admin, "/ui/jobs/backup"))

@@ -12,7 +12,7 @@ def text_of(browser: Browser) -> str:
 
 def test_a_calendar_is_set_and_removed(admin: Browser, cluster: FakeCluster) -> None:
     """It shows the next days, and the jobs that skip them. One that a job needs has no button to remove it."""
-    assert "There is none yet" in text_of(admin)
+    assert "No calendars yet" in text_of(admin)
     days = "2099-01-01 New <Year>\n2020-01-01"
     assert admin.send("/ui/calendars", name="holidays", text=days, do="set").status == 303
     assert "2099-01-01 New &lt;Year&gt;" in text_of(admin)

@@ -26,7 +26,7 @@ def test_every_request_and_type_is_there(admin: Browser) -> None:
         "processors map of map of string",
         "until date-time or null",
         "Body Backup as multipart/form-data or list of JobInput",
-        "Answer 304 Not Modified",
+        "Response 304 Not Modified",
     ],
 )
 def test_types_are_put_into_words(admin: Browser, row: str) -> None:

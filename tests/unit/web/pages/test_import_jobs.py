@@ -22,7 +22,7 @@ PASTED = {
 def form(admin: Browser) -> dict[str, str]:
     """What the button below the plan sends. The line ends of a browser are no fault of the crontab."""
     html = admin.send("/ui/import", **PASTED).body.decode()
-    assert "Add 2 jobs, switched off" in html
+    assert "Add 2 jobs as disabled" in html
     assert "line end" not in html
     assert EVIL not in html
     return PASTED | dict(HIDDEN.findall(html)) | {"do": "add"}
@@ -40,8 +40,8 @@ def test_jobs_are_added_once(admin: Browser, cluster: FakeCluster, form: dict[st
     ("typed", "says"),
     [
         ({"name3": "one-agent1"}, "Another job has this name."),
-        ({"name3": "a b"}, "a name below needs a change"),
-        ({"agent": "agent2"}, "look at the new plan first"),
+        ({"name3": "a b"}, "correct the job names below"),
+        ({"agent": "agent2"}, "Review the new plan first"),
         ({"timezone": "no zone!"}, 'id="about-timezone" class="wrong"'),
         ({"crontab": "@daily one\n" * 501}, "Has more than 500 lines."),
     ],

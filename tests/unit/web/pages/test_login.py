@@ -42,7 +42,7 @@ def test_wrong_token(browser: Browser) -> None:
     """A token that is mistyped: the page says so, and nobody is signed in."""
     answer = browser.send("/ui/login", token="mc_wrong")
     assert answer.status == 401
-    assert "This token is not valid here." in answer.body.decode()
+    assert "This token is not valid." in answer.body.decode()
     assert not signed_in(browser)
 
 

@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 from tornado.template import ParseError
 
+from meshcron import web
 from meshcron.web.widgets.markup import loader
+
+COLUMNS_MAX = 125
+"""The goal is 120. A line break in HTML can change the text, so a template may exceed it slightly."""
 
 
 def render(source: str, **values: object) -> str:
@@ -38,3 +44,16 @@ def test_preformatted_text_keeps_its_white_space(element: str) -> None:
 def test_an_error_names_the_line_of_the_file() -> None:
     with pytest.raises(ParseError, match=r"page\.html:4"):
         render("{% if True %}\n  text\n{% end %}\n{% nonsense %} text\n")
+
+
+def test_templates_and_style_sheets_have_short_lines() -> None:
+    directory = Path(web.__file__).parent
+    files = [*directory.glob("templates/*.html"), *directory.glob("static/*.css")]
+    assert {"frame.html", "style.css"} <= {file.name for file in files}
+    too_long = [
+        f"{file.name}:{number}"
+        for file in files
+        for number, line in enumerate(file.read_text(encoding="utf-8").splitlines(), 1)
+        if len(line) > COLUMNS_MAX
+    ]
+    assert too_long == []
