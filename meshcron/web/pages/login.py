@@ -22,7 +22,10 @@ from meshcron.web.page import Page
 from meshcron.web.widgets import links
 
 NOT_VALID = "This token is not valid."
-OLD_LINK = "This link has been used, has expired, or is for another machine. Run meshcron ui on this machine."
+OLD_LINK = (
+    "This link has been used, has expired, or is for another machine. "
+    "Run meshcron ui on the machine that serves this page."
+)
 
 
 def _cookie_path(handler: Handler) -> str:

@@ -106,7 +106,7 @@ def test_old_link(browser: Browser, cluster: FakeCluster) -> None:
     """A link found in the history of a terminal is worth nothing."""
     path = link(browser)
     cluster.wall_us += LINK_US
-    assert "too old" in browser.get(path).body.decode()
+    assert "has expired" in browser.get(path).body.decode()
     assert not signed_in(browser)
 
 
