@@ -87,7 +87,7 @@ class JobCache:
         self._ahead: Cache[str, ComingTicks] = Cache(JOBS_MAX)
         self.older: Cache[str, Older] = Cache(LONG_PASTS_MAX)
         self.pictures: Cache[str, str] = Cache(LONG_PASTS_MAX)
-        """The rendered day chart of each job."""
+        """The rendered timeline row of each job."""
         self._frequent: Cache[tuple[str, str], bool] = Cache(SCHEDULES_MAX)
         self.has_results = False
         """Whether `load_results` has completed once."""

@@ -17,7 +17,7 @@ from meshcron.domain.results import FAILURES, Attempt, decisive, worst
 
 PAST_US = 18 * HOUR_US
 AHEAD_US = 6 * HOUR_US
-"""The range of every day chart. The current time is always at the same position."""
+"""The default range of a timeline."""
 
 CLOSE_US = 11 * MINUTE_US
 """Runs or ticks that are closer than this merge into a band. A job that runs every minute gets one mark, not 1,080."""
@@ -29,7 +29,7 @@ LATE_US = 10 * SECOND_US
 """An execution is late if it has not started this long after its due time."""
 
 DELAY_SHOWN_US = 2 * MINUTE_US
-"""The day chart shows a start delay only if it is longer than this."""
+"""A timeline shows a start delay only if it is longer than this."""
 
 USUAL_RUNS = 30
 """The usual duration is the median of this many successful runs."""
@@ -203,7 +203,7 @@ class Window(NamedTuple):
 
 
 def hours_around(now_us: int) -> Window:
-    """The window of all day charts."""
+    """The default window of a timeline."""
     return Window(now_us - PAST_US, now_us + AHEAD_US)
 
 

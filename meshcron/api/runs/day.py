@@ -72,7 +72,7 @@ class DayHandler(Handler):
 
 
 def _parse_query(query: Query, now_us: int) -> Window:
-    """The requested window; by default the window that the web page shows. Raises InvalidRequest."""
+    """The requested window; by default 18 hours back and 6 ahead. Raises InvalidRequest."""
     from_us, to_us = query.instant("from") or 0, query.instant("to") or 0
     if not from_us and not to_us:
         return hours_around(now_us)
