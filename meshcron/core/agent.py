@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable, Iterable
 from typing import assert_never
 
 from meshcron.core import events
@@ -10,10 +11,10 @@ from meshcron.core.alerts.no_quorum import NoQuorum
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.state.audit_log import AuditLog, record_of
 from meshcron.core.catalog.state.digest import Digest
+from meshcron.core.catalog.state.notice_queues import receivers_of
 from meshcron.core.catalog.state.state import State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.effects import Alarm, Effect, Halt, StartOver
-from meshcron.core.erasure import Erasure
 from meshcron.core.events import Event
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.handshake import Handshake
@@ -32,11 +33,12 @@ from meshcron.core.shared import Shared
 from meshcron.core.timing import earliest
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
+from meshcron.domain.notices import ENCRYPTED_SINCE
 from meshcron.errors import NewerProtocol
 from meshcron.formats import entries, ledger_messages, messages
 from meshcron.formats.messages import Endpoint, Hello, MemberInfo
-from meshcron.formats.protocol import protocol_of
-from meshcron.formats.rows import Loaded
+from meshcron.formats.protocol import ProtocolSchema, protocol_of
+from meshcron.formats.rows import Loaded, LogRow
 
 WAKE_MAX_US = SECOND_US
 """The maximum time between two wake-ups, so that a clock jump or a system suspend is noticed within it."""
@@ -460,3 +462,42 @@ class Agent:
         if self.leadership.ours is not None:
             self.leadership.ours.check()
         self._catalog.check()
+
+
+class Erasure:
+    """Removes the unencrypted credentials of receivers from the local log, once the state contains none.
+
+    The log normally keeps its last 10,000 entries, which can span years in a quiet cluster. So each agent independently
+    compacts its log up to the last entry with such credentials.
+    """
+
+    def __init__(
+        self, state: State, erase: Callable[[int, Turn], None], log: Iterable[LogRow], protocol_schema: ProtocolSchema
+    ) -> None:
+        """`erase` compacts the log up to an index. `log` holds the entries loaded from disk."""
+        self._state = state
+        self._erase = erase
+        candidates = (row for row in log if row.index <= state.applied[0] and b"receiver" in row.body)
+        self._last_index = max(
+            (row.index for row in candidates if _is_plain(protocol_schema.decode(row.body))), default=0
+        )
+        self._is_pending = self._last_index > 0
+
+    def applying(self, committed: Committed) -> None:
+        """Note whether an entry adds or replaces unencrypted credentials. Call this before the entry is applied."""
+        if isinstance(committed.entry, entries.ResourcePut | entries.ResourceDelete):
+            if _is_plain(committed.entry):
+                self._last_index = committed.index
+            self._is_pending |= self._last_index == committed.index or self._state.has_plain_receivers
+
+    def advance(self, turn: Turn) -> None:
+        """Compact the log once all receivers are encrypted. A follower that still needs those entries gets a
+        snapshot."""
+        if self._is_pending and self._state.protocol >= ENCRYPTED_SINCE and not self._state.has_plain_receivers:
+            self._is_pending = False
+            self._erase(self._last_index, turn)
+
+
+def _is_plain(entry: entries.Entry) -> bool:
+    stored = receivers_of([entry.resource]) if isinstance(entry, entries.ResourcePut) else {}
+    return any(receiver.is_plain for receiver in stored.values())

@@ -15,6 +15,13 @@ import msgspec
 MESSAGE_ITEMS_BYTES = 480 * 1024
 """The maximum total size of the items in one message. It leaves room for other fields below the 512 KiB limit."""
 
+ENTRY_ITEMS_BYTES = 200_000
+"""The maximum total size of the intents, results or tags in one log entry, below the entry limit of 256 KiB.
+
+One intent always fits: a user's extra environment has at most 16 KiB, twice that as JSON, and each member takes 8
+bytes. There are at most about 2,600 members, because one Welcome message lists them all.
+"""
+
 Item = TypeVar("Item")
 
 _encoder = msgspec.json.Encoder()

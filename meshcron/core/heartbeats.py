@@ -8,7 +8,8 @@ from __future__ import annotations
 from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.effects import Alarm, Publish, Send
 from meshcron.core.leader.leadership import Leadership
-from meshcron.core.members.ring import PAUSE_BEATS, SMALL, to_hear
+from meshcron.core.ledger.voters import SMALL
+from meshcron.core.members.ring import PAUSE_BEATS, to_hear
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US

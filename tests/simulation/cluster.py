@@ -22,7 +22,7 @@ from meshcron.core.agent import Agent
 from meshcron.core.catalog import away, members
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.members import HOLD_DOWN_MAX_US
-from meshcron.core.catalog.retries import RERUNS_MAX
+from meshcron.core.catalog.outcomes import RERUNS_MAX
 from meshcron.core.catalog.state.state import State
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event

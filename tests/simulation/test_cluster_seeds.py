@@ -97,13 +97,12 @@ UNSCALED_US = {
     "meshcron.core.leader.scheduling.scheduler.RESEAT_STEP_US": (
         "the same; what lies three hours ahead is for directed stories"
     ),
-    "meshcron.core.catalog.retries.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
+    "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
     "meshcron.core.joining.admission.MISS_US": (
         "whom it misses comes back in a seed; if not, that is for directed stories"
     ),
-    "meshcron.core.leader.pruning.DAY_US": "a day is one, whatever `history.days` says",
 }
 """Long times that stay as they are, and why."""
 

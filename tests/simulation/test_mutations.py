@@ -17,8 +17,8 @@ from msgspec import Struct
 
 from meshcron.core.agent import Agent
 from meshcron.core.catalog import catalog, cluster, members, ticks
+from meshcron.core.catalog.outcomes import Retries
 from meshcron.core.catalog.pauses import Pauses
-from meshcron.core.catalog.retries import Retries
 from meshcron.core.catalog.state.digest import Digest
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.heartbeats import Heartbeats
@@ -40,7 +40,7 @@ from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner import outbox, runner
-from meshcron.core.runner.fencing import Obeyed
+from meshcron.core.runner.runner import Obeyed
 from meshcron.core.runner.slot_queue import SlotQueue
 from tests.next_build import TOO_OLD
 from tests.simulation import test_addresses as addresses

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
-from meshcron.core.leader.reports import RESULTS_BYTES_MAX
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES
 from meshcron.domain import commands
 from meshcron.domain.model import OUTPUT_TAIL_BYTES, SECOND_US, Ending, Instant, Token
 from meshcron.formats import entries, ledger_messages, messages
@@ -391,7 +391,7 @@ def test_a_worker_s_words_are_bounded(scene: Scene) -> None:
     )
     for message in (
         messages.Result((ended(own, reason=long, ending=ending),)),
-        messages.Result((ended("x" * RESULTS_BYTES_MAX),)),
+        messages.Result((ended("x" * ENTRY_ITEMS_BYTES),)),
     ):
         agent, now = scene.hearer("leader")
         wanted = agent.handle(events.MessageReceived(scene.worker.node_id, message), now)

@@ -96,13 +96,12 @@ WALLS: dict[str, str] = {
         "core.catalog core.chunks core.clocks core.effects core.ledger core.members core.runner core.schedule "
         "core.settings core.shared core.turn"
     ),
-    "core.heartbeats": "core.catalog core.effects core.leader core.members core.shared core.turn",
+    "core.heartbeats": "core.catalog core.effects core.leader core.ledger core.members core.shared core.turn",
     "core.joining": "core.effects core.events core.leader core.ledger core.members core.shared core.timing core.turn",
     "core.alerts": "core.catalog core.effects core.leader core.members core.shared core.turn",
-    "core.erasure": "core.catalog core.ledger core.turn",
     "core.agent": (
         "core.catalog core.clocks core.effects core.events core.heartbeats core.joining core.leader core.ledger "
-        "core.alerts core.erasure core.members core.runner core.settings core.shared core.timing core.turn"
+        "core.alerts core.members core.runner core.settings core.shared core.timing core.turn"
     ),
     "runtime.driver": "core.agent core.effects core.events",
     "runtime.reload": "",

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from meshcron.core.catalog.fold import DecideAgain, Fold
 from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.pauses import Pauses
-from meshcron.core.catalog.secrets import check_unused
+from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
 from meshcron.core.catalog.state import assigned_tags
 from meshcron.core.catalog.state.idempotency import mask_answers
 from meshcron.core.catalog.state.state import json_text, resource_key
@@ -18,9 +18,6 @@ from meshcron.errors import Conflict, NotFound
 from meshcron.formats import entries
 from meshcron.formats.messages import ResultItem
 from meshcron.formats.rows import Drop, MemberRow, MetaRow, PendingRow, TokenRow
-
-USERS_NAMED_MAX = 20
-"""The maximum number of jobs listed in the error about a calendar that is in use."""
 
 
 class Cluster:
@@ -166,7 +163,7 @@ class Cluster:
             check_unused(entry.name, (state.job for state in self._state.jobs.values()))
         using = [job.job.name for job in self._state.jobs.values() if entry.name in job.job.skip]
         if entry.kind == "calendar" and using:
-            names = ", ".join(sorted(using)[:USERS_NAMED_MAX]) + (" and others" if len(using) > USERS_NAMED_MAX else "")
+            names = ", ".join(sorted(using)[:NAMES_MAX]) + (" and others" if len(using) > NAMES_MAX else "")
             raise Conflict("name", f"jobs use the calendar {entry.name!r}: {names}", "change or delete them first")
         resource = self._state.resources.pop((entry.kind, entry.name), None)
         if resource is None:

@@ -1,7 +1,7 @@
 """The join protocol: responds to join requests, sends them to other agents, and handles the responses.
 
-Any agent with the cluster key may send a Hello, and gets Welcome, Wait or Refused in return. Unsolicited responses are
-never trusted.
+An agent's join port is called its gate. Any agent with the cluster key may send a Hello there, and gets Welcome, Wait
+or Refused in return. Unsolicited responses are never trusted.
 """
 
 from __future__ import annotations
@@ -14,6 +14,7 @@ from meshcron.core.joining.admission import GATES_MAX, Admission, refusal_text
 from meshcron.core.joining.clones import Clones, refusal
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader.leadership import Leadership
+from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.members.places import hosts_of
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -31,10 +32,6 @@ leader, or may have been removed. The time is longer than an election takes, eve
 
 ASKED_AT_ONCE = 3
 """How many members are queried at a time. Any one of them knows the member list, and more would add load."""
-
-LETTERS_MAX = 128
-"""The maximum length of a text field in a join request, so that the member's record fits into a log entry. A valid name
-has at most 128 bytes, and an id, key or hash at most 64."""
 
 
 class Handshake:
@@ -197,8 +194,9 @@ class Handshake:
         """Validate a join request. Returns the reason for rejecting it, or "" if it is acceptable."""
         said = hello.profile
         texts = (said.node_id, said.name, said.public_key, hello.token.sha256 if hello.token else "")
-        if max(map(len, texts)) > LETTERS_MAX:
-            return f"what it says of itself is longer than {LETTERS_MAX} letters; choose a shorter name with --name"
+        if max(map(len, texts)) > MEMBER_TEXT_MAX:
+            why = f"what it says of itself is longer than {MEMBER_TEXT_MAX} letters"
+            return f"{why}; choose a shorter name with --name"
         if member is not None and member.public_key != said.public_key:
             return "this node id is known with another key; start with an empty data directory"
         if any(one.public_key == said.public_key != "" for one in self._known.roster() if one is not member):

@@ -12,13 +12,14 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Applied
+from meshcron.core.catalog.state.state import State
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes
 from meshcron.core.clocks import WrongClocks, agreed_wall_us
 from meshcron.core.effects import Alarm, Respond
 from meshcron.core.leader.calls import Asked, Calls
 from meshcron.core.leader.dispatch import Dispatch
 from meshcron.core.leader.machine_watch import MachineWatch
 from meshcron.core.leader.member_changes import MemberChanges
-from meshcron.core.leader.member_tags import TagRecorder
 from meshcron.core.leader.notifier import Notifier
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.pruning import Pruning
@@ -28,14 +29,14 @@ from meshcron.core.leader.scheduling.reboots import Reboots
 from meshcron.core.leader.scheduling.scheduler import Scheduler
 from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.core.leader.upgrades import Upgrades
-from meshcron.core.ledger.interface import Committed
+from meshcron.core.ledger.interface import Committed, Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant, Member, effective_tags
 from meshcron.domain.notices import SendResult
 from meshcron.errors import NoLeader
 from meshcron.formats import entries
-from meshcron.formats.entries import Entry
+from meshcron.formats.entries import Described, Entry
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Admit, Result, RunAck, StartedReport, StopAck
 from meshcron.formats.rows import Row
@@ -363,3 +364,45 @@ class Leading:
     def check(self) -> None:
         """Assert the invariants of the outstanding orders."""
         self._dispatch.check()
+
+
+DESCRIBED_BYTES_MAX = 128 * 1024
+"""The maximum size of one member's tags and host attributes; more is not recorded. A valid agent has at most 64 KiB."""
+
+
+class TagRecorder:
+    """Records the members' tags and host attributes in the log, from protocol 2 on. It never raises the protocol.
+
+    Heartbeats carry newer values. The log serves a leader that has had no heartbeat from a member: it still knows which
+    jobs the member should run, and records their ticks as `skipped: agent down`. Before protocol 2, a leader has only
+    its local cache (core/members/descriptions.py).
+    """
+
+    def __init__(self, state: State, ledger: Log) -> None:
+        self._state = state
+        self._ledger = ledger
+        self._is_proposed = False
+        """True while a proposed MemberTags entry is not applied yet."""
+
+    def watch(self, candidates: list[Candidate], turn: Turn) -> None:
+        """Propose an entry with the reported tags and host attributes that differ from those in the log."""
+        if self._is_proposed or not self._ledger.can_propose(turn.now.boot_us):
+            return
+        if not self._ledger.speaks(entries.MemberTags):
+            return
+        items: list[Described] = []
+        size = 0
+        for one in candidates:
+            said = Described(one.number, one.tags, one.facts)
+            if not one.is_heard or self._state.described.get(one.number) == said:
+                continue
+            bytes_ = json_bytes(said)
+            if bytes_ <= DESCRIBED_BYTES_MAX and size + bytes_ <= ENTRY_ITEMS_BYTES:
+                items.append(said)
+                size += bytes_
+        if items:
+            self._is_proposed = True
+            self._ledger.propose(entries.MemberTags(tuple(items)), turn)
+
+    def applied(self) -> None:
+        self._is_proposed = False

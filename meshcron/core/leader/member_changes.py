@@ -24,8 +24,9 @@ from meshcron.formats.messages import Admit, Profile
 NAME_SILENCE_US = 30 * SECOND_US
 """How long a member must be offline before a new agent may take its name."""
 
-NAME_LETTERS_MAX = 128
-"""The maximum length of a member's name. Join requests with longer names are rejected (core/joining/handshake.py)."""
+MEMBER_TEXT_MAX = 128
+"""The maximum length of a member's name, id, key or token hash, so that its record fits into a log entry. A valid name
+has at most 128 bytes, and the others at most 64."""
 
 ADMIT_US = 2 * SECOND_US
 """An admission that is not applied within this time is proposed again."""
@@ -106,7 +107,7 @@ class MemberChanges:
         A member whose name was taken by a new agent is about to be removed, and cannot be renamed.
         """
         taken = any(one.name == name for one in self._state.members.values())
-        return 0 < len(name) <= NAME_LETTERS_MAX and NAME_TAKEN not in name + member.name and not taken
+        return 0 < len(name) <= MEMBER_TEXT_MAX and NAME_TAKEN not in name + member.name and not taken
 
     def _watch_facts(self, turn: Turn) -> None:
         """Propose an update if a member restarted with another name, priority or `voter` setting; one member at a time.

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterable
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import State
-from meshcron.core.chunks import json_bytes, pieces
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
 from meshcron.core.ledger.interface import Log
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -29,8 +29,6 @@ STARTED_DELAY_US = 100_000
 """How long a start report is delayed. Most commands finish sooner, and their result makes the start report
 unnecessary."""
 
-RESULTS_BYTES_MAX = 200_000
-"""The maximum size of the results in one entry, below the entry limit of 256 KiB."""
 
 STARTED_ITEMS_MAX = 1000
 """The maximum number of start reports in one entry. Each holds an id and a time, and takes at most 90 bytes."""
@@ -99,11 +97,11 @@ class Reports:
                 del self._started[execution_id]
 
     def _flush_results(self, turn: Turn) -> None:
-        """Propose one Results entry per sender, until their total size reaches RESULTS_BYTES_MAX."""
+        """Propose one Results entry per sender, until their total size reaches ENTRY_ITEMS_BYTES."""
         size = 0
-        while self._results and size < RESULTS_BYTES_MAX:
+        while self._results and size < ENTRY_ITEMS_BYTES:
             sender, theirs = next(iter(self._results.items()))
-            some = next(pieces(theirs.values(), json_bytes, RESULTS_BYTES_MAX))
+            some = next(pieces(theirs.values(), json_bytes, ENTRY_ITEMS_BYTES))
             size += sum(map(json_bytes, some))
             for item in some:
                 del theirs[item.execution_id]

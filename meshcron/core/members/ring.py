@@ -12,6 +12,7 @@ from hashlib import sha256
 
 from msgspec import Struct
 
+from meshcron.core.ledger.voters import SMALL
 from meshcron.core.timing import Timing
 from meshcron.formats.messages import Heartbeat, MemberInfo
 
@@ -25,8 +26,6 @@ PAUSE_BEATS = 4
 REFUTE_BEATS = 2
 """How many heartbeat intervals a confirmed suspicion must last before the member is declared failed (500 ms)."""
 
-SMALL = 8
-"""In a cluster of up to this many members, every member monitors every other member."""
 
 PREDECESSORS = 3
 """In a larger cluster, each member monitors this many predecessors in the ring, and all voters. Voters monitor

@@ -14,12 +14,11 @@ from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.api.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
 from meshcron.api.schema.forms import RUN_ENV_BYTES_MAX
 from meshcron.core.catalog.state.notice_queues import SAID_CHARS_MAX
-from meshcron.core.chunks import json_bytes, pieces
-from meshcron.core.joining.handshake import LETTERS_MAX
-from meshcron.core.leader import member_tags, notifier, reports
+from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
+from meshcron.core.leader import notifier, reports
 from meshcron.core.leader.machine_watch import MACHINES_MAX
+from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.core.leader.scheduling import overlap, reboots, scheduler
-from meshcron.core.leader.scheduling.intents import INTENTS_BYTES_MAX
 from meshcron.core.ledger.voters import SIZES
 from meshcron.domain.field_types import LINE_CHARS_MAX
 from meshcron.domain.invitations import Use
@@ -61,7 +60,7 @@ RUN = f"{INDEX}-b{NUMBER}-{INTEGER_MAX}"
 ID = "f" * 32
 CALL = "c" * 64
 ONCE = entries.Once("f" * 64, INSTANT)
-TEXT = WORST * LETTERS_MAX
+TEXT = WORST * MEMBER_TEXT_MAX
 NAME = "\u00e4" * (NAME_BYTES_MAX // 2)
 MEMBER = Member(
     node_id=TEXT, name=TEXT, number=NUMBER, public_key=TEXT, priority=INTEGER_MAX, can_vote=False, started=INTEGER_MAX
@@ -117,13 +116,13 @@ SHORT_RESULT = ResultItem(execution_id="", kind="lost")
 
 
 def intents(items: list[Intent]) -> list[Entry]:
-    cut = pieces(items, json_bytes, INTENTS_BYTES_MAX)
+    cut = pieces(items, json_bytes, ENTRY_ITEMS_BYTES)
     return [entries.Intents(INSTANT, INSTANT, INSTANT, tuple(some), CALL, ONCE) for some in cut]
 
 
 def results(item: ResultItem) -> Entry:
     """As many of an outcome as one entry takes."""
-    count = max(1, reports.RESULTS_BYTES_MAX // json_bytes(item))
+    count = max(1, ENTRY_ITEMS_BYTES // json_bytes(item))
     return entries.Results(INSTANT, (item,) * count, TEXT)
 
 
@@ -132,9 +131,7 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.Formed: [entries.Formed(TEXT, MEMBER, (TOKEN, TOKEN))],
     entries.Recovered: [entries.Recovered(MEMBER, INSTANT, INTEGER_MAX)],
     entries.MemberPut: [entries.MemberPut(MEMBER, (TOKEN, TOKEN), NUMBER, ONCE, INSTANT)],
-    entries.MemberTags: [
-        entries.MemberTags((entries.Described(NUMBER, {"a": "x" * (member_tags.ENTRY_BYTES_MAX - 30)}, {}),))
-    ],
+    entries.MemberTags: [entries.MemberTags((entries.Described(NUMBER, {"a": "x" * (ENTRY_ITEMS_BYTES - 30)}, {}),))],
     entries.MemberStarted: [
         entries.MemberStarted(
             number=NUMBER, start=INTEGER_MAX, cluster_us=INSTANT, wall_us=INSTANT, uids=(INDEX,) * reboots.JOBS_MAX

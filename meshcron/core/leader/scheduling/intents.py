@@ -18,10 +18,6 @@ from meshcron.formats.entries import UNCHANGED, Intent
 START_WINDOW_US = 120 * SECOND_US
 """How long an agent may still accept an order after it is due or decided. This determines the intent's `start_by`."""
 
-INTENTS_BYTES_MAX = 200_000
-"""The maximum size of the intents in one entry, below the entry limit of 256 KiB. One intent always fits: a user's
-extra environment has at most 16 KiB, twice that as JSON, and each member takes 8 bytes. There are at most about 2,600
-members, because one Welcome message lists them all."""
 
 NO_MATCH = "no agent matches its tags"
 NO_MEMBER = "its agent is no member any more"

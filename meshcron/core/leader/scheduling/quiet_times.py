@@ -14,6 +14,7 @@ from msgspec import Struct
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.catalog.pauses import PROTOCOL
 from meshcron.core.catalog.state.state import JobState, State
+from meshcron.core.leader.scheduling.overlap import STOPS_MAX
 from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.core.schedule.blackouts import blackout_end
 from meshcron.core.schedule.calendars import holiday_end
@@ -22,9 +23,6 @@ from meshcron.domain import pauses
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.domain.pauses import FOR_GOOD_US, Paused
 from meshcron.formats import entries
-
-STOPS_MAX = 1000
-"""The maximum number of executions in one StopEntry (overlap.py)."""
 
 
 class Quiet(Struct, frozen=True):

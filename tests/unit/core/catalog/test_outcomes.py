@@ -7,7 +7,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog.retries import RERUNS_MAX
+from meshcron.core.catalog.outcomes import RERUNS_MAX
 from meshcron.domain.commands import StopResponse
 from meshcron.domain.model import SECOND_US, Job, Status
 from meshcron.errors import UnknownExecution

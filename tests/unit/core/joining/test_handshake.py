@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core import events
-from meshcron.core.joining.handshake import LETTERS_MAX
+from meshcron.core.leader.member_changes import MEMBER_TEXT_MAX
 from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, Wait
 from tests.unit.core.disk import TOKEN
 from tests.unit.core.lab import Lab
@@ -26,10 +26,10 @@ LONG = "x" * 300_000
 
 def test_a_newcomer_whose_name_is_as_long_as_may_be_is_let_in() -> None:
     lab = Lab().start()
-    hello = Hello(replace(NEWCOMER, name="x" * LETTERS_MAX), "", 0, token=TOKEN)
+    hello = Hello(replace(NEWCOMER, name="x" * MEMBER_TEXT_MAX), "", 0, token=TOKEN)
     assert isinstance(lab.agent.answer(hello, lab.now()), Wait)
     lab.give(events.HelloHeard(hello))
-    assert [one.name for one in lab.agent.state.members.values()] == ["one", "x" * LETTERS_MAX]
+    assert [one.name for one in lab.agent.state.members.values()] == ["one", "x" * MEMBER_TEXT_MAX]
 
 
 @pytest.mark.parametrize(
