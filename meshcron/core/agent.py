@@ -19,7 +19,7 @@ from meshcron.core.events import Event
 from meshcron.core.heartbeats import Heartbeats
 from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
-from meshcron.core.leader.calls import Asked
+from meshcron.core.leader.calls import WriteRequest
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.ledger import LedgerMessage, RaftLedger
@@ -75,7 +75,7 @@ class Agent:
             loaded,
             self.state.applied,
             priority_of=self._priority_of,
-            mark_cluster_us=lambda: self.runner.obeyed.mark_cluster_us,
+            mark_cluster_us=lambda: self.runner.fencing.mark_cluster_us,
             protocol_schema=settings.protocol_schema,
             protocol=lambda: self.state.protocol,
         )
@@ -136,7 +136,7 @@ class Agent:
     @property
     def generation(self) -> int:
         """The cluster generation known to this agent. Each recovery increases it, and it never decreases."""
-        return self.runner.obeyed.fence.generation
+        return self.runner.fencing.fence.generation
 
     @property
     def holds_log(self) -> bool:
@@ -213,7 +213,7 @@ class Agent:
         self.ring.start(now.boot_us)
         self._cluster_log.start()
         self._descriptions.keep_only({member.node_id for member in self.state.members.values()}, turn)
-        self.runner.obeyed.enter(self.state.cluster, max(self.state.generation, self._settings.generation), turn)
+        self.runner.fencing.enter(self.state.cluster, max(self.state.generation, self._settings.generation), turn)
         self.runner.resume(turn, disown=bool(self._settings.generation), boot_start=self._settings.boot_start)
         if self.leadership.is_recovering():
             self.ledger.recover()
@@ -285,7 +285,7 @@ class Agent:
             case events.Woke():
                 self._woke(turn)
             case events.Proposed():
-                self.leadership.propose(Asked(event.call_id, event.command, event.key), turn)
+                self.leadership.propose(WriteRequest(event.call_id, event.command, event.key), turn)
             case events.Persisted():
                 self.ledger.persisted(event.n, turn.now.boot_us)
             case _ if isinstance(event, OF_PROCESSES):

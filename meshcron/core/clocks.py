@@ -24,7 +24,7 @@ SLEW_FAST_US_PER_S = 50_000
 AGREE_US = 2 * SECOND_US
 """Two wall clocks agree if they differ by no more than this."""
 
-WRONG_LOOKS = 3
+SKEW_CHECKS = 3
 """How many consecutive checks must find the same skew before it is reported. A single heartbeat may be minutes old."""
 
 WINDOW_US = 5 * SECOND_US
@@ -142,7 +142,7 @@ def agreed_wall_us(walls_us: Collection[int], voters: int) -> int | None:
     return median if 2 * agreeing > voters else None
 
 
-class WrongClocks:
+class SkewDetector:
     """Detects members whose clocks have a steady skew of more than AGREE_US from the voters' median.
 
     A clock is reported once. It is reported again if it was correct, unreachable, or differently skewed in between.
@@ -169,6 +169,6 @@ class WrongClocks:
             first, looks = before.get(node_id, (ahead, 0))
             same = abs(ahead - first) <= AGREE_US
             self._seen[node_id] = (first, looks + 1) if same else (ahead, 1)
-            if self._seen[node_id][1] >= WRONG_LOOKS:
+            if self._seen[node_id][1] >= SKEW_CHECKS:
                 self._wrong[node_id] = ahead
-        return [node_id for node_id, (_, looks) in self._seen.items() if looks == WRONG_LOOKS]
+        return [node_id for node_id, (_, looks) in self._seen.items() if looks == SKEW_CHECKS]

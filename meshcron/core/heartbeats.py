@@ -21,7 +21,7 @@ BEHIND_US = SECOND_US
 between such messages. The log entry normally arrives within milliseconds, unless the replica does not know its
 sender."""
 
-GUIDE_MAX_US = 15 * SECOND_US
+ADDRESS_UPDATE_MAX_US = 15 * SECOND_US
 """The maximum interval between address updates to a member that cannot reach other members. The interval starts at
 BEHIND_US and doubles, because a firewall may block the member permanently."""
 
@@ -36,7 +36,7 @@ silence."""
 HEARTBEATS = "heartbeat"
 """The publish/subscribe topic for heartbeats."""
 
-ODD = (
+DIVERGED = (
     "this agent's data differs from that of a majority of the voters: its database is quarantined and it rejoins under "
     "a new node id; check its disk and memory, and report this as a bug"
 )
@@ -52,7 +52,7 @@ class Heartbeats:
         self._ledger = shared.ledger
         self._ring = shared.ring
         self._runner = shared.runner
-        self._obeyed = shared.runner.obeyed
+        self._fencing = shared.runner.fencing
         self._known = shared.known
         self._leadership = leadership
         self._digest = digest
@@ -68,11 +68,11 @@ class Heartbeats:
         """When this agent last checked whether a heartbeat is due."""
         self._may_pause = False
         """Whether the leader reports that all members support the longer heartbeat interval."""
-        self._tell_boot_us: dict[str, int] = {}
+        self._update_boot_us: dict[str, int] = {}
         """When to send the member list to each member whose list is out of date."""
-        self._guided: dict[str, tuple[int, int]] = {}
+        self._address_updates: dict[str, tuple[int, int]] = {}
         """For each member that cannot reach others: when to send it their addresses, and the backoff after that."""
-        self._told = (0, 0)
+        self._broadcast = (0, 0)
         """The last (membership index, `Places.changes`) that this agent broadcast as the leader. Both are needed,
         because a joining agent's address is known before it is a member."""
 
@@ -124,7 +124,7 @@ class Heartbeats:
         leads, leader = self._leadership.leading, self._leadership.leader
         self._ring.was_reached |= leads
         if leads:
-            self._digest.name_index(turn.now.boot_us)
+            self._digest.pick_index(turn.now.boot_us)
         others = to_hear(self._settings.node_id, self._known.roster(), leader)
         beat = Heartbeat(
             profile=self._known.profile(),
@@ -148,22 +148,22 @@ class Heartbeats:
         self._latest = beat
         turn.at_once(Publish(HEARTBEATS, beat))
         if leads:
-            self._tell_places(turn)
+            self._broadcast_addresses(turn)
 
-    def _tell_places(self, turn: Turn) -> None:
+    def _broadcast_addresses(self, turn: Turn) -> None:
         """On the leader, broadcast the member list whenever the membership or an address has changed."""
         known = self._known.roster_index, self._known.places.changes
-        if self._told == known:
+        if self._broadcast == known:
             return
-        self._told = known
+        self._broadcast = known
         news = self._known.our_news(self._fence())
         for one in news.members:
             if one.node_id != self._settings.node_id:
                 turn.at_once(Send(one.node_id, news))
 
     def _fence(self) -> Fence:
-        obeyed = self._obeyed.fence
-        return max(obeyed, Fence(obeyed.generation, self._ledger.term))
+        fencing = self._fencing.fence
+        return max(fencing, Fence(fencing.generation, self._ledger.term))
 
     def heard(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
         before, silent = self._ring.beat_of(sender), not self._ring.is_heard(sender, turn.now.boot_us)
@@ -174,13 +174,13 @@ class Heartbeats:
             self._descriptions.heard(beat.profile, turn)
             if beat.outage is not None and self._known.can_vote(sender):
                 self._outages.add(beat.outage, turn)
-        anew = before is None or before.profile.incarnation != beat.profile.incarnation
+        restarted = before is None or before.profile.incarnation != beat.profile.incarnation
         ours = self._leadership.ours
-        if ours is not None and ours.ready and (silent or anew):
-            ours.heard_again(sender, turn, anew=anew)
-        if beat.leader == sender and self._known.can_vote(sender) and beat.fence >= self._obeyed.fence:
+        if ours is not None and ours.ready and (silent or restarted):
+            ours.heard_again(sender, turn, restarted=restarted)
+        if beat.leader == sender and self._known.can_vote(sender) and beat.fence >= self._fencing.fence:
             self._settings.protocol_schema.refuse_newer(beat.protocol)
-            self._leadership.says_so(sender, beat.protocol)
+            self._leadership.claims_leadership(sender, beat.protocol)
             if ours is None:
                 self._ring.take_verdict(beat.failed)
                 self._digest.asked_index = beat.digest_index
@@ -191,8 +191,8 @@ class Heartbeats:
             self._compare(turn)
         age_us = turn.now.boot_us - self._ring.started_boot_us
         speaks = self._leadership.leading or age_us >= NEW_BEATS * self._settings.timing.beat_us
-        if speaks and not self._guide(sender, beat, turn):
-            self._tell_behind(sender, beat, turn)
+        if speaks and not self._send_addresses(sender, beat, turn):
+            self._update_stale_member(sender, beat, turn)
 
     def _compare(self, turn: Turn) -> None:
         """Compare this agent's state checksum with the voters'. If a majority agrees on another one, rejoin as a new
@@ -204,7 +204,7 @@ class Heartbeats:
         ]
         verdict = self._digest.judge(alike, voters)
         if verdict.odd:
-            turn.at_once(Alarm("rows_differ", ODD))
+            turn.at_once(Alarm("rows_differ", DIVERGED))
             self._start_over("its data differs from that of the other replicas", turn)
         elif self._leadership.leading and not verdict.differ <= self._differing:
             names = ", ".join(sorted(one.name for one in self._known.roster() if one.node_id in verdict.differ))
@@ -213,25 +213,25 @@ class Heartbeats:
             )
         self._differing |= verdict.differ
 
-    def _tell_behind(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
+    def _update_stale_member(self, sender: str, beat: Heartbeat, turn: Turn) -> None:
         """Send the member list to an agent whose list is out of date.
 
         The leader does so immediately if the agent is not a replica. Any replica does so if the agent stays behind: it
         may have been partitioned while the voters changed, and would then reject the new leader as unknown.
         """
         if beat.roster_index >= self._state.roster_index or not self._known.holds_log:
-            self._tell_boot_us.pop(sender, None)
+            self._update_boot_us.pop(sender, None)
             return
         now_us = turn.now.boot_us
         at_once = self._leadership.leading and sender not in self._known.log_holders()
-        if at_once or now_us >= self._tell_boot_us.setdefault(sender, now_us + BEHIND_US):
-            self._tell_boot_us[sender] = now_us + BEHIND_US
-            if sender in self._guided:
-                due_us, pause_us = self._guided[sender]
-                self._guided[sender] = max(due_us, now_us + BEHIND_US), pause_us
+        if at_once or now_us >= self._update_boot_us.setdefault(sender, now_us + BEHIND_US):
+            self._update_boot_us[sender] = now_us + BEHIND_US
+            if sender in self._address_updates:
+                due_us, pause_us = self._address_updates[sender]
+                self._address_updates[sender] = max(due_us, now_us + BEHIND_US), pause_us
             turn.at_once(Send(sender, self._known.our_news(self._fence())))
 
-    def _guide(self, sender: str, beat: Heartbeat, turn: Turn) -> bool:
+    def _send_addresses(self, sender: str, beat: Heartbeat, turn: Turn) -> bool:
         """Send addresses to a member that reports other members as unreachable. Returns whether a message was sent.
 
         The leader sends immediately, other agents after a delay. A worker sends only its own address.
@@ -240,13 +240,13 @@ class Heartbeats:
         commands = self._known.can_vote(own)
         lost = [one for one in beat.unheard if one == own or (commands and self._ring.is_heard(one, now_us))]
         if not lost or self._latest is None:
-            self._guided.pop(sender, None)
+            self._address_updates.pop(sender, None)
             return False
         first_us = now_us if self._leadership.leading else now_us + BEHIND_US
-        due_us, pause_us = self._guided.setdefault(sender, (first_us, BEHIND_US))
+        due_us, pause_us = self._address_updates.setdefault(sender, (first_us, BEHIND_US))
         if now_us < due_us:
             return False
-        self._guided[sender] = now_us + pause_us, min(2 * pause_us, GUIDE_MAX_US)
-        self._tell_boot_us[sender] = now_us + BEHIND_US
+        self._address_updates[sender] = now_us + pause_us, min(2 * pause_us, ADDRESS_UPDATE_MAX_US)
+        self._update_boot_us[sender] = now_us + BEHIND_US
         turn.at_once(Send(sender, self._known.our_news(self._fence()) if commands else self._latest))
         return True

@@ -36,7 +36,7 @@ class Once(Struct, frozen=True, array_like=True):
     cluster_us: int
 
 
-class Noted(Struct, frozen=True, kw_only=True):
+class AuditedEntry(Struct, frozen=True, kw_only=True):
     """The base class of entries that may carry an audit note."""
 
     note: Note | None = None
@@ -71,7 +71,7 @@ class Recovered(Struct, frozen=True, tag="recovered"):
     generation: int = 0
 
 
-class MemberPut(Noted, frozen=True, tag="member_put", omit_defaults=True):
+class MemberPut(AuditedEntry, frozen=True, tag="member_put", omit_defaults=True):
     """Add a member, or update its name, priority or flags.
 
     `tokens` holds the member's local API token. `replaces` is the number of an offline member whose name the new member
@@ -103,7 +103,7 @@ class MemberTags(Struct, frozen=True, tag="member_tags"):
     items: tuple[Described, ...]
 
 
-class TagsAssigned(Noted, frozen=True, tag="tags_assigned", omit_defaults=True):
+class TagsAssigned(AuditedEntry, frozen=True, tag="tags_assigned", omit_defaults=True):
     """Set admin-assigned tags on a member, and remove the tags whose value is None. Since protocol 4."""
 
     node_id: str
@@ -163,7 +163,7 @@ class ProtocolVersion(Struct, frozen=True, tag="config"):
     protocol: int
 
 
-class JobPut(Noted, frozen=True, tag="job_put", kw_only=True, omit_defaults=True):
+class JobPut(AuditedEntry, frozen=True, tag="job_put", kw_only=True, omit_defaults=True):
     """Create or replace a job, provided that its revision (0 = new job) and cursor are still those that the leader
     saw."""
 
@@ -178,7 +178,7 @@ class JobPut(Noted, frozen=True, tag="job_put", kw_only=True, omit_defaults=True
     once: Once | None = None
 
 
-class JobDelete(Noted, frozen=True, tag="job_delete", omit_defaults=True):
+class JobDelete(AuditedEntry, frozen=True, tag="job_delete", omit_defaults=True):
     """Delete a job, provided that its revision is still `seen_revision`."""
 
     uid: int
@@ -215,7 +215,7 @@ class Intent(Struct, frozen=True, array_like=True):
     """Selected members that are paused. Each gets a `skipped` record with `reason`. Since protocol 3."""
 
 
-class Intents(Noted, frozen=True, tag="intents", omit_defaults=True):
+class Intents(AuditedEntry, frozen=True, tag="intents", omit_defaults=True):
     """A batch of decisions to launch runs. An intent that sets `next_wall_us` also advances its job's cursor to its
     tick."""
 
@@ -270,7 +270,7 @@ class Skip(Struct, frozen=True, tag="skip", kw_only=True, omit_defaults=True):
     """The existing record to extend with these ticks; None = create a new record. Since protocol 3."""
 
 
-class Queued(Noted, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
+class Queued(AuditedEntry, frozen=True, tag="queued", kw_only=True, omit_defaults=True):
     """Queue a run that cannot start yet.
 
     It waits until the job's current run has finished (`queued`), until that run is killed (`replace`), or until the
@@ -305,7 +305,7 @@ class Reseat(Struct, frozen=True, tag="reseat"):
     items: tuple[tuple[int, int, int, int, int], ...]
 
 
-class StopEntry(Noted, frozen=True, tag="stop", omit_defaults=True):
+class StopEntry(AuditedEntry, frozen=True, tag="stop", omit_defaults=True):
     """Cancel executions that have not started. With `kill`, also terminate their running processes.
 
     The pending attempts of `run_ids` and the retries of the executions are recorded as `skipped: stopped`.
@@ -320,7 +320,7 @@ class StopEntry(Noted, frozen=True, tag="stop", omit_defaults=True):
     """The skip reason for executions that have not started; "" = stopped by a user. Since protocol 3."""
 
 
-class Pause(Noted, frozen=True, tag="pause", omit_defaults=True):
+class Pause(AuditedEntry, frozen=True, tag="pause", omit_defaults=True):
     """Pause or resume scheduling at `wall_us`, on the whole cluster or on the machines with a tag."""
 
     paused: bool
@@ -338,7 +338,7 @@ class Pause(Noted, frozen=True, tag="pause", omit_defaults=True):
     """Whether jobs can be created during a pause of the whole cluster. Since protocol 4."""
 
 
-class Prune(Noted, frozen=True, tag="prune", omit_defaults=True):
+class Prune(AuditedEntry, frozen=True, tag="prune", omit_defaults=True):
     """Delete old finished executions of one job.
 
     The newest `keep_newest` are kept, unless they are older than `before_wall_us`. `clear` also resets the job's
@@ -353,19 +353,19 @@ class Prune(Noted, frozen=True, tag="prune", omit_defaults=True):
     once: Once | None = None
 
 
-class TokenPut(Noted, frozen=True, tag="token_put", omit_defaults=True):
+class TokenPut(AuditedEntry, frozen=True, tag="token_put", omit_defaults=True):
     token: Token
     call: str = ""
     once: Once | None = None
 
 
-class TokenRevoke(Noted, frozen=True, tag="token_revoke", omit_defaults=True):
+class TokenRevoke(AuditedEntry, frozen=True, tag="token_revoke", omit_defaults=True):
     id: str
     call: str = ""
     once: Once | None = None
 
 
-class ResourcePut(Noted, frozen=True, tag="resource_put", omit_defaults=True):
+class ResourcePut(AuditedEntry, frozen=True, tag="resource_put", omit_defaults=True):
     """Store a resource, such as a calendar, a secret or a receiver. Since protocol 3."""
 
     resource: Resource
@@ -373,7 +373,7 @@ class ResourcePut(Noted, frozen=True, tag="resource_put", omit_defaults=True):
     once: Once | None = None
 
 
-class ResourceDelete(Noted, frozen=True, tag="resource_delete", omit_defaults=True):
+class ResourceDelete(AuditedEntry, frozen=True, tag="resource_delete", omit_defaults=True):
     """Delete a resource. Since protocol 3."""
 
     kind: ResourceKind
@@ -382,7 +382,7 @@ class ResourceDelete(Noted, frozen=True, tag="resource_delete", omit_defaults=Tr
     once: Once | None = None
 
 
-class InvitationUse(Noted, frozen=True, tag="invitation_use", omit_defaults=True):
+class InvitationUse(AuditedEntry, frozen=True, tag="invitation_use", omit_defaults=True):
     """Records that a machine redeemed an invitation, which entitles it to the cluster key. Since protocol 4."""
 
     id: str

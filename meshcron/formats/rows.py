@@ -91,8 +91,8 @@ class PendingRow(Struct, frozen=True, array_like=True):
     - `lock`: a run that waits for its job's lock.
     - `join`: a child job that waits for its other parents.
     - `late`: a lost execution whose result may still arrive. `env` holds the Execution.
-    - `away`: a run that waits for an offline machine (core/catalog/away.py). `env` holds the index and `env` of the
-      run's record, and the time since which the machine is offline.
+    - `away`: a run that waits for an offline machine (core/catalog/offline_runs.py). `env` holds the index and `env` of
+      the run's record, and the time since which the machine is offline.
     """
 
     key: str

@@ -19,7 +19,7 @@ from msgspec import Struct
 
 from meshcron.core import effects, events
 from meshcron.core.agent import Agent
-from meshcron.core.catalog import away, members
+from meshcron.core.catalog import members, offline_runs
 from meshcron.core.catalog.catalog import Catalog
 from meshcron.core.catalog.members import HOLD_DOWN_MAX_US
 from meshcron.core.catalog.outcomes import RERUNS_MAX
@@ -27,7 +27,7 @@ from meshcron.core.catalog.state.state import State
 from meshcron.core.effects import Effect
 from meshcron.core.events import Event
 from meshcron.core.heartbeats import HEARTBEATS
-from meshcron.core.joining.admission import KNOCK_TAKES_US
+from meshcron.core.joining.admission import PROBE_TIMEOUT_US
 from meshcron.core.leader.dispatch import ALL, tag_topic
 from meshcron.core.ledger.interface import Committed
 from meshcron.core.ledger.raft_state import RaftState
@@ -421,7 +421,7 @@ class Host:
             assert len(self.backlog) <= BACKLOG_MAX, f"17: {len(self.backlog)} events wait at {self.name}"
             return
         self.world.events += 1
-        fence = self.agent.runner.obeyed.fence
+        fence = self.agent.runner.fencing.fence
         wanted = self.agent.handle(event, self.now())
         self.world.watch(self)
         for effect in wanted:
@@ -923,7 +923,7 @@ class Cluster:
         one.later(delay_us, hear)
 
     def knock(self, source: Host, effect: effects.SendJoinRequest) -> None:
-        """Contact a gate. Each knock has its own connection and handshake, and times out after KNOCK_TAKES_US."""
+        """Contact a gate. Each knock has its own connection and handshake, and times out after PROBE_TIMEOUT_US."""
 
         def at_gate() -> None:
             target = self.machine_at(source, effect.host)
@@ -939,10 +939,10 @@ class Cluster:
                 if self._passes(target, source):
                     source.give(events.JoinResponded(effect.host, effect.port, answer))
 
-            if (delay_us := self._delay_us()) < KNOCK_TAKES_US:
+            if (delay_us := self._delay_us()) < PROBE_TIMEOUT_US:
                 source.later(delay_us, back)
 
-        if (delay_us := self._delay_us()) < KNOCK_TAKES_US:
+        if (delay_us := self._delay_us()) < PROBE_TIMEOUT_US:
             source.later(delay_us, at_gate)
 
     def send_snapshot(self, source: Host, effect: effects.SendSnapshot) -> None:
@@ -1128,7 +1128,7 @@ class Cluster:
         if ends and badly and told.attempt <= most_attempts:
             self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
         never_started = told.status is Status.SKIPPED and told.reason.startswith("late")
-        if never_started and agent.state.protocol >= away.SINCE:  # its machine runs it later
+        if never_started and agent.state.protocol >= offline_runs.SINCE:  # its machine runs it later
             self.followed[agent.cluster, told.run_id, told.attempt].add(told.id)
         if not opens:
             return
@@ -1281,8 +1281,8 @@ class Cluster:
         if not isinstance(event.message, messages.Run | messages.Stop) or event.message.fence >= fence:
             return
         written = [row for one in wanted if isinstance(one, effects.Persist) for row in one.rows]
-        obeyed = [one for one in (*written, *wanted) if isinstance(one, SeenRow | effects.SignalProcess)]
-        assert not obeyed, f"9: an order of {event.message.fence} is obeyed"
+        fencing = [one for one in (*written, *wanted) if isinstance(one, SeenRow | effects.SignalProcess)]
+        assert not fencing, f"9: an order of {event.message.fence} is obeyed"
 
     def check_start(self, host: Host, execution_id: str, env: dict[str, str]) -> None:
         """A start needs a committed intent, and no other run that it may not overlap."""

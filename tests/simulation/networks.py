@@ -16,9 +16,9 @@ class Networks:
 
     def __init__(self, world: Cluster) -> None:
         self._world = world
-        self._dice = own_dice(world.seed, "networks")
-        self._several = self._dice.random() < SEVERAL_CARDS_CHANCE
-        self._mdns = self._dice.random() >= NO_MDNS_CHANCE
+        self._jitter = own_dice(world.seed, "networks")
+        self._several = self._jitter.random() < SEVERAL_CARDS_CHANCE
+        self._mdns = self._jitter.random() >= NO_MDNS_CHANCE
         world.wire = self.wire
 
     def wire(self, host: Host) -> None:
@@ -34,8 +34,8 @@ class Networks:
         cards = [Card(LAN, address)]
         if self._several:
             others = [containers(host.number), Card(f"office {host.number % 2}", f"10.0.0.{host.number // 4}")]
-            cards += [card for card in others if self._dice.random() < 0.6]
-            self._dice.shuffle(cards)
+            cards += [card for card in others if self._jitter.random() < 0.6]
+            self._jitter.shuffle(cards)
         return tuple(cards)
 
     def _name(self, host: Host) -> None:

@@ -73,21 +73,21 @@ LONG_TIMES_US = {
     "meshcron.core.joining.merging.LEADERLESS_US": 30 * SECOND_US,
     "meshcron.core.catalog.state.idempotency.REPEAT_US": 600 * SECOND_US,
     "meshcron.core.runner.specs.SPEC_KEPT_US": 3600 * SECOND_US,
-    "meshcron.core.runner.specs.SPEC_LOOK_US": 60 * SECOND_US,
+    "meshcron.core.runner.specs.SPEC_CHECK_US": 60 * SECOND_US,
     "meshcron.core.joining.handshake.REFUSED_EVERY_US": 600 * SECOND_US,
-    "meshcron.core.joining.admission.STRANGER_FORGOTTEN_US": 75 * 60 * SECOND_US,
-    "meshcron.core.joining.admission.FORGOTTEN_US": 24 * 3600 * SECOND_US,
+    "meshcron.core.joining.admission.UNCONFIRMED_TTL_US": 75 * 60 * SECOND_US,
+    "meshcron.core.joining.admission.CONFIRMED_TTL_US": 24 * 3600 * SECOND_US,
     "meshcron.core.leader.pruning.PRUNE_EVERY_US": 6 * 3600 * SECOND_US,
     "meshcron.core.catalog.state.digest.COMPARE_US": 60 * SECOND_US,
     "meshcron.core.catalog.members.HOLD_DOWN_US": 300 * SECOND_US,
     "meshcron.core.catalog.members.HOLD_DOWN_MAX_US": 3600 * SECOND_US,
     "meshcron.core.catalog.pauses.REMEMBERED_US": 3600 * SECOND_US,
-    "meshcron.core.catalog.state.notice_queues.TOGETHER_US": 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_queues.BATCH_US": 60 * SECOND_US,
     "meshcron.core.catalog.state.notice_queues.RETRY_MAX_US": 3600 * SECOND_US,
     "meshcron.core.catalog.state.notice_queues.GIVE_UP_US": 24 * 3600 * SECOND_US,
-    "meshcron.core.catalog.state.notice_tracks.AGAIN_US": 60 * SECOND_US,
-    "meshcron.core.catalog.state.notice_tracks.AGAIN_MAX_US": 12 * 3600 * SECOND_US,
-    "meshcron.core.catalog.state.notice_tracks.WELL_US": 15 * 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.REPEAT_MIN_US": 60 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.REPEAT_MAX_US": 12 * 3600 * SECOND_US,
+    "meshcron.core.catalog.state.notice_tracks.HEALTHY_US": 15 * 60 * SECOND_US,
     "meshcron.core.leader.machine_watch.GRACE_US": 30 * SECOND_US,
     "meshcron.core.leader.notifier.ANSWER_US": 600 * SECOND_US,
     "meshcron.core.leader.notifier.LONG_LEAST_US": 60 * SECOND_US,
@@ -100,7 +100,7 @@ UNSCALED_US = {
     "meshcron.core.catalog.outcomes.RETRY_DELAY_MAX_US": "a bound of what a job may ask for",
     "meshcron.core.catalog.pauses.FAR_WALL_US": "means never",
     "meshcron.core.leader.dispatch.LAST_US": "means after all others",
-    "meshcron.core.joining.admission.MISS_US": (
+    "meshcron.core.joining.admission.REJOIN_SEARCH_US": (
         "whom it misses comes back in a seed; if not, that is for directed stories"
     ),
 }
@@ -319,7 +319,7 @@ def _quiet(world: Cluster, faults: Faults) -> None:
 def _is_overtaken(state: State, owed: PendingRow) -> bool:
     """Whether a run that makes up for an absence waits behind a queued tick. Later runs do not wait for it, so it
     starts only when the runs of its job become shorter than the time between two ticks."""
-    return owed.kind == "away" and state.has_owed("queued", owed.uid)
+    return owed.kind == "away" and state.has_pending("queued", owed.uid)
 
 
 def _told(world: Cluster, command: commands.Command) -> bool:

@@ -26,7 +26,7 @@ from meshcron.core.joining.admission import Admission
 from meshcron.core.joining.handshake import Handshake
 from meshcron.core.joining.merging import Merging
 from meshcron.core.leader import dispatch, leader
-from meshcron.core.leader.calls import Calls
+from meshcron.core.leader.calls import WriteRequests
 from meshcron.core.leader.leadership import Leadership
 from meshcron.core.leader.member_changes import MemberChanges
 from meshcron.core.leader.proposals import Proposals
@@ -40,7 +40,7 @@ from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.members.members import KnownMembers
 from meshcron.core.members.ring import Ring
 from meshcron.core.runner import outbox, runner
-from meshcron.core.runner.runner import Obeyed
+from meshcron.core.runner.runner import FenceState
 from meshcron.core.runner.slot_queue import SlotQueue
 from tests.next_build import TOO_OLD
 from tests.simulation import test_addresses as addresses
@@ -112,17 +112,17 @@ MUTATIONS = (
     Mutation(
         "no worker votes by its own word",
         MemberChanges,
-        "_says",
-        "said.can_vote and (member.can_vote or member.voter)",
-        "said.can_vote",
+        "_as_reported",
+        "reported.can_vote and (member.can_vote or member.voter)",
+        "reported.can_vote",
         scripts.test_a_worker_that_says_it_may_vote_stays_a_worker,
         "a worker may vote because it says so",
     ),
     Mutation(
         "a voter gives up its seat first",
         MemberChanges,
-        "_watch_facts",
-        "said = replace(said, can_vote=said.can_vote or member.can_vote)",
+        "_watch_settings",
+        "reported = replace(reported, can_vote=reported.can_vote or member.can_vote)",
         "pass",
         scripts.test_a_voter_that_wants_no_vote_gives_up_its_seat_first,
         "the right to vote before the seat",
@@ -176,7 +176,7 @@ MUTATIONS = (
         "who has lost its leader stands",
         Election,
         "woke",
-        "self._ask(turn)",
+        "self._start_pre_vote(turn)",
         "pass",
         seeds.test_a_leader_is_found_again_after_each_burst,
         "18: no leader",
@@ -239,7 +239,7 @@ MUTATIONS = (
         "who votes changes behind the last change, in a whole cluster",
         MemberChanges,
         "_watch_roster",
-        "self._reshaping or not self._ledger.roster_may_change() or",
+        "self._proposing or not self._ledger.roster_may_change() or",
         "",
         scripts.test_who_votes_changes_once_the_last_change_is_committed,
         "13: who votes changes before the last change is committed",
@@ -347,7 +347,7 @@ MUTATIONS = (
         "apply checks again: the lock",
         ticks.Ticks,
         "_holds",
-        "if not self._state.locks.lets_in(state.job, item):",
+        "if not self._state.locks.allows(state.job, item):",
         "if False:",
         locks.test_two_jobs_with_one_lock_are_run_in_the_same_instant,
         "19: .* runs beside .* in spite of lock db",
@@ -400,16 +400,16 @@ MUTATIONS = (
     Mutation(
         "a repeated call gets the first answer",
         catalog.Catalog,
-        "_answered",
-        "self._fold.rows += keep_answer(self._fold.state, once, self._fold.index, outcome)",
+        "_apply_once",
+        "self._fold.rows += cache_response(self._fold.state, once, self._fold.index, outcome)",
         "pass",
         scripts.test_a_call_whose_answer_is_lost_with_the_leader_is_done_once,
         "a repeated call ran twice",
     ),
     Mutation(
         "an answer to a call follows its rows",
-        Calls,
-        "_say",
+        WriteRequests,
+        "_respond",
         "turn.after_writes(Respond(call.call_id, outcome))",
         "turn.at_once(Respond(call.call_id, outcome))",
         partial(scripts.test_who_has_answered_reads_its_write_after_a_crash, "job"),
@@ -482,8 +482,8 @@ MUTATIONS = (
         "an answer follows its row",
         runner.Runner,
         "run",
-        "turn.after_writes(Send(sender, RunAck(self.obeyed.fence, acks)))",
-        "turn.at_once(Send(sender, RunAck(self.obeyed.fence, acks)))",
+        "turn.after_writes(Send(sender, RunAck(self.fencing.fence, acks)))",
+        "turn.at_once(Send(sender, RunAck(self.fencing.fence, acks)))",
         scripts.test_an_agent_that_crashes_after_each_step_of_a_run_starts_it_once,
         "accepts before it is written down",
     ),
@@ -491,7 +491,7 @@ MUTATIONS = (
         "the mark T",
         runner.Runner,
         "_accept",
-        "order.start_by_cluster_us <= self.obeyed.mark_cluster_us",
+        "order.start_by_cluster_us <= self.fencing.mark_cluster_us",
         "False",
         partial(unnamed, scripts.a_copy_hangs, 150),
         "6: .* started twice",
@@ -500,7 +500,7 @@ MUTATIONS = (
         "the fence",
         runner.Runner,
         "run",
-        "message.fence < self.obeyed.fence",
+        "message.fence < self.fencing.fence",
         "False",
         scripts.test_an_order_of_an_old_leader_is_stale,
         "9: an order of .* is obeyed",
@@ -509,7 +509,7 @@ MUTATIONS = (
         "the fence of a kill",
         runner.Runner,
         "stop",
-        "message.fence < self.obeyed.fence",
+        "message.fence < self.fencing.fence",
         "False",
         scripts.test_a_kill_of_an_old_leader_is_stale,
         "9: an order of .* is obeyed",
@@ -658,7 +658,7 @@ MUTATIONS = (
         "a higher generation ends the old one",
         Merging,
         "outlived",
-        "if generation <= self._obeyed.fence.generation:",
+        "if generation <= self._fencing.fence.generation:",
         "if True:",
         scripts.test_a_survivor_goes_on_alone_and_the_dead_come_back_as_newcomers,
         "the old generation lives on",
@@ -676,7 +676,7 @@ MUTATIONS = (
         "who was refused moves nothing",
         Handshake,
         "heard",
-        "self._why_not(hello, member)",
+        "self._rejection_reason(hello, member)",
         "False",
         partial(senders.test_a_member_s_word_makes_no_other_cluster, "9" * 32, silent=False),
         "an unused cluster dissolves",
@@ -692,7 +692,7 @@ MUTATIONS = (
     ),
     Mutation(
         "a generation outranks every term",
-        Obeyed,
+        FenceState,
         "enter",
         "Fence(generation, 0)",
         "self.fence",
@@ -774,7 +774,7 @@ MUTATIONS = (
     Mutation(
         "an outage adds no patience",
         replication.Replication,
-        "_time_answer",
+        "_record_response_time",
         "message.sent_boot_us >= one.back_boot_us",
         "True",
         script("outages_are_not_slowness"),
@@ -827,8 +827,8 @@ MUTATIONS = (
     ),
     Mutation(
         "a cold start waits for those that still start",
-        leader.Leading,
-        "_name_candidates",
+        leader.LeaderTerm,
+        "_update_candidates",
         "self._cold = early and bool(unheard)",
         "self._cold = False",
         partial(scripts.test_after_a_cold_start_ticks_wait_for_those_that_still_start, comes_back=True),
@@ -837,18 +837,18 @@ MUTATIONS = (
     Mutation(
         "pre-vote",
         Election,
-        "_ask",
+        "_start_pre_vote",
         'raft.become("asking")',
-        "return self._stand(turn)",
+        "return self._campaign(turn)",
         script("cut_off_and_back"),
         "c: term=1 expected, \\d+ found",
     ),
     Mutation(
         "pre-vote, in a whole cluster",
         Election,
-        "_ask",
+        "_start_pre_vote",
         'raft.become("asking")',
-        "return self._stand(turn)",
+        "return self._campaign(turn)",
         partial(scripts.test_a_cut_between_two_of_three_changes_no_term, middle_leads=False),
         "terms rise",
     ),
@@ -865,14 +865,14 @@ MUTATIONS = (
         "a bully is waited for once",
         Election,
         "pre_vote_reply",
-        "message.standing and not self._deaf",
+        "message.standing and not self._has_deferred",
         "message.standing",
         script("mute_bully"),
         "a: leader expected, follower found",
     ),
     Mutation(
         "a fence is of one cluster",
-        Obeyed,
+        FenceState,
         "enter",
         "if self.cluster:",
         "if False:",
@@ -927,7 +927,7 @@ MUTATIONS = (
     Mutation(
         "no voter is let in that remembers nothing",
         Handshake,
-        "_why_not",
+        "_rejection_reason",
         "member.voter and not hello.cluster",
         "False",
         scripts.test_a_voter_that_has_its_identity_alone_is_let_in_by_nobody,
@@ -1016,7 +1016,7 @@ MUTATIONS = (
     ),
     Mutation(
         "the median of the clocks",
-        leader.Leading,
+        leader.LeaderTerm,
         "_watch_clocks",
         "agreed_wall_us(",
         MEAN,
@@ -1025,7 +1025,7 @@ MUTATIONS = (
     ),
     Mutation(
         "two clocks that disagree have no median",
-        leader.Leading,
+        leader.LeaderTerm,
         "_watch_clocks",
         "agreed_wall_us(",
         MEAN,
@@ -1081,8 +1081,8 @@ MUTATIONS = (
         "who remembers a cluster looks for it",
         Admission,
         "_ready_boot_us",
-        "MISS_US if self._remembers() else LOOK_AROUND_US",
-        "LOOK_AROUND_US",
+        "REJOIN_SEARCH_US if self._remembers() else SEARCH_US",
+        "SEARCH_US",
         scripts.test_who_is_back_before_the_others_waits_for_its_cluster,
         "it has formed another one",
     ),
@@ -1108,7 +1108,7 @@ MUTATIONS = (
         "who forms a cluster forgets whom it obeyed",
         Leadership,
         "elected",
-        "self._obeyed.enter(formed.cluster if formed else self._settings.cluster, 0, turn)",
+        "self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)",
         "pass",
         scripts.test_a_former_worker_that_forms_a_cluster_obeys_itself,
         "no order is obeyed",
@@ -1152,7 +1152,7 @@ MUTATIONS = (
     Mutation(
         "the leader tells where everybody is",
         Heartbeats,
-        "_tell_places",
+        "_broadcast_addresses",
         "turn.at_once(Send(one.node_id, news))",
         "pass",
         addresses.test_agents_of_the_first_release_learn_all_addresses_from_the_leader,
@@ -1161,7 +1161,7 @@ MUTATIONS = (
     Mutation(
         "a member that does not hear others is told where they are",
         Heartbeats,
-        "_guide",
+        "_send_addresses",
         "if now_us < due_us:",
         "if True:",
         addresses.test_a_member_to_which_the_leader_s_word_got_lost_is_told_again,

@@ -1849,7 +1849,7 @@ def obey_in_a_higher_term(world: Cluster, worker: Host) -> None:
         world.run_for(3)
     put(world, "tick", tags={"role": "worker"}, concurrency="allow")
     world.run_for(4)
-    assert worker.agent.runner.obeyed.fence.term > 2
+    assert worker.agent.runner.fencing.fence.term > 2
 
 
 def test_a_worker_obeys_the_cluster_that_took_the_place_of_its_own() -> None:
@@ -2328,7 +2328,7 @@ def test_a_former_worker_that_forms_a_cluster_obeys_itself() -> None:
         host.crash()
     worker.can_vote = True
     worker.start()
-    with changed("meshcron.core.joining.admission.MISS_US", 5 * SECOND_US):
+    with changed("meshcron.core.joining.admission.REJOIN_SEARCH_US", 5 * SECOND_US):
         assert led(world, 20) is worker
     uid = put(world, "tock", tags={"role": "worker"}, concurrency="allow")
     world.run_for(6)
@@ -2380,7 +2380,7 @@ def standing(host: Host) -> AgentStatus:
 
 REMOVED = "a member refuses this agent: it was removed from this cluster; start with an empty data directory"
 REMOVED_S = 8
-"""An agent asks why it hears no leader once an election would be over (handshake.UNLED_US)."""
+"""An agent asks why it hears no leader once an election would be over (handshake.NO_LEADER_US)."""
 
 
 @pytest.mark.parametrize("can_vote", [True, False], ids=["voter", "worker"])
@@ -3311,11 +3311,11 @@ def test_a_worker_follows_a_recovery() -> None:
     the record of a lost run becomes the truth."""
     world, _, left, _ = survivor_of_three(62)
     worker = world.hosts[3]
-    node_id, fence = worker.node_id, worker.agent.runner.obeyed.fence
+    node_id, fence = worker.node_id, worker.agent.runner.fencing.fence
     recover(left)
     assert world.run_until(lambda: worker.agent.generation == left.agent.generation, 10), world.describe()
     assert worker.node_id == node_id
-    assert worker.agent.runner.obeyed.fence > fence, "orders of the old generation still count"
+    assert worker.agent.runner.fencing.fence > fence, "orders of the old generation still count"
     worker.crash()
     worker.start()  # and remembers it
     assert worker.agent.generation == left.agent.generation

@@ -141,7 +141,7 @@ def power(agent: Agent) -> tuple[object, ...]:
     return (
         (voter.term, voter.voted_for, voter.role, voter.leader, voter.voters, voter.log.last_index),
         (voter.commit_index, agent.state.applied, sorted(agent.state.open), agent.leader, agent.cluster),
-        (runner.obeyed.fence, runner.obeyed.mark_cluster_us, [seen.row() for seen in runner._seen.values()]),
+        (runner.fencing.fence, runner.fencing.mark_cluster_us, [seen.row() for seen in runner._seen.values()]),
         (vars(agent.clock).copy(), agent.roster(), agent.ring.failed),
         (agent.ledger._election.won, sorted(agent.ledger._election._granted)),
         (leading and (list(leading._reports._results), dict(leading._reports._started))),

@@ -24,7 +24,7 @@ PAUSE_US = 5 * SECOND_US
 """A longer gap between two checks means that this agent was suspended. The leaderless time is then measured again."""
 
 
-class Sending(Struct):
+class OutageDelivery(Struct):
     """The delivery state of the `no_quorum` message to one receiver."""
 
     message: Message
@@ -47,7 +47,7 @@ class NoQuorum:
         self._checked_boot_us = 0
         self._since_boot_us = 0
         """When this agent last knew of a leader, or began to look for one."""
-        self._sending: dict[str, Sending] = {}
+        self._sending: dict[str, OutageDelivery] = {}
         """The deliveries by receiver name."""
 
     def watch(self, turn: Turn, *, is_refused: bool) -> None:
@@ -89,7 +89,7 @@ class NoQuorum:
                 sending.due_boot_us = None
                 turn.after_writes(Deliver(sending.message, receiver))
 
-    def _compose(self, receiver: str, now: Instant) -> Sending:
+    def _compose(self, receiver: str, now: Instant) -> OutageDelivery:
         staying = (one for one in self._known.roster() if not one.leaving)
         listed = sorted(staying, key=lambda one: (not one.voter, one.name))
         offline = tuple(one.name for one in listed if not self._known.is_heard(one.node_id, now))[:NAMES_MAX]
@@ -106,7 +106,9 @@ class NoQuorum:
         identity = f"{self._settings.node_id}|{receiver}|{now.wall_us}"
         id_ = hashlib.sha256(identity.encode()).hexdigest()[:32]
         notices = (with_jobs(notice, active_jobs(self._state)),)
-        return Sending(Message(id=id_, receiver=receiver, notices=notices), replace(outage, receivers=(receiver,)))
+        return OutageDelivery(
+            Message(id=id_, receiver=receiver, notices=notices), replace(outage, receivers=(receiver,))
+        )
 
     def delivered(self, message: str, result: SendResult, turn: Turn) -> None:
         """Handle the result of a delivery attempt. A failed delivery is retried for as long as there is no leader."""

@@ -9,17 +9,17 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from typing import assert_never
 
-from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.cluster import Cluster
 from meshcron.core.catalog.fold import Applied, DecideAgain, Fold
 from meshcron.core.catalog.jobs import Jobs
 from meshcron.core.catalog.members import Members
 from meshcron.core.catalog.notifications import Notifications
-from meshcron.core.catalog.notify.rules import EXACT_REASONS, trouble_of
-from meshcron.core.catalog.outcomes import Late, Outcomes
+from meshcron.core.catalog.notify.rules import EXACT_REASONS, problem_of
+from meshcron.core.catalog.offline_runs import OfflineRunStore
+from meshcron.core.catalog.outcomes import LostExecutions, Outcomes
 from meshcron.core.catalog.pauses import Pauses
-from meshcron.core.catalog.state.idempotency import first_answer, keep_answer, outcome_of
+from meshcron.core.catalog.state.idempotency import cache_response, cached_response, outcome_of
 from meshcron.core.catalog.state.state import State
 from meshcron.core.catalog.stops import Stops
 from meshcron.core.catalog.ticks import Ticks
@@ -37,10 +37,10 @@ class Catalog:
 
     def __init__(self, state: State) -> None:
         fold = Fold(state)
-        away, children, self._stops = Away(fold), Children(fold), Stops(fold)
+        away, children, self._stops = OfflineRunStore(fold), Children(fold), Stops(fold)
         self._fold = fold
         self._jobs = Jobs(fold, self._stops)
-        self._outcomes = Outcomes(fold, self._jobs, Late(fold, children, away), children, away)
+        self._outcomes = Outcomes(fold, self._jobs, LostExecutions(fold, children, away), children, away)
         self._ticks = Ticks(fold, away)
         self._members = Members(fold, self._outcomes)
         self._pauses = Pauses(fold)
@@ -54,7 +54,7 @@ class Catalog:
         fold.begin(committed.index)
         last_execution = fold.state.last_execution
         try:
-            fold.applied.outcome = self._answered(committed.entry)
+            fold.applied.outcome = self._apply_once(committed.entry)
         except MeshcronError as refused:
             fold.applied.outcome = refused
         fold.release_locks()
@@ -66,16 +66,16 @@ class Catalog:
         fold.rows.append(MetaRow("applied", f"{committed.index} {committed.term} {committed.crc}"))
         return fold.applied, fold.rows
 
-    def _answered(self, entry: entries.Entry) -> object:
+    def _apply_once(self, entry: entries.Entry) -> object:
         """Apply an entry and return the response for the client. A repeated idempotency key returns the cached
         response."""
         once = entry.once if isinstance(entry, entries.Repeatable) else None
         if once is None:
             return self._route(entry)
-        if known := first_answer(self._fold.state, once):
+        if known := cached_response(self._fold.state, once):
             return outcome_of(known)
         outcome = self._route(entry)
-        self._fold.rows += keep_answer(self._fold.state, once, self._fold.index, outcome)
+        self._fold.rows += cache_response(self._fold.state, once, self._fold.index, outcome)
         return outcome
 
     def _route(self, entry: entries.Entry) -> object:  # noqa: C901, PLR0912 - one arm a kind of entry
@@ -145,9 +145,9 @@ class Catalog:
             case entries.MachineStates():
                 return self._notifications.machine_states(entry)
             case entries.NoticeTry():
-                return self._notifications.begin_tries(entry)
+                return self._notifications.begin_attempts(entry)
             case entries.NoticeOutcome():
-                return self._notifications.end_tries(entry)
+                return self._notifications.end_attempts(entry)
             case entries.ClockStep():
                 return self._cluster.clock_step(entry)
             case _:
@@ -210,7 +210,7 @@ def count_runs(counts: dict[int, RunCounts], fold: Fold, entry: entries.Entry) -
             own.skipped[label] = own.skipped.get(label, 0) + ticks
         else:
             own.ended[final.status] = own.ended.get(final.status, 0) + ticks
-        if trouble_of(final, EXACT_REASONS) == "missed":
+        if problem_of(final, EXACT_REASONS) == "missed":
             own.missed_wall_us = max(final.scheduled_wall_us, final.until_wall_us, fold.state.clock[1])
         if final.started_wall_us and final.finished_wall_us:
             own.timed += 1

@@ -12,7 +12,7 @@ from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import Execution, Job, Status
 from meshcron.formats.rows import ExecutionRow, PendingRow
 
-CHILDREN_ARE_TOLD = 3
+PARENT_ENV_SINCE = 3
 """The first protocol version that passes the MESHCRON_PARENT* variables to child jobs."""
 
 
@@ -29,16 +29,16 @@ class Children:
         failed = final.run_failed or final.status is not Status.SUCCESS
         if self._state.run_open.get(final.run_id):
             if failed:
-                self._tell_siblings(final.run_id)
+                self._mark_run_failed(final.run_id)
             return
         if final.status is Status.SKIPPED or self._state.retrying_runs.get(final.run_id):
             return
         for uid in sorted(self._state.children.get(state.job.name, ())):
             child = self._state.jobs[uid]
             if not child.job.disabled and child.job.when in ("always", "failure" if failed else "success"):
-                self._owe_child(child, state.job, final, cluster_us, failed=failed)
+                self._trigger_child(child, state.job, final, cluster_us, failed=failed)
 
-    def _tell_siblings(self, run_id: str) -> None:
+    def _mark_run_failed(self, run_id: str) -> None:
         """Mark the other open executions of a run with `run_failed`.
 
         Once per entry is enough, because an entry that finishes executions never opens any.
@@ -53,24 +53,28 @@ class Children:
                 self._state.add_open(told)
                 self._fold.rows.append(ExecutionRow(told))
 
-    def _owe_child(self, child: JobState, parent: Job, final: Execution, cluster_us: int, *, failed: bool) -> None:
+    def _trigger_child(self, child: JobState, parent: Job, final: Execution, cluster_us: int, *, failed: bool) -> None:
         """Create a pending run of a child job. With several parents, each must have finished since the child last
         started."""
         join_key = f"join|{child.uid}"
         done = set(json.loads(self._state.owed[join_key].env)) if join_key in self._state.owed else set()
         done = {*done, parent.name} & set(child.job.parent_jobs)
         if len(done) < len(set(child.job.parent_jobs)):
-            self._fold.owe(PendingRow(join_key, child.uid, "join", "", 0, "", 0, 0, "", json.dumps(sorted(done))))
+            self._fold.add_pending(
+                PendingRow(join_key, child.uid, "join", "", 0, "", 0, 0, "", json.dumps(sorted(done)))
+            )
             return
         if join_key in self._state.owed:
-            self._fold.drop_owed(join_key)
+            self._fold.drop_pending(join_key)
         digest = hashlib.sha256(f"{final.run_id}|{self._fold.index}".encode()).hexdigest()[:16]
         run_id, at = f"{child.uid}-c{digest}", final.finished_wall_us
-        told = json.dumps(_told(parent, final, failed=failed)) if self._state.protocol >= CHILDREN_ARE_TOLD else ""
-        self._fold.owe(PendingRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, cluster_us, "", told))
+        told = json.dumps(_parent_env(parent, final, failed=failed)) if self._state.protocol >= PARENT_ENV_SINCE else ""
+        self._fold.add_pending(
+            PendingRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, cluster_us, "", told)
+        )
 
 
-def _told(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:
+def _parent_env(parent: Job, final: Execution, *, failed: bool) -> dict[str, str]:
     """Return the environment variables that describe the parent's run to a child job.
 
     The exit code is empty if the run failed in an execution other than the last one, because that code is no longer

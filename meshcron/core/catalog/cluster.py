@@ -10,7 +10,7 @@ from meshcron.core.catalog.outcomes import Outcomes
 from meshcron.core.catalog.pauses import Pauses
 from meshcron.core.catalog.secrets import NAMES_MAX, check_unused
 from meshcron.core.catalog.state import assigned_tags
-from meshcron.core.catalog.state.idempotency import mask_answers
+from meshcron.core.catalog.state.idempotency import mask_responses
 from meshcron.core.catalog.state.state import json_text, resource_key
 from meshcron.domain.invitations import invitation_of
 from meshcron.domain.model import Member, Resource, Status
@@ -54,16 +54,16 @@ class Cluster:
     def protocol_version(self, entry: entries.ProtocolVersion) -> object:
         """Raise the cluster's protocol version. The version never decreases."""
         if entry.protocol <= self._state.protocol:
-            raise DecideAgain("the cluster speaks that already")
+            raise DecideAgain("the cluster already uses that protocol")
         self._state.protocol = entry.protocol
         self._fold.rows.append(MetaRow("protocol", str(entry.protocol)))
-        self._fold.rows += mask_answers(self._state)
+        self._fold.rows += mask_responses(self._state)
         return None
 
     def recovered(self, entry: entries.Recovered) -> object:
         """Apply a manual recovery: make one member the only voter, and record all unfinished executions as lost."""
         for row in [row for _, row in sorted(self._state.owed.items()) if row.kind not in ("join", "late")]:
-            self._lose_owed(row)  # before members are removed, so that the records have their names
+            self._lose_pending(row)  # before members are removed, so that the records have their names
         self._alone(entry.member)
         self._drop_invitations()  # the lost entries may include a use or a revocation
         self._state.recovered, self._state.generation = (entry.until_wall_us, self._fold.index), entry.generation
@@ -89,16 +89,16 @@ class Cluster:
         self._fold.drop_descriptions()
         self._fold.roster_changed()
 
-    def _lose_owed(self, row: PendingRow) -> None:
+    def _lose_pending(self, row: PendingRow) -> None:
         """Record a pending run as lost. It may have been launched in the lost part of the log, so its result is
         unknown."""
-        self._fold.drop_owed(row.key)
+        self._fold.drop_pending(row.key)
         state = self._state.jobs.get(row.uid)
         if state is None:
             return
         if row.kind == "retry":
             self._fold.count_failed(state, row)
-        self._fold.record_owed(state, row, "recovered", Status.LOST)
+        self._fold.record_pending(state, row, "recovered", Status.LOST)
         self._fold.rows.append(state.state_row())
 
     def token_put(self, entry: entries.TokenPut) -> object:

@@ -8,7 +8,7 @@ import json
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.catalog.state.idempotency import forget_answers
+from meshcron.core.catalog.state.idempotency import expire_responses
 from meshcron.core.catalog.state.state import JobState, State, description_key, json_text
 from meshcron.domain.model import AWAITS_AGENT, Execution, Status, execution_id
 from meshcron.errors import MeshcronError
@@ -51,7 +51,7 @@ class Ended(Struct, frozen=True):
 
 
 def waiting_execution(state: State, row: PendingRow) -> Execution:
-    """Build the Execution record that represents a run waiting for an offline machine (away.py)."""
+    """Build the Execution record that represents a run waiting for an offline machine (offline_runs.py)."""
     job, member = state.job_state(row.uid), state.member_of(row.node_id)
     index, env, *_ = json.loads(row.env)
     return Execution(
@@ -120,14 +120,14 @@ class Fold:
             del self.state.described[number]
             self.rows.append(Drop("meta", (description_key(number),)))
 
-    def owe(self, row: PendingRow) -> None:
-        self.state.add_owed(row)
+    def add_pending(self, row: PendingRow) -> None:
+        self.state.add_pending(row)
         self.rows.append(row)
         self.applied.touched.add(row.uid)
 
-    def drop_owed(self, key: str) -> None:
+    def drop_pending(self, key: str) -> None:
         self.given_up.add(self.state.owed[key].run_id)
-        self.state.remove_owed(key)
+        self.state.remove_pending(key)
         self.rows.append(Drop("owed", (key,)))
 
     def record_skip(
@@ -180,7 +180,7 @@ class Fold:
         """Note that an execution has finished without a retry. Call this before the job's counters are updated."""
         self.ended.append(Ended(state, final, state.last_success_wall_us, is_late))
 
-    def record_owed(self, state: JobState, row: PendingRow, reason: str, status: Status = Status.SKIPPED) -> None:
+    def record_pending(self, state: JobState, row: PendingRow, reason: str, status: Status = Status.SKIPPED) -> None:
         """Store the final record of a pending run that will never start, on the machine where it would have run."""
         at = row.scheduled_wall_us
         if row.kind == "away":  # a record already exists, which shows the run as waiting
@@ -224,7 +224,7 @@ class Fold:
         """Store the clock readings that an entry carries, and expire cached responses. Cluster time never decreases."""
         self.state.clock = max(cluster_us, self.state.clock[0]), wall_us, offset_us, self.state.epoch
         self.write_clock()
-        self.rows += forget_answers(self.state, self.state.clock[0])
+        self.rows += expire_responses(self.state, self.state.clock[0])
         return None
 
     def write_clock(self) -> None:
@@ -254,4 +254,4 @@ class Fold:
         state.last_status = Status.FAILED.value
         late = self.state.owed.get(f"late|{retry.key.removeprefix('retry|')}")
         if late is not None:
-            self.owe(replace(late, attempt=1))
+            self.add_pending(replace(late, attempt=1))

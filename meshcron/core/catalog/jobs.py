@@ -43,7 +43,7 @@ class Jobs:
         self._fold.rows += [job_row(state), state.state_row()]
         if state.job.disabled:
             self._stops.stop_armed(state)
-            self._stops.drop_owed_of(state)
+            self._stops.drop_pending_of(state)
         self._fold.applied.touched.add(state.uid)
         return JobResponse(
             self._state.view(state),
@@ -92,7 +92,7 @@ class Jobs:
         still_open = self._named_open(state)
         self._state.remove_job(state.uid)
         self._fold.rows += [DropHistory(state.uid, 0)]
-        self._stops.drop_owed_of(state, quietly=True)
+        self._stops.drop_pending_of(state, quietly=True)
         self._stops.stop_armed(state)
         if state.open_ids:
             self._state.hidden[state.uid] = state
@@ -120,8 +120,8 @@ class Jobs:
             raise UnknownJob(str(entry.uid))
         state.recorded = min(state.recorded, entry.keep_newest)
         if entry.clear:
-            for row in [row for row in self._state.owed_to(entry.uid) if row.kind == "late"]:
-                self._fold.drop_owed(row.key)
+            for row in [row for row in self._state.pending_for(entry.uid) if row.kind == "late"]:
+                self._fold.drop_pending(row.key)
             state.success_count = state.error_count = 0
             state.last_success_wall_us = state.last_error_wall_us = 0
             state.last_status = ""

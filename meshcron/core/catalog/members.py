@@ -20,19 +20,19 @@ Standing = Literal["member", "voter", "leaving", "leaving voter"]
 
 STANDING_CHANGES: dict[tuple[Standing | None, Standing | None], str] = {
     (None, "voter"): "Formed, or Recovered under a new node id",
-    (None, "member"): "MemberPut (it knocked, the leader let it in)",
-    ("member", "voter"): "Roster (stable, caught up), or Recovered by it",
-    ("voter", "member"): "Roster (silent for 10 min, one too many, or it wants no vote)",
-    ("member", "leaving"): "MemberPut (asked to go)",
-    ("voter", "leaving voter"): "MemberPut (asked to go)",
-    ("voter", "leaving"): "Roster (another one has its seat, and its name)",
-    ("leaving voter", "leaving"): "Roster (another one has its seat, or it is one too many)",
-    ("leaving", None): "MemberRemove, MemberPut (a newcomer has its name), or Recovered without it",
-    ("member", None): "MemberPut (a newcomer has its name), or Recovered without it",
+    (None, "member"): "MemberPut (the leader admitted it)",
+    ("member", "voter"): "Roster (stable, caught up), or Recovered on this member",
+    ("voter", "member"): "Roster (offline for 10 min, surplus, or it opted out)",
+    ("member", "leaving"): "MemberPut (removal requested)",
+    ("voter", "leaving voter"): "MemberPut (removal requested)",
+    ("voter", "leaving"): "Roster (replaced as a voter after its name was taken)",
+    ("leaving voter", "leaving"): "Roster (replaced as a voter, or surplus)",
+    ("leaving", None): "MemberRemove, MemberPut (a new agent took its name), or Recovered without it",
+    ("member", None): "MemberPut (a new agent took its name), or Recovered without it",
     ("voter", None): "Recovered without it",
     ("leaving voter", None): "Recovered without it",
-    ("leaving", "voter"): "Recovered by it",
-    ("leaving voter", "voter"): "Recovered by it",
+    ("leaving", "voter"): "Recovered on this member",
+    ("leaving voter", "voter"): "Recovered on this member",
 }
 """The allowed transitions of a member's status, with the entries that cause them; None = not a member.
 core/members/DESIGN.md has the diagram. A MemberPut with any other transition has no effect, so a stale entry cannot
@@ -81,9 +81,9 @@ class Members:
         was, becomes = standing(old), standing(member)
         called_back = old is not None and old.leaving and not member.leaving  # only Recovered can cancel a removal
         if called_back or (was != becomes and (was, becomes) not in STANDING_CHANGES):
-            raise DecideAgain("it is on its way out")
+            raise DecideAgain("the member is leaving")
         if old and old.voter and old.can_vote and not member.can_vote:
-            raise DecideAgain("a voter gives up its seat first")
+            raise DecideAgain("the member is still a voter")
         if named and named.node_id != member.node_id:
             self._replace_silent(named, entry)
         if old:
@@ -142,17 +142,17 @@ class Members:
         for uid in entry.uids:
             job = self._state.jobs.get(uid)
             if job is not None and not job.job.disabled:
-                self._owe_start(job, member, entry)
+                self._trigger_reboot_job(job, member, entry)
         return None
 
-    def _owe_start(self, job: JobState, member: Member, entry: entries.MemberStarted) -> None:
+    def _trigger_reboot_job(self, job: JobState, member: Member, entry: entries.MemberStarted) -> None:
         key = f"reboot|{job.uid}|{member.number}"
         if before := self._state.owed.get(key):
-            self._fold.record_owed(job, before, "its agent has started anew")
+            self._fold.record_pending(job, before, "its agent has started anew")
             self._fold.rows.append(job.state_row())
         run_id = f"{job.uid}-b{member.number}-{entry.start}"
         tick_us = entry.wall_us // SECOND_US * SECOND_US
-        self._fold.owe(
+        self._fold.add_pending(
             PendingRow(key, job.uid, "reboot", run_id, 1, "reboot", tick_us, entry.cluster_us, member.node_id, "")
         )
 
@@ -170,8 +170,8 @@ class Members:
     def _drop(self, member: Member, cluster_us: int) -> None:
         waiting = self._state.away.get(member.node_id, {}).values()
         for row in [self._state.owed[key] for key in sorted(key for keys in waiting for key in keys)]:
-            self._fold.drop_owed(row.key)
-            self._fold.record_owed(self._state.jobs[row.uid], row, "its agent was removed")
+            self._fold.drop_pending(row.key)
+            self._fold.record_pending(self._state.jobs[row.uid], row, "its agent was removed")
         del self._state.members[member.number]
         self._fold.rows.append(Drop("members", (member.node_id,)))
         self._fold.drop_tokens_of(frozenset({member.node_id}))
@@ -196,7 +196,7 @@ class Members:
         """Record a leadership transfer. Raises DecideAgain if the previous transfer is too recent."""
         last_us, hold_us = self._state.hand_over
         if entry.cluster_us < last_us + hold_us:
-            raise DecideAgain("the last hand-over was too short ago")
+            raise DecideAgain("the last leadership transfer is too recent")
         relapse = bool(last_us) and entry.cluster_us < last_us + 2 * hold_us
         hold_us = min(HOLD_DOWN_MAX_US, 2 * hold_us) if relapse else HOLD_DOWN_US
         self._state.hand_over = entry.cluster_us, hold_us

@@ -11,9 +11,9 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Ended, Fold
 from meshcron.core.catalog.notify.machines import MachineReports
-from meshcron.core.catalog.notify.rules import Subscription, trouble_of, who_is_told
+from meshcron.core.catalog.notify.rules import Subscription, problem_of, subscriptions_of
 from meshcron.core.catalog.notify.run_results import Result, RunTracker
-from meshcron.core.catalog.state.notice_queues import TROUBLE, QueuedNotice, is_alone, receivers_of
+from meshcron.core.catalog.state.notice_queues import PROBLEM_EVENTS, QueuedNotice, is_unbatched, receivers_of
 from meshcron.core.catalog.state.notice_runs import kind_of, outcome_of
 from meshcron.core.catalog.state.notice_tracks import DURATIONS_MAX, TRACK, Track
 from meshcron.core.catalog.state.state import JobState, json_text
@@ -44,10 +44,10 @@ def _failures_needed(job: Job) -> int:
     return job.notify.after if job.notify else 1
 
 
-def _succeeded(track: Track, occasions: list[EventType], now_us: int) -> tuple[Track, list[EventType]]:
+def _succeeded(track: Track, event_types: list[EventType], now_us: int) -> tuple[Track, list[EventType]]:
     """Update a job's notification state after a successful run, and add `recovery` to the events if a failure was
     reported."""
-    return track.ended_well(now_us), ["recovery", *occasions] if track.is_told else occasions
+    return track.after_success(now_us), ["recovery", *event_types] if track.is_told else event_types
 
 
 def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
@@ -55,7 +55,7 @@ def _ping_of(decisive: Execution, track: Track, job: Job) -> EventType | None:
     enough."""
     if decisive.status is Status.SUCCESS:
         return "success"
-    if trouble_of(decisive, WHOLE_RUNS) == "missed":
+    if problem_of(decisive, WHOLE_RUNS) == "missed":
         return "missed"
     return "failure" if kind_of(decisive) == Status.FAILED and max(1, track.failures) >= _failures_needed(job) else None
 
@@ -120,74 +120,76 @@ class Notifications:
     def _run_ended(self, result: Result, now_us: int) -> None:
         """Report the result of a run to ping receivers, and count it for daily summaries."""
         job, final = result.about.job, result.about.final
-        told, outcome = list(who_is_told(self._state.receivers, job.job)), outcome_of(final)
+        subscriptions, outcome = list(subscriptions_of(self._state.receivers, job.job)), outcome_of(final)
         if outcome is Status.SUCCESS and not result.has_just_ended:
-            track, occasions = _succeeded(self._track(job), ["success"], now_us)
-            self._tell(result.about, occasions, track, self._by_execution(told), now_us)
+            track, event_types = _succeeded(self._track(job), ["success"], now_us)
+            self._notify(result.about, event_types, track, self._by_execution(subscriptions), now_us)
         track = self._track(job)
         occasion = _ping_of(final, track, job.job)
-        for one in told:
+        for one in subscriptions:
             if one.receiver.digest and outcome is not Status.SKIPPED and result.previous in ("", Status.SUCCESS):
                 self._fold.rows += self._state.summaries.count(
                     one.name, job.uid, job.job.name, replace(final, status=outcome), is_new=not result.previous
                 )
-            if is_alone(one.receiver) and occasion and one.on and occasion in ("success", *one.on):
+            if is_unbatched(one.receiver) and occasion and one.on and occasion in ("success", *one.on):
                 self._add(one, self._notice(result.about, occasion, track, now_us), now_us)
 
-    def _by_execution(self, told: list[Subscription]) -> list[Subscription]:
+    def _by_execution(self, subscriptions: list[Subscription]) -> list[Subscription]:
         """Filter the subscriptions down to those that are notified of individual executions."""
-        return [one for one in told if self._state.protocol < WHOLE_RUNS or not is_alone(one.receiver)]
+        return [one for one in subscriptions if self._state.protocol < WHOLE_RUNS or not is_unbatched(one.receiver)]
 
     # Individual executions
 
     def _ended(self, ended: Ended, result: Result | None, now_us: int) -> None:
         """Queue the notifications for one finished execution. `result` is the run's result, if this entry determined
         it."""
-        told = list(who_is_told(self._state.receivers, ended.job.job))
-        if not told or (ended.is_late and ended.final.status is Status.SKIPPED):  # already reported as lost
+        subscriptions = list(subscriptions_of(self._state.receivers, ended.job.job))
+        if not subscriptions or (ended.is_late and ended.final.status is Status.SKIPPED):  # already reported as lost
             return
         final, track = ended.final, self._track(ended.job)
         is_counted = self._state.protocol < WHOLE_RUNS or final.status is Status.SKIPPED
-        for one in told:
+        for one in subscriptions:
             if one.receiver.digest and is_counted and not ended.is_late:
                 self._fold.rows += self._state.summaries.count(one.name, ended.job.uid, ended.job.job.name, final)
         if final.started_wall_us:
             track = replace(track, unmatched=None)
         if final.status is Status.SUCCESS:
-            if final.started_wall_us and any("long" in one.on for one in told):
+            if final.started_wall_us and any("long" in one.on for one in subscriptions):
                 took_us = max(0, final.finished_wall_us - final.started_wall_us)
                 track = replace(track, durations_us=(*track.durations_us, took_us)[-DURATIONS_MAX:])
-            track, occasions = self._after_success(ended, result, track, now_us)
+            track, event_types = self._after_success(ended, result, track, now_us)
         else:
-            track, occasions = self._after_trouble(ended, track, self._by_execution(told))
-        self._tell(ended, occasions, track, self._by_execution(told), now_us)
+            track, event_types = self._after_problem(ended, track, self._by_execution(subscriptions))
+        self._notify(ended, event_types, track, self._by_execution(subscriptions), now_us)
 
-    def _after_trouble(self, ended: Ended, track: Track, told: list[Subscription]) -> tuple[Track, list[EventType]]:
+    def _after_problem(
+        self, ended: Ended, track: Track, subscriptions: list[Subscription]
+    ) -> tuple[Track, list[EventType]]:
         """Handle an execution that did not succeed. Returns the job's new notification state and the events to
         report."""
         final, job = ended.final, ended.job
-        occasions: list[EventType] = []
-        trouble = trouble_of(final, self._state.protocol)
-        if trouble == "missed":
+        event_types: list[EventType] = []
+        problem = problem_of(final, self._state.protocol)
+        if problem == "missed":
             track = replace(track, missed=track.missed + max(1, final.count))
             if self._state.protocol < REMINDERS or reason_of(final.reason) not in NO_MACHINE:
-                occasions.append("missed")
-            elif any("missed" in one.on for one in told) and track.is_reminder_due(
+                event_types.append("missed")
+            elif any("missed" in one.on for one in subscriptions) and track.is_reminder_due(
                 job.revision, final.scheduled_wall_us, job.next_wall_us
             ):
-                occasions.append("missed")
+                event_types.append("missed")
                 track = replace(track, unmatched=(job.revision, final.scheduled_wall_us))
             if final.status is Status.LOST:  # it may have run, and its agent may report that later
                 track = replace(track, is_told=True)
-        elif trouble == "failure":
+        elif problem == "failure":
             failures = track.failures + (final.run_id != track.failed_run)
             track = replace(track, failures=failures, missed=0, failed_run=final.run_id)
             if failures >= _failures_needed(job.job):
-                occasions.append("failure")
+                event_types.append("failure")
                 track = replace(track, is_told=True)
         if final.output_bytes:
-            occasions.append("output")
-        return track, occasions
+            event_types.append("output")
+        return track, event_types
 
     def _after_success(
         self, ended: Ended, result: Result | None, track: Track, now_us: int
@@ -202,21 +204,26 @@ class Notifications:
         has_failed = final.run_failed or track.failed_run == final.run_id
         if ended.is_late:
             is_open, has_failed = None, ended.job.last_status != Status.SUCCESS.value
-        occasions: list[EventType] = [*output, "success"]
-        return (track, occasions) if is_open or has_failed else _succeeded(track, occasions, now_us)
+        event_types: list[EventType] = [*output, "success"]
+        return (track, event_types) if is_open or has_failed else _succeeded(track, event_types, now_us)
 
-    def _tell(
-        self, ended: Ended, occasions: list[EventType], track: Track, told: Iterable[Subscription], now_us: int
+    def _notify(
+        self,
+        ended: Ended,
+        event_types: list[EventType],
+        track: Track,
+        subscriptions: Iterable[Subscription],
+        now_us: int,
     ) -> None:
         """Queue one notice for each receiver, for the first of the event types that the receiver subscribes to."""
-        due_us = dict.fromkeys(occasions, now_us)
-        for trouble in TROUBLE.intersection(occasions):
-            due_us[trouble], track = track.tell(trouble, now_us)
-        if "recovery" in occasions:
+        due_us = dict.fromkeys(event_types, now_us)
+        for problem in PROBLEM_EVENTS.intersection(event_types):
+            due_us[problem], track = track.tell(problem, now_us)
+        if "recovery" in event_types:
             due_us["recovery"] = max(now_us, track.held_us())
         self._keep(track)
-        for one in told:
-            occasion = next((occasion for occasion in occasions if occasion in one.on), None)
+        for one in subscriptions:
+            occasion = next((occasion for occasion in event_types if occasion in one.on), None)
             if occasion is not None:
                 self._add(one, self._notice(ended, occasion, track, now_us), due_us[occasion])
 
@@ -252,14 +259,14 @@ class Notifications:
             if execution is None or job is None:
                 continue
             track = self._track(job)
-            told_of = (item.occasion, execution.run_id)
-            if told_of in track.watched:
+            reported = (item.occasion, execution.run_id)
+            if reported in track.watched:
                 continue
             still_open = [one for one in track.watched if one[1] in self._state.run_open]
-            track = replace(track, watched=(*still_open, told_of))
+            track = replace(track, watched=(*still_open, reported))
             about = Ended(job, replace(execution, reason=item.reason), job.last_success_wall_us)
-            told = who_is_told(self._state.receivers, job.job)
-            self._tell(about, [item.occasion], track, told, entry.cluster_us)
+            subscriptions = subscriptions_of(self._state.receivers, job.job)
+            self._notify(about, [item.occasion], track, subscriptions, entry.cluster_us)
         return None
 
     def summary_due(self, entry: entries.SummaryDue) -> object:
@@ -269,8 +276,8 @@ class Notifications:
             notices, rows = self._state.summaries.close(entry.receiver, entry.wall_us)
             self._fold.rows += rows
             if notices and receiver.to:
-                told = Subscription(entry.receiver, receiver, ("digest",), "")
-                self._add(told, notices[0], entry.cluster_us, tuple(notices[1:]))
+                subscriptions = Subscription(entry.receiver, receiver, ("digest",), "")
+                self._add(subscriptions, notices[0], entry.cluster_us, tuple(notices[1:]))
         return None
 
     def machine_states(self, entry: entries.MachineStates) -> object:
@@ -281,27 +288,27 @@ class Notifications:
 
     # Delivery
 
-    def begin_tries(self, entry: entries.NoticeTry) -> object:
+    def begin_attempts(self, entry: entries.NoticeTry) -> object:
         """Record that the leader is starting a delivery attempt to each address in the entry."""
         for name, to in entry.items:
             if receiver := self._state.receivers.get(name):
-                cluster, alone = self._state.cluster, is_alone(receiver)
-                self._store(self._state.notices.begin_try((name, to), entry.cluster_us, cluster, alone=alone))
+                cluster, alone = self._state.cluster, is_unbatched(receiver)
+                self._store(self._state.notices.begin_attempt((name, to), entry.cluster_us, cluster, alone=alone))
         return None
 
-    def end_tries(self, entry: entries.NoticeOutcome) -> object:
+    def end_attempts(self, entry: entries.NoticeOutcome) -> object:
         """Record the results of delivery attempts."""
-        for message, name, to, said in entry.items:
-            self._store(self._state.notices.end_try(message, (name, to), entry.cluster_us, said))
+        for message, name, to, error in entry.items:
+            self._store(self._state.notices.end_attempt(message, (name, to), entry.cluster_us, error))
         return None
 
     # Storage
 
-    def _add(self, told: Subscription, notice: Notice, due_us: int, rest: tuple[Notice, ...] = ()) -> None:
+    def _add(self, subscriptions: Subscription, notice: Notice, due_us: int, rest: tuple[Notice, ...] = ()) -> None:
         self._fold.stored += 1
         number = self._fold.index * NUMBERS + self._fold.stored
-        waiting = QueuedNotice(number, told.name, told.to, due_us, notice, rest)
-        self._store(self._state.notices.add(waiting, alone=is_alone(told.receiver)))
+        waiting = QueuedNotice(number, subscriptions.name, subscriptions.to, due_us, notice, rest)
+        self._store(self._state.notices.add(waiting, alone=is_unbatched(subscriptions.receiver)))
 
     def _store(self, rows: Sequence[Row]) -> None:
         self._fold.rows += rows

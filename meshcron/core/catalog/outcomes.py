@@ -7,10 +7,10 @@ import json
 import msgspec
 from msgspec.structs import replace
 
-from meshcron.core.catalog.away import Away
 from meshcron.core.catalog.children import Children
 from meshcron.core.catalog.fold import Fold
 from meshcron.core.catalog.jobs import Jobs
+from meshcron.core.catalog.offline_runs import OfflineRunStore
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.model import SECOND_US, STATUS_CHANGES, Execution, Job, Status
 from meshcron.domain.reasons import WAS_LOST, Reason, reason_of
@@ -22,7 +22,7 @@ from meshcron.formats.rows import Drop, ExecutionRow, PendingRow
 class Outcomes:
     """Applies the log entries that report started, finished and lost executions."""
 
-    def __init__(self, fold: Fold, jobs: Jobs, late: Late, children: Children, away: Away) -> None:
+    def __init__(self, fold: Fold, jobs: Jobs, late: LostExecutions, children: Children, away: OfflineRunStore) -> None:
         self._fold = fold
         self._away = away
         self._jobs = jobs
@@ -100,10 +100,10 @@ _execution_encoder = msgspec.json.Encoder()
 _execution_decoder = msgspec.json.Decoder(Execution)
 
 
-class Late:
+class LostExecutions:
     """Tracks up to LATE_MAX lost executions, and corrects their records if their real results arrive later."""
 
-    def __init__(self, fold: Fold, children: Children, away: Away) -> None:
+    def __init__(self, fold: Fold, children: Children, away: OfflineRunStore) -> None:
         self._fold = fold
         self._away = away
         self._children = children
@@ -115,10 +115,10 @@ class Late:
         `counted` says whether the loss was added to the job's error count. It is stored in the row's `attempt`.
         """
         if len(self._state.late) >= LATE_MAX:
-            self._fold.drop_owed(self._state.late[0][1])
+            self._fold.drop_pending(self._state.late[0][1])
         text = _execution_encoder.encode(lost).decode()
         at = lost.scheduled_wall_us
-        self._fold.owe(
+        self._fold.add_pending(
             PendingRow(f"late|{lost.id}", lost.uid, "late", lost.run_id, int(counted), "", at, 0, lost.node_id, text)
         )
 
@@ -129,23 +129,23 @@ class Late:
         """
         row = self._state.owed.get(f"late|{item.execution_id}")
         lost = _execution_decoder.decode(row.env) if row is not None else None
-        told = finished(lost, item) if lost is not None else None
-        if row is not None and lost is not None and told is None:
+        reported = finished(lost, item) if lost is not None else None
+        if row is not None and lost is not None and reported is None:
             self._explain(row, lost, item)
-        if row is None or lost is None or told is None:
+        if row is None or lost is None or reported is None:
             return
-        self._fold.drop_owed(row.key)
+        self._fold.drop_pending(row.key)
         state = self._state.jobs.get(row.uid)
         if state is None:
             return
-        final = replace(told, reason="; ".join(part for part in (told.reason, WAS_LOST + lost.reason) if part))
+        final = replace(reported, reason="; ".join(part for part in (reported.reason, WAS_LOST + lost.reason) if part))
         if row.attempt:
             self._away.record(state, final, item, cluster_us)
         else:  # another attempt has already followed
             self._fold.rows.append(ExecutionRow(final))
         rerun = self._state.owed.get(f"retry|{lost.id}")
         if rerun is not None and final.status is Status.SUCCESS:
-            self._fold.drop_owed(rerun.key)
+            self._fold.drop_pending(rerun.key)
             self._fold.applied.touched.add(state.uid)
             self._fold.ends(state, final, is_late=True)
             self._count_late(state, final)
@@ -161,7 +161,7 @@ class Late:
         `lost`."""
         if self._state.protocol < RESTART_EXPLAINS or reason_of(item.reason) is not Reason.MACHINE_RESTARTED:
             return
-        self._fold.drop_owed(row.key)
+        self._fold.drop_pending(row.key)
         if state := self._state.jobs.get(row.uid):
             self._fold.rows.append(ExecutionRow(replace(lost, reason=f"{item.reason}; {WAS_LOST}{lost.reason}")))
             self._fold.applied.touched.add(state.uid)
@@ -231,7 +231,7 @@ class Retries:
             return False
         delay_us = _retry_delay_us(job, final.attempt) if failed else 0
         attempt = final.attempt + 1
-        self._fold.owe(
+        self._fold.add_pending(
             PendingRow(
                 f"retry|{final.id}",
                 final.uid,

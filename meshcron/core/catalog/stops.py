@@ -25,20 +25,20 @@ class Stops:
         self._fold = fold
         self._state = fold.state
 
-    def drop_owed_of(self, state: JobState, *, quietly: bool = False) -> None:
+    def drop_pending_of(self, state: JobState, *, quietly: bool = False) -> None:
         """Cancel all pending runs of a job. They are recorded as `skipped`, except with `quietly` (for a deleted
         job)."""
-        for row in self._state.owed_to(state.uid):
-            self.skip_owed(state, row, quietly=quietly)
+        for row in self._state.pending_for(state.uid):
+            self.skip_pending(state, row, quietly=quietly)
 
-    def skip_owed(self, state: JobState, row: PendingRow, *, quietly: bool = False) -> None:
+    def skip_pending(self, state: JobState, row: PendingRow, *, quietly: bool = False) -> None:
         """Cancel one pending run. It is recorded as `skipped`, except with `quietly`."""
-        self._fold.drop_owed(row.key)
+        self._fold.drop_pending(row.key)
         self._fold.applied.touched.add(row.uid)
         if row.kind == "away" and quietly:
             self._fold.rows.append(Drop("executions", (row.key.removeprefix("away|"),)))
         if row.kind not in ("join", "late") and not quietly:
-            self._fold.record_owed(state, row, STOPPED)
+            self._fold.record_pending(state, row, STOPPED)
             if row.kind == "retry":
                 self._fold.count_failed(state, row)
             self._fold.rows.append(state.state_row())
@@ -71,7 +71,7 @@ class Stops:
             self._fold.ask_stop(execution, kill=entry.kill, reason=STOPPED if is_manual_kill else entry.reason)
         for row in owed:
             if state := self._state.job_state(row.uid):
-                self.skip_owed(state, row)
+                self.skip_pending(state, row)
         of_runs = *entry.run_ids, *(one.run_id for one in found), *(row.run_id for row in owed)
         public_ids = tuple(execution.public_id for execution in found)
         return StopResponse(next(iter(of_runs), ""), public_ids)

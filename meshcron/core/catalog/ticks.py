@@ -6,8 +6,8 @@ import json
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.away import MADE_UP, Away
 from meshcron.core.catalog.fold import DecideAgain, Fold
+from meshcron.core.catalog.offline_runs import CATCH_UP_TRIGGERS, OfflineRunStore
 from meshcron.core.catalog.state.lock_queue import may_queue
 from meshcron.core.catalog.state.state import JobState
 from meshcron.domain.commands import JobResponse
@@ -20,7 +20,7 @@ from meshcron.formats.rows import ExecutionRow, PendingRow
 class Ticks:
     """Applies scheduling entries: rechecks their preconditions, then creates executions or skip records."""
 
-    def __init__(self, fold: Fold, away: Away) -> None:
+    def __init__(self, fold: Fold, away: OfflineRunStore) -> None:
         self._fold = fold
         self._away = away
         self._state = fold.state
@@ -40,7 +40,7 @@ class Ticks:
             )
             owed = self._state.owed[item.owed_key] if item.owed_key else None
             if item.owed_key:
-                self._fold.drop_owed(item.owed_key)
+                self._fold.drop_pending(item.owed_key)
             self._launch(state, item, run_id, owed)
             self._move(state, item.tick_wall_us, item.next_wall_us)
             outcome = JobResponse(self._state.view(state), run_id=run_id) if entry.call else None
@@ -56,12 +56,12 @@ class Ticks:
             return False
         if item.revision != state.revision or (self._state.paused and item.trigger != "manual"):
             return False
-        if not self._state.locks.lets_in(state.job, item):
+        if not self._state.locks.allows(state.job, item):
             return False
         if state.job.concurrency == "allow" or not (item.targets or item.down):
             return True
         if item.owed_key.startswith("away|"):
-            return not self._state.is_busy_beside(state, item.run_id)
+            return not self._state.has_other_run(state, item.run_id)
         return not (state.open_ids if item.attempt > 1 else self._state.is_busy(state))
 
     def _tick_holds(self, state: JobState, revision: int, epoch: int, tick_wall_us: int) -> bool:
@@ -99,7 +99,7 @@ class Ticks:
             self._state.add_open(execution)
             self._fold.rows.append(ExecutionRow(execution))
             self._fold.applied.opened.append(execution)
-            if item.trigger in MADE_UP:
+            if item.trigger in CATCH_UP_TRIGGERS:
                 self._away.replace_older(state, member.node_id, item.tick_wall_us)
         if item.targets:
             self._fold.rows += self._state.locks.take(state.uid, state.job, run_id)
@@ -164,16 +164,16 @@ class Ticks:
         if scheduled and not self._tick_holds(state, entry.revision, entry.epoch, entry.tick_wall_us):
             raise DecideAgain("the tick is decided")
         if entry.owed_key and entry.owed_key not in self._state.owed:
-            raise DecideAgain("what was owed is decided")
+            raise DecideAgain("the pending run is already resolved")
         due_cluster_us = self._wanted_since(entry)
         if entry.owed_key:
-            self._fold.drop_owed(entry.owed_key)
+            self._fold.drop_pending(entry.owed_key)
         run_id = entry.run_id or (
             f"{entry.uid}-{entry.epoch}-{entry.tick_wall_us // SECOND_US}"
             if scheduled
             else manual_run_id(entry.uid, self._fold.index, named=entry.named)
         )
-        self._fold.owe(
+        self._fold.add_pending(
             PendingRow(
                 f"{entry.kind}|{run_id if entry.kind == 'lock' else entry.uid}",
                 entry.uid,

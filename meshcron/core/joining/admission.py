@@ -16,22 +16,22 @@ from meshcron.core.turn import Turn
 from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats.messages import Endpoint, Hello, Profile, Refused, Wait
 
-LOOK_AROUND_US = 2 * SECOND_US
+SEARCH_US = 2 * SECOND_US
 """How long a new agent with a key searches for other agents before it forms a cluster."""
 
-MISS_US = 600 * SECOND_US
+REJOIN_SEARCH_US = 600 * SECOND_US
 """How long an agent without a log searches for its former cluster before it forms a new one. After a power cut it may
 be the first machine back. If it formed a cluster, it would lose its node id and its runs when the others return. The
 value is longer than machines and switches take to boot."""
 
-KNOCK_MIN_US = SECOND_US // 4
+PROBE_MIN_US = SECOND_US // 4
 LOOK_US = SECOND_US
 """The interval at which this agent checks that the agents at known addresses are reachable."""
 
-KNOCK_BACK_US = SECOND_US // 50
-"""How soon a new agent sends a join request back to a member that contacted it, at most once per KNOCK_MIN_US."""
+PROBE_BACK_US = SECOND_US // 50
+"""How soon a new agent sends a join request back to a member that contacted it, at most once per PROBE_MIN_US."""
 
-KNOCK_MAX_US = 15 * SECOND_US
+PROBE_MAX_US = 15 * SECOND_US
 """The maximum backoff between join requests to an unresponsive address. mDNS announces dead agents for 75 minutes, so
 for an unconfirmed address the backoff grows further, to an eighth of the time since it was last announced."""
 
@@ -41,30 +41,30 @@ FORMING_US = 3 * SECOND_US // 2
 WAIT_US = 3 * SECOND_US
 """How long a new agent refrains from forming a cluster after it learns of an existing one."""
 
-NEWCOMERS_KNOCKS_MAX = 8
+SEARCH_PROBES_MAX = 8
 """The maximum number of join requests that a new agent sends per second. A handshake costs both ends milliseconds, so
 thirty new agents on one machine could do nothing else. Any member either admits the agent or names a member that
 can."""
 
-JOINING_KNOCKS_MAX = 2
-"""The lower limit that applies once a cluster has responded and more than NEWCOMERS_KNOCKS_MAX addresses are due: one
+JOINING_PROBES_MAX = 2
+"""The lower limit that applies once a cluster has responded and more than SEARCH_PROBES_MAX addresses are due: one
 request to a member, to learn when this agent is admitted, and one to the least recently tried address."""
 
 ADDRESSES_MAX = 1000
 """The maximum number of stored peer addresses. A new address evicts an unconfirmed one. No mDNS network needs more."""
 
-ADDRESSES_OF_ONE_MAX = 8
+ADDRESSES_PER_AGENT_MAX = 8
 """The maximum number of stored addresses per agent, which is as many as one announcement can hold. Older addresses
 belong to earlier incarnations, on other ports."""
 
-STRANGER_FORGOTTEN_US = 75 * 60 * SECOND_US
+UNCONFIRMED_TTL_US = 75 * 60 * SECOND_US
 """How long to keep an unconfirmed address after its last mDNS announcement. mDNS announces dead agents for this
 long."""
 
-FORGOTTEN_US = 24 * 3600 * SECOND_US
+CONFIRMED_TTL_US = 24 * 3600 * SECOND_US
 """How long to keep a confirmed address, so that an overnight network partition heals automatically."""
 
-STRANGERS_AT_ONCE = 6
+UNCONFIRMED_PROBES_MAX = 6
 """The maximum number of concurrent join requests from a member to unconfirmed addresses. The rest of the runtime's
 limit on concurrent join requests (runtime/peers/mesh.py) is reserved for known agents."""
 
@@ -72,7 +72,7 @@ GATES_MAX = 16
 """The maximum number of join addresses sent to a new agent: three for each of five voters. The first release reads only
 the first five."""
 
-KNOCK_TAKES_US = 2 * SECOND_US
+PROBE_TIMEOUT_US = 2 * SECOND_US
 """The timeout of a join request (net/sockets/curve.py, handshake_ms)."""
 
 
@@ -83,11 +83,11 @@ class GateAddress(Struct):
     next_boot_us: int = 0
     heard_boot_us: int = 0
     """When this address was last announced or reported, or its agent was last known to be online."""
-    delay_us: int = KNOCK_MIN_US
-    knocked_boot_us: int = -KNOCK_TAKES_US
+    delay_us: int = PROBE_MIN_US
+    probed_boot_us: int = -PROBE_TIMEOUT_US
     named_boot_us: int = 0
     """When this address was first discovered."""
-    vouched: bool = False
+    confirmed: bool = False
     """True if an agent with the cluster key has responded at this address or reported it."""
     joined: bool = False
     """True if the operator configured this address with --join. It never expires."""
@@ -97,21 +97,21 @@ class GateAddress(Struct):
     @property
     def untried_since_boot_us(self) -> int:
         """When this address was discovered, if no join request has been sent to it yet; otherwise 0."""
-        return self.named_boot_us if self.knocked_boot_us < 0 else 0
+        return self.named_boot_us if self.probed_boot_us < 0 else 0
 
     @property
-    def is_strange(self) -> bool:
+    def is_unconfirmed(self) -> bool:
         """Whether the address is unconfirmed: it comes only from mDNS, where any host on the network could have forged
         it."""
-        return not self.vouched and not self.joined
+        return not self.confirmed and not self.joined
 
     def pause_max_us(self, now_boot_us: int) -> int:
         """Return the maximum backoff between a member's join requests. It keeps growing for an unconfirmed, silent
         address."""
-        return max(KNOCK_MAX_US, (now_boot_us - self.heard_boot_us) // 8 if self.is_strange else 0)
+        return max(PROBE_MAX_US, (now_boot_us - self.heard_boot_us) // 8 if self.is_unconfirmed else 0)
 
-    def is_forgotten(self, now_boot_us: int) -> bool:
-        kept_us = STRANGER_FORGOTTEN_US if self.is_strange else FORGOTTEN_US
+    def is_expired(self, now_boot_us: int) -> bool:
+        kept_us = UNCONFIRMED_TTL_US if self.is_unconfirmed else CONFIRMED_TTL_US
         return not self.joined and now_boot_us - self.heard_boot_us > kept_us
 
 
@@ -138,7 +138,7 @@ class Admission:
         """True once an address configured with --join has responded, even if it is this agent's own."""
         self._looking_boot_us = 0
         self._wait_until_us = 0
-        self._knock_boot_us = 0
+        self._probe_boot_us = 0
 
     def start(self, now_boot_us: int) -> None:
         self._looking_boot_us = now_boot_us
@@ -147,59 +147,59 @@ class Admission:
 
     def found(self, host: str, port: int, node_id: str, now_boot_us: int, *, joined: bool = False) -> None:
         """Add an address from mDNS or from the operator (`joined`), and schedule a join request to it soon."""
-        self.learn(host, port, node_id, now_boot_us, vouched=False)
+        self.learn(host, port, node_id, now_boot_us, confirmed=False)
         if known := self._addresses.get((host, port)):
             known.joined |= joined
-            known.delay_us = KNOCK_MIN_US
-            known.next_boot_us = min(known.next_boot_us, now_boot_us + KNOCK_MIN_US)
-            self._knock_boot_us = min(self._knock_boot_us, known.next_boot_us)
+            known.delay_us = PROBE_MIN_US
+            known.next_boot_us = min(known.next_boot_us, now_boot_us + PROBE_MIN_US)
+            self._probe_boot_us = min(self._probe_boot_us, known.next_boot_us)
 
-    def learn(self, host: str, port: int, node_id: str, now_boot_us: int, *, vouched: bool = True) -> None:
+    def learn(self, host: str, port: int, node_id: str, now_boot_us: int, *, confirmed: bool = True) -> None:
         """Add or refresh a peer address. A new address is tried immediately, and a known one keeps its backoff.
 
-        `vouched` is true if the address was reported by an agent that has the cluster key.
+        `confirmed` is true if the address was reported by an agent that has the cluster key.
         """
         if node_id == self._node_id or not port:
             return
         known = self._addresses.get((host, port))
         if known is None:
-            if not self._make_room(node_id, vouched=vouched):
+            if not self._make_room(node_id, confirmed=confirmed):
                 return
             known = self._addresses[host, port] = GateAddress(node_id, now_boot_us, named_boot_us=now_boot_us)
-            self._knock_boot_us = min(self._knock_boot_us, now_boot_us)
+            self._probe_boot_us = min(self._probe_boot_us, now_boot_us)
         known.node_id = node_id or known.node_id
         known.heard_boot_us = now_boot_us
-        known.vouched |= vouched
+        known.confirmed |= confirmed
 
-    def _make_room(self, node_id: str, *, vouched: bool) -> bool:
+    def _make_room(self, node_id: str, *, confirmed: bool) -> bool:
         """Evict an address if a limit is reached: an older one of the same agent, or else the oldest unconfirmed one.
 
         Returns False if there is no room for the new address.
         """
         places = [place for place, one in self._addresses.items() if not one.joined]
         same = [place for place in places if node_id and self._addresses[place].node_id == node_id]
-        if len(same) >= ADDRESSES_OF_ONE_MAX:
-            del self._addresses[min(same, key=self._worth)]
+        if len(same) >= ADDRESSES_PER_AGENT_MAX:
+            del self._addresses[min(same, key=self._eviction_key)]
         elif len(self._addresses) >= ADDRESSES_MAX:
-            less = [place for place in places if vouched or self._addresses[place].is_strange]
+            less = [place for place in places if confirmed or self._addresses[place].is_unconfirmed]
             if not less:
                 return False
-            del self._addresses[min(less, key=self._worth)]
+            del self._addresses[min(less, key=self._eviction_key)]
         return True
 
-    def _worth(self, place: tuple[str, int]) -> tuple[bool, int]:
+    def _eviction_key(self, place: tuple[str, int]) -> tuple[bool, int]:
         """Return the eviction key of an address. Unconfirmed addresses are evicted first, then the least recently
         seen."""
         one = self._addresses[place]
-        return one.vouched, one.heard_boot_us
+        return one.confirmed, one.heard_boot_us
 
     def next_wakeup(self, now: Instant, *, member: bool) -> int | None:
         """Return the monotonic time of the next join request, or of the decision to form a cluster."""
-        wishes = [self._knock_boot_us] if self._addresses else []
+        wakeups = [self._probe_boot_us] if self._addresses else []
         if not member and self._can_vote:
             ready = self._ready_boot_us()
-            wishes.append(ready if ready > now.boot_us else now.boot_us + KNOCK_MIN_US)
-        return min(wishes, default=None)
+            wakeups.append(ready if ready > now.boot_us else now.boot_us + PROBE_MIN_US)
+        return min(wakeups, default=None)
 
     def knock(self, hello: Hello, is_in_touch: Callable[[str, int], bool], turn: Turn) -> None:
         """Send the join requests that are due, skipping agents that are already reachable.
@@ -207,9 +207,9 @@ class Admission:
         `is_in_touch` is called with a node id and the time since which the address is untried (0 = it was tried).
         """
         now_us = turn.now.boot_us
-        if now_us < self._knock_boot_us:
+        if now_us < self._probe_boot_us:
             return
-        for place in [place for place, one in self._addresses.items() if one.is_forgotten(now_us)]:
+        for place in [place for place, one in self._addresses.items() if one.is_expired(now_us)]:
             del self._addresses[place]
         # Align the checks of all reachable agents, or each of them would cause its own wake-up every second.
         look_boot_us = now_us + LOOK_US - (now_us - self._looking_boot_us) % LOOK_US
@@ -218,41 +218,41 @@ class Admission:
             if one.next_boot_us > now_us:
                 continue
             if one.node_id and is_in_touch(one.node_id, one.untried_since_boot_us):
-                one.next_boot_us, one.delay_us, one.heard_boot_us = look_boot_us, KNOCK_MIN_US, now_us
+                one.next_boot_us, one.delay_us, one.heard_boot_us = look_boot_us, PROBE_MIN_US, now_us
             else:
                 due.append((place, one))
         # Untried addresses come first.
-        due.sort(key=lambda item: item[1].knocked_boot_us)
-        at_once = NEWCOMERS_KNOCKS_MAX
+        due.sort(key=lambda item: item[1].probed_boot_us)
+        at_once = SEARCH_PROBES_MAX
         if len(due) > at_once and now_us < self._wait_until_us:
-            at_once = JOINING_KNOCKS_MAX
+            at_once = JOINING_PROBES_MAX
             due.sort(key=lambda item: not item[1].has_cluster)
-            due = [due[0], min(due[1:], key=lambda item: item[1].knocked_boot_us)]
-        due = self._some_strangers(due, now_us) if hello.cluster else due[:at_once]
+            due = [due[0], min(due[1:], key=lambda item: item[1].probed_boot_us)]
+        due = self._limit_unconfirmed(due, now_us) if hello.cluster else due[:at_once]
         for (host, port), one in due:
             turn.at_once(SendJoinRequest(host, port, hello))
-            one.knocked_boot_us = now_us
+            one.probed_boot_us = now_us
             one.next_boot_us = now_us + one.delay_us
             one.delay_us = min(one.pause_max_us(now_us) if hello.cluster else SECOND_US, one.delay_us * 2)
         # Reachable agents are checked periodically. One that goes silent gets join requests from then on.
         soon = now_us + LOOK_US
         coming = (one.next_boot_us for one in self._addresses.values() if one.next_boot_us > now_us)
-        self._knock_boot_us = min([soon, *coming]) if len(due) < at_once or hello.cluster else soon
+        self._probe_boot_us = min([soon, *coming]) if len(due) < at_once or hello.cluster else soon
 
-    def _some_strangers(self, due: list[_Placed], now_us: int) -> list[_Placed]:
+    def _limit_unconfirmed(self, due: list[_Placed], now_us: int) -> list[_Placed]:
         """Filter the due addresses: keep all confirmed ones, and only a few unconfirmed ones."""
         under_way = sum(
-            one.is_strange and now_us - one.knocked_boot_us < KNOCK_TAKES_US for one in self._addresses.values()
+            one.is_unconfirmed and now_us - one.probed_boot_us < PROBE_TIMEOUT_US for one in self._addresses.values()
         )
-        strangers = [item for item in due if item[1].is_strange][: max(0, STRANGERS_AT_ONCE - under_way)]
-        return [item for item in due if not item[1].is_strange] + strangers
+        strangers = [item for item in due if item[1].is_unconfirmed][: max(0, UNCONFIRMED_PROBES_MAX - under_way)]
+        return [item for item in due if not item[1].is_unconfirmed] + strangers
 
     def answered(self, host: str, port: int, profile: Profile, turn: Turn, *, cluster: str) -> None:
         """Mark an address as confirmed after it responded to a join request. `cluster` is the responder's; "" =
         none."""
         if one := self._addresses.pop((host, port), None):
             self._join_answered |= one.joined
-            one.node_id, one.vouched, one.heard_boot_us = profile.node_id, True, turn.now.boot_us
+            one.node_id, one.confirmed, one.heard_boot_us = profile.node_id, True, turn.now.boot_us
             one.delay_us, one.has_cluster = min(one.delay_us, SECOND_US), bool(cluster)
             if profile.node_id != self._node_id:
                 self._addresses[host, port] = one
@@ -286,18 +286,18 @@ class Admission:
         place = host, profile.endpoint.gate_port
         self.learn(*place, profile.node_id, now_boot_us)
         if known := self._addresses.get(place):
-            soon = max(now_boot_us + KNOCK_BACK_US, known.knocked_boot_us + KNOCK_MIN_US)
-            known.delay_us = KNOCK_MIN_US
+            soon = max(now_boot_us + PROBE_BACK_US, known.probed_boot_us + PROBE_MIN_US)
+            known.delay_us = PROBE_MIN_US
             known.next_boot_us = min(known.next_boot_us, soon)
-            self._knock_boot_us = min(self._knock_boot_us, known.next_boot_us)
+            self._probe_boot_us = min(self._probe_boot_us, known.next_boot_us)
 
     def formed(self, now_boot_us: int) -> None:
         """Contact the waiting agents immediately after this agent has formed a cluster, instead of waiting for their
         retries."""
-        waiting = sorted(self._addresses.values(), key=lambda one: one.next_boot_us)[:NEWCOMERS_KNOCKS_MAX]
+        waiting = sorted(self._addresses.values(), key=lambda one: one.next_boot_us)[:SEARCH_PROBES_MAX]
         for one in waiting:
-            one.next_boot_us, one.delay_us = now_boot_us, KNOCK_MIN_US
-        self._knock_boot_us = now_boot_us
+            one.next_boot_us, one.delay_us = now_boot_us, PROBE_MIN_US
+        self._probe_boot_us = now_boot_us
 
     def should_form(self, now_boot_us: int) -> bool:
         """Whether this agent should form a cluster now: none was found, and it has the lowest node id of the agents
@@ -324,7 +324,7 @@ class Admission:
         return is_told and not self._join_answered and not self._forming and not self._remembers()
 
     def _ready_boot_us(self) -> int:
-        look_us = MISS_US if self._remembers() else LOOK_AROUND_US
+        look_us = REJOIN_SEARCH_US if self._remembers() else SEARCH_US
         return max(self._looking_boot_us + look_us, self._wait_until_us)
 
     def _others_forming(self, now_boot_us: int) -> dict[str, bool]:

@@ -26,7 +26,7 @@ ECHO_US = 10 * SECOND_US
 REMEMBERED = 100
 """The maximum number of suspicious incarnations tracked. More cannot be accidental, and the oldest is evicted."""
 
-Judged = Literal["", "unproven", "waits", "copy"]
+CloneCheck = Literal["", "unproven", "waits", "copy"]
 
 
 class Clones:
@@ -41,13 +41,13 @@ class Clones:
         self._since: dict[str, int] = {}
         """By start id: when an incarnation first sent a join request while an earlier one of the same agent was
         online."""
-        self._told: set[str] = set()
+        self._reported: set[str] = set()
 
     def nonce(self, now_boot_us: int) -> str:
         """Return a challenge string. A peer that echoes it proves that its join request is fresh."""
         return f"{self._start_id}-{now_boot_us}"
 
-    def judge(self, profile: Profile, echo: str, now_boot_us: int) -> Judged:
+    def judge(self, profile: Profile, echo: str, now_boot_us: int) -> CloneCheck:
         """Check whether the sender of `profile` is a duplicate of a running agent.
 
         Returns "" if it is not, `copy` if an older incarnation is running, `unproven` if the message may be a delayed
@@ -68,7 +68,7 @@ class Clones:
             return ""
         return "copy" if now_boot_us - self._since.get(profile.start_id, now_boot_us) >= self._proof_us else "waits"
 
-    def _judge_own(self, profile: Profile) -> Judged:
+    def _judge_own(self, profile: Profile) -> CloneCheck:
         """Check another incarnation with this agent's own node id. Of the two, the one that started later must exit.
 
         If that is this agent, it finds out from the response to its own join request.
@@ -91,10 +91,10 @@ class Clones:
         if len(self._since) >= REMEMBERED:
             del self._since[next(iter(self._since))]
         self._since.setdefault(profile.start_id, turn.now.boot_us)
-        if profile.start_id in self._told or self.judge(profile, echo, turn.now.boot_us) != "copy":
+        if profile.start_id in self._reported or self.judge(profile, echo, turn.now.boot_us) != "copy":
             return
-        if len(self._told) < REMEMBERED:
-            self._told.add(profile.start_id)
+        if len(self._reported) < REMEMBERED:
+            self._reported.add(profile.start_id)
         turn.at_once(Alarm("copy", f"two agents run as {profile.name!r}: its data directory was copied or rolled back"))
 
 

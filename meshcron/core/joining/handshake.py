@@ -26,11 +26,11 @@ from meshcron.formats.messages import REMOVED, Endpoint, GateMessage, Hello, Mem
 REFUSED_EVERY_US = 600 * SECOND_US
 """The minimum interval between alarms that a member has rejected this agent."""
 
-UNLED_US = 6 * SECOND_US
+NO_LEADER_US = 6 * SECOND_US
 """After this long without a leader, an agent requests the member list with join requests. It may not know the new
 leader, or may have been removed. The time is longer than an election takes, even with `timing = slow`."""
 
-ASKED_AT_ONCE = 3
+QUERIED_MAX = 3
 """How many members are queried at a time. Any one of them knows the member list, and more would add load."""
 
 
@@ -42,7 +42,7 @@ class Handshake:
         self._state = shared.state
         self._ledger = shared.ledger
         self._ring = shared.ring
-        self._obeyed = shared.runner.obeyed
+        self._fencing = shared.runner.fencing
         self._known = shared.known
         self._leadership = leadership
         self._merging = merging
@@ -71,7 +71,7 @@ class Handshake:
         A cluster that this agent is forming does not count, even before its first entry is durable, because other new
         agents wait for that cluster.
         """
-        return "" if self._known.cluster or self._known.is_forming() else self._obeyed.cluster
+        return "" if self._known.cluster or self._known.is_forming() else self._fencing.cluster
 
     # Work in each turn
 
@@ -86,13 +86,13 @@ class Handshake:
             self._led_boot_us = turn.now.boot_us
             self.refused = ""
         self._consider_forming(turn)
-        self._knock(turn)
+        self._probe(turn)
 
     def _hears_leader(self, now: Instant) -> bool:
         leader = self._leadership.leader
         beat = self._ring.beat_of(leader)
-        says_so = beat is not None and beat.leader == leader and self._known.is_heard(leader, now)
-        return says_so or self._leadership.ours is not None
+        claims_leadership = beat is not None and beat.leader == leader and self._known.is_heard(leader, now)
+        return claims_leadership or self._leadership.ours is not None
 
     def next_wakeup(self, now: Instant) -> int | None:
         """Return the monotonic time of the next join request, or of the decision to form a cluster."""
@@ -108,42 +108,42 @@ class Handshake:
 
     # Sending join requests
 
-    def _hello_of_ours(self) -> Hello:
+    def _build_hello(self) -> Hello:
         return Hello(
             self._known.profile(),
             self._known.cluster,
-            self._obeyed.fence.generation,
+            self._fencing.fence.generation,
             unused=self._state.unused,
             token=self._settings.local_token,
             echo=self._echo,
             remembers=self.remembered(),
         )
 
-    def _knock(self, turn: Turn) -> None:
-        unled = turn.now.boot_us - self._led_boot_us >= UNLED_US
+    def _probe(self, turn: Turn) -> None:
+        unled = turn.now.boot_us - self._led_boot_us >= NO_LEADER_US
         asked: set[str] = set()
 
-        def has_told(node_id: str, untried_since_boot_us: int) -> bool:
+        def is_reachable(node_id: str, untried_since_boot_us: int) -> bool:
             """Whether a join request to this agent is unnecessary."""
             if untried_since_boot_us and self._known.may_have_moved(node_id, untried_since_boot_us, turn.now):
                 return False
-            if unled and len(asked) < ASKED_AT_ONCE:
+            if unled and len(asked) < QUERIED_MAX:
                 asked.add(node_id)
                 return False
             return self._known.is_in_touch(node_id, turn.now)
 
-        self._admission.knock(self._hello_of_ours(), has_told, turn)
+        self._admission.knock(self._build_hello(), is_reachable, turn)
 
     def found(self, event: Found, turn: Turn) -> None:
         self._admission.found(event.host, event.port, event.node_id, turn.now.boot_us, joined=event.joined)
-        self._knock(turn)
+        self._probe(turn)
 
     def moved(self, turn: Turn) -> None:
         """Announce this agent's new address to all members with join requests, because they still dial the old one.
 
         Members that are not reached learn the address through mDNS, or from their own join requests.
         """
-        hello = self._hello_of_ours()
+        hello = self._build_hello()
         for one in self._known.roster():
             if one.endpoint is not None and one.node_id != self._settings.node_id:
                 for host in reversed(hosts_of(one)):  # the runtime sends the last request first (runtime/peers/mesh.py)
@@ -157,10 +157,10 @@ class Handshake:
         if not ours:
             return self._admission.answer_as_newcomer(profile, hello.profile.node_id, now.boot_us)
         theirs = self._claimed(hello)
-        if theirs == ours and hello.generation > self._obeyed.fence.generation:
+        if theirs == ours and hello.generation > self._fencing.fence.generation:
             return Wait(profile, ours, "it lives in a higher generation", unused=False)
         member = self._known.member(hello.profile.node_id)
-        if why := self._why_not(hello, member):
+        if why := self._rejection_reason(hello, member):
             return Refused(why)
         judged = self._clones.judge(hello.profile, hello.echo, now.boot_us)
         if judged == "copy":
@@ -171,7 +171,7 @@ class Handshake:
         if member is not None and theirs in ("", ours):
             return self._welcome(profile)
         if theirs == ours:
-            return self._no_member_any_more(hello)
+            return self._reject_former_member(hello)
         if theirs:
             why = "this is another cluster of the same key"
             return Wait(profile, ours, why, self._state.unused, led=bool(self._leadership.leader))
@@ -190,22 +190,22 @@ class Handshake:
         """
         return hello.remembers if hello.remembers == self._known.cluster else hello.cluster
 
-    def _why_not(self, hello: Hello, member: MemberInfo | None) -> str:
+    def _rejection_reason(self, hello: Hello, member: MemberInfo | None) -> str:
         """Validate a join request. Returns the reason for rejecting it, or "" if it is acceptable."""
-        said = hello.profile
-        texts = (said.node_id, said.name, said.public_key, hello.token.sha256 if hello.token else "")
+        profile = hello.profile
+        texts = (profile.node_id, profile.name, profile.public_key, hello.token.sha256 if hello.token else "")
         if max(map(len, texts)) > MEMBER_TEXT_MAX:
             why = f"what it says of itself is longer than {MEMBER_TEXT_MAX} letters"
             return f"{why}; choose a shorter name with --name"
-        if member is not None and member.public_key != said.public_key:
+        if member is not None and member.public_key != profile.public_key:
             return "this node id is known with another key; start with an empty data directory"
-        if any(one.public_key == said.public_key != "" for one in self._known.roster() if one is not member):
+        if any(one.public_key == profile.public_key != "" for one in self._known.roster() if one is not member):
             return "another member has this agent's key; start with an empty data directory"
         if member is not None and member.voter and not hello.cluster:
             return "it has voted here and remembers nothing of it; start with an empty data directory"
         protocol = self._leadership.protocol
-        if hello.cluster in ("", self._known.cluster) and said.protocol < protocol:
-            why = f"the cluster speaks protocol {protocol}, this agent only {said.protocol}"
+        if hello.cluster in ("", self._known.cluster) and profile.protocol < protocol:
+            why = f"the cluster speaks protocol {protocol}, this agent only {profile.protocol}"
             return f"{why}; upgrade meshcron on its machine"
         return ""
 
@@ -213,7 +213,7 @@ class Handshake:
         return Welcome(
             profile=profile,
             cluster=self._known.cluster,
-            generation=self._obeyed.fence.generation,
+            generation=self._fencing.fence.generation,
             roster_index=self._known.roster_index,
             members=self._known.roster(),
             leader=self._leadership.leader,
@@ -234,8 +234,8 @@ class Handshake:
         gates.sort(key=lambda gate: gate[0])  # every member's best address comes before any second-best address
         return tuple(gate for _, gate in gates)[:GATES_MAX]
 
-    def _no_member_any_more(self, hello: Hello) -> Refused:
-        generation = self._obeyed.fence.generation
+    def _reject_former_member(self, hello: Hello) -> Refused:
+        generation = self._fencing.fence.generation
         if hello.generation < generation:
             why = "its cluster was recovered without it: start with an empty data directory"
             return Refused(why, cluster=self._known.cluster, generation=generation)
@@ -256,8 +256,8 @@ class Handshake:
             return
         member = self._known.member(profile.node_id)
         theirs = self._claimed(hello)
-        recovered = theirs == cluster and hello.generation > self._obeyed.fence.generation
-        if not recovered and self._why_not(hello, member):
+        recovered = theirs == cluster and hello.generation > self._fencing.fence.generation
+        if not recovered and self._rejection_reason(hello, member):
             return  # the request was rejected
         if recovered or (member is not None and theirs not in ("", cluster)):
             # Verify the claim with a join request of our own: only responses are trusted, since a join port has the
@@ -267,11 +267,13 @@ class Handshake:
         elif member is not None:
             self._known.learn(profile)
         elif not theirs:
-            self._pass_on(messages.Admit(profile, hello.token, self._known.roster_index, gate_key=hello.gate_key), turn)
+            self._forward_admit(
+                messages.Admit(profile, hello.token, self._known.roster_index, gate_key=hello.gate_key), turn
+            )
         elif theirs != cluster:
             self._merging.met(theirs, turn, unused=hello.unused)
 
-    def _pass_on(self, request: messages.Admit, turn: Turn) -> None:
+    def _forward_admit(self, request: messages.Admit, turn: Turn) -> None:
         """Forward an admission request to the leader, or handle it directly if this agent is the leader."""
         leader = self._leadership.leader
         if self._leadership.ours is not None:
@@ -291,20 +293,20 @@ class Handshake:
                 if self._clones.judge(welcome.profile, "", turn.now.boot_us):
                     return  # a suspected copy: ignore its address; it is rejected when it sends its own join request
                 self._admission.answered(event.host, event.port, welcome.profile, turn, cluster=welcome.cluster)
-                self._welcomed(welcome, event.host, turn)
+                self._handle_welcome(welcome, event.host, turn)
             case Wait() as wait:
                 if wait.nonce and wait.nonce != self._echo:
                     self._echo = wait.nonce
-                    turn.at_once(SendJoinRequest(event.host, event.port, self._hello_of_ours()))
+                    turn.at_once(SendJoinRequest(event.host, event.port, self._build_hello()))
                     return
                 self._admission.answered(event.host, event.port, wait.profile, turn, cluster=wait.cluster)
-                self._told_to_wait(wait, turn)
+                self._handle_wait(wait, turn)
             case Refused() as no:
                 self._refused(no, turn)
             case _:
                 return
 
-    def _welcomed(self, welcome: Welcome, host: str, turn: Turn) -> None:
+    def _handle_welcome(self, welcome: Welcome, host: str, turn: Turn) -> None:
         """Handle a Welcome from the member at `host`: adopt its cluster id, generation and member list."""
         cluster = self._known.cluster
         if self._known.is_forming() or (cluster and welcome.cluster != cluster):
@@ -313,8 +315,8 @@ class Handshake:
             if self._merging.outlived(welcome.generation, turn):
                 return
         else:
-            self._obeyed.enter(welcome.cluster, welcome.generation, turn)
-        if welcome.generation < self._obeyed.fence.generation:
+            self._fencing.enter(welcome.cluster, welcome.generation, turn)
+        if welcome.generation < self._fencing.fence.generation:
             return
         self.refused = ""
         self._known.learn(welcome.profile, host)
@@ -323,22 +325,22 @@ class Handshake:
         )
         self._known.take_news(news)
 
-    def _told_to_wait(self, wait: Wait, turn: Turn) -> None:
+    def _handle_wait(self, wait: Wait, turn: Turn) -> None:
         for gate in wait.gates[:GATES_MAX]:
             self._admission.learn(gate.host, gate.gate_port, "", turn.now.boot_us)
         if self._known.cluster:
-            self._merging.told_to_wait(wait, turn)
+            self._merging.handle_wait(wait, turn)
         elif wait.cluster:
             self._admission.heard_of_cluster(turn.now.boot_us)
         else:
             self._admission.heard_newcomer(wait.profile, wait.remembers, turn.now.boot_us)
 
     def _refused(self, no: Refused, turn: Turn) -> None:
-        cluster = self._known.cluster or self._obeyed.cluster
+        cluster = self._known.cluster or self._fencing.cluster
         if no.is_copy:
             self.is_copy = True
             turn.at_once(Halt(no.why))
-        elif cluster and no.cluster == cluster and no.generation > self._obeyed.fence.generation:
+        elif cluster and no.cluster == cluster and no.generation > self._fencing.fence.generation:
             self._merging.outlived(no.generation, turn, expelled=True)
         else:
             self._admission.heard_of_cluster(turn.now.boot_us)

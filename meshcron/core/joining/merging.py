@@ -13,7 +13,7 @@ from meshcron.formats import entries, ledger_messages
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import Wait
 
-FAREWELL_US = 3 * SECOND_US
+DISSOLVE_GRACE_US = 3 * SECOND_US
 """How long the leader of a dissolved cluster keeps running, so that the other members learn of the dissolution."""
 
 LEADERLESS_US = 30 * SECOND_US
@@ -27,12 +27,12 @@ class Merging:
         self._settings = shared.settings
         self._state = shared.state
         self._ledger: Log = shared.ledger
-        self._obeyed = shared.runner.obeyed
+        self._fencing = shared.runner.fencing
         self._known = shared.known
         self._leadership = leadership
         self._start_over = shared.start_over
         self._met_clusters: set[str] = set()
-        self._farewell_boot_us = 0
+        self._leave_boot_us = 0
 
     # Another cluster with the same key
 
@@ -52,16 +52,16 @@ class Merging:
                 )
             )
 
-    def told_to_wait(self, wait: Wait, turn: Turn) -> None:
+    def handle_wait(self, wait: Wait, turn: Turn) -> None:
         """Handle a Wait response to this member's join request, which may reveal another cluster with the same key."""
-        if self._is_left_behind(wait, turn.now):
+        if self._missed_dissolution(wait, turn.now):
             self._start_over("its cluster was dissolved while this agent was disconnected", turn)
         elif self._known.cluster and wait.cluster not in ("", self._known.cluster):
             self.met(wait.cluster, turn, unused=wait.unused)
             if wait.led:
-                self._go_over(wait, turn)
+                self._switch_cluster(wait, turn)
 
-    def _go_over(self, wait: Wait, turn: Turn) -> None:
+    def _switch_cluster(self, wait: Wait, turn: Turn) -> None:
         """Move to the other cluster if this agent's unused cluster has long had no leader.
 
         The cluster may have dissolved while this agent was partitioned, leaving no member to report that.
@@ -79,7 +79,7 @@ class Merging:
         tokens = any(isinstance(one, entries.TokenPut) and not one.token.node_id for one in waiting)
         return self._state.unused and not jobs and not tokens
 
-    def _is_left_behind(self, wait: Wait, now: Instant) -> bool:
+    def _missed_dissolution(self, wait: Wait, now: Instant) -> bool:
         """Whether this agent, which has no log, missed the dissolution of its cluster.
 
         That is assumed if it never received an order, no replica is online, and a replica's machine is now in another
@@ -89,7 +89,7 @@ class Merging:
         if (
             self._state.cluster
             or news is None
-            or self._obeyed.fence > Fence()
+            or self._fencing.fence > Fence()
             or wait.cluster in ("", self._known.cluster)
         ):
             return False
@@ -101,11 +101,11 @@ class Merging:
 
     def applied(self, turn: Turn) -> None:
         """After each applied entry, schedule this agent's exit if the cluster is dissolved. The leader leaves last."""
-        if self._state.dissolved and not self._farewell_boot_us:
-            self._farewell_boot_us = turn.now.boot_us + (FAREWELL_US if self._leadership.ours is not None else 1)
+        if self._state.dissolved and not self._leave_boot_us:
+            self._leave_boot_us = turn.now.boot_us + (DISSOLVE_GRACE_US if self._leadership.ours is not None else 1)
 
     def woke(self, turn: Turn) -> None:
-        if self._farewell_boot_us and turn.now.boot_us >= self._farewell_boot_us:
+        if self._leave_boot_us and turn.now.boot_us >= self._leave_boot_us:
             self._start_over(f"its cluster was dissolved into {self._state.dissolved}", turn)
 
     # Recovery of this cluster
@@ -117,7 +117,7 @@ class Merging:
         That applies to an agent that may be a replica, since its log is obsolete, and to one that the recovered cluster
         no longer knows (`expelled`). Other agents simply follow the new generation.
         """
-        if generation <= self._obeyed.fence.generation:
+        if generation <= self._fencing.fence.generation:
             return False
         number = ledger_messages.generation_number(generation)
         if expelled or self._settings.can_vote or self._state.cluster:
@@ -127,6 +127,6 @@ class Merging:
             self._start_over("its cluster was recovered without it", turn)
             return True
         turn.at_once(Alarm("recovered", f"this cluster was recovered (generation {number}): this agent stays in it"))
-        self._obeyed.enter(self._known.cluster, generation, turn)
-        self._known.outlive_news()
+        self._fencing.enter(self._known.cluster, generation, turn)
+        self._known.expire_news()
         return False

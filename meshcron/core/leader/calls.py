@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import DecideAgain
 from meshcron.core.catalog.state.audit_log import note_of
-from meshcron.core.catalog.state.idempotency import first_answer, outcome_of
+from meshcron.core.catalog.state.idempotency import cached_response, outcome_of
 from meshcron.core.effects import Respond
 from meshcron.core.leader.proposals import Proposals
 from meshcron.core.leader.upgrades import Upgrades
@@ -20,11 +20,11 @@ from meshcron.domain.model import SECOND_US
 from meshcron.errors import MeshcronError, NoLeader, OutcomeUnknown, PreconditionFailed
 from meshcron.formats import entries
 
-PATIENCE_US = 4 * SECOND_US
+RETRY_TIMEOUT_US = 4 * SECOND_US
 """How long a request may be deferred or retried, while earlier ticks are processed or the state keeps changing."""
 
 
-class Asked(Struct):
+class WriteRequest(Struct):
     """A client's write request that is waiting for a response. `key` is its idempotency key."""
 
     call_id: str
@@ -33,7 +33,7 @@ class Asked(Struct):
     asked_boot_us: int = 0
 
 
-class Calls:
+class WriteRequests:
     """Tracks the write requests of one leader term, from proposal to response."""
 
     def __init__(self, shared: Shared, proposals: Proposals, upgrades: Upgrades) -> None:
@@ -43,9 +43,9 @@ class Calls:
         self._ledger: Log = shared.ledger
         self._proposals = proposals
         self._upgrades = upgrades
-        self._in_log: dict[int, Asked] = {}
+        self._in_log: dict[int, WriteRequest] = {}
         """The proposed requests, by the index of the entry whose result is the response."""
-        self._again: list[Asked] = []
+        self._again: list[WriteRequest] = []
         self.stepping = False
         """True while a ClockStep entry is uncommitted. A job stored meanwhile would get a cursor based on the old
         time."""
@@ -57,7 +57,7 @@ class Calls:
         for call in self._again:
             turn.at_once(Respond(call.call_id, NoLeader("this agent is no longer the leader")))
 
-    def propose(self, call: Asked, turn: Turn) -> None:
+    def propose(self, call: WriteRequest, turn: Turn) -> None:
         """Propose a request's command as log entries, or respond with an error. Call only after the term's first entry
         is applied."""
         if not self._ledger.can_propose(turn.now.boot_us):
@@ -68,12 +68,12 @@ class Calls:
             return
         call.asked_boot_us = call.asked_boot_us or turn.now.boot_us
         once = entries.Once(call.key, self._clock.cluster_us(turn.now)) if call.key else None
-        if once is not None and (known := first_answer(self._state, once)):
-            self._say(call, outcome_of(known), turn)
+        if once is not None and (known := cached_response(self._state, once)):
+            self._respond(call, outcome_of(known), turn)
             return
         stepping = self.stepping and isinstance(call.command, commands.PutJob)
         if stepping or self._proposals.undecided_tick(call.command, turn.now):
-            self._take_up_again(call, turn)
+            self._defer(call, turn)
             return
         try:
             self._check_unchanged(call.command)
@@ -97,9 +97,9 @@ class Calls:
         if may_change or self._state.resources.get((old.kind, old.name)) != old:
             raise PreconditionFailed(f"the {old.kind} {old.name!r} may have changed")
 
-    def _take_up_again(self, call: Asked, turn: Turn) -> None:
-        """Queue a request to be retried after the next applied entry, or fail it if PATIENCE_US has passed."""
-        if turn.now.boot_us - call.asked_boot_us > PATIENCE_US:
+    def _defer(self, call: WriteRequest, turn: Turn) -> None:
+        """Queue a request to be retried after the next applied entry, or fail it if RETRY_TIMEOUT_US has passed."""
+        if turn.now.boot_us - call.asked_boot_us > RETRY_TIMEOUT_US:
             turn.after_writes(Respond(call.call_id, NoLeader("the job is being scheduled; try again")))
         else:
             self._again.append(call)
@@ -115,11 +115,11 @@ class Calls:
         if call is None:
             return
         if isinstance(outcome, DecideAgain):
-            self._take_up_again(call, turn)
+            self._defer(call, turn)
             return
-        self._say(call, outcome, turn)
+        self._respond(call, outcome, turn)
 
-    def _say(self, call: Asked, outcome: object, turn: Turn) -> None:
+    def _respond(self, call: WriteRequest, outcome: object, turn: Turn) -> None:
         """Send the response to a request, and start the job's first run if the request has `run_on_create`.
 
         An idempotent retry starts the run too, because the leader may have failed between the two steps.
@@ -128,4 +128,4 @@ class Calls:
         put = call.command
         if isinstance(put, commands.PutJob) and put.run_on_create and isinstance(outcome, commands.JobResponse):
             key = f"{call.key}+run" if call.key else ""
-            self.propose(Asked(f"{call.call_id}+run", commands.RunJob(put.job.name, actor=put.actor), key), turn)
+            self.propose(WriteRequest(f"{call.call_id}+run", commands.RunJob(put.job.name, actor=put.actor), key), turn)

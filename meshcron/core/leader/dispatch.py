@@ -13,7 +13,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from meshcron.core.catalog import away
+from meshcron.core.catalog import offline_runs
 from meshcron.core.catalog.outcomes import LATE_MAX
 from meshcron.core.catalog.secrets import sealed_for
 from meshcron.core.catalog.stops import STOPPED
@@ -406,13 +406,12 @@ class Dispatch:
         pending = self._pending.get((execution_id, stop))
         return pending is not None and pending.due_boot_us == due_boot_us
 
-    def heard_again(self, node_id: str, turn: Turn, *, anew: bool) -> None:
+    def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
         """Retransmit an agent's unacknowledged messages immediately when it comes back online, and reset their backoff.
 
-        `anew` means that the agent has restarted. It then runs the orders that it accepted earlier only if they are
-        sent again.
+        An agent that has `restarted` runs the orders that it accepted earlier only if they are sent again.
         """
-        if anew:
+        if restarted:
             for execution in self._state.open.values():
                 armed = execution.status is Status.ARMED and not execution.stop
                 if armed and execution.node_id == node_id and (execution.id, False) not in self._pending:
@@ -428,7 +427,7 @@ class Dispatch:
         The query is a Stop without `kill`: it ensures that they will not start later, and leaves running processes
         alone.
         """
-        if self._state.protocol < away.SINCE:
+        if self._state.protocol < offline_runs.SINCE:
             return
         keys = [key for _, key in self._state.late if self._state.owed[key].node_id == node_id]
         lost = [_lost_execution.decode(self._state.owed[key].env) for key in keys]

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.catalog.state.state import State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes
-from meshcron.core.clocks import WrongClocks, agreed_wall_us
+from meshcron.core.clocks import SkewDetector, agreed_wall_us
 from meshcron.core.effects import Alarm, Respond
-from meshcron.core.leader.calls import Asked, Calls
+from meshcron.core.leader.calls import WriteRequest, WriteRequests
 from meshcron.core.leader.dispatch import Dispatch
 from meshcron.core.leader.machine_watch import MachineWatch
 from meshcron.core.leader.member_changes import MemberChanges
@@ -52,7 +52,7 @@ HEARING_NEW_US = 3 * SECOND_US // 2
 leader."""
 
 
-class Leading:
+class LeaderTerm:
     """The state and components of this agent for one term as the leader."""
 
     def __init__(self, shared: Shared) -> None:
@@ -63,7 +63,7 @@ class Leading:
         self._ring = shared.ring
         self._known = shared.known
         self._descriptions = shared.descriptions
-        self._generation = shared.runner.obeyed.fence.generation
+        self._generation = shared.runner.fencing.fence.generation
         self._intents = IntentBuilder(shared.state, shared.clock)
         self._scheduler = Scheduler(shared.state, shared.clock, self._intents, shared.settings.horizon_us)
         self._reported: list[Candidate] = []
@@ -73,12 +73,12 @@ class Leading:
         self._dispatch = Dispatch(shared, self._start_of)
         self.upgrades = Upgrades(shared)
         proposals = Proposals(shared.state, shared.clock, self._scheduler, self._intents)
-        self._calls = Calls(shared, proposals, self.upgrades)
+        self._calls = WriteRequests(shared, proposals, self.upgrades)
         self._pruning = Pruning(shared)
         self._notifier = Notifier(shared)
         self._machine_watch = MachineWatch(shared)
-        self._wrong_clocks = WrongClocks()
-        self._reports = Reports(shared, self._wrong_clocks.ahead_us)
+        self._skew = SkewDetector()
+        self._reports = Reports(shared, self._skew.ahead_us)
         self._member_changes = MemberChanges(shared, WATCH_US)
         self.ready = False
         """True once the term's first entry is applied. The state is then up to date, and decisions may be made."""
@@ -111,7 +111,7 @@ class Leading:
     def begin(self, turn: Turn) -> None:
         """Start acting as the leader, once the term's first entry is applied."""
         self.ready = True
-        self._name_candidates(turn)
+        self._update_candidates(turn)
         self._dispatch.lead(Fence(self._generation, self._ledger.term), turn)
         self._scheduler.lead()
         self._reboots.watch(self._intents.candidates, turn)
@@ -123,20 +123,20 @@ class Leading:
 
     def next_wakeup(self, now: Instant) -> int:
         """Return the monotonic time at which the leader next has work to do."""
-        wishes = [self._watched_boot_us + WATCH_US]
+        wakeups = [self._watched_boot_us + WATCH_US]
         if not self.ready:
-            return wishes[0]
+            return wakeups[0]
         if self._member_changes.roster_due_boot_us:
-            wishes.append(self._member_changes.roster_due_boot_us)
+            wakeups.append(self._member_changes.roster_due_boot_us)
         if (reports := self._reports.next_wakeup()) is not None:
-            wishes.append(reports)
+            wakeups.append(reports)
         if (repeat := self._dispatch.next_wakeup()) is not None:
-            wishes.append(repeat)
+            wakeups.append(repeat)
         if not self._cold and not self._calls.stepping and (tick := self._scheduler.next_wakeup(now)) is not None:
-            wishes.append(tick)
+            wakeups.append(tick)
         if (notice := self._notifier.next_wakeup()) is not None and self._ledger.can_propose(now.boot_us):
-            wishes.append(notice)
-        return min(wishes)
+            wakeups.append(notice)
+        return min(wakeups)
 
     def woke(self, turn: Turn) -> None:
         if not self.ready:
@@ -162,10 +162,10 @@ class Leading:
         nodes = frozenset(member.node_id for member in self._state.members.values())
         changed = self._ring.judge(nodes, self._led_boot_us, turn.now.boot_us)
         if self.ready:
-            self._name_candidates(turn)
+            self._update_candidates(turn)
         return changed
 
-    def _name_candidates(self, turn: Turn) -> None:
+    def _update_candidates(self, turn: Turn) -> None:
         """Rebuild the list of members that may be selected for runs, with their last reported tags."""
         heard: list[Candidate] = []
         unheard: list[Candidate] = []
@@ -203,7 +203,7 @@ class Leading:
 
     def tags_changed(self, turn: Turn) -> None:
         if self.ready:
-            self._name_candidates(turn)
+            self._update_candidates(turn)
 
     # Periodic checks
 
@@ -223,7 +223,7 @@ class Leading:
             self._disagree = True
             return
         self._disagree = False
-        self._name_wrong_clocks(wall_us, turn)
+        self._report_clock_skew(wall_us, turn)
         step_us = self._clock.slew(turn.now, wall_us)
         if step_us:
             self._calls.stepping = True
@@ -232,18 +232,18 @@ class Leading:
             self._ledger.propose(entry, turn)
             turn.at_once(Alarm("clock_step", f"the wall clock stepped by {step_us / SECOND_US:+.1f} s"))
 
-    def _name_wrong_clocks(self, wall_us: int, turn: Turn) -> None:
+    def _report_clock_skew(self, wall_us: int, turn: Turn) -> None:
         names = {member.node_id: member.name for member in self._state.members.values()}
-        walls_us = self._walls_us((one for one in names if self._has_news_of(one, turn.now)), turn.now)
+        walls_us = self._walls_us((one for one in names if self._has_new_heartbeat(one, turn.now)), turn.now)
         ahead_us = {node_id: wall - wall_us for node_id, wall in walls_us.items()}
-        for node_id in self._wrong_clocks.look(ahead_us):
+        for node_id in self._skew.look(ahead_us):
             ahead = ahead_us[node_id] / SECOND_US
             text = f"the clock of {names[node_id]!r} is {abs(ahead):.1f} s {'ahead of' if ahead > 0 else 'behind'}"
             turn.at_once(
                 Alarm("clock_wrong", f"{text} the voters' median: set it, and check that NTP is running there")
             )
 
-    def _has_news_of(self, node_id: str, now: Instant) -> bool:
+    def _has_new_heartbeat(self, node_id: str, now: Instant) -> bool:
         """Whether a heartbeat from an agent has arrived since the last periodic check. Each counts once, since it may
         be stale."""
         return node_id == self._settings.node_id or self._ring.silent_us(node_id, now.boot_us) < WATCH_US
@@ -269,7 +269,7 @@ class Leading:
             return min(since_us, turn.now.boot_us - self._led_boot_us) if node_id in members else 1 << 62
 
         self._reports.lost(self._dispatch.lost(silent_us, turn))
-        self._dispatch.kill_lost(lambda node_id: self._has_news_of(node_id, turn.now), turn)
+        self._dispatch.kill_lost(lambda node_id: self._has_new_heartbeat(node_id, turn.now), turn)
 
     def admit(self, message: Admit, turn: Turn) -> None:
         if self.ready:
@@ -280,12 +280,12 @@ class Leading:
     def run_ack(self, sender: str, message: RunAck, turn: Turn) -> None:
         self._reports.conclude(bounded(item) for item in self._dispatch.run_ack(sender, message, turn))
 
-    def heard_again(self, node_id: str, turn: Turn, *, anew: bool) -> None:
-        """Resend orders to a member that is back online. `anew` means that its agent has restarted."""
-        self._dispatch.heard_again(node_id, turn, anew=anew)
+    def heard_again(self, node_id: str, turn: Turn, *, restarted: bool) -> None:
+        """Resend orders to a member that is back online or has restarted."""
+        self._dispatch.heard_again(node_id, turn, restarted=restarted)
         self._dispatch.ask_about_lost(node_id, turn)
-        if anew:
-            self._name_candidates(turn)
+        if restarted:
+            self._update_candidates(turn)
             self._reboots.watch(self._intents.candidates, turn)
 
     def stop_ack(self, sender: str, message: StopAck) -> None:
@@ -314,7 +314,7 @@ class Leading:
             for uids, entry in self._scheduler.decide(turn.now):
                 self._propose(entry, turn, uids)
 
-    def propose_call(self, call: Asked, turn: Turn) -> None:
+    def propose_call(self, call: WriteRequest, turn: Turn) -> None:
         """Propose a client's write request, or respond with an error if this leader is not ready yet."""
         if self.ready:
             self._calls.propose(call, turn)
@@ -353,7 +353,7 @@ class Leading:
             case entries.MemberTags():
                 self._member_tags.applied()
             case entries.MemberPut() | entries.MemberRemove() | entries.TagsAssigned():
-                self._name_candidates(turn)
+                self._update_candidates(turn)
             case _:
                 pass
         self._member_changes.applied(entry, applied, turn)

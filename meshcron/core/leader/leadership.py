@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from meshcron.core.catalog.fold import Applied
 from meshcron.core.effects import Respond
-from meshcron.core.leader.calls import Asked
-from meshcron.core.leader.leader import Leading
+from meshcron.core.leader.calls import WriteRequest
+from meshcron.core.leader.leader import LeaderTerm
 from meshcron.core.ledger.interface import Clocks, Committed
 from meshcron.core.shared import Shared
 from meshcron.core.turn import Turn
@@ -26,9 +26,9 @@ class Leadership:
         self._clock = shared.clock
         self._ledger = shared.ledger
         self._runner = shared.runner
-        self._obeyed = shared.runner.obeyed
+        self._fencing = shared.runner.fencing
         self._known = shared.known
-        self.ours: Leading | None = None
+        self.ours: LeaderTerm | None = None
         """The state of this agent's current term as the leader; None while it is not the leader."""
         self.led_boot_us = 0
         """When this agent last knew of a reachable leader."""
@@ -59,7 +59,7 @@ class Leadership:
         """The cluster's protocol version, as known to this agent."""
         return max(self._state.protocol, self._protocol_hint)
 
-    def says_so(self, node_id: str, protocol: int) -> None:
+    def claims_leadership(self, node_id: str, protocol: int) -> None:
         """Record the leader and protocol version announced in the heartbeat of a member that is eligible to lead."""
         self._leader_hint = node_id
         self._protocol_hint = max(self._protocol_hint, protocol)
@@ -96,9 +96,9 @@ class Leadership:
         self._clock.lead(turn.now, reading, clocks.marks_cluster_us.values(), median_us)
         formed = next((one for one in waiting if isinstance(one, entries.Formed)), None)
         if not self._state.cluster:
-            self._obeyed.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
-        generation = self._obeyed.fence.generation
-        self.ours = Leading(self._shared)
+            self._fencing.enter(formed.cluster if formed else self._settings.cluster, 0, turn)
+        generation = self._fencing.fence.generation
+        self.ours = LeaderTerm(self._shared)
         first: list[entries.Entry] = []
         member = self._ourselves()
         if self.is_recovering():
@@ -127,7 +127,7 @@ class Leadership:
             self.ours = None
             self._clock.follow(turn.now)
 
-    def propose(self, call: Asked, turn: Turn) -> None:
+    def propose(self, call: WriteRequest, turn: Turn) -> None:
         """Pass a client's write request to the leader state, or respond with an error if this agent is not the
         leader."""
         if self.ours is not None:

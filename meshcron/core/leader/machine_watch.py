@@ -73,8 +73,10 @@ class MachineWatch:
 
     def _down(self, watched: list[Member], led_us: int, turn: Turn) -> tuple[tuple[str, int], ...]:
         down_after_us = self._settings.down_after_us
-        is_wanted = any({"machine_down", "machine_up"}.intersection(one.on) for one in self._state.receivers.values())
-        if not is_wanted or led_us < min(GRACE_US, down_after_us):
+        is_contended = any(
+            {"machine_down", "machine_up"}.intersection(one.on) for one in self._state.receivers.values()
+        )
+        if not is_contended or led_us < min(GRACE_US, down_after_us):
             return ()
         failed = (one for one in watched if one.node_id in self._ring.failed and one.name not in self._state.down)
         silent = ((one.name, self._silent_us(one.node_id, turn.now.boot_us)) for one in failed)

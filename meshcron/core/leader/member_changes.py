@@ -64,9 +64,9 @@ class MemberChanges:
         self._newcomers: dict[str, Profile] = {}
         self._draining: dict[str, int] = {}
         """The drain deadline of each leaving member that has open executions, by node id."""
-        self._reshaping = False
+        self._proposing = False
         """True while a proposed Roster or HandOver entry is not applied yet."""
-        self._restating = False
+        self._updating_member = False
         """True while a proposed MemberPut with a member's changed settings is not applied yet."""
 
     def newcomer(self, node_id: str) -> Profile | None:
@@ -76,7 +76,7 @@ class MemberChanges:
     # Periodic checks
 
     def watch(self, turn: Turn) -> None:
-        self._watch_facts(turn)
+        self._watch_settings(turn)
         self._watch_roster(turn)
 
     def woke(self, turn: Turn) -> None:
@@ -84,24 +84,24 @@ class MemberChanges:
         if 0 < self.roster_due_boot_us <= turn.now.boot_us:
             self._watch_roster(turn)
 
-    def _says(self, member: Member) -> Member:
+    def _as_reported(self, member: Member) -> Member:
         """Return a member's record updated with the name, priority and voting eligibility from its last heartbeat.
 
         A worker cannot make itself eligible this way. That requires the cluster key, which a worker need not have.
         """
-        said: Settings | Profile = self._settings
+        reported: Settings | Profile = self._settings
         if member.node_id != self._settings.node_id:
             beat = self._ring.beat_of(member.node_id)
             if beat is None:
                 return member
-            said = beat.profile
-        can_vote = said.can_vote and (member.can_vote or member.voter)
-        name = said.name if self._may_be_called(said.name, member) else member.name
-        if (name, said.priority, can_vote) == (member.name, member.priority, member.can_vote):
+            reported = beat.profile
+        can_vote = reported.can_vote and (member.can_vote or member.voter)
+        name = reported.name if self._may_rename(reported.name, member) else member.name
+        if (name, reported.priority, can_vote) == (member.name, member.priority, member.can_vote):
             return member
-        return replace(member, name=name, priority=said.priority, can_vote=can_vote)
+        return replace(member, name=name, priority=reported.priority, can_vote=can_vote)
 
-    def _may_be_called(self, name: str, member: Member) -> bool:
+    def _may_rename(self, name: str, member: Member) -> bool:
         """Whether a member may be renamed to `name`: the name must be free and not too long.
 
         A member whose name was taken by a new agent is about to be removed, and cannot be renamed.
@@ -109,37 +109,37 @@ class MemberChanges:
         taken = any(one.name == name for one in self._state.members.values())
         return 0 < len(name) <= MEMBER_TEXT_MAX and NAME_TAKEN not in name + member.name and not taken
 
-    def _watch_facts(self, turn: Turn) -> None:
+    def _watch_settings(self, turn: Turn) -> None:
         """Propose an update if a member restarted with another name, priority or `voter` setting; one member at a time.
 
         A voter that opts out of voting is first removed from the voter set (`_watch_roster`). Until then it counts
         toward the quorum.
         """
-        if self._restating or not self._ledger.can_propose(turn.now.boot_us):
+        if self._updating_member or not self._ledger.can_propose(turn.now.boot_us):
             return
         for _, member in sorted(self._state.members.items()):
-            said = self._says(member)
+            reported = self._as_reported(member)
             if member.voter or member.node_id in self._ledger.voters:
-                said = replace(said, can_vote=said.can_vote or member.can_vote)
-            if said == member or member.leaving:
+                reported = replace(reported, can_vote=reported.can_vote or member.can_vote)
+            if reported == member or member.leaving:
                 continue
-            self._restating = True
-            role = _local_role(can_vote=said.can_vote)
+            self._updating_member = True
+            role = _local_role(can_vote=reported.can_vote)
             tokens = [one for one in self._state.token_map.values() if one.node_id == member.node_id]
             changed = tuple(replace(one, role=role) for one in tokens if one.role != role)
-            self._ledger.propose(entries.MemberPut(said, changed), turn)
+            self._ledger.propose(entries.MemberPut(reported, changed), turn)
             return
 
     def _watch_roster(self, turn: Turn) -> None:
         self.roster_due_boot_us = 0
-        if self._reshaping or not self._ledger.roster_may_change() or not self._ledger.can_propose(turn.now.boot_us):
+        if self._proposing or not self._ledger.roster_may_change() or not self._ledger.can_propose(turn.now.boot_us):
             return
         health = self._health(turn)
-        members = {number: self._says(member) for number, member in self._state.members.items()}
+        members = {number: self._as_reported(member) for number, member in self._state.members.items()}
         own, timing = self._settings.node_id, self._settings.timing
         voters = next_voters(own, self._ledger.voters, members, health, timing)
         if voters is not None:
-            self._reshaping = True
+            self._proposing = True
             self._ledger.propose(entries.Roster(tuple(sorted(voters))), turn)
             return
         left = (timing.stable_us - one.stable_us for one in health.values() if one.stable_us)
@@ -149,7 +149,7 @@ class MemberChanges:
         health = {
             one.node_id: health[one.node_id] for one in members.values() if one.node_id in health and one.can_vote
         }
-        if self._let_leave(members, health, turn):
+        if self._advance_removals(members, health, turn):
             return
         last_us, hold_us = self._state.hand_over
         if self._clock.cluster_us(turn.now) < last_us + hold_us:
@@ -157,10 +157,10 @@ class MemberChanges:
         priorities = {member.node_id: member.priority for member in self._state.members.values()}
         better = self._ledger.hand_over_to(priorities, health, HAND_OVER_STABLE_US)
         if better:
-            self._reshaping = True
+            self._proposing = True
             self._ledger.propose(entries.HandOver(better, self._clock.cluster_us(turn.now)), turn)
 
-    def _let_leave(self, members: dict[int, Member], health: dict[str, VoterHealth], turn: Turn) -> bool:
+    def _advance_removals(self, members: dict[int, Member], health: dict[str, VoterHealth], turn: Turn) -> bool:
         """Advance the removal of leaving members. Returns True if an action was taken.
 
         A leader that is leaving or opts out of voting transfers leadership to a remaining member. A non-voter is
@@ -170,8 +170,8 @@ class MemberChanges:
             if member.node_id == self._settings.node_id:
                 stay = {one.node_id for one in members.values() if not one.leaving}
                 able = {node_id: one for node_id, one in health.items() if node_id in stay}
-                if (member.leaving or not member.can_vote) and (heir := self._ledger.heir(able)):
-                    self._ledger.hand_over(heir, turn)
+                if (member.leaving or not member.can_vote) and (successor := self._ledger.successor(able)):
+                    self._ledger.hand_over(successor, turn)
                     return True
             elif member.leaving and not member.voter and self._is_drained(member, turn):
                 self._ledger.propose(entries.MemberRemove(number, self._clock.cluster_us(turn.now)), turn)
@@ -267,13 +267,13 @@ class MemberChanges:
                 if isinstance(entry, entries.MemberRemove) or entry.replaces >= 0:
                     self._removed_index = self._state.roster_index
                 self._admitting.clear()
-                self._restating = False
+                self._updating_member = False
                 self._admit_next(turn)
             case entries.Roster():
-                self._reshaping = False
+                self._proposing = False
                 self.roster_due_boot_us = turn.now.boot_us
             case entries.HandOver():
-                self._reshaping = False
+                self._proposing = False
                 if not isinstance(applied.outcome, DecideAgain):
                     self._ledger.hand_over(entry.to, turn)
             case _:

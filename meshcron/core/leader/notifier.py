@@ -11,7 +11,7 @@ from statistics import median
 from typing import Literal
 
 from meshcron.core.catalog.notify.rules import wants
-from meshcron.core.catalog.state.notice_queues import GIVE_UP_US, SAID_CHARS_MAX, Address, is_alone
+from meshcron.core.catalog.state.notice_queues import ERROR_CHARS_MAX, GIVE_UP_US, Address, is_unbatched
 from meshcron.core.effects import Deliver
 from meshcron.core.ledger.interface import Log
 from meshcron.core.schedule import schedule as grammar
@@ -45,7 +45,7 @@ LONG_LEAST_US = MINUTE_US
 USUAL_LEAST = 3
 """The minimum number of successful runs needed to estimate a job's usual duration."""
 
-LOOKS_MAX = 500
+CHECKS_MAX = 500
 """The number of open executions checked per second, in about 2 ms. An entry that lists all of them has 100 KB."""
 
 
@@ -57,7 +57,7 @@ class Notifier:
         self._state = shared.state
         self._clock = shared.clock
         self._ledger: Log = shared.ledger
-        self._under_way: dict[Address, int] = {}
+        self._in_flight: dict[Address, int] = {}
         """The monotonic time at which each address's attempt was proposed. No other attempt starts until its result is
         applied."""
         self._outcomes: list[tuple[str, str, str, str]] = []
@@ -68,7 +68,7 @@ class Notifier:
         """When the next delivery attempt is due; None = nothing is queued."""
         self._overdue: set[tuple[str, str]] = set()
         """The (event type, run id) of the late or long runs that this leader has already proposed to report."""
-        self._to_look_at: list[str] = []
+        self._to_check: list[str] = []
         """The ids of the open executions that the current scan has not checked yet."""
         self._summarized: set[str] = set()
         """The receivers whose SummaryDue entry is proposed but not applied yet."""
@@ -100,19 +100,19 @@ class Notifier:
             return
         due = self._look(now_us)
         if due:
-            self._under_way.update(dict.fromkeys(due, turn.now.boot_us))
+            self._in_flight.update(dict.fromkeys(due, turn.now.boot_us))
             self._ledger.propose(entries.NoticeTry(now_us, tuple(due)), turn)
 
     def _look(self, now_us: int) -> list[Address]:
         """Return the addresses that are due for a delivery attempt, and compute when the next one is due."""
         self._due_cluster_us = None
-        tries = Counter(name for name, _ in self._under_way)
+        tries = Counter(name for name, _ in self._in_flight)
         due: list[Address] = []
         for address, queue in self._state.notices.queues.items():
             receiver = self._state.receivers.get(address[0])
-            if receiver is None or address in self._under_way or tries[address[0]] >= TRIES_MAX:
+            if receiver is None or address in self._in_flight or tries[address[0]] >= TRIES_MAX:
                 continue
-            at_us = queue.due_us(alone=is_alone(receiver))
+            at_us = queue.due_us(alone=is_unbatched(receiver))
             if at_us is None:
                 continue
             if address in self._partial and (later_us := queue.untaken_due_us()) is not None:
@@ -142,7 +142,7 @@ class Notifier:
                 self._summarized.discard(entry.receiver)
             case entries.NoticeOutcome():
                 for _, name, to, _ in entry.items:
-                    self._under_way.pop((name, to), None)
+                    self._in_flight.pop((name, to), None)
             case _:
                 pass
 
@@ -150,7 +150,7 @@ class Notifier:
         queue = self._state.notices.queues.get(address)
         receiver = self._state.receivers.get(address[0])
         if queue is None or receiver is None or not queue.head.is_trying:
-            self._under_way.pop(address, None)  # the receiver was deleted, or its notices were replaced meanwhile
+            self._in_flight.pop(address, None)  # the receiver was deleted, or its notices were replaced meanwhile
             self._due_cluster_us = 0
         else:
             self._sent[queue.head.message] = address
@@ -169,15 +169,15 @@ class Notifier:
             if result.is_partial and not is_final:
                 self._partial.add(address)
             outcomes = self._final if is_final else self._outcomes
-            outcomes.append((message, *address, result.error[:SAID_CHARS_MAX]))
+            outcomes.append((message, *address, result.error[:ERROR_CHARS_MAX]))
 
     # Checks once a second
 
     def watch(self, turn: Turn) -> None:
         """Expire delivery attempts without a result, and propose due summaries and reports of late or long runs."""
-        for address, since_boot_us in list(self._under_way.items()):
+        for address, since_boot_us in list(self._in_flight.items()):
             if turn.now.boot_us > since_boot_us + ANSWER_US:
-                del self._under_way[address]
+                del self._in_flight[address]
                 self._sent = {id_: to for id_, to in self._sent.items() if to != address}
                 self._due_cluster_us = 0
         if not self._state.receivers or not self._ledger.can_propose(turn.now.boot_us):
@@ -185,9 +185,9 @@ class Notifier:
         self._summaries(turn)
         self._overdue = {one for one in self._overdue if one[1] in self._state.run_open}
         now_us = self._clock.cluster_us(turn.now)
-        if not self._to_look_at:
-            self._to_look_at = list(self._state.open)
-        some, self._to_look_at = self._to_look_at[:LOOKS_MAX], self._to_look_at[LOOKS_MAX:]
+        if not self._to_check:
+            self._to_check = list(self._state.open)
+        some, self._to_check = self._to_check[:CHECKS_MAX], self._to_check[CHECKS_MAX:]
         still_open = (self._state.open[id_] for id_ in some if id_ in self._state.open)
         if found := [item for one in still_open if (item := self._judge(one, now_us))]:
             self._ledger.propose(entries.Overdue(now_us, tuple(found)), turn)
@@ -200,7 +200,7 @@ class Notifier:
         late_us = now_us - execution.due_cluster_us
         if execution.status is Status.ARMED:
             why = f"not started {_words(late_us)} after it was due" if late_us >= LATE_US else ""
-            return self._told_once(execution, "late", why)
+            return self._report_once(execution, "late", why)
         took_us = now_us + self._clock.offset_us - execution.started_wall_us
         if took_us < LONG_LEAST_US:
             return None
@@ -210,9 +210,9 @@ class Notifier:
         usual_us = int(median(track.durations_us))
         is_long = took_us >= max(LONG_FACTOR * usual_us, usual_us + LONG_LEAST_US)
         why = f"runs for {_words(took_us)}, and usually takes {_words(usual_us)}" if is_long else ""
-        return self._told_once(execution, "long", why)
+        return self._report_once(execution, "long", why)
 
-    def _told_once(self, execution: Execution, occasion: Literal["late", "long"], why: str) -> OverdueItem | None:
+    def _report_once(self, execution: Execution, occasion: Literal["late", "long"], why: str) -> OverdueItem | None:
         job, about = self._state.jobs.get(execution.uid), (occasion, execution.run_id)
         if not why or job is None or about in self._overdue:
             return None

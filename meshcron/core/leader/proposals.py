@@ -13,7 +13,7 @@ from meshcron.core.catalog.state.lock_queue import WAITING_MAX
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.overlap import OVERLAP, OVERLAP_WAITING, judge, make_way
+from meshcron.core.leader.scheduling.overlap import OVERLAP, OVERLAP_WAITING, judge, queue_entries
 from meshcron.core.leader.scheduling.scheduler import Scheduler, next_tick
 from meshcron.core.schedule import schedule as grammar
 from meshcron.core.schedule.job_schedule import job_schedule
@@ -212,7 +212,7 @@ class Proposals:
 
     def _run_job(self, command: commands.RunJob, now: Instant, call: str) -> list[Entry]:
         state = self._job(command.name)
-        node_ids = " ".join(self._living(name) for name in dict.fromkeys(command.on))
+        node_ids = " ".join(self._online_node_id(name) for name in dict.fromkeys(command.on))
         verdict = judge(self._state, state)
         if verdict.what == "run":
             return [self._manual(state, command, now, call, node_ids)]
@@ -236,9 +236,9 @@ class Proposals:
             call=call,
             named=bool(node_ids),
         )
-        return list(make_way(self._state, state, queued))
+        return list(queue_entries(self._state, state, queued))
 
-    def _living(self, name: str) -> str:
+    def _online_node_id(self, name: str) -> str:
         """Return the node id of a machine selected by name. Raises InvalidRequest if it is unknown, Conflict if it is
         offline."""
         member = next((one for one in self._state.members.values() if name in (one.name, one.node_id)), None)

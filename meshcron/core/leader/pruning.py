@@ -13,7 +13,7 @@ from meshcron.formats import entries
 PRUNE_EVERY_US = 6 * 3600 * SECOND_US
 """The interval at which the leader scans for records older than their job's `history.days`."""
 
-PRUNES_PER_LOOK = 20
+PRUNES_PER_CHECK = 20
 
 SPREAD_HISTORY = 10
 """A history is pruned when it exceeds its limit by a tenth and by at least this many records, to amortize the cost."""
@@ -30,10 +30,10 @@ class Pruning:
         self._state = shared.state
         self._clock = shared.clock
         self._ledger: Log = shared.ledger
-        self._under_way: set[int] = set()
+        self._in_flight: set[int] = set()
         """The uids of the jobs whose Prune or JobDelete entry is proposed but not applied yet."""
         self._looked_boot_us = 0
-        self._to_look_at: list[int] = []
+        self._to_check: list[int] = []
 
     def lead(self, now_boot_us: int) -> None:
         self._looked_boot_us = now_boot_us
@@ -42,23 +42,23 @@ class Pruning:
         """Periodically prune records by age, which also covers jobs that no longer run."""
         if turn.now.boot_us >= self._looked_boot_us + PRUNE_EVERY_US:
             self._looked_boot_us = turn.now.boot_us
-            self._to_look_at = [uid for uid, state in self._state.jobs.items() if state.recorded]
+            self._to_check = [uid for uid, state in self._state.jobs.items() if state.recorded]
             self._forget_commands(turn)
         if not self._ledger.can_propose(turn.now.boot_us):
             return
-        some, self._to_look_at = self._to_look_at[:PRUNES_PER_LOOK], self._to_look_at[PRUNES_PER_LOOK:]
+        some, self._to_check = self._to_check[:PRUNES_PER_CHECK], self._to_check[PRUNES_PER_CHECK:]
         for uid in some:
-            if (state := self._state.jobs.get(uid)) and uid not in self._under_way:
+            if (state := self._state.jobs.get(uid)) and uid not in self._in_flight:
                 self._propose(state, turn)
 
     def applied(self, entry: entries.Entry, applied: Applied, turn: Turn) -> None:
         if isinstance(entry, entries.Prune | entries.JobDelete):
-            self._under_way.discard(entry.uid)
+            self._in_flight.discard(entry.uid)
         if not self._ledger.can_propose(turn.now.boot_us):
             return
         if isinstance(entry, entries.JobPut) and len(self._state.unlisted) > COMMANDS_KEPT:
             self._forget_commands(turn)
-        for uid in {execution.uid for execution in applied.closed} - self._under_way:
+        for uid in {execution.uid for execution in applied.closed} - self._in_flight:
             state = self._state.jobs.get(uid)
             if state is None:
                 continue
@@ -71,18 +71,18 @@ class Pruning:
         if not self._ledger.can_propose(turn.now.boot_us):
             return
         surplus = len(self._state.unlisted) - COMMANDS_KEPT
-        for uid in list(self._state.unlisted.values())[:PRUNES_PER_LOOK]:
+        for uid in list(self._state.unlisted.values())[:PRUNES_PER_CHECK]:
             state = self._state.jobs[uid]
             before_us = self._clock.wall_us(turn.now) - state.job.history.days * DAY_US
             if surplus <= 0 and state.created_wall_us > before_us:
                 return
-            if uid not in self._under_way and not self._state.is_busy(state):
+            if uid not in self._in_flight and not self._state.is_busy(state):
                 surplus -= 1
-                self._under_way.add(uid)
+                self._in_flight.add(uid)
                 self._ledger.propose(entries.JobDelete(uid, state.revision), turn)
 
     def _propose(self, state: JobState, turn: Turn) -> None:
-        self._under_way.add(state.uid)
+        self._in_flight.add(state.uid)
         history = state.job.history
         before_us = self._clock.wall_us(turn.now) - history.days * DAY_US
         self._ledger.propose(entries.Prune(state.uid, history.runs, before_us), turn)

@@ -82,7 +82,7 @@ class Reports:
     def result(self, sender: str, message: Result) -> None:
         theirs = (item for item in message.items if may_report(self._state, sender, self._node_id, item))
         ahead_us = self._ahead_us(sender)
-        self._take(sender, (set_back(bounded(item), ahead_us) for item in theirs))
+        self._take(sender, (correct_skew(bounded(item), ahead_us) for item in theirs))
 
     def flush(self, turn: Turn) -> None:
         """Propose the buffered reports that are due. Nothing is proposed during a disk write, so batches grow under
@@ -130,7 +130,7 @@ def may_report(state: State, sender: str, own: str, item: ResultItem) -> bool:
     return sender == own or owner(state, item.execution_id) in {"", sender}
 
 
-def set_back(item: ResultItem, ahead_us: int) -> ResultItem:
+def correct_skew(item: ResultItem, ahead_us: int) -> ResultItem:
     """Correct the timestamps of a result for the clock skew of its agent."""
     if not ahead_us:
         return item

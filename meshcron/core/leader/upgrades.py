@@ -10,7 +10,7 @@ from collections.abc import Sequence
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.children import CHILDREN_ARE_TOLD
+from meshcron.core.catalog.children import PARENT_ENV_SINCE
 from meshcron.core.ledger.interface import Ledger
 from meshcron.core.ledger.voters import log_holders
 from meshcron.core.shared import Shared
@@ -36,8 +36,8 @@ class Upgrades:
         Raises Conflict, which lists the machines to upgrade, if the cluster cannot use that protocol yet.
         """
         needed = max(self._settings.protocol_schema.needs(entry) for entry in wanted)
-        if self._has_parents(wanted) and not self._too_old(CHILDREN_ARE_TOLD, now):
-            needed = max(needed, CHILDREN_ARE_TOLD)
+        if self._has_parents(wanted) and not self._too_old(PARENT_ENV_SINCE, now):
+            needed = max(needed, PARENT_ENV_SINCE)
         if any(isinstance(entry, entries.ResourcePut) and entry.resource.kind == "receiver" for entry in wanted):
             needed = max(needed, self._common(now.boot_us, 0))  # later protocols notify more accurately
         if needed <= self._state.protocol:
@@ -66,7 +66,7 @@ class Upgrades:
 
         Child jobs work in every protocol, so the cluster upgrades for this only if all members support it.
         """
-        if self._settings.protocol_schema.protocol < CHILDREN_ARE_TOLD or self._state.protocol >= CHILDREN_ARE_TOLD:
+        if self._settings.protocol_schema.protocol < PARENT_ENV_SINCE or self._state.protocol >= PARENT_ENV_SINCE:
             return False
         return any(isinstance(entry, entries.JobPut) and entry.job.parent_jobs for entry in wanted)
 

@@ -31,7 +31,7 @@ class Election:
         self._due_boot_us = 0
         self._tries = 0
         self._granted: set[str] = set()
-        self._deaf = False
+        self._has_deferred = False
         """True if this agent has already deferred to a higher-ranked voter that then did not win. It does not defer
         again."""
         self._gone = ""
@@ -52,11 +52,11 @@ class Election:
         """Start the election timer. If this agent is the only voter, it becomes a candidate immediately."""
         self._raft.heard_boot_us = turn.now.boot_us
         self._set_timer(turn)
-        self._stand_alone(turn)
+        self._campaign_if_sole_voter(turn)
 
-    def _stand_alone(self, turn: Turn) -> None:
+    def _campaign_if_sole_voter(self, turn: Turn) -> None:
         if self._raft.voters == {self._raft.node_id}:
-            self._stand(turn)
+            self._campaign(turn)
 
     def next_wakeup(self) -> int | None:
         """Return the monotonic time at which the election timer expires, or None if this agent is the leader or no
@@ -74,14 +74,14 @@ class Election:
         if self._raft.role == "candidate" and self._raft.node_id not in self._granted:
             return  # this agent's own vote is not durable yet
         if self._raft.voters == {self._raft.node_id}:
-            self._stand(turn)
+            self._campaign(turn)
         else:
-            self._ask(turn)
+            self._start_pre_vote(turn)
 
     def heard_leader(self, turn: Turn) -> None:
         self._raft.heard_boot_us = turn.now.boot_us
         self._gone = ""
-        self._deaf = False
+        self._has_deferred = False
         self._tries = 0
         self._vote_due_boot_us = 0
         self._set_timer(turn)
@@ -108,16 +108,16 @@ class Election:
         if node_id != self._raft.leader or self._raft.role != "follower":
             return
         self._gone = node_id
-        self._stand_soon(turn)
+        self._campaign_soon(turn)
 
-    def _stand_soon(self, turn: Turn) -> None:
+    def _campaign_soon(self, turn: Turn) -> None:
         """Shorten the election timer, while still letting voters of higher rank go first."""
-        delay_us = self._place() * self._raft.timing.stand_us + self._dice(self._raft.timing.stand_us // 2)
+        delay_us = self._place() * self._raft.timing.stand_us + self._jitter(self._raft.timing.stand_us // 2)
         self._due_boot_us = min(self._due_boot_us, turn.now.boot_us + delay_us)
 
     def _set_timer(self, turn: Turn) -> None:
         timing = self._raft.timing
-        wait_us = timing.sticky_us + self._place() * timing.rank_us + self._dice(timing.jitter_us)
+        wait_us = timing.sticky_us + self._place() * timing.rank_us + self._jitter(timing.jitter_us)
         if self._raft.term != self._lease_lost_term:
             wait_us = wait_us * self._raft.patience_us // timing.sticky_us
         self._due_boot_us = turn.now.boot_us + wait_us
@@ -127,7 +127,7 @@ class Election:
         mine = self.rank(self._raft.node_id)
         return sum(self.rank(other) > mine for other in self._raft.voters)
 
-    def _dice(self, below_us: int) -> int:
+    def _jitter(self, below_us: int) -> int:
         """Return a pseudo-random jitter below `below_us`. It varies by voter and attempt, but is reproducible in
         simulations."""
         self._tries += 1
@@ -146,7 +146,7 @@ class Election:
 
     # Pre-vote
 
-    def _ask(self, turn: Turn) -> None:
+    def _start_pre_vote(self, turn: Turn) -> None:
         raft = self._raft
         raft.become("asking")
         self._granted = {raft.node_id}
@@ -169,7 +169,7 @@ class Election:
         standing = False
         if raft.votes and raft.role == "follower" and lost and message.term > raft.term and ours > theirs:
             # The sender's log is behind, so it cannot win. This voter can, but its own timer may be long.
-            self._stand_soon(turn)
+            self._campaign_soon(turn)
         if raft.votes and granted and ours >= theirs and self.rank(raft.node_id) > self.rank(sender):
             standing = True
             self._due_boot_us = min(self._due_boot_us, turn.now.boot_us + raft.timing.stand_us)
@@ -187,18 +187,18 @@ class Election:
             return
         if raft.role != "asking" or message.term != raft.term + 1:
             return
-        if message.standing and not self._deaf:
-            self._deaf = True
+        if message.standing and not self._has_deferred:
+            self._has_deferred = True
             raft.become("follower")
             self._set_timer(turn)
             return
         self._granted.add(sender)
         if raft.is_majority(self._granted):
-            self._stand(turn)
+            self._campaign(turn)
 
     # Voting
 
-    def _stand(self, turn: Turn) -> None:
+    def _campaign(self, turn: Turn) -> None:
         raft = self._raft
         raft.enter_term(raft.term + 1, turn, raft.node_id)
         raft.vote_persist = -1
@@ -270,4 +270,4 @@ class Election:
         raft = self._raft
         if sender == raft.leader and message.term == raft.term and raft.votes and raft.role == "follower":
             self._hand_over = True
-            self._stand(turn)
+            self._campaign(turn)

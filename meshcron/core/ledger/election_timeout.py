@@ -15,14 +15,14 @@ from meshcron.domain.model import SECOND_US
 ANSWERS = 4
 """The election timeout is this multiple of the slowest recent response time."""
 
-PATIENCE_MAX_US = 6 * SECOND_US
+ELECTION_TIMEOUT_MAX_US = 6 * SECOND_US
 """The maximum election timeout. It ensures that a dead leader is replaced within ten seconds."""
 
 WINDOW_US = 10 * SECOND_US
 """The length of a measurement window. The slowest response of the current and the previous window counts."""
 
 
-class Slowest(Struct):
+class ResponseTimes(Struct):
     """Tracks the maximum recent response time of one follower."""
 
     worst_us: int = 0
@@ -42,14 +42,14 @@ class Slowest(Struct):
         return max(self.worst_us, self.before_us)
 
 
-def patience_for(answer_us: int, timing: Timing) -> int:
+def election_timeout_for(answer_us: int, timing: Timing) -> int:
     """Return the election timeout that a leader requests when its voters take `answer_us` to respond."""
     return bounded(ANSWERS * answer_us, timing)
 
 
 def bounded(patience_us: int, timing: Timing) -> int:
     """Clamp an election timeout to the range that a voter accepts."""
-    return max(timing.sticky_us, min(patience_us, PATIENCE_MAX_US))
+    return max(timing.sticky_us, min(patience_us, ELECTION_TIMEOUT_MAX_US))
 
 
 def lease_for(patience_us: int, timing: Timing) -> int:

@@ -90,12 +90,12 @@ class Follower:
     def _answer(self, to: str, message: Append, *, ok: bool, match: int, turn: Turn) -> None:
         raft = self._raft
         if turn.rows:
-            turn.after_writes(Send(to, self._answer_of(message, ok=ok, match=match)))
+            turn.after_writes(Send(to, self._response_to(message, ok=ok, match=match)))
             return
         durable = min(match, raft.durable_index) if ok else match
-        turn.at_once(Send(to, self._answer_of(message, ok=ok, match=durable)))
+        turn.at_once(Send(to, self._response_to(message, ok=ok, match=durable)))
 
-    def _answer_of(self, message: Append, *, ok: bool, match: int) -> Appended:
+    def _response_to(self, message: Append, *, ok: bool, match: int) -> Appended:
         raft = self._raft
         return Appended(
             term=raft.term,

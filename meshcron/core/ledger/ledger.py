@@ -108,7 +108,7 @@ class RaftLedger:
         """Whether this agent is a voter according to its own log."""
         return self._raft.votes
 
-    def stand_back(self, voters: frozenset[str]) -> None:
+    def stop_campaigning(self, voters: frozenset[str]) -> None:
         """Replace the voter set with `voters` and stop starting elections. Used when this agent's log missed the
         change."""
         self._raft.rosters = [(self._raft.commit_index, voters)]
@@ -329,7 +329,7 @@ class RaftLedger:
         ]
         return max(better)[1] if better else ""
 
-    def heir(self, health: Mapping[str, VoterHealth]) -> str:
+    def successor(self, health: Mapping[str, VoterHealth]) -> str:
         """Return any up-to-date voter that could take over leadership; "" if there is none."""
         able = [one for one in self.voters if one in health and self.lag(one) == 0 and health[one].stable_us]
         return max(able, key=lambda one: (health[one].stable_us, one), default="")

@@ -18,14 +18,14 @@ Role = Literal["follower", "asking", "candidate", "leader"]
 """A Raft role. `asking` is the pre-candidate state, in which the agent collects pre-votes."""
 
 ROLE_CHANGES: dict[tuple[Role, Role], str] = {
-    ("follower", "asking"): "election timer, or evidence that the leader's process is gone",
+    ("follower", "asking"): "election timeout, or the leader's process has exited",
     ("follower", "candidate"): "TakeOver, or the only voter",
-    ("asking", "follower"): "a bully answers, a leader is heard, a higher term",
-    ("asking", "candidate"): "a majority would vote",
+    ("asking", "follower"): "a higher-ranked voter campaigns, an Append arrives, or a higher term",
+    ("asking", "candidate"): "a majority grants the pre-vote",
     ("candidate", "asking"): "no majority in time",
-    ("candidate", "leader"): "a majority of durable votes, the own one among them",
-    ("candidate", "follower"): "a leader, a higher term",
-    ("leader", "follower"): "lease lost, disk mute for 1 s, no voter any more, a higher term",
+    ("candidate", "leader"): "a majority of durable votes, including its own",
+    ("candidate", "follower"): "an Append arrives, or a higher term",
+    ("leader", "follower"): "lease expired, disk stalled for 1 s, no longer a voter, or a higher term",
 }
 """The allowed role transitions, with their causes. core/ledger/DESIGN.md has the diagram."""
 

@@ -14,12 +14,12 @@ from msgspec import Struct
 
 from meshcron.core.effects import Alarm, Send, SendSnapshot
 from meshcron.core.ledger.election_timeout import (
-    PATIENCE_MAX_US,
+    ELECTION_TIMEOUT_MAX_US,
     WINDOW_US,
-    Slowest,
+    ResponseTimes,
     disk_limit_for,
+    election_timeout_for,
     lease_for,
-    patience_for,
 )
 from meshcron.core.ledger.raft_state import RaftState
 from meshcron.core.turn import Turn
@@ -33,7 +33,7 @@ IN_FLIGHT_MAX = 16
 """The maximum number of unacknowledged Appends per follower: enough to saturate a LAN while the follower syncs."""
 
 
-AWAY_BEATS = 3
+OFFLINE_BEATS = 3
 """A follower counts as offline after this many heartbeat intervals without a response. Its in-flight list is then
 cleared."""
 
@@ -52,7 +52,7 @@ class Progress(Struct):
     forgotten_index: int = 0
     """The index that the follower had acknowledged before it lost data; 0 = no loss. Such a follower no longer counts
     toward the quorum, and only receives Forgotten messages."""
-    slowest: Slowest = msgspec.field(default_factory=Slowest)
+    slowest: ResponseTimes = msgspec.field(default_factory=ResponseTimes)
     promised_us: int = 0
     """The election timeout that the follower has confirmed. It supports no other candidate within this time."""
     acked_sent_us: int = 0
@@ -63,7 +63,7 @@ class Progress(Struct):
     beat_boot_us: int = 0
     """When the last empty Append was sent to the follower. One is sent every `append_us` regardless of other traffic,
     because a response to entries waits for the follower's disk, and the lease must not."""
-    told_commit: int = 0
+    sent_commit: int = 0
     """The last commit index sent to the follower. Updates are sent immediately, because an agent that forwarded a write
     waits for the commit before it responds to its client."""
     in_flight: list[int] = []
@@ -88,7 +88,7 @@ class Replication:
         self._second = SecondCopy()
         self._led_boot_us = 0
         self._handing_until_us = 0
-        self._heir = ""
+        self._successor = ""
         """The target of a leadership transfer. It is asked to start an election once it has the whole log."""
 
     # Leadership
@@ -101,7 +101,7 @@ class Replication:
         raft.leader = raft.node_id
         raft.first_index = raft.log.last_index + 1
         self._led_boot_us = turn.now.boot_us
-        self._handing_until_us, self._heir = 0, ""
+        self._handing_until_us, self._successor = 0, ""
         self._progress.clear()
         self._second = SecondCopy()
 
@@ -124,21 +124,21 @@ class Replication:
         if self._raft.role != "leader":
             return None
         beats = [one.beat_boot_us + self._pace_us(id_) for id_, one in self._progress.items()]
-        wishes = [max(now_boot_us, min(beats))] if beats else []
+        wakeups = [max(now_boot_us, min(beats))] if beats else []
         if (waited := self._second.next_wakeup()) is not None:
-            wishes.append(waited)
+            wakeups.append(waited)
         if self._needs_others():
-            wishes.append(self._lease_until_us())
+            wakeups.append(self._lease_until_us())
             since = self._raft.syncing_since_us()
             if since is not None:
-                wishes.append(since + disk_limit_for(self._raft.patience_us, self._raft.timing))
-        return min(wishes) if wishes else None
+                wakeups.append(since + disk_limit_for(self._raft.patience_us, self._raft.timing))
+        return min(wakeups) if wakeups else None
 
     def _lease_until_us(self) -> int:
         """Return when the leader's lease expires. It is measured from the send times of Appends that a majority
         acknowledged."""
         raft, voters = self._raft, self._raft.voters
-        others = [self._relied_on_until_us(one) for id_, one in self._progress.items() if id_ in voters]
+        others = [self._promised_until_us(one) for id_, one in self._progress.items() if id_ in voters]
         others.sort()
         needed = len(voters) // 2 + (raft.node_id not in voters)  # not counting this agent
         if needed == 0:
@@ -147,7 +147,7 @@ class Replication:
             return self._led_boot_us + lease_for(raft.patience_us, raft.timing)
         return others[-needed]
 
-    def _relied_on_until_us(self, one: Progress) -> int:
+    def _promised_until_us(self, one: Progress) -> int:
         """Return the time until which this voter is guaranteed not to support another candidate."""
         raft = self._raft
         if one.acked_sent_us <= self._led_boot_us:
@@ -157,7 +157,7 @@ class Replication:
         promised_us = max(raft.timing.sticky_us, min(one.promised_us, raft.patience_us))
         return one.acked_sent_us + lease_for(promised_us, raft.timing)
 
-    def _choose_patience(self, now_boot_us: int) -> None:
+    def _adapt_timeout(self, now_boot_us: int) -> None:
         """Adapt the requested election timeout to the response times of the fastest majority of voters."""
         raft = self._raft
         answers = sorted(
@@ -167,9 +167,9 @@ class Replication:
         )
         needed = len(raft.voters) // 2
         if 0 < needed <= len(answers) and now_boot_us - self._led_boot_us >= WINDOW_US:
-            raft.patience_us = patience_for(answers[needed - 1], raft.timing)
+            raft.patience_us = election_timeout_for(answers[needed - 1], raft.timing)
         elif 0 < needed <= len(answers):
-            raft.patience_us = max(raft.patience_us, patience_for(answers[needed - 1], raft.timing))
+            raft.patience_us = max(raft.patience_us, election_timeout_for(answers[needed - 1], raft.timing))
 
     def _needs_others(self) -> bool:
         return self._raft.voters != {self._raft.node_id}
@@ -198,16 +198,16 @@ class Replication:
 
     def hand_over(self, to: str, turn: Turn) -> None:
         """Begin a leadership transfer: stop proposing, and ask `to` to start an election once it has the whole log."""
-        self._handing_until_us, self._heir = turn.now.boot_us + self._raft.timing.sticky_us, to
-        self._ask_heir(turn)
+        self._handing_until_us, self._successor = turn.now.boot_us + self._raft.timing.sticky_us, to
+        self._notify_successor(turn)
 
-    def _ask_heir(self, turn: Turn) -> None:
+    def _notify_successor(self, turn: Turn) -> None:
         # Entries proposed before the transfer may still be in flight. Without them the successor's log would be shorter
         # than the other voters' logs, and it would lose the election.
-        one = self._progress.get(self._heir)
+        one = self._progress.get(self._successor)
         if one is not None and one.match_index >= self._raft.log.last_index and self.is_handing_over(turn.now.boot_us):
-            turn.at_once(Send(self._heir, TakeOver(self._raft.term)))
-            self._heir = ""
+            turn.at_once(Send(self._successor, TakeOver(self._raft.term)))
+            self._successor = ""
 
     def send(self, turn: Turn, cluster_us: int) -> None:
         """Send each follower the entries that it is missing, or a heartbeat."""
@@ -219,7 +219,7 @@ class Replication:
                     one.beat_boot_us = now_us
                     turn.at_once(Send(node_id, Forgotten(term=raft.term, match_index=one.forgotten_index)))
                 continue
-            if one.in_flight and self._is_away(node_id, one, now_us):
+            if one.in_flight and self._is_offline(node_id, one, now_us):
                 # `next_index` keeps advancing; when the follower returns, its response says where to resume
                 one.in_flight = []
             if not one.snapshot and self._lacks_log(one):
@@ -233,7 +233,7 @@ class Replication:
                 rows = raft.log.after(one.next_index - 1, APPEND_BYTES)
                 self._append(node_id, one, rows, turn, cluster_us)
                 one.in_flight.append(one.next_index - 1)
-            if idle or raft.commit_index > one.told_commit:
+            if idle or raft.commit_index > one.sent_commit:
                 self._append(node_id, one, (), turn, cluster_us)
 
     def _pace_us(self, node_id: str) -> int:
@@ -244,8 +244,8 @@ class Replication:
         waited_for = node_id in self._raft.voters or not self._needs_others()
         return self._raft.timing.append_us if waited_for else self._raft.timing.beat_us
 
-    def _is_away(self, node_id: str, one: Progress, now_boot_us: int) -> bool:
-        return now_boot_us - one.heard_boot_us > AWAY_BEATS * self._pace_us(node_id)
+    def _is_offline(self, node_id: str, one: Progress, now_boot_us: int) -> bool:
+        return now_boot_us - one.heard_boot_us > OFFLINE_BEATS * self._pace_us(node_id)
 
     def _lacks_log(self, one: Progress) -> bool:
         return self._raft.log.term_at(one.next_index - 1) is None
@@ -266,7 +266,7 @@ class Replication:
         )
         if not rows:
             one.beat_boot_us = turn.now.boot_us
-        one.told_commit = raft.commit_index
+        one.sent_commit = raft.commit_index
         one.next_index += len(rows)
         # The Append need not wait for the leader's own write: the leader's copy counts only once it is durable.
         turn.at_once(Send(to, message))
@@ -281,13 +281,13 @@ class Replication:
         if message.term != raft.term:
             return
         if self._has_lost(one, message):
-            self._disown(sender, one, turn)
+            self._exclude_follower(sender, one, turn)
         if one.forgotten_index:
             return
-        self._time_answer(one, message, turn.now.boot_us)
+        self._record_response_time(one, message, turn.now.boot_us)
         if message.sent_boot_us >= one.acked_sent_us:
             one.acked_sent_us, one.promised_us = message.sent_boot_us, message.patience_us
-        self._choose_patience(turn.now.boot_us)
+        self._adapt_timeout(turn.now.boot_us)
         if one.snapshot:
             # The log may have been compacted past the snapshot meanwhile. `send` then starts another transfer.
             reaches = one.arrived or message.match_index >= raft.log.base_index
@@ -305,19 +305,19 @@ class Replication:
             one.next_index = max(one.next_index, one.match_index + 1)
             one.in_flight = [last for last in one.in_flight if last > one.match_index]
             self.count_copies(turn.now.boot_us)
-            self._ask_heir(turn)
+            self._notify_successor(turn)
         else:
             one.next_index = max(1, one.match_index + 1, min(one.next_index - 1, message.match_index + 1))
             one.in_flight = []
 
     @staticmethod
-    def _time_answer(one: Progress, message: Appended, now_boot_us: int) -> None:
+    def _record_response_time(one: Progress, message: Appended, now_boot_us: int) -> None:
         """Record a follower's response time.
 
         A silence longer than the maximum election timeout is an outage. TCP may deliver old Appends after it, and their
         responses are ignored because they say nothing about the follower's speed.
         """
-        if now_boot_us - max(one.heard_boot_us, one.acked_sent_us) > PATIENCE_MAX_US:
+        if now_boot_us - max(one.heard_boot_us, one.acked_sent_us) > ELECTION_TIMEOUT_MAX_US:
             one.back_boot_us = now_boot_us
         one.heard_boot_us = now_boot_us
         if message.sent_boot_us >= one.back_boot_us:
@@ -337,7 +337,7 @@ class Replication:
         """
         return 0 <= message.last_index < one.match_index and message.sent_boot_us > one.matched_boot_us
 
-    def _disown(self, node_id: str, one: Progress, turn: Turn) -> None:
+    def _exclude_follower(self, node_id: str, one: Progress, turn: Turn) -> None:
         """Exclude a follower that has lost entries, and perhaps its vote, for the rest of the term, and raise an
         alarm."""
         one.forgotten_index, one.match_index = one.match_index, 0
@@ -368,7 +368,7 @@ class Replication:
     def _with_second(self, index: int, now_boot_us: int) -> int:
         """Limit the commit index: a sole voter waits briefly until an online learner also has the entries."""
         learners = () if self._needs_others() else self._progress.items()
-        living = [one.match_index for id_, one in learners if not self._is_away(id_, one, now_boot_us)]
+        living = [one.match_index for id_, one in learners if not self._is_offline(id_, one, now_boot_us)]
         if not any(living):
             self._second.forget()
             return index
@@ -381,7 +381,7 @@ class Replication:
         return one.match_index if one else 0
 
 
-PATIENCE_US = 50_000
+LEARNER_TIMEOUT_US = 50_000
 """How long a sole voter waits for a learner's copy of an entry. The network and an fsync take a few milliseconds, and
 users do not notice 50 ms on a write."""
 
@@ -427,7 +427,7 @@ class SecondCopy:
     def _await(self, durable: int, learner: int, now_boot_us: int) -> None:
         asked = self._waiting[-1][0] if self._waiting else self._done
         if durable > max(learner, asked):
-            self._waiting.append((durable, now_boot_us + PATIENCE_US))
+            self._waiting.append((durable, now_boot_us + LEARNER_TIMEOUT_US))
         while self._waiting and self._waiting[0][0] <= learner:
             self._waiting.popleft()
             self._misses = 0

@@ -69,10 +69,10 @@ def next_voters(
         key=lambda one: (-one.priority, one.number),
     )
     if smaller:
-        carried = (some for some in smaller if _is_carried(leader, some, health, timing))
+        carried = (some for some in smaller if _has_live_majority(leader, some, health, timing))
         return next(carried, voters | {ready[0].node_id} if ready else None)
     if leader not in can_vote:
-        return _make_way(voters, ready)
+        return _add_successor(voters, ready)
     if len(voters) % 2 == 0:
         return _make_odd(leader, voters, [*away, *dead], ready)
     if dead and ready:
@@ -84,7 +84,7 @@ def next_voters(
     return None
 
 
-def _make_way(voters: frozenset[str], ready: list[Member]) -> frozenset[str] | None:
+def _add_successor(voters: frozenset[str], ready: list[Member]) -> frozenset[str] | None:
     """Return the next voter set when the leader is leaving. A sole voter must first add another voter to take over."""
     return voters | {ready[0].node_id} if len(voters) == 1 and ready else None
 
@@ -98,7 +98,7 @@ def _make_odd(leader: str, voters: frozenset[str], dead: list[str], ready: list[
     return voters - {min(voters - {leader})}
 
 
-def _is_carried(leader: str, voters: frozenset[str], health: Mapping[str, VoterHealth], timing: Timing) -> bool:
+def _has_live_majority(leader: str, voters: frozenset[str], health: Mapping[str, VoterHealth], timing: Timing) -> bool:
     """Whether a majority of these voters is online.
 
     Removing a voter must not destroy the quorum while others are down, even if they failed too recently to count as

@@ -47,10 +47,10 @@ class Descriptions:
         return self._known.get(node_id)
 
     def heard(self, profile: Profile, turn: Turn) -> None:
-        said = Description(profile.tags, profile.facts)
-        if self._known.get(profile.node_id) != said:
-            self._known[profile.node_id] = said
-            turn.write(MetaRow(KEY + profile.node_id, _encoder.encode(said).decode()))
+        reported = Description(profile.tags, profile.facts)
+        if self._known.get(profile.node_id) != reported:
+            self._known[profile.node_id] = reported
+            turn.write(MetaRow(KEY + profile.node_id, _encoder.encode(reported).decode()))
 
     def keep_only(self, node_ids: Collection[str], turn: Turn) -> None:
         """Delete the descriptions of all members except those in `node_ids`."""

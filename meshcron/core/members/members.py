@@ -16,7 +16,7 @@ from meshcron.domain.model import Instant, effective_tags
 from meshcron.formats.ledger_messages import Fence
 from meshcron.formats.messages import ADDRESSES_MAX, Endpoint, MemberInfo, Profile, RosterNews
 
-OUTLIVED_ROSTER = 1
+EXPIRED_ROSTER = 1
 """The index given to a member list from an earlier generation, so that any list of the new generation replaces it."""
 
 
@@ -130,8 +130,8 @@ class KnownMembers:
         key = self._state.roster_index, self._ledger.voters, leads, news, self._ring.failed
         if self._holders[0] != key:
             members = self._state.members.values() if news is None else news.members
-            told = frozenset() if news is None else frozenset(one.node_id for one in news.members if one.voter)
-            voters = self._ledger.voters | told if news is None or leads else told
+            reported = frozenset() if news is None else frozenset(one.node_id for one in news.members if one.voter)
+            voters = self._ledger.voters | reported if news is None or leads else reported
             self._holders = key, log_holders(members, voters, self._ring.failed)
         return self._holders[1]
 
@@ -237,16 +237,16 @@ class KnownMembers:
             if member.node_id != self._settings.node_id:
                 self.places.take(member)
         if self._ledger.votes and self._newer_news() and not self.may_hold_log():
-            self._ledger.stand_back(frozenset(one.node_id for one in news.members if one.voter))
+            self._ledger.stop_campaigning(frozenset(one.node_id for one in news.members if one.voter))
 
     def forget_news(self) -> None:
         """Discard the member list received from another cluster, because this agent is forming its own."""
         self.news = None
 
-    def outlive_news(self) -> None:
+    def expire_news(self) -> None:
         """Mark the received member list as outdated, because a recovery has started a new generation."""
         if self.news is not None:
-            self.news = replace(self.news, roster_index=OUTLIVED_ROSTER)
+            self.news = replace(self.news, roster_index=EXPIRED_ROSTER)
 
     # Addresses
 

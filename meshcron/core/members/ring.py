@@ -44,7 +44,7 @@ CUT_OFF_BEATS = 20
 silent for a second or two, and a lost connection is retried within a second."""
 
 
-class Heard(Struct):
+class LastHeartbeat(Struct):
     """The last heartbeat of one member, and when it arrived."""
 
     beat: Heartbeat
@@ -61,7 +61,7 @@ class Ring:
     def __init__(self, node_id: str, timing: Timing) -> None:
         self._node_id = node_id
         self._timing = timing
-        self._heard: dict[str, Heard] = {}
+        self._heard: dict[str, LastHeartbeat] = {}
         self._suspected_boot_us: dict[str, int] = {}
         self._awaited_boot_us: dict[str, int] = {}
         """Since when this agent has been waiting for the first heartbeat of each monitored member."""
@@ -87,7 +87,7 @@ class Ring:
         fresh = known is None or beat.profile.incarnation > known.beat.profile.incarnation
         if known is None or fresh or self._is_silent(known, now_boot_us):
             misses_us_boot_us = None if known is None or fresh else known.misses_us_boot_us
-            self._heard[node_id] = Heard(beat, now_boot_us, now_boot_us, misses_us_boot_us)
+            self._heard[node_id] = LastHeartbeat(beat, now_boot_us, now_boot_us, misses_us_boot_us)
         else:
             known.beat, known.last_boot_us = beat, now_boot_us
         self._gone.discard(node_id)
@@ -96,7 +96,7 @@ class Ring:
         self._note_contact(self._heard[node_id], now_boot_us)
         return True
 
-    def _note_contact(self, heard: Heard, now_boot_us: int) -> None:
+    def _note_contact(self, heard: LastHeartbeat, now_boot_us: int) -> None:
         beat, own = heard.beat, self._node_id
         if own not in beat.unreached and not misses_heartbeats(beat, own):
             heard.misses_us_boot_us = None
@@ -157,7 +157,7 @@ class Ring:
         found = self._heard.get(node_id)
         return found is not None and node_id not in self._gone and not self._is_silent(found, now_boot_us)
 
-    def _is_silent(self, one: Heard, now_boot_us: int) -> bool:
+    def _is_silent(self, one: LastHeartbeat, now_boot_us: int) -> bool:
         patience_us = self._pause_us(one.beat) + (SUSPECT_BEATS - 1) * self._timing.beat_us
         return now_boot_us - one.last_boot_us > patience_us
 

@@ -14,14 +14,14 @@ SeenState = Literal["accepted", "starting", "running", "ended", "late", "stopped
 
 SEEN_CHANGES: dict[tuple[SeenState | None, SeenState], str] = {
     (None, "accepted"): "an order (Run)",
-    (None, "late"): "an order that comes too late",
-    (None, "stopped"): "a Stop that comes before the order",
+    (None, "late"): "an order that arrives too late",
+    (None, "stopped"): "a Stop that arrives before the order",
     ("accepted", "starting"): "it is due and a slot is free",
     ("accepted", "stopped"): "a Stop",
-    ("accepted", "ended"): "no slot was free in time, or the agent was away",
-    ("starting", "running"): "the process runs",
-    ("starting", "ended"): "it could not start, ended at once, or its end is unknown",
-    ("running", "ended"): "the process ended, or its end is unknown",
+    ("accepted", "ended"): "no slot was free in time, or the agent was offline",
+    ("starting", "running"): "the process has started",
+    ("starting", "ended"): "it could not start, exited immediately, or its result is unknown",
+    ("running", "ended"): "the process exited, or its result is unknown",
 }
 """The allowed state transitions of a local execution, with their causes; None = no record. DESIGN.md has the diagram. A
 record in a terminal state (DEAD) is deleted once no message can refer to it any more."""

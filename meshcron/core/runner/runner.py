@@ -71,7 +71,7 @@ class Runner:
         self._slots = slots
         self._specs = Specs(loaded.specs)
         self._seen = {row.execution_id: LocalExecution.from_row(row) for row in loaded.seen}
-        self.obeyed = Obeyed(loaded.mark)
+        self.fencing = FenceState(loaded.mark)
         """The fencing state, which decides whose orders are accepted."""
         self._clock = clock
         self.leader = ""
@@ -117,19 +117,19 @@ class Runner:
 
     def next_wakeup(self) -> int | None:
         """Return the monotonic time of the next process start, signal deadline or retransmission."""
-        wishes: list[int] = []
+        wakeups: list[int] = []
         if self._clock.running and (next_us := self._queue.next_cluster_us()) is not None:
-            wishes.append(self._clock.boot_us(next_us))
+            wakeups.append(self._clock.boot_us(next_us))
         if (deadline := self._deadlines.next_wakeup()) is not None:
-            wishes.append(deadline)
+            wakeups.append(deadline)
         if self.leader and (outcomes := self._outbox.next_wakeup()) is not None:
-            wishes.append(outcomes)
+            wakeups.append(outcomes)
         if self._clock.running and self._forgettable:
             forgettable_boot_us = self._clock.boot_us(self._forgettable[0][0])
-            wishes.append(max(forgettable_boot_us, self._forgot_boot_us + FORGET_EVERY_US))
+            wakeups.append(max(forgettable_boot_us, self._forgot_boot_us + FORGET_EVERY_US))
         if self.more:
-            wishes.append(0)
-        return min(wishes) if wishes else None
+            wakeups.append(0)
+        return min(wakeups) if wakeups else None
 
     def woke(self, turn: Turn) -> None:
         self.more = False
@@ -143,21 +143,21 @@ class Runner:
 
     def run(self, sender: str, message: Run, turn: Turn) -> None:
         """Handle a batch of run orders from the leader: persist each order, then acknowledge it."""
-        if message.fence < self.obeyed.fence:
+        if message.fence < self.fencing.fence:
             stale = tuple(
                 Ack(execution_id=order.execution_id, state="stale")
                 for order in message.orders
                 if order.node_id == self._node_id
             )
-            turn.after_writes(Send(sender, RunAck(self.obeyed.fence, stale)))
+            turn.after_writes(Send(sender, RunAck(self.fencing.fence, stale)))
             return
-        self.obeyed.obey(message.fence, turn)
+        self.fencing.obey(message.fence, turn)
         self._clock.hear(turn.now, message.cluster_us)
         given = {spec_digest(spec): spec for spec in message.specs}
         ours = [order for order in message.orders if order.node_id == self._node_id]
         if ours:
             acks = tuple(self._accept(order, given, turn) for order in ours)
-            turn.after_writes(Send(sender, RunAck(self.obeyed.fence, acks)))
+            turn.after_writes(Send(sender, RunAck(self.fencing.fence, acks)))
             self._fire(turn)
             self._send_outcomes(turn)
 
@@ -167,7 +167,7 @@ class Runner:
             return Ack(execution_id=order.execution_id, state="known", known=seen.state)
         if seen is not None or order.start_id not in ("", self.start_id):
             return Ack(execution_id=order.execution_id, state="not_now")
-        if order.start_by_cluster_us <= self.obeyed.mark_cluster_us:
+        if order.start_by_cluster_us <= self.fencing.mark_cluster_us:
             return self._decline(order, turn)
         if order.start_by_cluster_us <= self._clock.cluster_us(turn.now):
             return self._decline(order, turn)
@@ -358,7 +358,7 @@ class Runner:
             old.append(heapq.heappop(self._forgettable)[1])
             self._seen.pop(old[-1], None)
         # The high-water mark is raised in the same transaction, so a deleted execution can never be accepted again.
-        self.obeyed.mark(cluster_us, turn)
+        self.fencing.mark(cluster_us, turn)
         turn.write(Drop("seen", tuple(old)))
 
     # Stopping
@@ -366,9 +366,9 @@ class Runner:
     def stop(self, sender: str, message: Stop, turn: Turn) -> None:
         """Cancel or kill executions. An unknown id is persisted first, so that a delayed order for it starts
         nothing."""
-        if message.fence < self.obeyed.fence:
+        if message.fence < self.fencing.fence:
             return
-        self.obeyed.obey(message.fence, turn)
+        self.fencing.obey(message.fence, turn)
         self._clock.hear(turn.now, message.cluster_us)
         items = tuple(
             StopAckItem(item.execution_id, self._stop_one(item.execution_id, item.start_by_cluster_us, item.kill, turn))
@@ -436,7 +436,7 @@ def _why_failed(event: ProcessEnded) -> str:
     return f"exit code {event.ending.exit_code}"
 
 
-class Obeyed:
+class FenceState:
     """The persistent state used to reject stale orders: the cluster id, a fencing token and a high-water mark of
     time."""
 

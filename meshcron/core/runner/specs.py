@@ -18,7 +18,7 @@ from meshcron.text.sizes import size_bytes
 SPEC_KEPT_US = 3600 * SECOND_US
 """How long an unused Spec is cached. If a later order needs it, the leader sends it again."""
 
-SPEC_LOOK_US = 60 * SECOND_US
+SPEC_CHECK_US = 60 * SECOND_US
 
 
 def limits_of(job: Job) -> Limits:
@@ -115,7 +115,7 @@ class Specs:
         They may hold the commands and environments of deleted jobs. `needed` yields the digests of unfinished orders.
         """
         now_us = turn.now.boot_us
-        if now_us < self._looked_boot_us + SPEC_LOOK_US:
+        if now_us < self._looked_boot_us + SPEC_CHECK_US:
             return
         self._looked_boot_us = now_us
         self._used.update(dict.fromkeys(needed, now_us))

@@ -57,7 +57,9 @@ def calendar_body(text: str) -> str:
 
 def days_body(found: list[Days]) -> str:
     """Encode ranges of days in the stored JSON form of a calendar."""
-    return json.dumps([[str(first), str(last), name[:NAME_CHARS_MAX]] for first, last, name in _apart(found)])
+    return json.dumps(
+        [[str(first), str(last), name[:NAME_CHARS_MAX]] for first, last, name in _without_overlaps(found)]
+    )
 
 
 @lru_cache(maxsize=256)
@@ -101,7 +103,7 @@ def running_out(name: str, body: str, wall_us: int) -> str:
     )
 
 
-def _apart(days: list[Days]) -> list[Days]:
+def _without_overlaps(days: list[Days]) -> list[Days]:
     """Sort ranges of days and remove overlaps, by moving the start of the later range."""
     found: list[Days] = []
     for first, last, name in sorted(days):

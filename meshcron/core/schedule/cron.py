@@ -200,9 +200,9 @@ class CronToken:
 
     def split(self, mark: str) -> list[CronToken]:
         tokens, column = [], self.column
-        for piece in self.text.split(mark):
-            tokens.append(CronToken(piece, column))
-            column += len(piece) + 1
+        for part in self.text.split(mark):
+            tokens.append(CronToken(part, column))
+            column += len(part) + 1
         return tokens
 
     def refuse(self, why: str, hint: str = "") -> NoReturn:
@@ -265,7 +265,7 @@ def _read_part(field: Field, item: CronToken, name: str) -> CronPart:
         steps[1].refuse("a second step in one item", "use one / per item, such as */5")
     step = _read_step(field, steps[0]) if steps else 0
     if base.text in ("*", "?"):
-        return _stretch(field, field.low, field.high, step or 1, star=True)
+        return _range_part(field, field.low, field.high, step or 1, star=True)
     if base.text[0] in "Hh~":
         return _read_spread(field, base, step, name)
     special = _read_special(field, base)
@@ -274,9 +274,9 @@ def _read_part(field: Field, item: CronToken, name: str) -> CronPart:
             steps[0].refuse(f"{base.shown} takes no step")
         return special
     if "-" in base.text:
-        return _stretch(field, *_read_range(field, base), step or 1)
+        return _range_part(field, *_read_range(field, base), step or 1)
     value = _read_value(field, base)
-    return _stretch(field, value, max(value, field.high) if step else value, step or 1)
+    return _range_part(field, value, max(value, field.high) if step else value, step or 1)
 
 
 def _read_step(field: Field, token: CronToken) -> int:
@@ -292,7 +292,7 @@ def _read_step(field: Field, token: CronToken) -> int:
     return step
 
 
-def _stretch(field: Field, low: int, high: int, step: int, *, star: bool = False) -> CronPart:
+def _range_part(field: Field, low: int, high: int, step: int, *, star: bool = False) -> CronPart:
     """Build the item for the range from `low` to `high` with a step. A single value is written alone, and Sunday as
     0."""
     if field is WEEKDAY and high > field.high and low == field.low:
@@ -382,7 +382,7 @@ def _read_spread(field: Field, base: CronToken, step: int, name: str) -> CronPar
     width = min(step, high - low + 1, field.spread_high) if step else high - low + 1
     first = low + _hash(name, field) % width
     whole = step == 1 and match.group(1) is None
-    return _stretch(field, first, high if step else first, step or 1, star=whole)
+    return _range_part(field, first, high if step else first, step or 1, star=whole)
 
 
 def _hash(name: str, field: Field) -> int:

@@ -27,7 +27,7 @@ def job_schedule(job: Job, anchor_us: int) -> Schedule:
     if job.weeks > 1:
         day = wall_clock(found.timezone).reading(job.starts_at_wall_us // SECOND_US) // DAY_S
         found = EveryFewWeeks(*about, found, job.weeks, day - (day + EPOCH_WEEKDAY) % WEEK_DAYS)
-    return Later(*about, found, job.jitter, job.name) if job.jitter else found
+    return JitteredSchedule(*about, found, job.jitter, job.name) if job.jitter else found
 
 
 @dataclass(frozen=True, slots=True)
@@ -70,7 +70,7 @@ class EveryFewWeeks(Schedule):
 
 
 @dataclass(frozen=True, slots=True)
-class Later(Schedule):
+class JitteredSchedule(Schedule):
     """A schedule whose ticks are delayed by up to `jitter_us`, never past the next tick. The delay is deterministic."""
 
     inner: Schedule

@@ -37,14 +37,14 @@ def read_period(token: CronToken) -> int:
     """
     total_ns = 0
     for part in parts(token.text):
-        piece = CronToken(part.text, token.column + part.at)
+        item = CronToken(part.text, token.column + part.at)
         if not part.digits:
-            piece.refuse("a number is missing in the duration", _DURATION_HINT)
+            item.refuse("a number is missing in the duration", _DURATION_HINT)
         if part.unit not in UNITS_NS:
-            piece.refuse(f"{piece.shown} has no valid unit", f"{_DURATION_HINT}; units: {', '.join(UNITS_NS)}")
+            item.refuse(f"{item.shown} has no valid unit", f"{_DURATION_HINT}; units: {', '.join(UNITS_NS)}")
         length_ns, rest = divmod(part.shares_ns(), part.scale)
         if rest:
-            piece.refuse(f"{piece.shown} is not a whole number of nanoseconds", _DURATION_HINT)
+            item.refuse(f"{item.shown} is not a whole number of nanoseconds", _DURATION_HINT)
         total_ns += length_ns
     return _whole_period_us(token, total_ns)
 

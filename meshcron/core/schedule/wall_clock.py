@@ -33,7 +33,7 @@ EPOCH_WEEKDAY = 3
 _CLOCKS_MAX = 128
 
 
-class Surroundings(NamedTuple):
+class OffsetChange(NamedTuple):
     """A time zone's UTC offsets, in seconds, a day before and a day after some local time.
 
     If they differ, `at` is the first Unix time with the new offset.
@@ -86,7 +86,7 @@ class WallClock:
         """Convert a Unix time to local time, as seconds since 1970-01-01 00:00:00 in this zone."""
         return instant + self.offset(instant)
 
-    def near(self, reading: int) -> Surroundings:
+    def near(self, reading: int) -> OffsetChange:
         """Return the UTC offsets a day before and after a local time, and the Unix time at which they change.
 
         Every offset is less than a day, so any change that skips or repeats the local time lies within that range.
@@ -94,14 +94,14 @@ class WallClock:
         old, new = reading - DAY_S, reading + DAY_S
         before, after = self.offset(old), self.offset(new)
         if before == after:
-            return Surroundings(before, after, new)
+            return OffsetChange(before, after, new)
         while new - old > 1:
             middle = (old + new) // 2
             if self.offset(middle) == before:
                 old = middle
             else:
                 new = middle
-        return Surroundings(before, after, new)
+        return OffsetChange(before, after, new)
 
 
 @lru_cache(maxsize=_CLOCKS_MAX)
@@ -159,17 +159,17 @@ def next_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | 
     One search is enough, because a later local time never first occurs at an earlier instant. When an hour repeats, its
     ticks do not fire again.
     """
-    slot = calendar.next(_shown_so_far(clock, instant))
+    slot = calendar.next(_highest_reading(clock, instant))
     return None if slot is None else clock.near(slot).first(slot)
 
 
 def latest_slot(clock: WallClock, calendar: ReadingFinder, instant: int) -> int | None:
     """Return the last tick of a fixed-time job at or before `instant`, in Unix seconds."""
-    slot = calendar.previous(_shown_so_far(clock, instant) + 1)
+    slot = calendar.previous(_highest_reading(clock, instant) + 1)
     return None if slot is None else clock.near(slot).first(slot)
 
 
-def _shown_so_far(clock: WallClock, instant: int) -> int:
+def _highest_reading(clock: WallClock, instant: int) -> int:
     """Return the latest local time reached up to `instant`. After the clocks go back, it is later than the current
     one."""
     reading = clock.reading(instant)

@@ -53,8 +53,8 @@ def _on_days(clock: str, fields: CronFields, *, both_days: bool) -> str:
     month = _month(_values(fields.month))
     days = _both_days(fields) if both_days else _days(fields)
     first, *others = [", ".join(filter(None, (clock, day, month))) for day in days[:DAYS_MAX]]
-    unsaid = [f"on {len(days) - DAYS_MAX} other kinds of day"] if len(days) > DAYS_MAX else []
-    return ", or ".join([first, *(other[0].lower() + other[1:] for other in others), *unsaid])
+    omitted = [f"on {len(days) - DAYS_MAX} other kinds of day"] if len(days) > DAYS_MAX else []
+    return ", or ".join([first, *(other[0].lower() + other[1:] for other in others), *omitted])
 
 
 def _values(parts: Iterable[CronPart]) -> Values:
@@ -69,16 +69,16 @@ def _clock(seconds: Values, minutes: Values, hours: Values) -> str:
     if len(seconds) * len(minutes) * len(hours) <= TIMES_MAX:
         return "At " + _times(seconds, minutes, hours)
     if len(seconds) == 1:
-        said = [_past(minutes, "minute", "hour")]
+        phrases = [_past(minutes, "minute", "hour")]
         if seconds[0]:
-            said = [_past(seconds, "second", "minute")] + ([] if len(minutes) == 60 else said)
+            phrases = [_past(seconds, "second", "minute")] + ([] if len(minutes) == 60 else phrases)
     else:
-        said = [_past(seconds, "second", "minute")]
+        phrases = [_past(seconds, "second", "minute")]
         if len(minutes) < 60:
-            said.append(f"during minute{_s(len(minutes))} {_listed(minutes)} of the hour")
+            phrases.append(f"during minute{_s(len(minutes))} {_listed(minutes)} of the hour")
     if len(hours) < 24:
-        said.append(_during(hours))
-    return _capital(", ".join(said))
+        phrases.append(_during(hours))
+    return _capital(", ".join(phrases))
 
 
 def _hourly(second: int, minute: int, hours: Values) -> str:
@@ -198,13 +198,13 @@ def _runs(values: Values) -> list[tuple[int, int]]:
 
 def _listed(values: Values) -> str:
     """Format numbers as a list with ranges, such as `1 through 5, 10 and 12`."""
-    pieces: list[str] = []
+    parts: list[str] = []
     for first, last in _runs(values):
         if last - first + 1 >= RUN_MIN:
-            pieces.append(f"{first} through {last}")
+            parts.append(f"{first} through {last}")
         else:
-            pieces += map(str, range(first, last + 1))
-    return _joined(pieces)
+            parts += map(str, range(first, last + 1))
+    return _joined(parts)
 
 
 def _joined(words: Iterable[str]) -> str:

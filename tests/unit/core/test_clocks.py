@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from meshcron.core.clocks import AGREE_US, WRONG_LOOKS, ClusterClock, WrongClocks, agreed_wall_us
+from meshcron.core.clocks import AGREE_US, SKEW_CHECKS, ClusterClock, SkewDetector, agreed_wall_us
 from meshcron.core.events import Woke
 from meshcron.domain import commands
 from meshcron.domain.model import SECOND_US, Instant, Job
@@ -226,21 +226,21 @@ def test_the_median_counts_where_a_majority_agrees(walls_s: tuple[int, ...], vot
 @pytest.mark.parametrize("ahead_us", [AGREE_US + 1, -AGREE_US - 1])
 def test_a_wrong_clock_is_named_once(ahead_us: int) -> None:
     """And again after it was right."""
-    clocks = WrongClocks()
+    clocks = SkewDetector()
     wrong, right = {"a": ahead_us, "b": AGREE_US}, {"a": AGREE_US, "b": -AGREE_US}
     for _ in range(2):
-        assert [clocks.look(wrong) for _ in range(WRONG_LOOKS + 2)] == [[]] * (WRONG_LOOKS - 1) + [["a"], [], []]
+        assert [clocks.look(wrong) for _ in range(SKEW_CHECKS + 2)] == [[]] * (SKEW_CHECKS - 1) + [["a"], [], []]
         assert clocks.look(right) == []
     clocks.look(wrong)
     clocks.look(right)
-    assert not any(clocks.look(wrong) for _ in range(WRONG_LOOKS - 1))
+    assert not any(clocks.look(wrong) for _ in range(SKEW_CHECKS - 1))
 
 
 def test_late_heartbeats_make_no_clock_wrong() -> None:
     """Each is late by another time; a clock that is wrong is so by the same at each look."""
-    clocks = WrongClocks()
+    clocks = SkewDetector()
     assert not any(clocks.look({"a": -late * (AGREE_US + 1)}) for late in range(1, 10))
-    assert [clocks.look({"a": 20 * AGREE_US}) for _ in range(WRONG_LOOKS)] == [[]] * (WRONG_LOOKS - 1) + [["a"]]
+    assert [clocks.look({"a": 20 * AGREE_US}) for _ in range(SKEW_CHECKS)] == [[]] * (SKEW_CHECKS - 1) + [["a"]]
 
 
 # ---- steps as a whole agent takes them

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from meshcron.core.catalog import away
-from meshcron.core.catalog.notify.rules import trouble_of
+from meshcron.core.catalog import offline_runs
+from meshcron.core.catalog.notify.rules import problem_of
 from meshcron.core.leader.scheduling import intents, overlap
 from meshcron.domain.model import AWAITS_AGENT, Status
 from meshcron.domain.pauses import Paused
@@ -51,11 +51,11 @@ def skipped(reason):
 
 def test_each_stored_text_has_its_code_and_notification():
     for protocol in (3, 4):
-        assert {text: (reason_of(text), trouble_of(skipped(text), protocol)) for text in CODES} == CODES
+        assert {text: (reason_of(text), problem_of(skipped(text), protocol)) for text in CODES} == CODES
 
 
 def test_the_product_writes_these_texts():
-    written = {AWAITS_AGENT, AGENT_WAS_AWAY, ORDER_TOO_LATE, away.REPLACED, overlap.OVERLAP}
+    written = {AWAITS_AGENT, AGENT_WAS_AWAY, ORDER_TOO_LATE, offline_runs.REPLACED, overlap.OVERLAP}
     assert written | {intents.NO_MATCH, intents.NO_MEMBER, Paused("role=web", by="anna").words} <= CODES.keys()
 
 
@@ -63,7 +63,7 @@ def test_the_product_writes_these_texts():
 def test_a_paused_tag_is_not_a_missed_run(tag):
     """Before protocol 4 the catalog must compute what released agents do."""
     final = skipped(Paused(tag).words)
-    assert (reason_of(final.reason), trouble_of(final, 4), trouble_of(final, 3)) == (Reason.PAUSED, "", "missed")
+    assert (reason_of(final.reason), problem_of(final, 4), problem_of(final, 3)) == (Reason.PAUSED, "", "missed")
 
 
 @pytest.mark.parametrize(

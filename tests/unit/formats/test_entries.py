@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from meshcron.api.access.settings import HEADER_BYTES_MAX
 from meshcron.api.schema.fields import NAME_BYTES_MAX, TAG_CHANGES_MAX
 from meshcron.api.schema.forms import RUN_ENV_BYTES_MAX
-from meshcron.core.catalog.state.notice_queues import SAID_CHARS_MAX
+from meshcron.core.catalog.state.notice_queues import ERROR_CHARS_MAX
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
 from meshcron.core.leader import notifier, reports
 from meshcron.core.leader.machine_watch import MACHINES_MAX
@@ -208,12 +208,12 @@ LARGEST: dict[type[Any], list[Entry]] = {
     entries.ResourceDelete: [entries.ResourceDelete("calendar", NAME, CALL, ONCE)],
     entries.InvitationUse: [entries.InvitationUse(ID, Use(NAME, "k" * 40, INSTANT), CALL, ONCE)],
     entries.Overdue: [
-        entries.Overdue(INSTANT, (entries.OverdueItem(ID, "late", "x" * 100),) * notifier.LOOKS_MAX),
+        entries.Overdue(INSTANT, (entries.OverdueItem(ID, "late", "x" * 100),) * notifier.CHECKS_MAX),
     ],
     entries.SummaryDue: [entries.SummaryDue(NAME, INSTANT, INSTANT)],
     entries.NoticeTry: [entries.NoticeTry(INSTANT, ((NAME, MAIL),) * notifier.ADDRESSES_MAX)],
     entries.NoticeOutcome: [
-        entries.NoticeOutcome(INSTANT, ((ID, NAME, MAIL, WORST * SAID_CHARS_MAX),) * notifier.OUTCOMES_MAX)
+        entries.NoticeOutcome(INSTANT, ((ID, NAME, MAIL, WORST * ERROR_CHARS_MAX),) * notifier.OUTCOMES_MAX)
     ],
     entries.MachineStates: [
         entries.MachineStates(

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator, Sequence
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Fold
-from meshcron.core.catalog.notify.rules import Subscription, who_is_told
+from meshcron.core.catalog.notify.rules import Subscription, subscriptions_of
 from meshcron.core.catalog.state.state import DOWN, OUTAGE_CLOSED, State
 from meshcron.domain.model import Job, effective_tags, has_tags, lowest_count, without_counts
 from meshcron.domain.notices import NAMES_MAX, QUORUM_RESTORED, Notice
@@ -114,7 +114,7 @@ class MachineReports:
                 by_address[""] = jobs
             else:
                 for job in jobs:
-                    if any(one.name == name for one in who_is_told(self._state.receivers, job)):
+                    if any(one.name == name for one in subscriptions_of(self._state.receivers, job)):
                         by_address[job.owner_email].append(job)
             for to, theirs in by_address.items():
                 yield Subscription(name, receiver, receiver.on, to), with_jobs(notice, theirs)

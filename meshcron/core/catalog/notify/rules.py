@@ -38,7 +38,7 @@ class Subscription(Struct, frozen=True):
     to: str
 
 
-def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Subscription]:
+def subscriptions_of(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Subscription]:
     """Yield the subscriptions of a job. Ad hoc commands have none, because the user is watching the result."""
     if not job.listed:
         return
@@ -54,7 +54,7 @@ def who_is_told(receivers: Mapping[str, Receiver], job: Job) -> Iterator[Subscri
             yield Subscription(name, receiver, receiver.on if rule is None or rule.on is None else rule.on, to)
 
 
-def trouble_of(final: Execution, protocol: int) -> Literal["failure", "missed", ""]:
+def problem_of(final: Execution, protocol: int) -> Literal["failure", "missed", ""]:
     """Classify a finished execution as `failure` or `missed`; "" if it succeeded, or was stopped or skipped on
     purpose."""
     if final.status in {Status.FAILED, Status.TIMEOUT}:
@@ -69,4 +69,4 @@ def trouble_of(final: Execution, protocol: int) -> Literal["failure", "missed", 
 
 def wants(state: State, job: Job, occasion: EventType) -> bool:
     """Whether any receiver subscribes to this event type for a job."""
-    return any(occasion in told.on for told in who_is_told(state.receivers, job))
+    return any(occasion in one.on for one in subscriptions_of(state.receivers, job))

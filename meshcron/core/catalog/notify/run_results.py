@@ -14,7 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from meshcron.core.catalog.fold import Ended, Fold
-from meshcron.core.catalog.notify.rules import trouble_of, who_is_told
+from meshcron.core.catalog.notify.rules import problem_of, subscriptions_of
 from meshcron.core.catalog.state.notice_runs import RunResult, kind_of
 from meshcron.domain.model import Execution, Status
 
@@ -59,7 +59,7 @@ class RunTracker:
     def _new_record(self, final: Execution, ended: Sequence[Ended]) -> RunResult | None:
         """Create a run's record when its first finished execution is seen. Returns None if the job has no receivers."""
         job = ended[0].job if ended else self._state.jobs.get(final.uid)
-        if job is None or not any(who_is_told(self._state.receivers, job.job)):
+        if job is None or not any(subscriptions_of(self._state.receivers, job.job)):
             return None
         track = self._state.tracks.get(job.uid)
         # The run may have begun before the first receiver was added, or under an earlier protocol version.
@@ -71,7 +71,7 @@ class RunTracker:
     def _undecided(self, uid: int) -> set[str]:
         """Return the ids of a job's runs whose result can still change, because of an offline machine or a lost
         execution."""
-        owed = (self._state.owed[key] for key in self._state.owed_of.get(uid, ()))
+        owed = (self._state.owed[key] for key in self._state.pending_keys.get(uid, ()))
         return {row.run_id for row in owed if row.kind in ("away", "late")}
 
     def _update(self, run: RunResult, ended: Sequence[Ended], *, can_change: bool) -> Result | None:
@@ -79,7 +79,7 @@ class RunTracker:
         state, records = self._state, self._state.run_results
         run = records.runs.get(run.run_id, run)  # another run in this entry may have superseded the record
         for one in ended:
-            run = run.add(one.final, is_missed=trouble_of(one.final, state.protocol) == "missed")
+            run = run.add(one.final, is_missed=problem_of(one.final, state.protocol) == "missed")
         job = ended[0].job if ended else state.jobs.get(run.uid)
         is_open = bool(state.run_open.get(run.run_id) or state.retrying_runs.get(run.run_id))
         final = None if is_open else run.decisive(one.final for one in ended)

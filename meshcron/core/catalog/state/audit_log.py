@@ -13,7 +13,7 @@ from typing import assert_never
 
 from msgspec.structs import replace
 
-from meshcron.core.catalog.state.idempotency import first_answer
+from meshcron.core.catalog.state.idempotency import cached_response
 from meshcron.core.catalog.state.state import State, json_text
 from meshcron.core.ledger.interface import Committed
 from meshcron.domain import commands
@@ -92,17 +92,25 @@ def record_of(committed: Committed, state: State) -> Record | None:
     Returns None for an entry without a note, for an idempotent retry, and for a job that is stored unchanged.
     """
     entry = committed.entry
-    if not isinstance(entry, entries.Noted) or entry.note is None or (entry.once and first_answer(state, entry.once)):
+    if (
+        not isinstance(entry, entries.AuditedEntry)
+        or entry.note is None
+        or (entry.once and cached_response(state, entry.once))
+    ):
         return None
     stored = state.named(entry.note.name) if isinstance(entry, entries.JobPut | entries.JobDelete) else None
     old, new = stored.job if stored else None, entry.job if isinstance(entry, entries.JobPut) else None
     if old is None or new is None:
         return Record(committed.index, entry.note, old, new)
     replaced = stored.revision if stored and state.protocol >= REPLACED_SINCE else 0
-    return Record(committed.index, entry.note, _unlike(old, new), _unlike(new, old), replaced) if old != new else None
+    return (
+        Record(committed.index, entry.note, _changed_fields(old, new), _changed_fields(new, old), replaced)
+        if old != new
+        else None
+    )
 
 
-def _unlike(job: Job, other: Job) -> Job:
+def _changed_fields(job: Job, other: Job) -> Job:
     """Return a Job with only the fields of `job` that differ from `other`."""
     own = {name: value for name in job.__struct_fields__ if (value := getattr(job, name)) != getattr(other, name)}
     return replace(Job(name="", schedule=""), **own)

@@ -80,7 +80,7 @@ class Digest:
 
     # Comparison
 
-    def name_index(self, now_boot_us: int) -> None:
+    def pick_index(self, now_boot_us: int) -> None:
         """On the leader, pick the current log index for the next comparison if one is due."""
         if now_boot_us - self._asked_boot_us >= COMPARE_US:
             self._asked_boot_us, self.asked_index = now_boot_us, self._index
@@ -101,7 +101,9 @@ class Digest:
         ours = self.told
         if not ours:
             return Comparison()
-        said = {one.profile.node_id: one.digest for one in beats if one.digest_index == self.asked_index and one.digest}
-        others = Counter(digest for digest in said.values() if digest != ours)
+        digests = {
+            one.profile.node_id: one.digest for one in beats if one.digest_index == self.asked_index and one.digest
+        }
+        others = Counter(digest for digest in digests.values() if digest != ours)
         odd = any(2 * count > len(voters) for count in others.values())
-        return Comparison(frozenset(node_id for node_id, digest in said.items() if digest != ours), odd)
+        return Comparison(frozenset(node_id for node_id, digest in digests.items() if digest != ours), odd)

@@ -37,7 +37,7 @@ _KINDS: dict[str, type] = {
 _encoder = msgspec.json.Encoder()
 
 
-def first_answer(state: State, once: Once) -> CallRow | None:
+def cached_response(state: State, once: Once) -> CallRow | None:
     """Return the cached response for an idempotency key, or None if the key is new or has expired."""
     row = state.calls.get(once.key)
     return None if row is None or once.cluster_us - row.cluster_us > REPEAT_US else row
@@ -48,12 +48,12 @@ def outcome_of(row: CallRow) -> object:
     return msgspec.json.decode(row.answer, type=_KINDS[row.kind])
 
 
-def keep_answer(state: State, once: Once, index: int, outcome: object) -> list[Row]:
+def cache_response(state: State, once: Once, index: int, outcome: object) -> list[Row]:
     """Cache the response to the entry at `index`, and return the rows to write. Errors are not cached."""
     kind = next((name for name, one in _KINDS.items() if isinstance(outcome, one)), "")
     if not kind:
         return []
-    rows = forget_answers(state, once.cluster_us)
+    rows = expire_responses(state, once.cluster_us)
     if once.key in state.calls:
         state.remove_call(once.key)  # an expired response: the new one goes to the end of the eviction order
     row = CallRow(once.key, index, once.cluster_us, kind, _encoder.encode(outcome).decode())
@@ -65,7 +65,7 @@ def keep_answer(state: State, once: Once, index: int, outcome: object) -> list[R
     return rows
 
 
-def mask_answers(state: State) -> list[Row]:
+def mask_responses(state: State) -> list[Row]:
     """Redact the credentials of receivers in responses that were cached under an earlier protocol version."""
     changed = [new for old in state.calls.values() if (new := _without_credentials(state, old)) != old]
     for row in changed:
@@ -87,7 +87,7 @@ def _without_credentials(state: State, row: CallRow) -> CallRow:
     return replace(row, answer=_encoder.encode(resource).decode())
 
 
-def forget_answers(state: State, cluster_us: int) -> list[Row]:
+def expire_responses(state: State, cluster_us: int) -> list[Row]:
     """Evict the cached responses that have expired at `cluster_us`."""
     dropped: list[Row] = []
     while state.calls and cluster_us - next(iter(state.calls.values())).cluster_us > REPEAT_US:

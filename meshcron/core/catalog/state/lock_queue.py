@@ -11,17 +11,17 @@ WAITING_MAX = 100
 
 def waiting_runs(state: State, uid: int) -> int:
     """Count the runs of a job that wait for its lock or for its current run to finish."""
-    return sum(state.owed[key].kind in ("lock", "queued", "replace") for key in state.owed_of.get(uid, ()))
+    return sum(state.owed[key].kind in ("lock", "queued", "replace") for key in state.pending_keys.get(uid, ()))
 
 
 def may_queue(state: State, job: JobState, kind: str) -> bool:
     """Whether another run of a job may be queued. If the job's runs must not overlap, at most one run waits."""
     if kind != "lock":
-        return not state.has_owed(kind, job.uid)
+        return not state.has_pending(kind, job.uid)
     return waiting_runs(state, job.uid) < (WAITING_MAX if job.job.concurrency == "allow" else 1)
 
 
-def is_wanted(state: State, job: Job) -> bool:
+def is_contended(state: State, job: Job) -> bool:
     """Whether a job's lock is contended: a run holds it, or other runs are already waiting for it."""
     if not job.lock:
         return False

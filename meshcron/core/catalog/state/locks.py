@@ -66,7 +66,7 @@ class Locks(Struct):
             if not self.waiting[row.uid]:
                 del self.waiting[row.uid]
 
-    def lets_in(self, job: Job, intent: Intent) -> bool:
+    def allows(self, job: Job, intent: Intent) -> bool:
         """Whether an intent may launch its run: the job has no lock, the lock is free, or the run already holds a
         lock."""
         return not intent.targets or is_free(self, job, intent.run_id)

@@ -27,10 +27,10 @@ WAITING_IN_ALL_MAX = 1000
 QUEUES_MAX = 1000
 """The maximum number of queues kept; each job owner may have one. Only empty queues are evicted."""
 
-TOGETHER_US = MINUTE_US
+BATCH_US = MINUTE_US
 """After a message about a problem, further problems are held for this long and then sent in one message."""
 
-TROUBLE: frozenset[EventType] = frozenset({"failure", "missed", "late", "long"})
+PROBLEM_EVENTS: frozenset[EventType] = frozenset({"failure", "missed", "late", "long"})
 
 RETRY_US = 10 * SECOND_US
 """The delay before the first retry of a delivery. It doubles with each attempt."""
@@ -40,7 +40,7 @@ RETRY_MAX_US = 60 * MINUTE_US
 GIVE_UP_US = 24 * 60 * MINUTE_US
 """How long a message is retried before it is abandoned."""
 
-SAID_CHARS_MAX = 300
+ERROR_CHARS_MAX = 300
 """The maximum stored length of a delivery error."""
 
 QUEUE = "notices "
@@ -90,7 +90,7 @@ class Head(Struct, frozen=True, omit_defaults=True, kw_only=True):
     next_us: int = 0
     """The earliest time of the next attempt."""
     calm_us: int = 0
-    """Until this time, notices about problems are held for batching (TOGETHER_US)."""
+    """Until this time, notices about problems are held for batching (BATCH_US)."""
     said: str = ""
     """The error of the last attempt; "" = it succeeded."""
     given_up: int = 0
@@ -129,7 +129,7 @@ class Queue(Struct):
         return min(map(self._notice_due_us, self.untaken()), default=None)
 
     def _notice_due_us(self, one: QueuedNotice) -> int:
-        return max(one.due_cluster_us, self.head.calm_us if one.notice.occasion in TROUBLE else 0)
+        return max(one.due_cluster_us, self.head.calm_us if one.notice.occasion in PROBLEM_EVENTS else 0)
 
     def untaken(self) -> Iterable[QueuedNotice]:
         """Return the queued notices that are not part of the current message, oldest first."""
@@ -177,7 +177,7 @@ def receivers_of(resources: Iterable[Resource]) -> dict[str, Receiver]:
     return found
 
 
-def is_alone(receiver: Receiver) -> bool:
+def is_unbatched(receiver: Receiver) -> bool:
     """Whether a receiver gets each notice as its own message. This is true for pings, which report on a single run."""
     return receiver.kind == "ping"
 
@@ -225,7 +225,7 @@ class NoticeQueues(Struct):
             rows += self._forget_idle()
             queue = self.queues[one.receiver, one.to] = Queue(Head(receiver=one.receiver, to=one.to))
             rows += self._put(queue, queue.head)
-        older = [old for old in queue.untaken() if _goes_on(old.notice, one.notice, alone=alone)]
+        older = [old for old in queue.untaken() if _supersedes(old.notice, one.notice, alone=alone)]
         if tick_us := one.notice.not_before_us:
             # A deferred notice never replaces one that can be sent earlier. Otherwise frequent ticks would delay the
             # message forever.
@@ -266,7 +266,7 @@ class NoticeQueues(Struct):
 
     # Delivering messages
 
-    def begin_try(self, address: Address, now_us: int, cluster: str, *, alone: bool) -> list[Row]:
+    def begin_attempt(self, address: Address, now_us: int, cluster: str, *, alone: bool) -> list[Row]:
         """Record the start of a delivery attempt. If the address has no current message, build one from the due
         notices."""
         queue = self.queues.get(address)
@@ -279,7 +279,7 @@ class NoticeQueues(Struct):
             )
             if not due:
                 return []
-            some = _together(due, alone=alone)
+            some = _next_batch(due, alone=alone)
             number = next(iter(queue.waiting))
             text = f"{cluster}|{head.receiver}|{head.to}|{number}|{now_us}"
             head = replace(
@@ -290,19 +290,19 @@ class NoticeQueues(Struct):
                 omitted=0,
                 tries=0,
                 first_us=now_us,
-                calm_us=now_us + TOGETHER_US if any(one.occasion in TROUBLE for one in some) else head.calm_us,
+                calm_us=now_us + BATCH_US if any(one.occasion in PROBLEM_EVENTS for one in some) else head.calm_us,
             )
         pause_us = min(RETRY_MAX_US, RETRY_US << min(head.tries, 20))
         tried = replace(head, is_trying=True, tries=head.tries + 1, tried_us=now_us, next_us=now_us + pause_us)
         return self._put(queue, tried)
 
-    def end_try(self, message: str, address: Address, now_us: int, said: str) -> list[Row]:
+    def end_attempt(self, message: str, address: Address, now_us: int, said: str) -> list[Row]:
         """Record the result of a delivery attempt. The message is removed if it was delivered or has failed for a
         day."""
         queue = self.queues.get(address)
         if queue is None or queue.head.message != message:
             return []
-        head = replace(queue.head, is_trying=False, said=said[:SAID_CHARS_MAX])
+        head = replace(queue.head, is_trying=False, said=said[:ERROR_CHARS_MAX])
         if said and now_us - head.first_us < GIVE_UP_US:
             return self._put(queue, head)
         over = list(queue.waiting.values())[: head.taken]
@@ -333,17 +333,17 @@ class NoticeQueues(Struct):
         return [row for address in theirs for row in self._forget(address)]
 
 
-def _together(waiting: list[Notice], *, alone: bool) -> list[Notice]:
+def _next_batch(waiting: list[Notice], *, alone: bool) -> list[Notice]:
     """Select the notices for the next message. A daily summary is always sent as its own message."""
     if alone or waiting[0].occasion == "digest":
         return waiting[:1]
     return list(takewhile(lambda one: one.occasion != "digest", waiting))[:WAITING_MAX]
 
 
-def _goes_on(old: Notice, new: Notice, *, alone: bool) -> bool:
+def _supersedes(old: Notice, new: Notice, *, alone: bool) -> bool:
     """Whether a new notice supersedes an older one, because it reports the same recurring event."""
     if old.job != new.job:
         return False
     if alone:
         return True
-    return old.occasion == new.occasion and old.agent == new.agent and new.occasion in TROUBLE | {"recovery"}
+    return old.occasion == new.occasion and old.agent == new.agent and new.occasion in PROBLEM_EVENTS | {"recovery"}

@@ -11,13 +11,13 @@ from msgspec.structs import replace
 from meshcron.domain.model import DAY_US, HOUR_US, MINUTE_US
 from meshcron.domain.notices import EventType
 
-AGAIN_US = MINUTE_US
+REPEAT_MIN_US = MINUTE_US
 """The minimum delay before a recurring problem is reported again. The delay quadruples with each report."""
 
-AGAIN_MAX_US = 12 * 60 * MINUTE_US
+REPEAT_MAX_US = 12 * 60 * MINUTE_US
 """The maximum delay between reports of a recurring problem, so a job that fails every day is reported every day."""
 
-WELL_US = 15 * MINUTE_US
+HEALTHY_US = 15 * MINUTE_US
 """After a job has been healthy for this long, its next problem is reported immediately."""
 
 DURATIONS_MAX = 10
@@ -27,7 +27,7 @@ TRACK = "track "
 """The key prefix of the `meta` rows that hold a job's notification state. The job's uid follows."""
 
 
-class Repeats(Struct, frozen=True, array_like=True):
+class Backoff(Struct, frozen=True, array_like=True):
     """The backoff state for repeated notifications about one event type of one job, in cluster time."""
 
     next_us: int
@@ -35,26 +35,26 @@ class Repeats(Struct, frozen=True, array_like=True):
     is_held: bool = False
     """True if a notice is being held until `next_us`."""
 
-    def tell(self, now_us: int) -> tuple[int, Repeats]:
+    def tell(self, now_us: int) -> tuple[int, Backoff]:
         """Return when to report a problem that occurred at `now_us`, and the updated backoff state."""
-        longer_us = min(AGAIN_MAX_US, 4 * self.pause_us)
-        if now_us >= self.next_us + AGAIN_MAX_US:
-            return now_us, first_told(now_us)
+        longer_us = min(REPEAT_MAX_US, 4 * self.pause_us)
+        if now_us >= self.next_us + REPEAT_MAX_US:
+            return now_us, initial_backoff(now_us)
         known = self
         if self.is_held and now_us >= self.next_us:  # the held notice is now being sent
-            known = Repeats(self.next_us + longer_us, longer_us)
+            known = Backoff(self.next_us + longer_us, longer_us)
         if now_us < known.next_us:
             return known.next_us, replace(known, is_held=True)
-        return now_us, Repeats(now_us + longer_us, longer_us)
+        return now_us, Backoff(now_us + longer_us, longer_us)
 
-    def ended_well(self, now_us: int) -> Repeats:
-        """Return the backoff state after a successful run, which caps the remaining delay at WELL_US."""
-        return replace(self, next_us=min(self.next_us, now_us + WELL_US), pause_us=min(self.pause_us, WELL_US))
+    def after_success(self, now_us: int) -> Backoff:
+        """Return the backoff state after a successful run, which caps the remaining delay at HEALTHY_US."""
+        return replace(self, next_us=min(self.next_us, now_us + HEALTHY_US), pause_us=min(self.pause_us, HEALTHY_US))
 
 
-def first_told(now_us: int) -> Repeats:
+def initial_backoff(now_us: int) -> Backoff:
     """Return the initial backoff state, for a problem that is reported for the first time or after a long gap."""
-    return Repeats(now_us + AGAIN_US, AGAIN_US)
+    return Backoff(now_us + REPEAT_MIN_US, REPEAT_MIN_US)
 
 
 class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
@@ -69,7 +69,7 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
     """The id of the last run that failed on any machine."""
     is_told: bool = False
     """True if a failure was reported, so the next success is reported as a recovery."""
-    repeats: dict[str, Repeats] = {}
+    repeats: dict[str, Backoff] = {}
     """The backoff state by event type."""
     durations_us: tuple[int, ...] = ()
     """The durations of the last successful runs, newest last. Kept only if a receiver subscribes to `long` events."""
@@ -86,16 +86,16 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         slack_us = HOUR_US if next_wall_us - tick_wall_us > HOUR_US else 0
         return abs(tick_wall_us - self.unmatched[1]) >= DAY_US - slack_us
 
-    def tell(self, trouble: EventType, now_us: int) -> tuple[int, Track]:
+    def tell(self, problem: EventType, now_us: int) -> tuple[int, Track]:
         """Return when to report a problem that occurred at `now_us`, and the job's updated notification state."""
-        before = self.repeats.get(trouble)
-        due_us, then = before.tell(now_us) if before else (now_us, first_told(now_us))
-        return due_us, replace(self, repeats={**self.repeats, trouble: then})
+        before = self.repeats.get(problem)
+        due_us, then = before.tell(now_us) if before else (now_us, initial_backoff(now_us))
+        return due_us, replace(self, repeats={**self.repeats, problem: then})
 
-    def ended_well(self, now_us: int) -> Track:
+    def after_success(self, now_us: int) -> Track:
         """Return the job's notification state after a run has succeeded on all its machines."""
-        recent = {kind: one for kind, one in self.repeats.items() if now_us < one.next_us + AGAIN_MAX_US}
-        repeats = {kind: one.ended_well(now_us) for kind, one in recent.items()}
+        recent = {kind: one for kind, one in self.repeats.items() if now_us < one.next_us + REPEAT_MAX_US}
+        repeats = {kind: one.after_success(now_us) for kind, one in recent.items()}
         return replace(self, failures=0, missed=0, failed_run="", is_told=False, repeats=repeats)
 
     def held_us(self) -> int:

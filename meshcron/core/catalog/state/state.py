@@ -120,7 +120,7 @@ def _runs_at_starts(job: Job) -> bool:
     return "@reboot" in job.schedule.lower()
 
 
-def _one_less(counts: Counter[Key], key: Key) -> None:
+def _decrement(counts: Counter[Key], key: Key) -> None:
     counts[key] -= 1
     if not counts[key]:
         del counts[key]
@@ -169,14 +169,14 @@ class State:
         self.open_of: Counter[tuple[int, int]] = Counter()
         """The number of open executions of each job revision, by uid and revision."""
         self.owed: dict[str, PendingRow] = {}
-        self.owed_of: dict[int, set[str]] = defaultdict(set)
+        self.pending_keys: dict[int, set[str]] = defaultdict(set)
         """The keys of each job's pending runs, by uid."""
         self.late: list[tuple[int, str]] = []
         """The (scheduled time, row key) of the lost executions that may still get a result, oldest first
         (outcomes.py)."""
         self.away: dict[str, dict[int, set[str]]] = {}
         """The keys of the runs that wait for offline machines, by node id and job uid."""
-        self.away_count = 0
+        self.offline_count = 0
         self.retrying: dict[int, int] = defaultdict(int)
         """The number of pending retries of each job. A run is not finished while it has a pending retry."""
         self.retrying_runs: dict[str, int] = defaultdict(int)
@@ -239,7 +239,7 @@ class State:
             if f"away|{execution.id}" not in away:
                 state.add_open(execution)
         for owed in loaded.owed:
-            state.add_owed(owed)
+            state.add_pending(owed)
         state.members = {member.number: member for member in loaded.members}
         state.token_map = {token.id: token for token in loaded.tokens}
         for call in sorted(loaded.calls, key=lambda row: row.entry_index):
@@ -358,15 +358,15 @@ class State:
         self.run_open[execution.run_id].discard(execution.id)
         if not self.run_open[execution.run_id]:
             del self.run_open[execution.run_id]
-        _one_less(self.open_on, execution.node_id)
-        _one_less(self.open_of, (execution.uid, execution.revision))
+        _decrement(self.open_on, execution.node_id)
+        _decrement(self.open_of, (execution.uid, execution.revision))
         if state := self.job_state(execution.uid):
             state.open_ids.discard(execution.id)
 
-    def add_owed(self, row: PendingRow) -> None:
+    def add_pending(self, row: PendingRow) -> None:
         """Add or update a pending run. An update must not change the row's job, kind or time."""
         if row.key not in self.owed:
-            self.owed_of[row.uid].add(row.key)
+            self.pending_keys[row.uid].add(row.key)
             self.locks.count_waiting(row, 1)
             if row.kind == "retry":
                 self.retrying[row.uid] += 1
@@ -375,27 +375,27 @@ class State:
                 insort(self.late, (row.scheduled_wall_us, row.key))
             elif row.kind == "away":
                 self.away.setdefault(row.node_id, {}).setdefault(row.uid, set()).add(row.key)
-                self.away_count += 1
+                self.offline_count += 1
         self.owed[row.key] = row
 
-    def remove_owed(self, key: str) -> None:
+    def remove_pending(self, key: str) -> None:
         row = self.owed.pop(key)
-        self.owed_of[row.uid].discard(key)
+        self.pending_keys[row.uid].discard(key)
         self.locks.count_waiting(row, -1)
-        if not self.owed_of[row.uid]:
-            del self.owed_of[row.uid]
+        if not self.pending_keys[row.uid]:
+            del self.pending_keys[row.uid]
         if row.kind == "late":
             del self.late[bisect_left(self.late, (row.scheduled_wall_us, key))]
         elif row.kind == "away":
-            self._remove_away(row)
+            self._remove_offline(row)
         elif row.kind == "retry":
             self.retrying[row.uid] -= 1
             self.retrying_runs[row.run_id] -= 1
             if not self.retrying_runs[row.run_id]:
                 del self.retrying_runs[row.run_id]
 
-    def _remove_away(self, row: PendingRow) -> None:
-        self.away_count -= 1
+    def _remove_offline(self, row: PendingRow) -> None:
+        self.offline_count -= 1
         there = self.away[row.node_id]
         there[row.uid].discard(row.key)
         if not there[row.uid]:
@@ -419,7 +419,7 @@ class State:
         """Whether a job has an unfinished run: an open execution or a pending retry."""
         return bool(state.open_ids) or self.retrying.get(state.uid, 0) > 0
 
-    def is_busy_beside(self, state: JobState, run_id: str) -> bool:
+    def has_other_run(self, state: JobState, run_id: str) -> bool:
         """Whether a job has an unfinished run other than `run_id`."""
         if self.retrying.get(state.uid, 0) > self.retrying_runs.get(run_id, 0):
             return True
@@ -427,12 +427,12 @@ class State:
 
     # Lookups
 
-    def owed_to(self, uid: int) -> list[PendingRow]:
-        return [self.owed[key] for key in sorted(self.owed_of.get(uid, ()))]
+    def pending_for(self, uid: int) -> list[PendingRow]:
+        return [self.owed[key] for key in sorted(self.pending_keys.get(uid, ()))]
 
     def waits_for(self, uid: int) -> list[str]:
         """Return the names of the offline machines for which a run of the job is waiting."""
-        if uid not in self.owed_of:
+        if uid not in self.pending_keys:
             return []
         return sorted(one.name for one in self.members.values() if uid in self.away.get(one.node_id, ()))
 
@@ -452,7 +452,7 @@ class State:
             return state.job
         return self.revisions.get((uid, revision))
 
-    def has_owed(self, kind: str, uid: int) -> bool:
+    def has_pending(self, kind: str, uid: int) -> bool:
         """Whether a job has a pending run of this kind (`queued` or `replace`)."""
         return f"{kind}|{uid}" in self.owed
 
@@ -520,7 +520,7 @@ def holder_text(state: State, lock: str) -> str:
         return ""
     node_ids = {state.open[id_].node_id for id_ in state.run_open.get(holder.run_id, ())}
     if not node_ids:  # the run is waiting for a retry
-        node_ids = {row.node_id for row in state.owed_to(holder.uid) if row.run_id == holder.run_id}
+        node_ids = {row.node_id for row in state.pending_for(holder.uid) if row.run_id == holder.run_id}
     names = sorted(member.name for member in state.members.values() if member.node_id in node_ids)
     where = ", ".join(names) if len(names) <= AGENTS_NAMED_MAX else f"{len(names)} agents"
     name = state.job_name(holder.uid) or "a deleted job"
@@ -532,7 +532,7 @@ def lock_waits(state: State, uid: int) -> dict[str, str]:
     job = state.jobs.get(uid)
     if job is None or job.job.lock not in state.locks.holders:
         return {}
-    owed = [row for row in state.owed_to(uid) if row.kind not in ("join", "late", "away")]
+    owed = [row for row in state.pending_for(uid) if row.kind not in ("join", "late", "away")]
     rows = [row for row in owed if row.run_id not in state.locks.runs]
     why = f"lock {job.job.lock} is held by {holder_text(state, job.job.lock)}"
     return {row.run_id: why for row in sorted(rows, key=lambda row: (row.scheduled_wall_us, row.run_id))}

@@ -117,7 +117,7 @@ def _notices(head: Summary, jobs: list[JobCount], wall_us: int) -> list[Notice]:
 
     failed = sorted((one for one in jobs if one.failed), key=lambda one: (-one.failed, one.job, one.uid))
     skipped = sorted((one for one in jobs if one.skipped), key=lambda one: (-one.skipped, one.job, one.uid))
-    told = [of(one.job, "failed", one.failed, one.why_failed) for one in failed]
-    told += [of(one.job, "skipped", one.skipped, one.why_skipped) for one in skipped]
-    more = f"{len(told) - JOBS_MAX} more jobs are not named" if len(told) > JOBS_MAX else ""
-    return [of("", "", head.runs, more), *told[:JOBS_MAX]]
+    notices = [of(one.job, "failed", one.failed, one.why_failed) for one in failed]
+    notices += [of(one.job, "skipped", one.skipped, one.why_skipped) for one in skipped]
+    more = f"{len(notices) - JOBS_MAX} more jobs are not named" if len(notices) > JOBS_MAX else ""
+    return [of("", "", head.runs, more), *notices[:JOBS_MAX]]

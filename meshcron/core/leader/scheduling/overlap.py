@@ -1,7 +1,7 @@
 """Applies a job's concurrency policy and lock: decides whether a due run starts, waits or is skipped.
 
-This covers ticks, child jobs, `@reboot` runs and manual runs. Retries (owed_runs.py) and runs for offline machines
-(away.py) simply wait.
+This covers ticks, child jobs, `@reboot` runs and manual runs. Retries (pending_runs.py) and runs for offline machines
+(offline_runs.py) simply wait.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ from typing import Literal
 
 from msgspec import Struct
 
-from meshcron.core.catalog.state.lock_queue import WAITING_MAX, is_wanted, may_queue
+from meshcron.core.catalog.state.lock_queue import WAITING_MAX, is_contended, may_queue
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.formats import entries
 from meshcron.formats.entries import Entry
@@ -25,7 +25,7 @@ STOPS_MAX = 1000
 50, which makes 85 KB of the 256 KiB entry limit."""
 
 
-class Verdict(Struct, frozen=True):
+class RunDecision(Struct, frozen=True):
     """The decision about a due run: `run` now, wait (`queued`, `replace` or `lock`), or `skip` with a reason."""
 
     what: Literal["run", "queued", "replace", "lock", "skip"]
@@ -40,31 +40,31 @@ def may_run(state: State, job: JobState) -> bool:
 def may_arm(state: State, job: JobState) -> bool:
     """Whether a new run may start or be armed in advance: the concurrency policy allows it, and the lock is
     uncontended."""
-    return may_run(state, job) and not is_wanted(state, job.job)
+    return may_run(state, job) and not is_contended(state, job.job)
 
 
-def judge(state: State, job: JobState) -> Verdict:
+def judge(state: State, job: JobState) -> RunDecision:
     """Decide whether a run that is due now starts, waits or is skipped, by the job's concurrency policy and lock."""
     if may_arm(state, job):
-        return Verdict("run")
+        return RunDecision("run")
     if may_run(state, job):
         if may_queue(state, job, "lock"):
-            return Verdict("lock")
-        return Verdict("skip", LOCK_WAITING if job.job.concurrency == "allow" else OVERLAP_WAITING)
+            return RunDecision("lock")
+        return RunDecision("skip", LOCK_WAITING if job.job.concurrency == "allow" else OVERLAP_WAITING)
     if job.job.concurrency == "forbid":
-        return Verdict("skip", OVERLAP)
+        return RunDecision("skip", OVERLAP)
     kind: Literal["queued", "replace"] = "queued" if job.job.concurrency == "queue" else "replace"
-    return Verdict("skip", OVERLAP_WAITING) if state.has_owed(kind, job.uid) else Verdict(kind)
+    return RunDecision("skip", OVERLAP_WAITING) if state.has_pending(kind, job.uid) else RunDecision(kind)
 
 
-def make_way(state: State, job: JobState, waiting: entries.Queued) -> Iterable[Entry]:
+def queue_entries(state: State, job: JobState, waiting: entries.Queued) -> Iterable[Entry]:
     """Yield the entries that queue a run. With `replace`, they first kill the job's open executions and pending
     retries.
 
     If the leader fails between two of these entries, the job stays busy, and the next leader stops the rest.
     """
     if waiting.kind == "replace":
-        retries = {row.run_id for row in state.owed_to(job.uid) if row.kind == "retry"}
+        retries = {row.run_id for row in state.pending_for(job.uid) if row.kind == "retry"}
         ids, run_ids = tuple(sorted(job.open_ids)), tuple(sorted(retries))
         for at in range(0, max(len(ids), len(run_ids)), STOPS_MAX):
             end = at + STOPS_MAX

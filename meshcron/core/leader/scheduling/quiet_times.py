@@ -54,9 +54,9 @@ class QuietTimes:
         pause = self._of_cluster(wall_us) if self._state.pauses else None
         if pause is None and job.job.paused_until:
             pause = _of_pause(pauses.of_job(job.job), wall_us)
-        return pause or (self._left_out(job.job, wall_us) if job.job.blackout or job.job.skip else None)
+        return pause or (self._excluded(job.job, wall_us) if job.job.blackout or job.job.skip else None)
 
-    def _left_out(self, job: Job, wall_us: int) -> Quiet | None:
+    def _excluded(self, job: Job, wall_us: int) -> Quiet | None:
         """Return the job's blackout window or calendar day that contains `wall_us`, or None."""
         zone = zone_of(job.schedule, job.timezone)
         if found := blackout_end(job.blackout, zone, wall_us):

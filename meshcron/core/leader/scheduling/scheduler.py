@@ -12,10 +12,10 @@ from meshcron.core.catalog.pauses import PROTOCOL
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.chunks import ENTRY_ITEMS_BYTES, json_bytes, pieces
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.away import OfflineRuns
 from meshcron.core.leader.scheduling.intents import IntentBuilder
-from meshcron.core.leader.scheduling.overlap import judge, make_way, may_arm
-from meshcron.core.leader.scheduling.owed_runs import PendingRuns
+from meshcron.core.leader.scheduling.offline_runs import OfflineRuns
+from meshcron.core.leader.scheduling.overlap import judge, may_arm, queue_entries
+from meshcron.core.leader.scheduling.pending_runs import PendingRuns
 from meshcron.core.leader.scheduling.quiet_times import Quiet
 from meshcron.core.schedule.job_schedule import job_schedule
 from meshcron.core.schedule.schedule import Schedule
@@ -37,7 +37,7 @@ Each missed tick that is searched for or counted individually counts as one job.
 COUNT_MOST = 100
 """The maximum number of missed ticks that are counted in a range. Larger ranges are recorded without a count."""
 
-MADE_UP_GAP_US = SECOND_US // 50
+CATCH_UP_GAP_US = SECOND_US // 50
 """The interval between the starts of two catch-up runs. After an overnight outage, thousands are due at once."""
 
 RESEAT_STEP_US = 3 * 3600 * SECOND_US
@@ -72,7 +72,7 @@ class Scheduler:
         """The tick under which each job is in the heap, to avoid duplicates."""
         self._undecided: dict[int, int] = {}
         self._reseat: list[int] = []
-        self._next_made_up_us = 0
+        self._next_catch_up_us = 0
         """The earliest cluster time at which the next catch-up run may start."""
         self._spent = 0
         """The work done in this turn, measured in jobs and limited by SLICE."""
@@ -140,20 +140,20 @@ class Scheduler:
         """Return the monotonic time at which the next tick or pending run must be processed."""
         if self._reseat or (self.more and not self._quiet.rests):
             return now.boot_us
-        wishes: list[int] = []
+        wakeups: list[int] = []
         self._drop_stale()
         if self._heap and not self._quiet.rests:
             tick, uid = self._heap[0]
             ahead_us = self._horizon_us if self._may_arm(self._state.jobs[uid], tick) else 0
-            wishes.append(self._clock.boot_us(tick - ahead_us - self._clock.offset_us))
+            wakeups.append(self._clock.boot_us(tick - ahead_us - self._clock.offset_us))
         if not self._state.paused:
             if (owed_us := self.owed.next_cluster_us()) is not None:
-                wishes.append(self._clock.boot_us(owed_us))
+                wakeups.append(self._clock.boot_us(owed_us))
             if (away_us := self.away.next_cluster_us()) is not None:
-                wishes.append(self._clock.boot_us(away_us))
+                wakeups.append(self._clock.boot_us(away_us))
         elif ends_us := self._quiet.ends_wall_us:
-            wishes.append(self._clock.boot_us(ends_us - self._clock.offset_us))
-        return min(wishes) if wishes else None
+            wakeups.append(self._clock.boot_us(ends_us - self._clock.offset_us))
+        return min(wakeups) if wakeups else None
 
     def _drop_stale(self) -> None:
         while self._heap and not self._current(*self._heap[0]):
@@ -176,7 +176,7 @@ class Scheduler:
             proposals += [(set(), entry) for entry in stops]
         intents: list[Intent] = []
         if not self._state.paused:
-            intents = self._decide_owed(now, proposals)
+            intents = self._decide_pending(now, proposals)
         elif self._quiet.rests:
             return proposals
         elif ended := self._quiet.end_pause(self._clock.wall_us(now)):
@@ -192,7 +192,7 @@ class Scheduler:
         for uid in uids:
             self._undecided[uid] = index
 
-    def _decide_owed(self, now: Instant, proposals: list[tuple[set[int], Entry]]) -> list[Intent]:
+    def _decide_pending(self, now: Instant, proposals: list[tuple[set[int], Entry]]) -> list[Intent]:
         """Return the intents for the due pending runs. Entries that queue blocked runs are appended to `proposals`."""
         intents, waiting = self.owed.decide(now, self._undecided)
         proposals += waiting
@@ -268,25 +268,25 @@ class Scheduler:
             next_wall_us=next_tick(self.schedule_of(state), state.job, tick),
             kind=verdict.what,
         )
-        return list(make_way(self._state, state, queued))
+        return list(queue_entries(self._state, state, queued))
 
     def _decide_missed(self, state: JobState, tick: int, now: Instant, intents: list[Intent]) -> list[Entry]:
         """Handle missed ticks. The job's `catch_up` policy selects those that still run, and the rest are skipped as
         one range."""
         job, schedule, wall_us = state.job, self.schedule_of(state), self._clock.wall_us(now)
         last = _last_due(job, schedule, tick, wall_us)
-        made_up = _made_up(job, schedule, tick, last, wall_us)
-        self._spent += len(made_up)
-        if not made_up:
+        catch_up_ticks = _catch_up_ticks(job, schedule, tick, last, wall_us)
+        self._spent += len(catch_up_ticks)
+        if not catch_up_ticks:
             older = _last_missed(job, schedule, tick, last, wall_us)
             too_old = job.catch_up != "skip" and last < wall_us - job.start_deadline_us
             limit = f"; start_deadline is {spaced(job.start_deadline_us)}" if too_old else ""
             return [self._skip(state, tick, older, f"missed: nobody could run it in time{limit}")]
-        if made_up[0] == tick:
+        if catch_up_ticks[0] == tick:
             if quiet := self._quiet.of_job(state, wall_us):
                 return [self._skip_quiet(state, tick, quiet, tick)]
             return self._run_or_wait(state, tick, now, intents, "catch_up")
-        before = schedule.latest_before(made_up[0] - 1, tick - 1) or tick
+        before = schedule.latest_before(catch_up_ticks[0] - 1, tick - 1) or tick
         return [self._skip(state, tick, before, "missed: a later tick makes up for it")]
 
     def skip_paused(self, state: JobState, wall_us: int) -> entries.Skip:
@@ -359,8 +359,8 @@ class Scheduler:
         until_us = tick + job.start_deadline_us - offset_us
         if next_wall_us:
             until_us = min(until_us, next_wall_us - offset_us)
-        start_us = max(now_us, self._next_made_up_us)
-        self._next_made_up_us = start_us + MADE_UP_GAP_US
+        start_us = max(now_us, self._next_catch_up_us)
+        self._next_catch_up_us = start_us + CATCH_UP_GAP_US
         return max(tick - offset_us, min(start_us, now_us + max(0, until_us - now_us) // 2))
 
     # Cursor resets
@@ -405,7 +405,7 @@ def _last_missed(job: Job, schedule: Schedule, tick: int, last: int, wall_us: in
     return schedule.latest_before(wall_us - recent - 1, tick - 1) or tick
 
 
-def _made_up(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> list[int]:
+def _catch_up_ticks(job: Job, schedule: Schedule, tick: int, last: int, wall_us: int) -> list[int]:
     """Return the missed ticks from `tick` to `last` that the `catch_up` policy runs, oldest first.
 
     With `latest`, none is returned if `last` is recent enough to run normally.

@@ -9,15 +9,15 @@ import pytest
 from meshcron.core.effects import SendJoinRequest
 from meshcron.core.joining.admission import (
     ADDRESSES_MAX,
-    ADDRESSES_OF_ONE_MAX,
-    FORGOTTEN_US,
-    JOINING_KNOCKS_MAX,
-    KNOCK_BACK_US,
-    KNOCK_MIN_US,
-    KNOCK_TAKES_US,
-    NEWCOMERS_KNOCKS_MAX,
-    STRANGER_FORGOTTEN_US,
-    STRANGERS_AT_ONCE,
+    ADDRESSES_PER_AGENT_MAX,
+    CONFIRMED_TTL_US,
+    JOINING_PROBES_MAX,
+    PROBE_BACK_US,
+    PROBE_MIN_US,
+    PROBE_TIMEOUT_US,
+    SEARCH_PROBES_MAX,
+    UNCONFIRMED_PROBES_MAX,
+    UNCONFIRMED_TTL_US,
     Admission,
 )
 from meshcron.core.turn import Turn
@@ -56,8 +56,8 @@ def knocked_for(seconds: int, cluster: str) -> list[list[int]]:
 def test_a_newcomer_among_many_knocks_at_a_few_at_once() -> None:
     """Each second at eight of them; each has its turn."""
     found = knocked_for(8, "")
-    assert max(len(ports) for ports in found) == NEWCOMERS_KNOCKS_MAX
-    assert sum(len(ports) for ports in found) <= 8 * NEWCOMERS_KNOCKS_MAX
+    assert max(len(ports) for ports in found) == SEARCH_PROBES_MAX
+    assert sum(len(ports) for ports in found) <= 8 * SEARCH_PROBES_MAX
     assert {port for ports in found for port in ports} == set(range(1, GATES + 1))
 
 
@@ -66,13 +66,13 @@ def test_a_newcomer_that_a_cluster_answered_knocks_at_one_member_and_one_other()
     admission = Admission("a", form_at_once=False, expect=1, can_vote=False, remembers=str)
     for port in range(1, GATES + 1):
         admission.learn("192.0.2.1", port, f"node {port}", 0)
-    assert len(knocks(admission, "", 0)) == NEWCOMERS_KNOCKS_MAX
+    assert len(knocks(admission, "", 0)) == SEARCH_PROBES_MAX
     admission.heard_of_cluster(SECOND_US)
     at = Endpoint("192.0.2.1", 7, 2, 3)
     member = Profile(node_id="node 7", name="seven", public_key="", endpoint=at, tags={}, facts={}, incarnation=1)
     admission.answered("192.0.2.1", 7, member, Turn(Instant(SECOND_US, SECOND_US)), cluster="c")
     found = [knocks(admission, "", at * SECOND_US) for at in (1, 2, 3)]
-    assert [len(ports) for ports in found] == [JOINING_KNOCKS_MAX] * 3
+    assert [len(ports) for ports in found] == [JOINING_PROBES_MAX] * 3
     assert all(7 in ports for ports in found)
     assert len({port for ports in found for port in ports}) == 4
 
@@ -114,7 +114,7 @@ def caller(port: int) -> Profile:
 
 
 def test_who_is_called_by_a_cluster_knocks_back_soon_and_not_more_often() -> None:
-    """However often it is called: a gate has KNOCK_MIN_US between two knocks of ours."""
+    """However often it is called: a gate has PROBE_MIN_US between two knocks of ours."""
     admission = Admission("a", form_at_once=False, expect=1, can_vote=True, remembers=str)
     admission.start(0)
     admission.learn("192.0.2.9", 7, "m", 0)
@@ -123,9 +123,9 @@ def test_who_is_called_by_a_cluster_knocks_back_soon_and_not_more_often() -> Non
     for now_us in range(1000, SECOND_US, 1000):
         admission.called(caller(7), now_us)
         times += [now_us] * len(knocks(admission, "", now_us))
-    assert times == [KNOCK_MIN_US, 2 * KNOCK_MIN_US, 3 * KNOCK_MIN_US]
+    assert times == [PROBE_MIN_US, 2 * PROBE_MIN_US, 3 * PROBE_MIN_US]
     admission.called(caller(7), 10 * SECOND_US)
-    assert knocks(admission, "", 10 * SECOND_US + KNOCK_BACK_US) == [7]
+    assert knocks(admission, "", 10 * SECOND_US + PROBE_BACK_US) == [7]
     assert not admission.should_form(10 * SECOND_US)
 
 
@@ -138,7 +138,7 @@ def test_who_has_formed_calls_a_few_of_those_that_wait() -> None:
     knocks(admission, "c", 0)
     assert not knocks(admission, "c", 1000)
     admission.formed(1000)
-    assert len(knocks(admission, "c", 1000)) == NEWCOMERS_KNOCKS_MAX
+    assert len(knocks(admission, "c", 1000)) == SEARCH_PROBES_MAX
 
 
 # what anybody may have invented
@@ -189,7 +189,7 @@ def test_a_flood_of_invented_gates_is_knocked_at_a_few_at_once() -> None:
         admission.found("192.0.2.1", port, f"node {port}", 0)
     times = knock_times(admission, 400 * SECOND_US)
     for at_us, _ in times:
-        assert sum(at_us <= other_us < at_us + KNOCK_TAKES_US for other_us, _ in times) <= STRANGERS_AT_ONCE
+        assert sum(at_us <= other_us < at_us + PROBE_TIMEOUT_US for other_us, _ in times) <= UNCONFIRMED_PROBES_MAX
     assert {port for _, port in times} == set(range(1, ADDRESSES_MAX + 1))
     admission.found("192.0.2.9", 7001, "real", 410 * SECOND_US)
     admission.called(caller(7002), 410 * SECOND_US)
@@ -202,11 +202,11 @@ def test_an_address_where_nobody_answers_is_knocked_at_less_and_less_and_forgott
     admission = member()
     admission.found("192.0.2.1", 1, "invented", 0)
     admission.found("192.0.2.1", 2, "", 0, joined=True)
-    times = knock_times(admission, 2 * STRANGER_FORGOTTEN_US)
+    times = knock_times(admission, 2 * UNCONFIRMED_TTL_US)
     assert ports(admission) == [2]
     invented = [at_us for at_us, port in times if port == 1]
     assert len(invented) < 100
-    assert invented[-1] > STRANGER_FORGOTTEN_US // 2
+    assert invented[-1] > UNCONFIRMED_TTL_US // 2
     assert max(after - before for before, after in itertools.pairwise(invented)) > 300 * SECOND_US
 
 
@@ -214,9 +214,9 @@ def test_one_that_is_announced_again_is_not_forgotten() -> None:
     """It stands for a machine that is there, and cannot be reached for an hour."""
     admission = member()
     admission.found("192.0.2.1", 1, "cut off", 0)
-    knock_times(admission, STRANGER_FORGOTTEN_US // 2)
-    admission.found("192.0.2.1", 1, "cut off", STRANGER_FORGOTTEN_US // 2)
-    knocks(admission, "c", STRANGER_FORGOTTEN_US + SECOND_US)
+    knock_times(admission, UNCONFIRMED_TTL_US // 2)
+    admission.found("192.0.2.1", 1, "cut off", UNCONFIRMED_TTL_US // 2)
+    knocks(admission, "c", UNCONFIRMED_TTL_US + SECOND_US)
     assert ports(admission) == [1]
 
 
@@ -227,9 +227,9 @@ def test_one_that_has_answered_stays_as_long_as_it_is_heard(in_touch: bool, kept
     admission.found("192.0.2.9", 1, "m", 0)
     answer(admission, 1, "m", SECOND_US)
     touch = frozenset({"m"}) if in_touch else frozenset()
-    knocks(admission, "c", FORGOTTEN_US, touch)
+    knocks(admission, "c", CONFIRMED_TTL_US, touch)
     assert ports(admission) == [1]
-    knocks(admission, "c", FORGOTTEN_US + 2 * SECOND_US, touch)
+    knocks(admission, "c", CONFIRMED_TTL_US + 2 * SECOND_US, touch)
     assert ports(admission) == kept
 
 
@@ -262,7 +262,7 @@ def test_the_ports_of_earlier_starts_are_forgotten() -> None:
         admission.found("192.0.2.9", port, "m", port * SECOND_US)
         answer(admission, port, "m", port * SECOND_US)
         knocks(admission, "c", port * SECOND_US, frozenset({"m"}))
-    assert ports(admission) == list(range(101 - ADDRESSES_OF_ONE_MAX, 101))
+    assert ports(admission) == list(range(101 - ADDRESSES_PER_AGENT_MAX, 101))
 
 
 def test_who_was_told_to_join_waits_for_an_answer() -> None:

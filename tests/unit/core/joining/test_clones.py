@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from meshcron.core.joining.clones import PROOF_US, Clones, Judged
+from meshcron.core.joining.clones import PROOF_US, CloneCheck, Clones
 from meshcron.core.members.ring import Ring
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
@@ -69,7 +69,7 @@ def copies() -> Clones:
         (start(2, "b", "own"), "waits"),
     ],
 )
-def test_what_a_start_shows(copies: Clones, profile: Profile, judged: Judged) -> None:
+def test_what_a_start_shows(copies: Clones, profile: Profile, judged: CloneCheck) -> None:
     """One number is given once; a higher one may be a restart, a lower one an old message."""
     assert copies.judge(profile, "", NOW_US) == judged
 
@@ -77,7 +77,7 @@ def test_what_a_start_shows(copies: Clones, profile: Profile, judged: Judged) ->
 @pytest.mark.parametrize(
     ("echo", "judged"), [("", "unproven"), ("theirs-1", "unproven"), ("mine-x", "unproven"), ("mine-1", "unproven")]
 )
-def test_an_echo_that_proves_nothing(copies: Clones, echo: str, judged: Judged) -> None:
+def test_an_echo_that_proves_nothing(copies: Clones, echo: str, judged: CloneCheck) -> None:
     """None at all, another gate's, none of ours, one from long ago."""
     assert copies.judge(start(6, "b"), echo, NOW_US) == judged
 

@@ -2,23 +2,23 @@
 
 from __future__ import annotations
 
-from meshcron.core.ledger.election_timeout import disk_limit_for, lease_for, patience_for
+from meshcron.core.ledger.election_timeout import disk_limit_for, election_timeout_for, lease_for
 from meshcron.core.timing import LAN, MS, SLOW
 
 
 def test_an_idle_machine_has_the_short_times() -> None:
-    patience_us = patience_for(2 * MS, LAN)
+    patience_us = election_timeout_for(2 * MS, LAN)
     assert patience_us == LAN.sticky_us
     assert (lease_for(patience_us, LAN), disk_limit_for(patience_us, LAN)) == (LAN.lease_us, LAN.fsync_us)
 
 
 def test_a_busy_machine_gets_more_time_for_its_voters_and_its_disk() -> None:
     for timing in (LAN, SLOW):
-        patience_us = patience_for(timing.sticky_us // 2, timing)
+        patience_us = election_timeout_for(timing.sticky_us // 2, timing)
         assert patience_us == 2 * timing.sticky_us
         assert lease_for(patience_us, timing) == 2 * timing.lease_us
         assert disk_limit_for(patience_us, timing) == 2 * timing.fsync_us
 
 
 def test_a_leader_that_is_gone_is_replaced_within_ten_seconds() -> None:
-    assert patience_for(3600 * 1000 * MS, LAN) < 10_000 * MS
+    assert election_timeout_for(3600 * 1000 * MS, LAN) < 10_000 * MS

@@ -12,7 +12,7 @@ from meshcron.core.effects import Alarm, Send
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
 from meshcron.core.ledger.raft_state import RaftState
-from meshcron.core.ledger.replication import AWAY_BEATS, IN_FLIGHT_MAX, PATIENCE_US, Replication
+from meshcron.core.ledger.replication import IN_FLIGHT_MAX, OFFLINE_BEATS, PATIENCE_US, Replication
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
@@ -542,7 +542,7 @@ def test_the_only_voter_waits_a_moment_for_its_learner() -> None:
 def test_nobody_waits_for_a_learner_that_is_away() -> None:
     """It has answered nothing for three idle appends."""
     leader = alone(learner_at=5)
-    assert commit(leader, 2 * SECOND_US + AWAY_BEATS * LAN.append_us + 1) == 6
+    assert commit(leader, 2 * SECOND_US + OFFLINE_BEATS * LAN.append_us + 1) == 6
 
 
 def test_nobody_waits_for_a_learner_that_has_never_acknowledged_anything() -> None:

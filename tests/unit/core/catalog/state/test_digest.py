@@ -99,12 +99,12 @@ def test_only_the_last_ones_can_be_told() -> None:
 def test_the_leader_names_an_index_each_minute() -> None:
     """The one that it has applied."""
     one = fed([A], [B])
-    one.name_index(COMPARE_US)
+    one.pick_index(COMPARE_US)
     assert one.asked_index == 2
     one.add(3, [C])
-    one.name_index(2 * COMPARE_US - 1)
+    one.pick_index(2 * COMPARE_US - 1)
     assert one.asked_index == 2
-    one.name_index(2 * COMPARE_US)
+    one.pick_index(2 * COMPARE_US)
     assert (one.asked_index, one.told) == (3, one.at(3))
 
 
@@ -126,7 +126,7 @@ def test_the_leader_names_an_index_each_minute() -> None:
 def test_who_is_alone_with_its_rows_is_odd(voters: str, said: dict[str, str], differ: str, *, odd: bool) -> None:
     """A majority of all voters must agree on others; of two nobody can tell. A learner believes a sole voter."""
     one = fed([A])
-    one.name_index(COMPARE_US)
+    one.pick_index(COMPARE_US)
     told = {"ours": one.told, "other": one.told ^ 1, "third": one.told ^ 2, "": 0}
     beats = [beat(node_id, 1, told[what]) for node_id, what in said.items()]
     assert one.judge(beats, frozenset(voters)) == Comparison(frozenset(differ), odd)
@@ -136,7 +136,7 @@ def test_who_is_alone_with_its_rows_is_odd(voters: str, said: dict[str, str], di
 def test_what_was_said_of_another_entry_is_not_compared() -> None:
     """An old beat of somebody who has gone silent since."""
     one = fed([A], [B])
-    one.name_index(COMPARE_US)
+    one.pick_index(COMPARE_US)
     old = [beat("b", 1, 7), beat("c", 1, 7)]
     assert one.judge(old, frozenset("abc")) == Comparison()
     assert not one.differs_from(old[0])

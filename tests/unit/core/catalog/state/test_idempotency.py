@@ -128,7 +128,7 @@ def test_answers_are_bounded_in_number() -> None:
     """The oldest go first."""
     book = Book()
     for n in range(CALLS_MAX + 2):
-        idempotency.keep_answer(book.state, Once(f"key-{n}", 0), n, True)
+        idempotency.cache_response(book.state, Once(f"key-{n}", 0), n, True)
     assert len(book.state.calls) == CALLS_MAX
     assert "key-1" not in book.state.calls
     assert "key-2" in book.state.calls
@@ -139,11 +139,11 @@ def test_answers_are_bounded_in_bytes() -> None:
     state = Book().state
     token = Token(id="t", name="n" * (CALLS_BYTES_MAX // 3), role="viewer", sha256="s", created_wall_us=1)
     for n in range(4):
-        idempotency.keep_answer(state, Once(f"key-{n}", 0), n, token)
+        idempotency.cache_response(state, Once(f"key-{n}", 0), n, token)
     assert list(state.calls) == ["key-2", "key-3"]
     assert state.call_bytes <= CALLS_BYTES_MAX
     huge = replace(token, name="n" * CALLS_BYTES_MAX)
-    rows = idempotency.keep_answer(state, Once("huge", 0), 9, huge)
+    rows = idempotency.cache_response(state, Once("huge", 0), 9, huge)
     assert "huge" not in state.calls
     assert rows[-1] == Drop("calls", ("huge",))
 

@@ -47,8 +47,8 @@ def test_an_address_that_is_not_used_is_forgotten() -> None:
         to = f"{number:04}"
         add(queues, number, to)
         if number:
-            queues.begin_try(("ops", to), number, "c", alone=False)
-            queues.end_try(queues.queues["ops", to].head.message, ("ops", to), number, "")
+            queues.begin_attempt(("ops", to), number, "c", alone=False)
+            queues.end_attempt(queues.queues["ops", to].head.message, ("ops", to), number, "")
     add(queues, QUEUES_MAX, "new")
     assert len(queues.queues) == QUEUES_MAX
     assert [to for _, to in list(queues.queues)[:2]] == ["0000", "0002"]
@@ -62,7 +62,7 @@ def test_a_daily_summary_is_a_message_of_its_own() -> None:
         add(queues, number, occasion=occasion)
     queue, sent = queues.queues["ops", ""], []
     while queue.waiting:
-        queues.begin_try(("ops", ""), 1, "c", alone=False)
+        queues.begin_attempt(("ops", ""), 1, "c", alone=False)
         sent.append([one.occasion for one in queue.message().notices])
-        queues.end_try(queue.head.message, ("ops", ""), 1, "")
+        queues.end_attempt(queue.head.message, ("ops", ""), 1, "")
     assert sent == [["success", "output"], ["digest"], ["success"]]

@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from meshcron.core.catalog.state.state import JobState, State
-from meshcron.core.leader.scheduling.overlap import STOPS_MAX, make_way
+from meshcron.core.leader.scheduling.overlap import STOPS_MAX, queue_entries
 from meshcron.domain.model import Execution, Job
 from meshcron.formats.entries import ENTRY_BYTES_MAX, UNCHANGED, Queued, StopEntry, encode
 from meshcron.formats.rows import PendingRow
@@ -37,13 +37,13 @@ def busy(ids: list[str], run_ids: list[str]) -> tuple[State, JobState]:
             )
         )
     for run_id in run_ids:
-        state.add_owed(PendingRow(f"retry|{run_id}", UID, "retry", run_id, 2, "retry", 0, 0, NODE, ""))
+        state.add_pending(PendingRow(f"retry|{run_id}", UID, "retry", run_id, 2, "retry", 0, 0, NODE, ""))
     return state, job
 
 
 def test_what_is_replaced_is_stopped_by_one_entry_before_the_one_that_waits() -> None:
     state, job = busy(["a", "b"], ["run"])
-    assert list(make_way(state, job, WAITING)) == [StopEntry(("a", "b"), ("run",), kill=True), WAITING]
+    assert list(queue_entries(state, job, WAITING)) == [StopEntry(("a", "b"), ("run",), kill=True), WAITING]
 
 
 def test_what_is_too_much_for_one_entry_is_stopped_by_several() -> None:
@@ -51,7 +51,7 @@ def test_what_is_too_much_for_one_entry_is_stopped_by_several() -> None:
     ids = [f"{n:032}" for n in range(2 * STOPS_MAX + 1)]
     run_ids = [f"{UID}-0-{UID + n}" for n in range(10 * STOPS_MAX)]
     state, job = busy(ids, run_ids)
-    *stops, last = make_way(state, job, WAITING)
+    *stops, last = queue_entries(state, job, WAITING)
     assert last == WAITING
     assert [id_ for stop in stops if isinstance(stop, StopEntry) for id_ in stop.execution_ids] == ids
     assert [run_id for stop in stops if isinstance(stop, StopEntry) for run_id in stop.run_ids] == run_ids
@@ -62,4 +62,4 @@ def test_what_is_too_much_for_one_entry_is_stopped_by_several() -> None:
 def test_nothing_is_stopped_for_one_that_only_waits() -> None:
     state, job = busy(["a", "b"], ["run"])
     queued = replace(WAITING, kind="queued")
-    assert list(make_way(state, job, queued)) == [queued]
+    assert list(queue_entries(state, job, queued)) == [queued]

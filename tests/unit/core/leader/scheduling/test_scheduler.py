@@ -101,7 +101,7 @@ def test_many_jobs_of_one_second_are_decided_in_slices(lab: Lab) -> None:
     assert len(lab.disk.log) - written == len(armed)
 
 
-def test_owed_runs_of_one_moment_are_cut_into_entries(lab: Lab) -> None:
+def test_pending_runs_of_one_moment_are_cut_into_entries(lab: Lab) -> None:
     """The end of a pause brings many retries at once: none is left out, no entry is too large."""
     lab.put(schedule="@manually", retries=1)
     lab.ask(commands.SetPaused(True))

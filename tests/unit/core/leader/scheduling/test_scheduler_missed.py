@@ -18,7 +18,7 @@ from tests.unit.core.lab import Lab
 
 MINUTE_S = 60
 MISSED = "missed: nobody could run it in time"
-MADE_UP = "missed: a later tick makes up for it"
+CATCH_UP_TRIGGERS = "missed: a later tick makes up for it"
 
 
 def after_down_time(seconds_down: float, **job: object) -> Lab:
@@ -71,7 +71,7 @@ def test_catch_up_skip_records_one_range() -> None:
 def test_catch_up_latest_runs_the_last_one() -> None:
     """The ones before it are one range; the made-up tick keeps its own time."""
     lab = after_down_time(10 * MINUTE_S + 15, catch_up="latest")
-    assert later_records(lab) == [(120, "skipped", MADE_UP, 9), (11 * MINUTE_S, "running", "", 1)]
+    assert later_records(lab) == [(120, "skipped", CATCH_UP_TRIGGERS, 9), (11 * MINUTE_S, "running", "", 1)]
     assert lab.executions()[-1].trigger == "catch_up"
 
 
@@ -100,7 +100,7 @@ def test_catch_up_all_makes_up_a_hundred_at_most() -> None:
     """The oldest become a range (API, Jobs)."""
     lab = after_down_time(150 * MINUTE_S + 15, catch_up="all", start_deadline_us=24 * 3600 * SECOND_US)
     records = later_records(lab)
-    assert records[0] == (120, "skipped", MADE_UP, 50)
+    assert records[0] == (120, "skipped", CATCH_UP_TRIGGERS, 50)
     assert [tick for tick, _, _, _ in records[1:]] == [n * MINUTE_S for n in range(52, 152)]
     assert {one.trigger for one in lab.executions()[2:]} == {"catch_up"}
 
@@ -147,7 +147,7 @@ def test_an_edit_during_a_long_catch_up_loses_no_tick(steps_first: int) -> None:
 @pytest.mark.parametrize(
     ("deadline_s", "records"),
     [
-        (200, [(120, "skipped", MADE_UP, 9), (660, "running", "", 1)]),
+        (200, [(120, "skipped", CATCH_UP_TRIGGERS, 9), (660, "running", "", 1)]),
         (20, [(120, "skipped", f"{MISSED}; start_deadline is 20 s", 10)]),
         (5, [(120, "skipped", f"{MISSED}; start_deadline is 5 s", 10)]),
     ],
@@ -162,7 +162,7 @@ def test_all_makes_up_for_those_within_the_deadline_only() -> None:
     """Older ones are a range."""
     lab = after_down_time(5 * MINUTE_S + 15, catch_up="all", start_deadline_us=150 * SECOND_US)
     assert later_records(lab) == [
-        (120, "skipped", MADE_UP, 3),
+        (120, "skipped", CATCH_UP_TRIGGERS, 3),
         (300, "running", "", 1),
         (360, "running", "", 1),
     ]

@@ -15,7 +15,7 @@ from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
 from meshcron.core.leader.scheduling.intents import IntentBuilder
 from meshcron.core.leader.scheduling.locks import LockQueue
-from meshcron.core.leader.scheduling.overlap import judge, make_way, may_run
+from meshcron.core.leader.scheduling.overlap import judge, may_run, queue_entries
 from meshcron.domain.model import Instant, is_named_run
 from meshcron.formats import entries
 from meshcron.formats.entries import UNCHANGED, Entry, Intent
@@ -57,9 +57,9 @@ class PendingRuns:
 
     def touched(self, uid: int) -> None:
         """Check a job's held runs again, after an entry about the job was applied."""
-        self._look_again(self._held.pop(uid, ()))
+        self._requeue(self._held.pop(uid, ()))
 
-    def _look_again(self, keys: Iterable[str]) -> None:
+    def _requeue(self, keys: Iterable[str]) -> None:
         """Requeue these runs, so that the next turn checks them in the order of their due times."""
         for key in keys:
             if row := self._state.owed.get(key):
@@ -91,7 +91,7 @@ class PendingRuns:
         proposals: list[tuple[set[int], Entry]] = []
         cluster_us = self._looked_us = self._clock.cluster_us(now)
         if freed := self._locks.freed(undecided):
-            self._look_again(freed)
+            self._requeue(freed)
         if not self._heap:
             return intents, proposals
         taken: set[str] = set()
@@ -109,17 +109,17 @@ class PendingRuns:
             waits = not alone and state.job.concurrency != "allow"
             # `touched` requeues the run when it may be unblocked, or if its entry had no effect.
             self._held.setdefault(row.uid, set()).add(key)
-            comes_anew = row.kind in ("child", "reboot")
-            if row.uid in undecided or (waits and not comes_anew):
+            is_new_run = row.kind in ("child", "reboot")
+            if row.uid in undecided or (waits and not is_new_run):
                 continue
             if self._waits_for_pause(state, row, self._clock.wall_us(now)):
                 continue
-            if comes_anew and (quiet := self._intents.quiet.of_job(state, self._clock.wall_us(now))):
+            if is_new_run and (quiet := self._intents.quiet.of_job(state, self._clock.wall_us(now))):
                 intents.append(
                     replace(self._intent(state, row, now), targets=(), down=(), held=(), reason=quiet.reason)
                 )
                 continue
-            if comes_anew and judge(self._state, state).what != "run":
+            if is_new_run and judge(self._state, state).what != "run":
                 proposals += [({row.uid}, entry) for entry in self._decide_waiting(state, row, now, intents)]
             elif self._may_lock(state, row, now, intents):
                 intents.append(self._intent(state, row, now))
@@ -193,4 +193,4 @@ class PendingRuns:
             env=json.loads(row.env) if row.env else None,
             node_id=row.node_id,
         )
-        return list(make_way(self._state, state, queued))
+        return list(queue_entries(self._state, state, queued))

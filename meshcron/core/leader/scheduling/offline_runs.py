@@ -1,7 +1,7 @@
 """Schedules the runs that wait for offline machines: each starts when its machine is back, or is skipped.
 
-The catalog stores these runs (core/catalog/away.py). A run whose machine stays offline costs only one check, when its
-`start_deadline` expires.
+The catalog stores these runs (core/catalog/offline_runs.py). A run whose machine stays offline costs only one check,
+when its `start_deadline` expires.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ import heapq
 from collections import deque
 from collections.abc import Callable, Container, Iterable
 
-from meshcron.core.catalog.away import may_move, too_late
+from meshcron.core.catalog.offline_runs import may_move, too_late
 from meshcron.core.catalog.state.locks import is_free
 from meshcron.core.catalog.state.state import JobState, State
 from meshcron.core.clocks import ClusterClock
@@ -20,16 +20,16 @@ from meshcron.domain.model import SECOND_US, Instant, Job
 from meshcron.formats.entries import Intent
 from meshcron.formats.rows import Drop, JobRow, PendingRow, Row
 
-LOOKS_PER_TURN = 100
+CHECKS_PER_TURN = 100
 """The maximum number of waiting runs checked in one turn."""
 
-LOCK_LOOK_US = SECOND_US
+LOCK_POLL_US = SECOND_US
 """The polling interval for a run whose machine is back, but whose job is paused or whose lock is held."""
 
 STALE_MAX = 1000
 """The heap is rebuilt when its stale items exceed the number of waiting runs by this many."""
 
-SWITCHED_OFF = "agent down"
+CATCH_UP_DISABLED = "agent down"
 """The skip reason of a waiting run whose job was changed to `catch_up: skip`."""
 
 Spread = Callable[[Job, int, int, Instant], int]
@@ -44,9 +44,9 @@ class OfflineRuns:
         self._clock = clock
         self._intents = intents
         self._spread = spread
-        self._looks: list[tuple[int, str]] = []
+        self._checks: list[tuple[int, str]] = []
         """A heap of (cluster time, row key): when to check each waiting run."""
-        self._next_look: dict[str, int] = {}
+        self._next_check: dict[str, int] = {}
         """The time of the next check of each run. Heap items with another time are stale."""
         self._machines: deque[str] = deque()
         """The node ids of the machines whose runs must be checked. There may be thousands of runs, so this spans
@@ -61,7 +61,7 @@ class OfflineRuns:
 
     def lead(self) -> None:
         """Reset at the start of a term, and queue every waiting run for a check, machine by machine."""
-        self._looks, self._next_look = [], {}
+        self._checks, self._next_check = [], {}
         self._held.clear()
         self._anywhere.clear()
         self._candidates, self._present = [], {}
@@ -72,15 +72,15 @@ class OfflineRuns:
             self._anywhere.add(row.key)
         else:
             self._anywhere.discard(row.key)
-        self._look_at(row.key, row.due_cluster_us)
+        self._schedule_check(row.key, row.due_cluster_us)
 
-    def _look_at(self, key: str, cluster_us: int) -> None:
-        if self._next_look.get(key) != cluster_us:
-            self._next_look[key] = cluster_us
-            heapq.heappush(self._looks, (cluster_us, key))
-        if len(self._looks) > 2 * len(self._next_look) + STALE_MAX:
-            self._looks = [(at_us, key) for key, at_us in self._next_look.items()]
-            heapq.heapify(self._looks)
+    def _schedule_check(self, key: str, cluster_us: int) -> None:
+        if self._next_check.get(key) != cluster_us:
+            self._next_check[key] = cluster_us
+            heapq.heappush(self._checks, (cluster_us, key))
+        if len(self._checks) > 2 * len(self._next_check) + STALE_MAX:
+            self._checks = [(at_us, key) for key, at_us in self._next_check.items()]
+            heapq.heapify(self._checks)
 
     def applied(self, rows: Iterable[Row]) -> None:
         """Update the checks from the rows of an applied entry: new waiting runs, resolved runs, and edited jobs."""
@@ -89,10 +89,10 @@ class OfflineRuns:
                 self._add(row)
             elif isinstance(row, Drop) and row.table == "owed":
                 for key in row.keys:
-                    self._next_look.pop(str(key), None)
+                    self._next_check.pop(str(key), None)
                     self._anywhere.discard(str(key))
             elif isinstance(row, JobRow) and row.current:
-                for key in self._state.owed_of.get(row.uid, ()):
+                for key in self._state.pending_keys.get(row.uid, ()):
                     if self._state.owed[key].kind == "away":
                         self._add(self._state.owed[key])
 
@@ -100,21 +100,21 @@ class OfflineRuns:
         """Check a job's held runs again, after an entry about the job was applied."""
         for key in self._held.pop(uid, ()):
             if key in self._state.owed:
-                self._look_at(key, self._state.owed[key].due_cluster_us)
+                self._schedule_check(key, self._state.owed[key].due_cluster_us)
 
     def next_cluster_us(self) -> int | None:
         """Return the cluster time of the next check; 0 = immediately, None = there is none."""
-        return 0 if self._machines else self._next_look_us()
+        return 0 if self._machines else self._next_check_us()
 
-    def _next_look_us(self) -> int | None:
-        while self._looks and self._next_look.get(self._looks[0][1]) != self._looks[0][0]:
-            heapq.heappop(self._looks)
-        return self._looks[0][0] if self._looks else None
+    def _next_check_us(self) -> int | None:
+        while self._checks and self._next_check.get(self._checks[0][1]) != self._checks[0][0]:
+            heapq.heappop(self._checks)
+        return self._checks[0][0] if self._checks else None
 
     @property
     def is_idle(self) -> bool:
         """Whether no run is waiting for a machine and no check is scheduled."""
-        return not (self._state.away or self._looks or self._machines)
+        return not (self._state.away or self._checks or self._machines)
 
     def is_due(self, cluster_us: int) -> bool:
         """Whether a waiting run is due for a check at `cluster_us`."""
@@ -124,16 +124,16 @@ class OfflineRuns:
     def decide(self, now: Instant, undecided: Container[int]) -> list[Intent]:
         """Return the intents that launch or skip waiting runs now. `undecided` holds the jobs with an unapplied
         entry."""
-        self._greet()
-        self._look_at_machines()
+        self._check_returned()
+        self._check_machines()
         found: list[Intent] = []
         cluster_us = self._clock.cluster_us(now)
-        for _ in range(LOOKS_PER_TURN):
-            next_us = self._next_look_us()
+        for _ in range(CHECKS_PER_TURN):
+            next_us = self._next_check_us()
             if next_us is None or next_us > cluster_us:
                 break
-            _, key = heapq.heappop(self._looks)
-            del self._next_look[key]
+            _, key = heapq.heappop(self._checks)
+            del self._next_check[key]
             row = self._state.owed.get(key)
             state = self._state.jobs.get(row.uid) if row else None
             if row is None or state is None:
@@ -145,7 +145,7 @@ class OfflineRuns:
                 found.append(intent)
         return found
 
-    def _greet(self) -> None:
+    def _check_returned(self) -> None:
         """Queue checks for the runs of the machines that have come back online."""
         if self._candidates is self._intents.candidates or not self._state.away:
             return
@@ -155,11 +155,11 @@ class OfflineRuns:
         self._machines.extend(sorted((back & self._state.away.keys()) - set(self._machines)))
         if back:
             for key in self._anywhere:
-                self._look_at(key, self._state.owed[key].due_cluster_us)
+                self._schedule_check(key, self._state.owed[key].due_cluster_us)
 
-    def _look_at_machines(self) -> None:
+    def _check_machines(self) -> None:
         looks = 0
-        while self._machines and looks < LOOKS_PER_TURN:
+        while self._machines and looks < CHECKS_PER_TURN:
             for keys in self._state.away.get(self._machines.popleft(), {}).values():
                 for key in keys:
                     self._add(self._state.owed[key])
@@ -169,29 +169,29 @@ class OfflineRuns:
         """Return the intent that launches or skips a waiting run, or None if it must keep waiting."""
         until_us = row.due_cluster_us + state.job.start_deadline_us
         if state.job.catch_up == "skip":
-            return self._intent(state, row, now, Selected((), ()), SWITCHED_OFF)
+            return self._intent(state, row, now, Selected((), ()), CATCH_UP_DISABLED)
         if self._clock.cluster_us(now) >= until_us:
             return self._intent(state, row, now, Selected((), ()), too_late(state.job))
-        one = self._taker(state, row)
+        one = self._machine_for(state, row)
         if one is None:
-            self._look_at(row.key, until_us)
+            self._schedule_check(row.key, until_us)
             return None
         if not matches(state.job.tags, one):
             return self._intent(state, row, now, Selected((), ()), NO_MATCH)
-        if state.job.concurrency != "allow" and self._state.is_busy_beside(state, row.run_id):
+        if state.job.concurrency != "allow" and self._state.has_other_run(state, row.run_id):
             self._held.setdefault(row.uid, set()).add(row.key)
-            self._look_at(row.key, until_us)
+            self._schedule_check(row.key, until_us)
             return None
         wall_us = self._clock.wall_us(now)
         quiet = self._intents.quiet.of_job(state, wall_us) or self._intents.quiet.of_machine(one, wall_us)
         if quiet or not is_free(self._state.locks, state.job, row.run_id):
-            self._look_at(row.key, min(until_us, self._clock.cluster_us(now) + LOCK_LOOK_US))
+            self._schedule_check(row.key, min(until_us, self._clock.cluster_us(now) + LOCK_POLL_US))
             return None
         intent = self._intent(state, row, now, Selected((one.number,), ()), "")
         self._intents.decided([intent])
         return intent
 
-    def _taker(self, state: JobState, row: PendingRow) -> Candidate | None:
+    def _machine_for(self, state: JobState, row: PendingRow) -> Candidate | None:
         """Return an online machine for a waiting run: its own, or any matching one if the job runs on only one
         machine."""
         if own := self._present.get(row.node_id):

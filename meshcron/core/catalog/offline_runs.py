@@ -28,7 +28,7 @@ bytes."""
 TICKS_MAX = 100
 """The maximum number of ticks of one job that wait for one machine, with `catch_up: all`."""
 
-MADE_UP: frozenset[Trigger] = frozenset({"schedule", "catch_up", "parent"})
+CATCH_UP_TRIGGERS: frozenset[Trigger] = frozenset({"schedule", "catch_up", "parent"})
 """The triggers whose runs are caught up when a machine returns. Manual runs are excluded: the user sees that the
 machine is offline, and would not expect a run hours later. Retries are excluded because their run has already
 failed."""
@@ -52,7 +52,7 @@ def too_late(job: Job) -> str:
     return f"agent down for longer than start_deadline ({spaced(job.start_deadline_us)})"
 
 
-class Away:
+class OfflineRunStore:
     """Creates and resolves the pending runs that wait for an offline machine."""
 
     def __init__(self, fold: Fold) -> None:
@@ -61,7 +61,7 @@ class Away:
 
     def waits(self, state: JobState, trigger: Trigger) -> bool:
         """Whether a run of this job and trigger waits for an offline machine, instead of being skipped."""
-        return self._state.protocol >= SINCE and trigger in MADE_UP and state.job.catch_up != "skip"
+        return self._state.protocol >= SINCE and trigger in CATCH_UP_TRIGGERS and state.job.catch_up != "skip"
 
     def wait(self, state: JobState, item: Intent, run_id: str, number: int) -> None:
         """Create a pending run for the offline member with this member number."""
@@ -82,14 +82,14 @@ class Away:
             agent=member.name,
             env=item.env,
         )
-        self._owe(state, execution)
+        self._add_pending(state, execution)
 
     def _counts_from(self, trigger: Trigger, scheduled_wall_us: int, due_cluster_us: int) -> int:
         """Return the cluster time from which `start_deadline` is measured: the tick, or the due time of a child job's
         run."""
         return due_cluster_us if trigger == "parent" else scheduled_wall_us - self._state.clock[2]
 
-    def _owe(self, state: JobState, execution: Execution) -> None:
+    def _add_pending(self, state: JobState, execution: Execution) -> None:
         """Store an execution as pending for its machine, or skip it if a later run is pending or the limit is
         reached."""
         since_us = self.replace_older(
@@ -108,11 +108,11 @@ class Away:
             json.dumps([execution.index, execution.env, since_us or execution.due_cluster_us, execution.revision]),
         )
         if state.job.catch_up == "latest" and self._waiting(state, execution.node_id):
-            self._fold.record_owed(state, row, REPLACED)  # the remaining pending runs are all newer
-        elif self._state.away_count >= WAITING_MAX:
-            self._fold.record_owed(state, row, TOO_MANY)
+            self._fold.record_pending(state, row, REPLACED)  # the remaining pending runs are all newer
+        elif self._state.offline_count >= WAITING_MAX:
+            self._fold.record_pending(state, row, TOO_MANY)
         else:
-            self._fold.owe(row)
+            self._fold.add_pending(row)
             self._fold.rows.append(ExecutionRow(waiting_execution(self._state, row)))
 
     def replace_older(self, state: JobState, node_id: str, scheduled_wall_us: int, *, down_until_us: int = 0) -> int:
@@ -128,8 +128,8 @@ class Away:
         for row in older[: max(0, len(older) - keep)]:
             since_us = json.loads(row.env)[2]
             is_too_late = down_until_us - since_us >= state.job.start_deadline_us
-            self._fold.drop_owed(row.key)
-            self._fold.record_owed(state, row, too_late(state.job) if is_too_late else reason)
+            self._fold.drop_pending(row.key)
+            self._fold.record_pending(state, row, too_late(state.job) if is_too_late else reason)
             since_us = 0 if is_too_late else since_us
         return since_us
 
@@ -150,7 +150,7 @@ class Away:
         reason."""
         member = self._state.members.get(item.targets[0]) if item.targets else None
         if member is None:
-            self._fold.record_owed(state, row, item.reason)
+            self._fold.record_pending(state, row, item.reason)
             return
         execution = replace(
             waiting_execution(self._state, row),
@@ -183,7 +183,7 @@ class Away:
             final = replace(final, reason=final.reason.replace(item.reason, why, 1))
         self._fold.rows.append(ExecutionRow(final))
         if waits and not why:
-            self._owe(state, self._next_attempt(final, due_us))
+            self._add_pending(state, self._next_attempt(final, due_us))
             return None
         return final
 

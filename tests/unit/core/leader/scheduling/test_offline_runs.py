@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace
 
 from meshcron.core.clocks import ClusterClock
-from meshcron.core.leader.scheduling.away import LOOKS_PER_TURN, OfflineRuns
 from meshcron.core.leader.scheduling.intents import IntentBuilder
+from meshcron.core.leader.scheduling.offline_runs import CHECKS_PER_TURN, OfflineRuns
 from meshcron.core.leader.scheduling.selector import Candidate
 from meshcron.domain.model import SECOND_US, Instant
 from meshcron.formats import entries
@@ -151,7 +151,7 @@ def test_one_turn_looks_at_so_many() -> None:
         leader.book.put(name, start_deadline_us=DEADLINE_US)
         leader.book.launch(1, name, targets=(), down=(2,))
     leader.away.lead()
-    assert len(leader.decide(100.5)) == LOOKS_PER_TURN
+    assert len(leader.decide(100.5)) == CHECKS_PER_TURN
     assert leader.away.is_due(second(101))
     assert len(leader.look(101)) == 2
     assert not leader.away.is_due(second(101))
@@ -159,12 +159,12 @@ def test_one_turn_looks_at_so_many() -> None:
 
 def test_looks_that_are_not_needed_are_forgotten(monkeypatch: pytest.MonkeyPatch) -> None:
     """A job of every second whose machine is off for a month."""
-    monkeypatch.setattr("meshcron.core.leader.scheduling.away.STALE_MAX", 10)
+    monkeypatch.setattr("meshcron.core.leader.scheduling.offline_runs.STALE_MAX", 10)
     leader = Leader()
     for tick in range(2, 100):
         leader.apply(leader.book.intents(leader.book.intent(tick, targets=(), down=(2,))))
         leader.decide(100, 2)
-    assert len(leader.away._looks) <= 2 + 10 + 1
+    assert len(leader.away._checks) <= 2 + 10 + 1
 
 
 def test_a_job_that_is_gone_is_looked_at_no_more() -> None:
