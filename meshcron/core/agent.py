@@ -249,7 +249,7 @@ class Agent:
         self._advance(turn)
         if self.leadership.ours is not None:
             self.ledger.send(turn, self.known.log_holders(), self.clock.cluster_us(turn.now))
-        self.leadership.tell(turn)
+        self.leadership.end_turn(turn)
         leader = self.leader
         self.known.connect(self.generation, leader, turn)
         self._cluster_log.leader_is(leader, turn)

@@ -137,7 +137,7 @@ class Heartbeats:
             roster_index=self._known.roster_index,
             protocol=self._leadership.protocol,
             digest_index=self._digest.asked_index,
-            digest=self._digest.told,
+            digest=self._digest.compared,
             suspects=self._ring.suspects(others, turn.now.boot_us),
             failed=tuple(sorted(self._ring.failed)) if leads else (),
             unheard=self._known.unheard(turn.now),

@@ -43,15 +43,15 @@ class Children:
 
         Once per entry is enough, because an entry that finishes executions never opens any.
         """
-        if run_id in self._fold.told:
+        if run_id in self._fold.marked_failed:
             return
-        self._fold.told.add(run_id)
+        self._fold.marked_failed.add(run_id)
         for id_ in sorted(self._state.run_open[run_id]):
             execution = self._state.open[id_]
             if not execution.run_failed:
-                told = replace(execution, run_failed=True)
-                self._state.add_open(told)
-                self._fold.rows.append(ExecutionRow(told))
+                marked = replace(execution, run_failed=True)
+                self._state.add_open(marked)
+                self._fold.rows.append(ExecutionRow(marked))
 
     def _trigger_child(self, child: JobState, parent: Job, final: Execution, cluster_us: int, *, failed: bool) -> None:
         """Create a pending run of a child job. With several parents, each must have finished since the child last
@@ -68,9 +68,9 @@ class Children:
             self._fold.drop_pending(join_key)
         digest = hashlib.sha256(f"{final.run_id}|{self._fold.index}".encode()).hexdigest()[:16]
         run_id, at = f"{child.uid}-c{digest}", final.finished_wall_us
-        told = json.dumps(_parent_env(parent, final, failed=failed)) if self._state.protocol >= PARENT_ENV_SINCE else ""
+        env = json.dumps(_parent_env(parent, final, failed=failed)) if self._state.protocol >= PARENT_ENV_SINCE else ""
         self._fold.add_pending(
-            PendingRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, cluster_us, "", told)
+            PendingRow(f"child|{run_id}", child.uid, "child", run_id, 1, "parent", at, cluster_us, "", env)
         )
 
 

@@ -80,7 +80,7 @@ class Fold:
         self.rows: list[Row] = []
         self.applied = Applied()
         self.index = 0
-        self.told: set[str] = set()
+        self.marked_failed: set[str] = set()
         """The ids of the runs whose open executions this entry has already marked with `run_failed`."""
         self.given_up: set[str] = set()
         """The ids of the runs whose pending rows this entry has deleted."""
@@ -90,7 +90,7 @@ class Fold:
         """The number of notices that this entry has queued."""
 
     def begin(self, index: int) -> None:
-        self.rows, self.applied, self.index, self.told, self.given_up = [], Applied(), index, set(), set()
+        self.rows, self.applied, self.index, self.marked_failed, self.given_up = [], Applied(), index, set(), set()
         self.ended, self.stored = [], 0
 
     def execution_number(self) -> int:

@@ -218,7 +218,7 @@ class Notifications:
         """Queue one notice for each receiver, for the first of the event types that the receiver subscribes to."""
         due_us = dict.fromkeys(event_types, now_us)
         for problem in PROBLEM_EVENTS.intersection(event_types):
-            due_us[problem], track = track.tell(problem, now_us)
+            due_us[problem], track = track.next_report(problem, now_us)
         if "recovery" in event_types:
             due_us["recovery"] = max(now_us, track.held_us())
         self._keep(track)

@@ -201,7 +201,7 @@ class Admission:
             wakeups.append(ready if ready > now.boot_us else now.boot_us + PROBE_MIN_US)
         return min(wakeups, default=None)
 
-    def knock(self, hello: Hello, is_in_touch: Callable[[str, int], bool], turn: Turn) -> None:
+    def probe(self, hello: Hello, is_in_touch: Callable[[str, int], bool], turn: Turn) -> None:
         """Send the join requests that are due, skipping agents that are already reachable.
 
         `is_in_touch` is called with a node id and the time since which the address is untried (0 = it was tried).

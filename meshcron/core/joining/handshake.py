@@ -132,7 +132,7 @@ class Handshake:
                 return False
             return self._known.is_in_touch(node_id, turn.now)
 
-        self._admission.knock(self._build_hello(), is_reachable, turn)
+        self._admission.probe(self._build_hello(), is_reachable, turn)
 
     def found(self, event: Found, turn: Turn) -> None:
         self._admission.found(event.host, event.port, event.node_id, turn.now.boot_us, joined=event.joined)

@@ -64,7 +64,7 @@ class Leadership:
         self._leader_hint = node_id
         self._protocol_hint = max(self._protocol_hint, protocol)
 
-    def tell(self, turn: Turn) -> None:
+    def end_turn(self, turn: Turn) -> None:
         """Pass the current leader to the runner, and note whether it is reachable. Call this at the end of each
         turn."""
         leader = self._runner.leader = self.leader

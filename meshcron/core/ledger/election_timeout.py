@@ -12,7 +12,7 @@ from msgspec import Struct
 from meshcron.core.timing import Timing
 from meshcron.domain.model import SECOND_US
 
-ANSWERS = 4
+RESPONSE_FACTOR = 4
 """The election timeout is this multiple of the slowest recent response time."""
 
 ELECTION_TIMEOUT_MAX_US = 6 * SECOND_US
@@ -44,7 +44,7 @@ class ResponseTimes(Struct):
 
 def election_timeout_for(answer_us: int, timing: Timing) -> int:
     """Return the election timeout that a leader requests when its voters take `answer_us` to respond."""
-    return bounded(ANSWERS * answer_us, timing)
+    return bounded(RESPONSE_FACTOR * answer_us, timing)
 
 
 def bounded(patience_us: int, timing: Timing) -> int:

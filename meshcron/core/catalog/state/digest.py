@@ -86,19 +86,19 @@ class Digest:
             self._asked_boot_us, self.asked_index = now_boot_us, self._index
 
     @property
-    def told(self) -> int:
+    def compared(self) -> int:
         """This agent's checksum at the log index that the leader has picked for the comparison."""
         return self.at(self.asked_index)
 
     def differs_from(self, beat: Heartbeat) -> bool:
         """Whether the checksum in a heartbeat differs from this agent's. This is a cheap check before a full
         comparison."""
-        return beat.digest not in (0, self.told) and beat.digest_index == self.asked_index and bool(self.told)
+        return beat.digest not in (0, self.compared) and beat.digest_index == self.asked_index and bool(self.compared)
 
     def judge(self, beats: Collection[Heartbeat], voters: frozenset[str]) -> Comparison:
         """Compare this agent's checksum with those in `beats`, the last heartbeats of the voters that run the same
         build."""
-        ours = self.told
+        ours = self.compared
         if not ours:
             return Comparison()
         digests = {

@@ -35,7 +35,7 @@ class Backoff(Struct, frozen=True, array_like=True):
     is_held: bool = False
     """True if a notice is being held until `next_us`."""
 
-    def tell(self, now_us: int) -> tuple[int, Backoff]:
+    def next_report(self, now_us: int) -> tuple[int, Backoff]:
         """Return when to report a problem that occurred at `now_us`, and the updated backoff state."""
         longer_us = min(REPEAT_MAX_US, 4 * self.pause_us)
         if now_us >= self.next_us + REPEAT_MAX_US:
@@ -86,10 +86,10 @@ class Track(Struct, frozen=True, omit_defaults=True, kw_only=True):
         slack_us = HOUR_US if next_wall_us - tick_wall_us > HOUR_US else 0
         return abs(tick_wall_us - self.unmatched[1]) >= DAY_US - slack_us
 
-    def tell(self, problem: EventType, now_us: int) -> tuple[int, Track]:
+    def next_report(self, problem: EventType, now_us: int) -> tuple[int, Track]:
         """Return when to report a problem that occurred at `now_us`, and the job's updated notification state."""
         before = self.repeats.get(problem)
-        due_us, then = before.tell(now_us) if before else (now_us, initial_backoff(now_us))
+        due_us, then = before.next_report(now_us) if before else (now_us, initial_backoff(now_us))
         return due_us, replace(self, repeats={**self.repeats, problem: then})
 
     def after_success(self, now_us: int) -> Track:

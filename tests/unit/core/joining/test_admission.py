@@ -33,7 +33,7 @@ def knocks(admission: Admission, cluster: str, at_us: int, in_touch: frozenset[s
         node_id="a", name="one", public_key="", endpoint=Endpoint("", 1, 2, 3), tags={}, facts={}, incarnation=1
     )
     turn = Turn(Instant(at_us, at_us))
-    admission.knock(Hello(profile, cluster, 0), lambda node_id, _untried_since: node_id in in_touch, turn)
+    admission.probe(Hello(profile, cluster, 0), lambda node_id, _untried_since: node_id in in_touch, turn)
     return [effect.port for effect in turn.close(0)[1] if isinstance(effect, SendJoinRequest)]
 
 

@@ -12,7 +12,7 @@ from meshcron.core.effects import Alarm, Send
 from meshcron.core.ledger.follower import Follower
 from meshcron.core.ledger.log import KEPT_ENTRIES
 from meshcron.core.ledger.raft_state import RaftState
-from meshcron.core.ledger.replication import IN_FLIGHT_MAX, OFFLINE_BEATS, PATIENCE_US, Replication
+from meshcron.core.ledger.replication import IN_FLIGHT_MAX, LEARNER_TIMEOUT_US, OFFLINE_BEATS, Replication
 from meshcron.core.timing import LAN
 from meshcron.core.turn import Turn
 from meshcron.domain import commands
@@ -530,12 +530,12 @@ def test_the_only_voter_waits_a_moment_for_its_learner() -> None:
     first_us = 2 * SECOND_US + 1_000
     assert commit(leader, first_us) == 5
     sent(leader, first_us)
-    assert leader.next_wakeup(first_us) == first_us + PATIENCE_US
+    assert leader.next_wakeup(first_us) == first_us + LEARNER_TIMEOUT_US
     turn = Turn(Instant(first_us + 4_000, 0))
     leader.appended("b", answered(ok=True, match=6, sent_us=first_us, last=6), turn)
     assert leader._raft.commit_index == 6
     assert commit(leader, first_us + 5_000) == 6
-    leader.count_copies(first_us + 5_000 + PATIENCE_US)
+    leader.count_copies(first_us + 5_000 + LEARNER_TIMEOUT_US)
     assert leader._raft.commit_index == 7
 
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from meshcron.core.ledger.replication import MISSES_MAX, PATIENCE_US, SecondCopy
+from meshcron.core.ledger.replication import LEARNER_TIMEOUT_US, MISSES_MAX, SecondCopy
 
 
 def warm() -> SecondCopy:
@@ -15,8 +15,8 @@ def warm() -> SecondCopy:
 def missed(second: SecondCopy, first: int, count: int = MISSES_MAX) -> int:
     """So many entries that the learner does not get in time; returns the last one."""
     for index in range(first, first + count):
-        assert second.reaches(index, 10, index, index * PATIENCE_US) == index - 1
-        assert second.reaches(index, 10, index, (index + 1) * PATIENCE_US) == index
+        assert second.reaches(index, 10, index, index * LEARNER_TIMEOUT_US) == index - 1
+        assert second.reaches(index, 10, index, (index + 1) * LEARNER_TIMEOUT_US) == index
     return first + count - 1
 
 
@@ -24,7 +24,7 @@ def test_an_entry_waits_for_the_learner() -> None:
     """It counts at the learner's word, whenever the own disk has it; nobody is woken for it any more."""
     second = warm()
     assert second.reaches(11, 10, 12, 0) == 10
-    assert second.next_wakeup() == PATIENCE_US
+    assert second.next_wakeup() == LEARNER_TIMEOUT_US
     assert second.reaches(11, 11, 12, 3_000) == 11
     assert second.reaches(11, 12, 12, 4_000) == 11, "the own copy is what counts"
     assert second.next_wakeup() is None
@@ -35,11 +35,11 @@ def test_each_entry_waits_for_50_ms_at_most() -> None:
     second = warm()
     assert second.reaches(11, 10, 12, 0) == 10
     assert second.reaches(12, 10, 12, 40_000) == 10
-    assert second.reaches(12, 10, 12, PATIENCE_US - 1) == 10
-    assert second.reaches(12, 10, 12, PATIENCE_US) == 11
-    assert second.next_wakeup() == 40_000 + PATIENCE_US
-    assert second.reaches(12, 11, 12, PATIENCE_US + 1) == 11
-    assert second.reaches(12, 12, 12, PATIENCE_US + 2) == 12
+    assert second.reaches(12, 10, 12, LEARNER_TIMEOUT_US - 1) == 10
+    assert second.reaches(12, 10, 12, LEARNER_TIMEOUT_US) == 11
+    assert second.next_wakeup() == 40_000 + LEARNER_TIMEOUT_US
+    assert second.reaches(12, 11, 12, LEARNER_TIMEOUT_US + 1) == 11
+    assert second.reaches(12, 12, 12, LEARNER_TIMEOUT_US + 2) == 12
 
 
 def test_after_two_misses_nobody_is_waited_for_until_it_has_caught_up() -> None:
@@ -60,8 +60,8 @@ def test_one_miss_is_forgiven_by_the_next_entry_that_comes_in_time() -> None:
     assert second.reaches(12, 10, 13, 0) == 11
     assert second.reaches(12, 12, 13, 1) == 12
     missed_again = second.reaches(13, 12, 13, 2)
-    assert (missed_again, second.reaches(13, 12, 13, 2 + PATIENCE_US)) == (12, 13)
-    assert second.reaches(14, 12, 14, PATIENCE_US + 3) == 13
+    assert (missed_again, second.reaches(13, 12, 13, 2 + LEARNER_TIMEOUT_US)) == (12, 13)
+    assert second.reaches(14, 12, 14, LEARNER_TIMEOUT_US + 3) == 13
 
 
 def test_a_learner_that_has_the_whole_log_to_get_is_not_waited_for() -> None:

@@ -105,7 +105,7 @@ def test_the_leader_names_an_index_each_minute() -> None:
     one.pick_index(2 * COMPARE_US - 1)
     assert one.asked_index == 2
     one.pick_index(2 * COMPARE_US)
-    assert (one.asked_index, one.told) == (3, one.at(3))
+    assert (one.asked_index, one.compared) == (3, one.at(3))
 
 
 @pytest.mark.parametrize(
@@ -127,7 +127,7 @@ def test_who_is_alone_with_its_rows_is_odd(voters: str, said: dict[str, str], di
     """A majority of all voters must agree on others; of two nobody can tell. A learner believes a sole voter."""
     one = fed([A])
     one.pick_index(COMPARE_US)
-    told = {"ours": one.told, "other": one.told ^ 1, "third": one.told ^ 2, "": 0}
+    told = {"ours": one.compared, "other": one.compared ^ 1, "third": one.compared ^ 2, "": 0}
     beats = [beat(node_id, 1, told[what]) for node_id, what in said.items()]
     assert one.judge(beats, frozenset(voters)) == Comparison(frozenset(differ), odd)
     assert any(one.differs_from(heard) for heard in beats) == bool(differ)
