@@ -391,7 +391,7 @@ def test_17_a_copy_of_an_order_that_hung_for_an_hour_starts_nothing() -> None:
 
 def nobody_names_the_start() -> AbstractContextManager[None]:
     """Orders as of a leader that has not heard which start of an agent it speaks to."""
-    return changed("meshcron.core.leader.leader.Leading._start_of", lambda _leading, _node_id: "")
+    return changed("meshcron.core.leader.leader.LeaderTerm._start_of", lambda _term, _node_id: "")
 
 
 @pytest.mark.slow
