@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 from typing import Any
+from urllib.parse import quote
 
 import msgspec
 import pytest
@@ -100,3 +101,14 @@ def test_a_key_with_a_letter_outside_ascii(admin: Client) -> None:
     """The decoder of base64 raises another error for it than for other wrong letters."""
     answer = admin("POST", "/v1/secrets-key", {"key": "ä"})
     assert (answer.status, answer.error["field"]) == (400, "key")
+
+
+def test_a_data_key_is_out_of_reach(admin: Client, cluster: FakeCluster) -> None:
+    """It is stored as a secret, but no request can list, replace or delete it."""
+    assert admin("PUT", "/v1/secrets/A", {"value": "abcd"}).status == 201
+    before = dict(cluster.resources)
+    [name] = [name for _, name in before if name.startswith(DATA_KEY)]
+    path = f"/v1/secrets/{quote(name, safe='')}"
+    assert [admin("PUT", path, {"value": "abcd"}).status, admin("DELETE", path).status] == [400, 400]
+    assert [one["name"] for one in admin("GET", "/v1/secrets").json] == ["A"]
+    assert cluster.resources == before
