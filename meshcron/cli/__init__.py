@@ -7,13 +7,13 @@ import signal
 import sys
 
 AGENT_COMMANDS = frozenset({"up", "agent"})
-"""The names of the command that starts an agent. `root` accepts them only as the first word."""
+"""The names of the command that starts an agent. `root` accepts them only as the first argument."""
 
 
 def main() -> None:
     """Run the command line on `sys.argv` and exit with its code."""
     if sys.argv[1:2] and sys.argv[1] in AGENT_COMMANDS:
-        # Systemd may ask for a reload in the first second of a start. HUP waits until the agent can obey (main.py), or
+        # Systemd may ask for a reload in the first second of a start. Block HUP until main.py handles it, or
         # it would end the process. This comes first, because the imports take time.
         signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGHUP})
         gc.disable()  # imports make little garbage, and the search for it takes a tenth of a start; `run` enables it

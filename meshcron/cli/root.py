@@ -1,4 +1,4 @@
-"""The command `meshcron` itself: the list of commands, and how every failure reaches the user.
+"""The root command: the table of commands, and top-level error handling.
 
 The module of a command is imported when the command is used, so `meshcron --help` imports only click. For this reason
 the help line of each command is in this file. A test compares it with the docstring of the command.
@@ -33,7 +33,7 @@ HELP_COLUMNS = 100
 
 
 class Entry(NamedTuple):
-    """Where a command lives (`module:attribute` under meshcron.cli) and its line in the help."""
+    """The location of a command (`module:attribute` under meshcron.cli) and its help line."""
 
     place: str
     help: str
@@ -43,55 +43,53 @@ SECTIONS: dict[str, dict[str, Entry]] = {
     "Jobs": {
         "add": Entry("jobs.add:add", "Add a job: what runs when, and where."),
         "set": Entry("jobs.set_job:set_", "Change some settings of a job, and keep the others."),
-        "ls": Entry("jobs.jobs:ls", "List the jobs, when each runs next and how it went last."),
-        "show": Entry("jobs.jobs:show", "Show the details of one job."),
+        "ls": Entry("jobs.jobs:ls", "List jobs with their state and next run."),
+        "show": Entry("jobs.jobs:show", "Show the details of a job."),
         "rm": Entry("jobs.jobs:rm", "Remove jobs and their history."),
-        "toggle": Entry("jobs.jobs:toggle", "Disable an enabled job, enable a disabled one."),
-        "enable": Entry("jobs.jobs:enable", "Let jobs run on their schedule."),
-        "disable": Entry("jobs.jobs:disable", "Keep jobs from running on their schedule."),
-        "next": Entry("jobs.schedules:next_", "Show when a job or a schedule fires next."),
-        "explain": Entry("jobs.schedules:explain", "Say in words what a schedule means, or when a job runs."),
+        "toggle": Entry("jobs.jobs:toggle", "Switch jobs between enabled and disabled."),
+        "enable": Entry("jobs.jobs:enable", "Enable the schedules of jobs."),
+        "disable": Entry("jobs.jobs:disable", "Disable the schedules of jobs."),
+        "next": Entry("jobs.schedules:next_", "Show the next run times of a job or a schedule."),
+        "explain": Entry("jobs.schedules:explain", "Describe a schedule in plain English."),
     },
     "Jobs as files": {
-        "export": Entry("files.apply:export", 'Print jobs as a file for "meshcron apply".'),
-        "apply": Entry("files.apply:apply", "Make the jobs of the cluster equal to those in files."),
-        "import": Entry("files.import_jobs:import_", "Take over jobs from a crontab or from Dkron."),
-        "edit": Entry("files.apply:edit", "Change a job in your editor, as YAML."),
+        "export": Entry("files.apply:export", 'Export jobs as YAML for "meshcron apply".'),
+        "apply": Entry("files.apply:apply", "Create or update jobs from files."),
+        "import": Entry("files.import_jobs:import_", "Import jobs from a crontab or from Dkron."),
+        "edit": Entry("files.apply:edit", "Edit a job as YAML in your editor."),
     },
     "Runs": {
         "run": Entry("runs.run:run", "Run a job now."),
-        "exec": Entry("runs.exec:exec_", "Run a command at once on the machines that match."),
-        "kill": Entry("runs.executions:kill", "Kill the running executions of a job."),
-        "history": Entry("runs.executions:history", "List what ran, newest first."),
-        "output": Entry("runs.executions:output", "Print what an execution wrote."),
+        "exec": Entry("runs.exec:exec_", "Run a one-off command on selected machines."),
+        "kill": Entry("runs.executions:kill", "Kill the active runs of a job."),
+        "history": Entry("runs.executions:history", "List runs, newest first."),
+        "output": Entry("runs.executions:output", "Print the output of a run."),
     },
     "Cluster": {
-        "status": Entry("cluster.cluster:status", "Show this agent and its place in the cluster."),
-        "members": Entry("cluster.cluster:members", "List the agents of the cluster."),
-        "invite": Entry("cluster.invitations:invite", "Print the command that adds another machine."),
+        "status": Entry("cluster.cluster:status", "Show the status of this machine and its cluster."),
+        "members": Entry("cluster.cluster:members", "List the machines of the cluster."),
+        "invite": Entry("cluster.invitations:invite", "Create an invitation for another machine."),
         "tag": Entry("cluster.tags:tag", "Show, set or remove the tags of a machine."),
-        "pause": Entry("jobs.pauses:pause", "Pause the schedules of jobs for a while."),
-        "resume": Entry("jobs.pauses:resume", 'Let jobs run on their schedules again, after "meshcron pause".'),
-        "calendar": Entry("jobs.calendars:calendar", "Manage lists of days on which jobs do not run."),
-        "backup": Entry("cluster.backup:backup", "Save an encrypted copy of the cluster's data in a file."),
-        "leave": Entry("cluster.cluster:leave", "Take the agent on this machine out of its cluster for good."),
-        "notify": Entry("cluster.notify:notify", "Manage who is notified about jobs and machines."),
-        "secret": Entry("cluster.secrets:secret", "Manage the secrets that jobs get."),
-        "token": Entry("cluster.tokens:token", "Manage the keys to the API."),
-        "ui": Entry("cluster.ui:ui", "Open the web page, signed in with your token."),
+        "pause": Entry("jobs.pauses:pause", "Pause scheduled runs of jobs, machines or the cluster."),
+        "resume": Entry("jobs.pauses:resume", "Resume scheduled runs after a pause."),
+        "calendar": Entry("jobs.calendars:calendar", "Manage calendars of days on which jobs do not run."),
+        "backup": Entry("cluster.backup:backup", "Save an encrypted backup of the cluster."),
+        "leave": Entry("cluster.cluster:leave", "Remove this machine from its cluster permanently."),
+        "notify": Entry("cluster.notify:notify", "Manage the receivers of notifications."),
+        "secret": Entry("cluster.secrets:secret", "Manage secrets for jobs."),
+        "token": Entry("cluster.tokens:token", "Manage API tokens."),
+        "ui": Entry("cluster.ui:ui", "Open the web UI, signed in with your token."),
     },
     "This machine": {
         "install": Entry("machine.install:install", "Install or upgrade the system service, and start it."),
         "join": Entry("machine.join:join", "Join the cluster that invited this machine."),
         "uninstall": Entry("machine.uninstall:uninstall", "Leave the cluster, and remove the system service."),
-        "up": Entry("cluster.agent:up", "Start an agent on this machine and stay in the foreground."),
+        "up": Entry("cluster.agent:up", "Start an agent on this machine, in the foreground."),
         "config": Entry("machine.configure:config_", "Show or change the configuration of this machine."),
-        "doctor": Entry("doctor.command:doctor", "Check this machine and its cluster, and say how to fix problems."),
-        "key": Entry("cluster.cluster_key:key", "Show, make or change the cluster key."),
+        "doctor": Entry("doctor.command:doctor", "Diagnose problems of this machine and its cluster."),
+        "key": Entry("cluster.cluster_key:key", "Show, generate or rotate the cluster key."),
         "restore": Entry("machine.restore:restore", "Restore a lost cluster on this machine from a backup."),
-        "recover": Entry(
-            "cluster.agent:recover", "Bring back a cluster without its majority, or an agent with a damaged database."
-        ),
+        "recover": Entry("cluster.agent:recover", "Recover from a lost majority or a damaged database."),
     },
 }
 """Every command, in the order of the help."""
@@ -99,18 +97,18 @@ SECTIONS: dict[str, dict[str, Entry]] = {
 COMMANDS = {name: entry for section in SECTIONS.values() for name, entry in section.items()}
 
 ALIASES = [name for same in SYNONYMS for name in same if name not in COMMANDS]
-"""Names that work and are not listed."""
+"""Alternative command names that the help does not list."""
 
 
 class Root(Group):
-    """The group of all commands: loads them late, suggests the nearest, ends every failure in one line."""
+    """The root group. It imports commands lazily, and reports every error in one line."""
 
     def list_commands(self, ctx: click.Context) -> list[str]:  # noqa: ARG002 - click's signature
         """The commands in the order of the help."""
         return list(COMMANDS)
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        """Import and return one command, None when there is none of that name."""
+        """Import a command. Returns None for an unknown name."""
         entry = COMMANDS.get(self.own_name(ctx, cmd_name))
         if entry is None:
             return None
@@ -123,7 +121,7 @@ class Root(Group):
     def resolve_command(
         self, ctx: click.Context, args: list[str]
     ) -> tuple[str | None, click.Command | None, list[str]]:
-        """The command named, or an error with the nearest name (also of an alias)."""
+        """Look up a command. For an unknown name, suggest the closest command or alias."""
         if self.get_command(ctx, args[0]) is None and not args[0].startswith("-"):
             raise click.exceptions.NoSuchCommand(args[0], possibilities=[*COMMANDS, *ALIASES], ctx=ctx)
         return super().resolve_command(ctx, args)
@@ -148,7 +146,7 @@ class Root(Group):
         """
         extra.setdefault("color", False if os.environ.get("NO_COLOR") else None)
         for stream in (sys.stdout, sys.stderr):
-            if isinstance(stream, io.TextIOWrapper):  # a terminal that lacks a letter must not end the command
+            if isinstance(stream, io.TextIOWrapper):  # an unencodable character must not abort the command
                 stream.reconfigure(errors="backslashreplace")
         sys.exit(self._code(args, prog_name, complete_var, extra))
 
@@ -176,14 +174,14 @@ class Root(Group):
                 return _print_error(_internal_error(error), failures.JOB_FAILED)
             _discard_output()
             return _print_error(f"cannot write: {error.strerror}", failures.JOB_FAILED)
-        except Exception as error:  # noqa: BLE001 - the outermost edge: a person gets a line, never a traceback
+        except Exception as error:  # noqa: BLE001 - users get one line, never a traceback
             return _print_error(_internal_error(error), failures.JOB_FAILED)
         return code if isinstance(code, int) else 0
 
 
 def _print_error(message: str, code: int) -> int:
     line = click.style("meshcron:", fg="red") + " " + message
-    with suppress(OSError):  # the code says it, too
+    with suppress(OSError):  # the exit code still reports the error
         click.echo(systemd.with_priority("error", line) if systemd.is_journal(STDERR_FD) else line, err=True)
     return code
 
@@ -197,12 +195,12 @@ def _discard_output() -> None:
 
 
 def _internal_error(error: Exception) -> str:
-    """An error nobody foresaw, with the place it came from, as one line for a report."""
+    """An unexpected exception and its source location, as one line for a bug report."""
     frame, place = error.__traceback__, ""
     while frame is not None:
         place = f"{frame.tb_frame.f_globals.get('__name__')}:{frame.tb_lineno}"
         frame = frame.tb_next
-    return failures.one_line(f"a defect of meshcron, please report it: {type(error).__name__}: {error} ({place})")
+    return failures.one_line(f"internal error, please report it: {type(error).__name__}: {error} ({place})")
 
 
 def _versions(ctx: click.Context, param: click.Parameter, value: bool) -> None:  # noqa: ARG001 - click's signature
@@ -230,9 +228,9 @@ def _versions(ctx: click.Context, param: click.Parameter, value: bool) -> None: 
     "--version", is_flag=True, is_eager=True, expose_value=False, callback=_versions, help="Print versions and exit."
 )
 def root() -> None:
-    """Cron for a whole LAN: one key, nothing to configure.
+    """Zero-configuration cron for a LAN.
 
-    Start an agent with "meshcron up", add a job with "meshcron add hello '@every 10s' -- echo hello", and look at
-    "meshcron ls". Every command has its own --help. The options --url, --token-file, --data-dir, --json and --utc
-    may come before or after the command.
+    Start an agent with "meshcron up", add a job with "meshcron add hello '@every 10s' -- echo hello", and list jobs
+    with "meshcron ls". Every command has its own --help. The options --url, --token-file, --data-dir, --json and --utc
+    can come before or after the command.
     """

@@ -99,7 +99,7 @@ def test_sixty_lines_on_three_machines(machines: list[Machine]) -> None:
     before = {file: (first.root / file).read_bytes() for file in FILES}
 
     told = first.move_in("--all-agents", "--json")
-    assert told.stderr.count("cron reads no file with such a name") == 3
+    assert told.stderr.count("cron ignores files with such a name") == 3
     plan = {line["job"]["name"]: line for file in json.loads(told.stdout) for line in file["lines"] if line["job"]}
     wait_for(lambda: set(first.agent.jobs()) == set(plan), "the jobs of the plan")
     for job in first.agent.call("GET", "/v1/export"):

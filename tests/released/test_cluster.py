@@ -139,7 +139,8 @@ def test_a_crontab_is_imported_during_an_upgrade(mixed: RealCluster, tmp_path: P
 
     assert "the leader has an older version" in import_("--dry-run")
     assert (
-        "an older version of meshcron, which has no invitations" in meshcron("invite", "--data-dir", new.folder).stderr
+        "an older version of meshcron, which does not support invitations"
+        in meshcron("invite", "--data-dir", new.folder).stderr
     )
     old.kill()
     wait_for(lambda: all(mixed[name].leader_name not in {"", "old"} for name in ("two", "three")), "another leader")

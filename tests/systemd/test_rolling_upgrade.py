@@ -159,7 +159,7 @@ def test_the_script_stops_at_the_first_problem(cluster):
         return upgraded(done)
 
     third.run("systemctl stop ssh")
-    assert stopped(f"cannot ask the agent on {HOSTS[third.name]}", order) == []
+    assert stopped(f"cannot query the agent on {HOSTS[third.name]}", order) == []
     third.run("systemctl start ssh && systemctl stop meshcron")
     wait_for(lambda: "failed" in leader.run("meshcron members"), "the failure", 60)
     assert stopped(f"offline or leaving, as seen from {leader.name}: {third.name}", order[:2]) == []

@@ -195,7 +195,7 @@ def test_of_two_agents_it_is_said_which_is_asked(agent: Agent, data_dir: Path, t
         assert (done.returncode, done.stdout) == (0, agent.answer)
         return done.stderr
 
-    line = f"asking the agent of {quickstart}; another one: MESHCRON_DATA_DIR={state}\n"
+    line = f"using the agent in {quickstart}; to use another one, set MESHCRON_DATA_DIR={state}\n"
     assert line not in said()
     quickstart.mkdir(parents=True)
     shutil.copy(data_dir / "agent.json", quickstart)
@@ -406,7 +406,10 @@ def test_of_five_that_run_three_are_one_cluster(tmp_path: Path, bare_path: str, 
         for process in running:
             process.kill()
             process.wait()
-    assert (done.returncode, done.stdout) == (0, "one two three four five are one cluster, two leads\n"), done
+    assert (done.returncode, done.stdout) == (
+        0,
+        "The cluster is ready. Machines: one two three four five. Leader: two.\n",
+    ), done
 
 
 def test_an_environment_without_pip_is_made_anew(tmp_path: Path) -> None:

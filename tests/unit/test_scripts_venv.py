@@ -62,7 +62,7 @@ def test_an_installation_says_what_it_does(machine: Machine) -> None:
     """It may take a minute: each package is named as it comes."""
     lines = machine("product").stderr.splitlines()
     assert lines == [
-        f"making a Python environment in {machine.venv}",
+        f"creating a Python environment in {machine.venv}",
         "installing meshcron with pip, once: click",
     ]
 

@@ -23,67 +23,67 @@ from meshcron.systemd import HOW_TO_START
 from meshcron.version import RELEASE
 
 RESPONSE_SECONDS = 30.0
-"""How long to wait for a silent agent. A write takes at most 5 s."""
+"""The timeout for a response. A write takes at most 5 s."""
 
 TLS_SECONDS = 5.0
 """How long to wait for a TLS handshake. A plain HTTP port never answers, because it waits for a line of text."""
 
 LEADER_WAIT_SECONDS = 10.0
-"""How long a command waits for a leader before it gives up; a fail-over takes 1.3 s at worst."""
+"""How long a command waits for a leader before it fails. A failover takes at most 1.3 s."""
 
 RESTART_SECONDS = 30.0
 """How long a command that follows a run waits for its agent to return. A restart takes a few seconds."""
 
 RETRY_SECONDS = 0.2
-"""Pause between two tries while nobody leads, no agent answers, or nothing new was written."""
+"""The interval between retries, and between polls for new output."""
 
 TRANSIENT_CODES = frozenset({"no_leader", "not_leader", "outcome_unknown"})
 """The codes of temporary errors. A repeated write carries the same Idempotency-Key, so that it happens once."""
 
 
 CHUNK_BYTES = 64 * 1024
-"""The largest piece of an output that is read at once."""
+"""The maximum size of one read of output."""
 
 Query = Mapping[str, str | int | Sequence[str]]
 
 
 class ApiResponse(NamedTuple):
-    """A 2xx answer: its headers and its JSON."""
+    """A 2xx response with its parsed JSON body."""
 
     headers: http.client.HTTPMessage
     value: Any
 
 
 class ConnectionFailure(Failure):
-    """Nobody answered, or the answer broke off."""
+    """The connection failed, or the response was cut short."""
 
     def __init__(self, message: str) -> None:
         super().__init__(message, NO_AGENT)
 
 
 class TlsConnection(http.client.HTTPConnection):
-    """A TLS connection. Its handshake has a shorter timeout than an answer."""
+    """A TLS connection. Its handshake has a shorter timeout than a response."""
 
     default_port = http.client.HTTPS_PORT
     tls_sha256 = ""
     """The fingerprint of the only accepted certificate; "" = any trusted certificate for this name."""
 
     def connect(self) -> None:
-        """Connect with TCP, then TLS. Raises ConnectionFailure if the TLS handshake gets no answer."""
+        """Connect with TCP, then TLS. Raises ConnectionFailure if the TLS handshake times out."""
         super().connect()
         self.sock.settimeout(TLS_SECONDS)
         try:
             self.sock = self._context().wrap_socket(self.sock, server_hostname=self.host)
         except TimeoutError:
             where = f"{_bracketed(self.host)}:{self.port}"
-            message = f"the server at {where} does not answer in TLS within {TLS_SECONDS:g} s"
+            message = f"the server at {where} did not complete a TLS handshake within {TLS_SECONDS:g} s"
             raise ConnectionFailure(
                 f"{message}; if it is an agent without tls_cert, use --url http://{where}"
             ) from None
         found = hashlib.sha256(self.sock.getpeercert(binary_form=True) or b"").hexdigest()
         if self.tls_sha256 and not secrets.compare_digest(found, self.tls_sha256):
             message = f"the server at {_bracketed(self.host)}:{self.port} does not have the agent's certificate"
-            raise ConnectionFailure(f"{message}. Try again, or name the agent with --url")
+            raise ConnectionFailure(f"{message}. Try again, or specify the agent with --url")
         self.sock.settimeout(RESPONSE_SECONDS)
 
     def _context(self) -> ssl.SSLContext:
@@ -95,7 +95,7 @@ class TlsConnection(http.client.HTTPConnection):
 
 
 class Client:
-    """Speaks to one agent. Every method raises Failure with the exit code of what went wrong."""
+    """An API client for one agent. Every method raises Failure with the matching exit code."""
 
     def __init__(
         self,
@@ -165,14 +165,14 @@ class Client:
                 time.sleep(RETRY_SECONDS if offset == begun else 0.0)
                 offset, deadline = int(response.headers.get(OFFSET, offset)), 0.0
             except TimeoutError:
-                deadline = 0.0  # connected and quiet: the job has nothing to say
+                deadline = 0.0  # still connected, but the job has no new output
             except Failure as failure:
                 if not follow:
                     raise
                 deadline = self.wait_for_agent(failure, deadline)
 
     def output_chunks(self, job: str, execution: str, offset: int = 0) -> Iterator[tuple[bytes, int]]:
-        """The output so far from `offset` on, in pieces. Each piece comes with the offset of the next piece.
+        """The output so far from `offset` on, as chunks, each with the offset of the next.
 
         The offset may differ from the number of bytes read, because one line replaces the middle of a long output.
         """
@@ -188,7 +188,7 @@ class Client:
     @contextmanager
     def download(self, path: str) -> Iterator[Callable[[int], bytes]]:
         """Open a large response, and wait for a leader if necessary. Yields a function that reads that many bytes, or
-        fewer if the response ends or breaks off."""
+        fewer if the response ends or is interrupted."""
         response = self._open_with_retries(path)
 
         def read(size: int) -> bytes:
@@ -201,9 +201,9 @@ class Client:
             yield read
 
     def wait_for_agent(self, failure: Failure, deadline: float) -> float:
-        """Wait until the agent may answer again after a restart or a change of the leader.
+        """Wait until the agent may be available again after a restart or a change of the leader.
 
-        Returns the deadline: pass it as `give_up` with the next failure. Pass 0 for the first failure after an answer.
+        Returns the deadline: pass it back with the next failure. Pass 0 for the first failure after a success.
         Raises `failure` after the deadline, or at once if it has another cause.
         """
         deadline = deadline or time.monotonic() + RESTART_SECONDS
@@ -261,7 +261,7 @@ class Client:
             return connection.getresponse()
         except ssl.SSLCertVerificationError as error:
             message = f"the certificate of {self.endpoint.url} is not trusted ({error.verify_message})"
-            raise Failure(f"{message}; name its authority in SSL_CERT_FILE", NO_AGENT) from None
+            raise Failure(f"{message}; set SSL_CERT_FILE to the certificate of its CA", NO_AGENT) from None
         except (OSError, http.client.HTTPException) as error:
             raise _no_agent(self.endpoint, error) from None
 
@@ -277,17 +277,17 @@ class Client:
             raise failures.from_response(response.status, error, NEXT_STEPS.get(str(error.get("code")), ""))
         if not http.HTTPStatus.OK <= response.status < http.HTTPStatus.MULTIPLE_CHOICES or isinstance(value, bytes):
             message = f"the server at {self.endpoint.url} ({response.status} {response.reason}) is not a meshcron agent"
-            raise Failure(f"{message}; name the right one with --url", NO_AGENT)
+            raise Failure(f"{message}; check --url", NO_AGENT)
         return ApiResponse(response.headers, value)
 
 
 NEXT_STEPS = {
     "unknown_job": '"meshcron ls" lists the jobs',
-    "unknown_execution": '"meshcron history" lists the executions',
+    "unknown_execution": '"meshcron history" lists the runs',
     "no_leader": '"meshcron doctor" finds the cause',
-    "forbidden": 'use a token of a higher role; "meshcron token list" shows the roles',
+    "forbidden": 'use a token with a higher role; "meshcron token list" shows the roles',
 }
-"""What to do next where the API's error has no hint of its own."""
+"""Default hints for API errors that have none."""
 
 
 def unix_user() -> str:
@@ -342,13 +342,13 @@ def _read(response: http.client.HTTPResponse, endpoint: ApiAccess) -> bytes:
 
 def _no_agent(endpoint: ApiAccess, error: Exception) -> ConnectionFailure:
     if isinstance(error, ConnectionRefusedError):
-        return ConnectionFailure(f"no agent answers at {endpoint.url}; start one with {HOW_TO_START}")
+        return ConnectionFailure(f"cannot connect to an agent at {endpoint.url}; start one with {HOW_TO_START}")
     if isinstance(error, TimeoutError):
-        message = f"the agent at {endpoint.url} has not answered within {RESPONSE_SECONDS:g} s"
-        return ConnectionFailure(f"{message}; see its log, or ask another one with --url")
+        message = f"the agent at {endpoint.url} did not respond within {RESPONSE_SECONDS:g} s"
+        return ConnectionFailure(f"{message}; check its log, or use another agent with --url")
     if isinstance(error, ssl.SSLError) and error.reason == "WRONG_VERSION_NUMBER":
         return ConnectionFailure(
-            f"{endpoint.url} does not speak https. Try: --url {endpoint.url.replace('https', 'http', 1)}"
+            f"{endpoint.url} does not use HTTPS. Try: --url {endpoint.url.replace('https', 'http', 1)}"
         )
     reason = getattr(error, "strerror", None) or str(error) or type(error).__name__
-    return ConnectionFailure(f"no agent answers at {endpoint.url} ({reason}); start one with {HOW_TO_START}")
+    return ConnectionFailure(f"cannot connect to an agent at {endpoint.url} ({reason}); start one with {HOW_TO_START}")

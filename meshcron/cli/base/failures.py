@@ -18,7 +18,7 @@ NOT_ALLOWED = 5
 TIMED_OUT = 124
 """The exit code that coreutils' timeout(1) uses."""
 SIGNAL_BASE = 128
-"""A process ended by signal n is code 128 + n, as every shell says it."""
+"""A process ended by signal n is code 128 + n, by shell convention."""
 INTERRUPTED = SIGNAL_BASE + 2
 
 EXIT_BY_STATUS = {
@@ -37,7 +37,7 @@ EXIT_BY_STATUS = {
     431: USAGE,
     503: NO_AGENT,
 }
-"""The exit code for each refusal of the API. Any other status gives JOB_FAILED."""
+"""The exit code for each error status of the API. Any other status gives JOB_FAILED."""
 
 
 SUGGESTIONS = {
@@ -64,7 +64,7 @@ class Failure(Exception):
 
 
 class ApiFailure(Failure):
-    """The agent refused a request.
+    """An error response from the agent.
 
     `status`, `code` and `reason` (without a next step) come from the API, for callers that handle the error.
     """
@@ -78,7 +78,7 @@ class ApiFailure(Failure):
 
 def from_response(status: int, error: Mapping[str, object], next_step: str = "") -> ApiFailure:
     """The API's error object as an ApiFailure. Its hint follows the message; without a hint, `next_step` does."""
-    reason = str(error.get("message") or f"the agent answered {status}")
+    reason = str(error.get("message") or f"the agent returned status {status}")
     field = str(error.get("field") or "")
     if field and not reason.startswith(f"{field}:"):  # most of the API's messages begin with it, a schedule's do not
         reason = f"{field}: {reason}"
@@ -107,15 +107,15 @@ def from_error(error: errors.MeshcronError) -> Failure:
 
 
 def usage_line(error: click.UsageError) -> str:
-    """A wrong command line in one line: what is wrong, the nearest right word, where to read on."""
+    """A usage error as one line, with a suggestion and a pointer to the help."""
     path = error.ctx.command_path if error.ctx else "meshcron"
     if isinstance(error, click.exceptions.NoSuchOption):
-        message = f'no option "{error.option_name}"' + did_you_mean(error.possibilities)
+        message = f'unknown option "{error.option_name}"' + did_you_mean(error.possibilities)
         if _takes_a_command(error.ctx):
             message += "; put -- before the command to run"
     elif isinstance(error, click.exceptions.NoSuchCommand):
         meant = _our_name(error)
-        message = f'no command "{error.command_name}"' + did_you_mean([meant] if meant else error.possibilities)
+        message = f'unknown command "{error.command_name}"' + did_you_mean([meant] if meant else error.possibilities)
     else:
         message = _sentence(error.format_message())
     return one_line(f'{message}; see "{path} --help"')
@@ -132,12 +132,12 @@ def _our_name(error: click.exceptions.NoSuchCommand) -> str | None:
 
 
 def with_next_step(reason: str, next_step: str) -> str:
-    """What is wrong; what to do."""
+    """Join an error message and its optional hint."""
     return f"{reason}; {next_step}" if next_step else reason
 
 
 def _takes_a_command(context: click.Context | None) -> bool:
-    """True for `add`, whose last words are another program's command line, options included."""
+    """True for `add`, whose last arguments are another program's command line, options included."""
     return context is not None and any(param.name == "command" for param in context.command.params)
 
 
@@ -160,11 +160,11 @@ def did_you_mean(candidates: list[str] | None) -> str:
 
 
 def one_line(text: str) -> str:
-    """Text from anywhere as one line of printable characters: an error never spans two and never moves a cursor."""
+    """Collapse untrusted text into one line without control characters."""
     return "".join(char if char.isprintable() else " " for char in " ".join(text.split()))
 
 
 def _sentence(message: str) -> str:
-    """Click's sentence as a clause of ours: no full stop, no capital, double quotes."""
+    """Convert a click message to our style: lower case, no period, double quotes."""
     clause = message.strip().removesuffix(".").replace("'", '"')
     return clause[:1].lower() + clause[1:]

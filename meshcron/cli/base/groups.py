@@ -33,7 +33,7 @@ class Group(click.Group):
         return super().get_command(ctx, self.own_name(ctx, cmd_name))
 
     def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
-        """Move common options behind the name of the command, which then parses them."""
+        """Move common options after the name of the command, which then parses them."""
         common, rest = _split_common(ctx, args)
         if common and rest[:1] == ["--"]:
             rest = rest[1:]

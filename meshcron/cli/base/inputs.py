@@ -15,7 +15,7 @@ STDIN = "-"
 
 
 def input_name(file: str) -> str:
-    """What a message calls a file."""
+    """The display name of an input file."""
     return "standard input" if file == STDIN else file
 
 

@@ -1,4 +1,4 @@
-"""Finding the agent on this machine and the token to talk to it with."""
+"""Finds the URL of the agent and the token for it."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ URL_DEFAULT = "http://127.0.0.1:8080"
 
 LOOPBACK_HOSTS = frozenset({"127.0.0.1", "::1", "localhost"})
 EVERY_INTERFACE = {"0.0.0.0": "127.0.0.1", "::": "::1"}
-"""Where an agent listens on all interfaces, this machine reaches it on the loopback one."""
+"""The loopback address for each wildcard listen address."""
 
 TOKEN_FILE_BYTES_MAX = 64 * 1024
 """Far more than a token needs."""
@@ -44,13 +44,13 @@ class ApiAccess(NamedTuple):
 
 
 class AgentRecord(NamedTuple):
-    """What the agent of a data directory wrote about itself; `url` is "" where there is nothing to read."""
+    """The content of agent.json. `url` is "" if the file is missing or invalid."""
 
     directory: Path
     url: str = ""
     pid: int = 0
     fingerprint: str = ""
-    """The fingerprint of its cluster key; "" = an older agent, which does not say."""
+    """The fingerprint of its cluster key; "" for an older agent."""
     key_from: str = ""
     """Where it found that key: a path, or a variable's name."""
     tls_sha256: str = ""
@@ -82,10 +82,10 @@ class AgentRecord(NamedTuple):
 
 
 def find(given: ConnectionOptions) -> ApiAccess:
-    """The agent to talk to: `--url`, MESHCRON_URL, the agent.json of the data directory, or the default address.
+    """Find the agent: `--url`, MESHCRON_URL, the agent.json of the data directory, or the default address.
 
-    The token is `--token-file`, MESHCRON_TOKEN, or the data directory's local.token; that last one opens everything
-    on this machine and is sent to nobody but the agent that lives there. Raises Failure for a wrong URL, an unreadable
+    The token is `--token-file`, MESHCRON_TOKEN, or the data directory's local.token; the latter has full access, so it
+    is sent only to the agent of that directory. Raises Failure for a wrong URL, an unreadable
     token file, or a data directory that was named and has no agent.
     """
     requested = _asked_url(given)
@@ -133,9 +133,13 @@ def _default_url(given: ConnectionOptions) -> str:
         (directory / AGENT_FILE).stat()
     except (FileNotFoundError, NotADirectoryError):
         message = (
-            f"no agent runs in {directory}" if (directory / LOCAL_FILE).exists() else f"no agent has run in {directory}"
+            f"no agent is running in {directory}"
+            if (directory / LOCAL_FILE).exists()
+            else f"no agent has run in {directory}"
         )
-        message = f'{message}; start one with "meshcron up --data-dir {directory}", or name another directory or --url'
+        message = (
+            f'{message}; start one with "meshcron up --data-dir {directory}", or specify another directory or --url'
+        )
         raise Failure(message, NO_AGENT) from None
     except OSError:
         pass  # another user's directory: the agent may be there
@@ -143,7 +147,7 @@ def _default_url(given: ConnectionOptions) -> str:
 
 
 def find_again(given: ConnectionOptions, before: ApiAccess) -> ApiAccess | None:
-    """Find the agent again after it stopped answering at `before`. It may have restarted on another port.
+    """Find the agent again after it stopped responding at `before`. It may have restarted on another port.
 
     Returns None while there is no address, or no agent that may get the token.
     """
@@ -162,7 +166,7 @@ def data_dir(given: ConnectionOptions) -> Path:
         return given.data_dir
     if named := given.environment.get("MESHCRON_DATA_DIR", "").strip():
         return Path(named).expanduser()
-    from meshcron import config  # noqa: PLC0415 - half of the start-up time of a command that was told where to go
+    from meshcron import config  # noqa: PLC0415 - half of the start-up time of a command, so skip it if possible
 
     environment = {name: value for name, value in given.environment.items() if name == "MESHCRON_CONFIG"}
     mine = config.load({}, environment, config.config_files({}, environment)).data_dir
@@ -194,7 +198,7 @@ def _checked_url(text: str) -> str:
     except ValueError:
         right = False
     if not right:
-        raise Failure(f'"{text}" is not the URL of an agent; it looks like {URL_DEFAULT}', USAGE)
+        raise Failure(f'"{text}" is not a valid agent URL. Example: {URL_DEFAULT}', USAGE)
     return url.rstrip("/")
 
 
@@ -202,9 +206,9 @@ def _token(file: Path) -> str:
     try:
         content = saved_text(read_file(file, TOKEN_FILE_BYTES_MAX))
     except FileTooLarge as error:
-        raise Failure(f"{file} {error}, so it holds no token; name another --token-file", USAGE) from None
+        raise Failure(f"{file} {error}, so it is not a token file; check --token-file", USAGE) from None
     except OSError as error:
-        raise Failure(f"cannot read the token in {file} ({error.strerror}); name another --token-file", USAGE) from None
+        raise Failure(f"cannot read the token in {file} ({error.strerror}); check --token-file", USAGE) from None
     except ValueError as error:
         raise Failure(f"{file} {error}; {SAVE_AS_UTF_8}", USAGE) from None
     return _checked_token(content, str(file))
@@ -213,7 +217,7 @@ def _token(file: Path) -> str:
 def _checked_token(content: str, place: str) -> str:
     token = content.strip()
     if not token.isascii() or not token.isprintable() or len(token.split()) != 1:
-        raise Failure(f'{place} holds no token; make one with "meshcron token add NAME"', USAGE)
+        raise Failure(f'{place} does not contain a valid token; create one with "meshcron token add NAME"', USAGE)
     return token
 
 
@@ -227,9 +231,9 @@ def _with_local_token(url: str, record: AgentRecord) -> ApiAccess:
     try:
         token = _checked_token(file.read_text(encoding="utf-8"), str(file))
     except PermissionError:
-        return ApiAccess(url, "", f"{file} is not readable for {_user()}")
+        return ApiAccess(url, "", f"{file} is not readable by {_user()}")
     except (OSError, UnicodeDecodeError):
-        return ApiAccess(url, "", f"there is no {file}")
+        return ApiAccess(url, "", f"{file} does not exist")
     if not record.reached_by(url):
         return ApiAccess(url, "", f"{file} is for the agent at {record.url or 'an unknown address'} only")
     if not record.runs:
@@ -242,11 +246,11 @@ def _user() -> str:
 
 
 def no_token(endpoint: ApiAccess) -> Failure:
-    """The agent wants a token and we have none, or a wrong one."""
+    """The error for a missing or invalid token."""
     why = f" and {endpoint.why_no_token}" if endpoint.why_no_token else ""
     sudo = "with sudo or " if os.geteuid() else ""
     return Failure(
-        f"the agent at {endpoint.url} wants a valid token{why}; "
-        f"run this {sudo}as the user who runs the agent, or give --token-file or MESHCRON_TOKEN",
+        f"the agent at {endpoint.url} requires a valid token{why}; "
+        f"run this {sudo}as the user who runs the agent, or use --token-file or MESHCRON_TOKEN",
         NOT_ALLOWED,
     )

@@ -22,12 +22,15 @@ from meshcron.errors import MeshcronError
 P = ParamSpec("P")
 
 DATA_DIR = click.option(
-    "--data-dir", metavar="DIR", type=click.Path(path_type=Path), help="The agent's data directory (found by itself)."
+    "--data-dir",
+    metavar="DIR",
+    type=click.Path(path_type=Path),
+    help="Data directory of the agent (default: detected).",
 )
 
 
 def with_client(command: Callable[Concatenate[Client, P], None]) -> Callable[P, None]:
-    """Give a command its Client as first argument, found by --url, --token-file and --data-dir."""
+    """Pass a Client as the first argument, and add the options --url, --token-file and --data-dir."""
 
     @wraps(command)
     def wrapper(connect: Callable[[], Client], /, *args: P.args, **kwargs: P.kwargs) -> None:
@@ -51,9 +54,12 @@ def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P],
         command(lambda: Client(find(given), partial(find_again, given), partial(local_agent, given)), *args, **kwargs)
 
     options = (
-        click.option("--url", metavar="URL", help="The agent to talk to (MESHCRON_URL; the one on this machine)."),
+        click.option("--url", metavar="URL", help="URL of the agent (default: MESHCRON_URL, or the local agent)."),
         click.option(
-            "--token-file", metavar="FILE", type=click.Path(path_type=Path), help="File with a token (MESHCRON_TOKEN)."
+            "--token-file",
+            metavar="FILE",
+            type=click.Path(path_type=Path),
+            help="File with an API token (default: MESHCRON_TOKEN).",
         ),
         DATA_DIR,
     )
@@ -61,7 +67,7 @@ def with_optional_client(command: Callable[Concatenate[Callable[[], Client], P],
 
 
 def with_screen(command: Callable[Concatenate[Screen, P], None]) -> Callable[P, None]:
-    """Give a command its Screen as first argument, by --json and --utc."""
+    """Pass a Screen as the first argument, and add the options --json and --utc."""
 
     @wraps(command)
     def wrapper(*args: P.args, **kwargs: P.kwargs) -> None:
@@ -73,8 +79,8 @@ def with_screen(command: Callable[Concatenate[Screen, P], None]) -> Callable[P, 
         command(screen, *args, **kwargs)
 
     options = (
-        click.option("--json", "as_json", is_flag=True, help="Print JSON, as the API answers it."),
-        click.option("--utc", is_flag=True, help="Show times in UTC, not in this machine's zone."),
+        click.option("--json", "as_json", is_flag=True, help="Print the result as JSON."),
+        click.option("--utc", is_flag=True, help="Use UTC instead of the local time zone."),
     )
     return _all(options, wrapper)
 
@@ -136,7 +142,7 @@ def _complete(ctx: click.Context, incomplete: str, path: str, name: str, descrip
 
 
 WIDE = click.option("--wide", is_flag=True, help="Show all columns, even if they exceed the terminal's width.")
-RAW = click.option("--raw", is_flag=True, help="Let the job control the terminal; else only its colours pass.")
+RAW = click.option("--raw", is_flag=True, help="Pass all terminal control sequences, not only colors.")
 NAME = click.argument("name", callback=filled, shell_complete=job_names)
 ID = click.argument("execution_id", metavar="[ID]", required=False, callback=filled)
 
@@ -156,17 +162,17 @@ ON = click.option(
     multiple=True,
     callback=filled,
     shell_complete=machine_names,
-    help="Run it on this agent (repeatable).",
+    help="Run on this machine (repeatable).",
 )
 
 
 @contextmanager
 def needs_newer_leader(what: str) -> Iterator[None]:
-    """Give a clear error if the agent that answers is too old for a request."""
+    """Give a clear error if the agent or the leader is too old for a request."""
     try:
         yield
     except ApiFailure as error:
         if error.code != "no_such_path":
             raise
-        why = f"the agent that answers, or the leader, has an older version of meshcron, which has no {what}"
+        why = f"the agent or the leader runs an older version of meshcron, which does not support {what}"
         raise Failure(f'{why}; upgrade it: "meshcron members" shows the versions', USAGE) from None

@@ -1,4 +1,4 @@
-"""What a command prints: JSON for programs, aligned tables and human times for people."""
+"""Command output: JSON for programs, or text, tables and local times for people."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ COLORS = {
     "armed": "cyan",
     "waiting": "yellow",
 }
-"""The colours of states. Click drops them if stdout is not a terminal, and root.py drops them with NO_COLOR."""
+"""The colors of states. Click drops them if stdout is not a terminal, and root.py drops them with NO_COLOR."""
 
 STATES = frozenset({"STATE", "state", "status"})
 """The columns and fields that hold a state. Elsewhere "failed" may be a job's name, and "lost" a setting."""
@@ -135,12 +135,12 @@ class Screen:
         return Cell(EMPTY, EMPTY) if instant_us is None else Cell(self.moment(instant_us), self.ago(instant_us))
 
     def when(self, text: object) -> str:
-        """An instant of the API: `2026-01-31 14:05:00 (in 3m)`, or "-" for never."""
+        """Format an API timestamp: `2026-01-31 14:05:00 (in 3m)`, or "-" for never."""
         instant_us = times.read(text)
         return EMPTY if instant_us is None else self.moment(instant_us)
 
     def ago(self, instant_us: int) -> str:
-        """An instant in microseconds relative to now; in UTC and absolute where that was asked for."""
+        """A time relative to now, or absolute with --utc."""
         return times.absolute(instant_us, utc=True) if self.utc else times.relative(instant_us, self.now_us)
 
     def moment_in(self, zone: str, instant_us: int) -> str:
@@ -204,7 +204,7 @@ def warn(text: str) -> None:
 
 
 def clean(text: str) -> str:
-    """Remove characters that could move the cursor or change the terminal. A job's command may hold anything."""
+    """Replace non-printable characters, so that untrusted text cannot control the terminal."""
     return "".join(char if char.isprintable() else "�" for char in text)
 
 

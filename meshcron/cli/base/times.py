@@ -1,4 +1,4 @@
-"""Times as the API writes them, shown as people read them. The zone is the machine's own, or UTC where asked."""
+"""Parses the times that users type, and formats timestamps in the local time zone or UTC."""
 
 from __future__ import annotations
 
@@ -61,7 +61,7 @@ def instant(option: str, text: str, now_us: int, *, ahead: bool = False, utc: bo
 
 
 def length_us(text: str) -> int | None:
-    """A length of time as people type it (`2h`, `3 days`, `1w`), or as the commands print it (`2h 5m`)."""
+    """Parse a duration as users type it (`2h`, `3 days`, `1w`), or as the commands print it (`2h 5m`)."""
     if weeks := _WEEKS.fullmatch(text):
         return int(weeks[1]) * 7 * DAY_US
     if spoken := _SPOKEN.fullmatch(text):
@@ -91,12 +91,12 @@ def _named(text: str, now: datetime, *, ahead: bool) -> datetime:
 
 
 def local(instant_us: int, zone: str = "") -> datetime:
-    """An instant by the clock of a time zone, "" for that of the terminal."""
+    """Convert a timestamp to a time zone; "" means the local one."""
     return datetime.fromtimestamp(instant_us // SECOND_US, UTC).astimezone(ZoneInfo(zone) if zone else None)
 
 
 def local_zone(environment: Mapping[str, str], localtime: Path = LOCALTIME) -> str:
-    """The name of the zone of this terminal, such as Europe/Berlin; "" where nothing names it."""
+    """The name of the zone of this terminal, such as Europe/Berlin; "" if it is unknown."""
     if (named := environment.get("TZ")) is not None:
         return named.removeprefix(":") if _ZONE.fullmatch(named.removeprefix(":")) else ""
     _, _, name = str(localtime.resolve()).partition("/zoneinfo/")

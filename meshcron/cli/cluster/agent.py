@@ -1,4 +1,4 @@
-"""Commands that are the agent itself: up, recover. Their options are config.py's table of keys."""
+"""The commands `up` and `recover`. Their options are generated from the keys in config.py."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from meshcron.config import KEYS, Config, Key
 from meshcron.errors import MeshcronError, WrongConfiguration
 
 RECOVER_KEYS = "config data_dir name key_file join no_mdns mdns_interface log_level log_format".split()
-"""The keys that an offline recovery reads: the place of the data, the agents to ask, and the form of the log."""
+"""The keys that an offline recovery reads: the data directory, discovery, and logging."""
 
 
 def option(key: Key) -> click.Option:
@@ -42,15 +42,15 @@ def _with_keys(command: click.Command, keys: Iterable[Key]) -> click.Command:
     return command
 
 
-@click.command(epilog="Each flag is also a key of the file (with _ for -) and a variable (MESHCRON_GATE_PORT).")
-@click.option("--print-unit", is_flag=True, help="Print a systemd unit with this command line, and start nothing.")
-@click.option("--print-config", is_flag=True, help="Print the configuration file with all defaults, and start nothing.")
+@click.command(epilog="Options are also configuration keys (gate_port) and environment variables (MESHCRON_GATE_PORT).")
+@click.option("--print-unit", is_flag=True, help="Print a systemd unit for this command line, and exit.")
+@click.option("--print-config", is_flag=True, help="Print the default configuration file, and exit.")
 @click.pass_context
 def up(ctx: click.Context, /, print_unit: bool, print_config: bool, **flags: Any) -> None:
-    """Start an agent on this machine and stay in the foreground.
+    """Start an agent on this machine, in the foreground.
 
-    Without a key and without --join a first start makes a key, forms a cluster of one, and prints the line that a
-    second machine types. TERM ends it gracefully, a second TERM at once; HUP reads the tags again.
+    Without a cluster key or --join, the first start generates a key and creates a new cluster. SIGTERM stops the agent
+    gracefully, and a second SIGTERM stops it immediately. SIGHUP reloads the configuration.
     """
     if print_config:
         click.echo(shipped.configuration(), nl=False)
@@ -60,7 +60,7 @@ def up(ctx: click.Context, /, print_unit: bool, print_config: bool, **flags: Any
     if print_unit:
         click.echo(shipped.unit(flags), nl=False)
         return
-    from meshcron.main import run  # noqa: PLC0415 - brings in all of the agent, which --help must not wait for
+    from meshcron.main import run  # noqa: PLC0415 - too slow to import for --help
 
     with _without_restart(WrongConfiguration):
         ctx.exit(run(settings, lambda: load(flags)))
@@ -78,15 +78,15 @@ def _without_restart(errors: type[MeshcronError]) -> Iterator[None]:
 
 
 @click.command()
-@click.option("--salvage", is_flag=True, help="Set damaged files aside and keep the intact data.")
+@click.option("--salvage", is_flag=True, help="Quarantine damaged files, and keep the intact data.")
 @with_screen
 def recover(screen: Screen, /, salvage: bool, **flags: Any) -> None:
-    """Bring back a cluster without its majority, or an agent with a damaged database.
+    """Recover from a lost majority or a damaged database.
 
-    Stop this machine's agent first. Without --salvage, this agent becomes the only voter. Use that when most voters
-    are gone for good. The command asks the other agents, and refuses if they can elect a leader or have newer data.
-    It also accepts a copy of a data directory, if the whole cluster is gone.
-    Nothing is deleted: damaged files are set aside, and what may be missing is recorded as lost.
+    Stop this machine's agent first. Without --salvage, this machine becomes the only voter. Use this if most voters are
+    permanently lost, or on a copy of a data directory if the whole cluster is lost. The command contacts the other
+    machines, and refuses if they can elect a leader or have newer data. Nothing is deleted: damaged files are
+    quarantined, and runs with an unknown result are recorded as lost.
     """
     settings = load(flags)
     from meshcron.main import recover as recover_cluster  # noqa: PLC0415 - as in `up`

@@ -1,4 +1,4 @@
-"""The command `backup`: saves the stream of an agent in a file."""
+"""The command `backup`: downloads a backup from an agent."""
 
 from __future__ import annotations
 
@@ -33,7 +33,7 @@ def read_passphrase(file: str) -> str:
     try:
         text = saved_text(read_input(file, PASSPHRASE_BYTES_MAX, "a passphrase")).rstrip("\r\n")
     except OSError as error:
-        raise Failure(f"{name}: cannot be read ({error.strerror}); correct the path or its mode", USAGE) from None
+        raise Failure(f"{name}: cannot be read ({error.strerror}); check the path and its permissions", USAGE) from None
     except ValueError as error:
         raise Failure(f"{name}: {error}; {SAVE_AS_UTF_8}", USAGE) from None
     if not text.strip():
@@ -52,14 +52,15 @@ def read_passphrase(file: str) -> str:
 @with_screen
 @with_client
 def backup(client: Client, screen: Screen, file: Path, passphrase_file: str | None, key_file: Path | None) -> None:
-    """Save an encrypted copy of the cluster's data in a file.
+    """Save an encrypted backup of the cluster.
 
-    The file has the jobs, history, secrets, receivers, calendars, tokens and the audit log. Jobs keep running. With
+    The backup contains the jobs, history, secrets, receivers, calendars, tokens and the audit log. Jobs keep running.
+    With
     --passphrase-file, "meshcron restore" needs only the file and the passphrase. Without it, you need the cluster key.
     """
     passphrase = None if passphrase_file is None else read_passphrase(passphrase_file)
     if key_file is not None and passphrase is None:
-        raise Failure("--key-file has no effect without --passphrase-file; add that, or leave both out", USAGE)
+        raise Failure("--key-file has no effect without --passphrase-file; use both options, or neither", USAGE)
     target = _target(file)
     with needs_newer_leader("backups"), client.download(url_path("backup")) as read, progress("Saving") as report:
         try:
@@ -69,7 +70,7 @@ def backup(client: Client, screen: Screen, file: Path, passphrase_file: str | No
                 header = replace(header, key=seal_key(_key(client, key_file, header.fingerprint).text, passphrase))
             size = _write(target, file_of(header, reader.blocks()), report)
         except BadBackup:
-            why = f"the backup from {client.endpoint.url} broke off, so nothing was saved"
+            why = f"the backup from {client.endpoint.url} was interrupted, so nothing was saved"
             raise Failure(f"{why}; see the agent's log, and try again", JOB_FAILED) from None
     taken_at = instant_text(header.taken_wall_us)
     recorded = _record(client, screen, taken_at)
@@ -86,15 +87,15 @@ def backup(client: Client, screen: Screen, file: Path, passphrase_file: str | No
 def _target(file: Path) -> Path:
     """Where to write. Raises Failure if something other than an earlier backup is there."""
     if str(file) == "-":
-        raise Failure("a backup cannot go to standard output; name a file", USAGE)
+        raise Failure("a backup cannot be written to standard output; specify a file", USAGE)
     target = Path(os.path.realpath(file))
     try:
         if target.exists():
             if not target.is_file():
-                raise Failure(f"{file} is not a regular file; name a file, such as meshcron.backup", USAGE)
+                raise Failure(f"{file} is not a regular file; specify a file, such as meshcron.backup", USAGE)
             with target.open("rb") as old:
                 if not MAGIC.startswith(old.read(len(MAGIC))):
-                    raise Failure(f"{file} exists and is not a backup; remove it, or name another file", USAGE)
+                    raise Failure(f"{file} exists and is not a backup; remove it, or choose another file", USAGE)
     except OSError as error:
         raise _unwritable(file, error) from None
     return target
@@ -116,7 +117,7 @@ def _key(client: Client, key_file: Path | None, fingerprint: str) -> ClusterKey:
     if key is None or key.fingerprint != fingerprint:
         here = f"{key_file or 'this machine'} has {f'the key {key.fingerprint}' if key else 'none'}"
         why = f"--passphrase-file needs the cluster key {fingerprint}, but {here}"
-        raise Failure(f"{why}; give it with --key-file, or run the command on a voter", USAGE)
+        raise Failure(f"{why}; pass it with --key-file, or run the command on a voter", USAGE)
     return key
 
 
@@ -142,13 +143,13 @@ def _write(target: Path, parts: Iterable[bytes], report: Callable[[str], None]) 
 
 
 def _unwritable(file: Path, error: OSError) -> Failure:
-    return Failure(f"cannot write {file} ({error.strerror}); fix that, or name another file", JOB_FAILED)
+    return Failure(f"cannot write {file} ({error.strerror}); fix that, or choose another file", JOB_FAILED)
 
 
 def _record(client: Client, screen: Screen, taken_at: str) -> bool:
-    """Tell the cluster that the backup is on the disk. The file is good even if that fails."""
+    """Record the backup in the cluster. The file is valid even if that fails."""
     try:
-        with needs_newer_leader("record of backups"):
+        with needs_newer_leader("backup records"):
             client.call("PUT", url_path("backup", "last"), body={"taken_at": taken_at})
     except Failure as failure:
         screen.warning(f"the backup is complete, but the cluster has not recorded it as its last backup: {failure}")

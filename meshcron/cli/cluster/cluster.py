@@ -20,13 +20,13 @@ from meshcron.formats.api_constants import MEMBER_STATUS
 from meshcron.text.cron_environment import UMASK, lacks_umask
 
 Member = dict[str, Any]
-"""A member as the API answers it."""
+"""A member as the API returns it."""
 
 
 LAYOUT = Layout(optional=("CLOCK", "RUNNING", "VERSION", "ADDRESS"))
 
 NAMES_SHOWN = 5
-"""The most job names in a warning."""
+"""The maximum number of job names in a warning."""
 
 SKEW_MS_SHOWN = 50
 """The smallest clock difference that is shown. Smaller differences are normal in a LAN."""
@@ -37,9 +37,9 @@ SKEW_MS_SHOWN = 50
 @with_client
 @click.pass_context
 def status(ctx: click.Context, client: Client, screen: Screen) -> None:
-    """Show this agent and its place in the cluster.
+    """Show the status of this machine and its cluster.
 
-    The exit code is 4 where the agent cannot take a write.
+    The exit code is 4 if the agent cannot accept changes.
     """
     reason = why_not_ready(client)
     try:
@@ -48,7 +48,7 @@ def status(ctx: click.Context, client: Client, screen: Screen) -> None:
     except ApiFailure as error:
         if not reason or error.code not in TRANSIENT_CODES:
             raise
-        raise Failure(f"not ready: {reason}", NO_AGENT) from None  # without the log it knows no token
+        raise Failure(f"not ready: {reason}", NO_AGENT) from None  # a non-replica cannot check tokens
     screen.result(
         {**overview, "ready": not reason, "reason": reason}, lambda: _show(client, screen, overview, members, reason)
     )
@@ -68,12 +68,15 @@ def _show(client: Client, screen: Screen, overview: dict[str, Any], members: lis
             ("leader", mesh.get("leader") or "nobody"),
             ("term", mesh.get("term")),
             ("members", _member_counts(members)),
-            ("jobs", _jobs(client, mesh.get("jobs", 0)) if mesh.get("applied_index") else ""),  # 0: it holds no log
+            ("jobs", _jobs(client, mesh.get("jobs", 0)) if mesh.get("applied_index") else ""),  # 0: not a replica
             ("running", sum(int(member.get("running", 0)) for member in members) or "nothing"),
             ("tags", pairs(overview.get("tags"))),
             ("cluster", mesh.get("cluster")),
             ("fingerprint", mesh.get("fingerprint")),
-            ("encrypted", "" if mesh.get("encrypted", True) else "no: anybody on the network can read the mesh"),
+            (
+                "encrypted",
+                "" if mesh.get("encrypted", True) else "no: anyone on the network can read the cluster's traffic",
+            ),
         ]
     )
     for warning in mesh.get("warnings", []):
@@ -99,13 +102,13 @@ def _warn_of_old_imports(client: Client, screen: Screen) -> None:
 
 
 def _jobs(client: Client, count: int) -> str:
-    """`12 (3 that no agent can run: meshcron ls --no-agent)`."""
+    """`12 (3 without a matching machine: meshcron ls --no-agent)`."""
     stranded = _stranded(client) if count else 0
-    return f"{count} ({stranded} that no agent can run: meshcron ls --no-agent)" if stranded else str(count)
+    return f"{count} ({stranded} without a matching machine: meshcron ls --no-agent)" if stranded else str(count)
 
 
 def _stranded(client: Client) -> int:
-    """How many enabled jobs no agent can run; 0 where the agent cannot tell."""
+    """How many enabled jobs no agent can run; 0 if unknown."""
     try:
         return count_stranded(client)[0]
     except Failure:  # a token that may not see jobs, or no leader at the moment
@@ -117,15 +120,15 @@ def count_stranded(client: Client) -> tuple[int, list[str]]:
     query: dict[str, str | int] = {"no_agent": "true", "disabled": "false", "_start": 0, "_end": NAMES_SHOWN}
     response = client.call("GET", url_path("jobs"), query=query, wait_for_leader=False)
     if any("skip_reason" not in job for job in response.value):  # it knows no such filter, and counts all jobs
-        raise Failure("the agent that answers has an older version", NO_AGENT)
+        raise Failure("the agent runs an older version", NO_AGENT)
     return int(response.headers.get("X-Total-Count", 0)), [job["name"] for job in response.value]
 
 
 def _warn_of_stranded(client: Client, screen: Screen) -> None:
     """Warn of jobs that no remaining agent can run after an agent leaves."""
     if not screen.as_json and (stranded := _stranded(client)):
-        jobs = "1 job is left" if stranded == 1 else f"{stranded} jobs are left"
-        screen.warning(f"{jobs} that no other agent can run. Try: meshcron ls --no-agent")
+        jobs = "1 job" if stranded == 1 else f"{stranded} jobs"
+        screen.warning(f"no remaining machine can run {jobs}. Try: meshcron ls --no-agent")
 
 
 def _member_counts(members: list[Member]) -> str:
@@ -147,13 +150,13 @@ def two_machines_warning(count: int, voters: list[str]) -> str:
     if count != 2 or len(voters) != 1:
         return ""
     return (
-        f'two agents, and only "{voters[0]}" votes: while it is down the other one starts nothing new; '
-        "add a third agent, so that any one agent can fail"
+        f'only "{voters[0]}" is a voter, so no new runs start while it is offline; '
+        "add a third machine to survive the loss of any one"
     )
 
 
 def why_not_ready(client: Client) -> str:
-    """Why the agent cannot take writes now, "" when it can."""
+    """Why the agent cannot accept writes; "" if it can."""
     try:
         client.get("/ready", wait_for_leader=False)
     except ApiFailure as error:
@@ -169,10 +172,9 @@ def why_not_ready(client: Client) -> str:
 @with_screen
 @with_optional_client
 def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context, wide: bool) -> None:
-    """List the agents of the cluster.
+    """List the machines of the cluster.
 
-    `members rm NAME` takes one out for good: its seat as a voter goes to another agent, and what runs there may end
-    within 10 minutes.
+    "members rm NAME" removes a machine permanently.
     """
     if ctx.invoked_subcommand is None:
         _list(connect(), screen, wide=wide)
@@ -183,7 +185,7 @@ def members(connect: Callable[[], Client], screen: Screen, ctx: click.Context, w
 @with_screen
 @with_client
 def list_members(client: Client, screen: Screen, wide: bool) -> None:
-    """List the agents of the cluster (the default)."""
+    """List the machines of the cluster (the default)."""
     _list(client, screen, wide=wide)
 
 
@@ -192,13 +194,16 @@ def list_members(client: Client, screen: Screen, wide: bool) -> None:
 @with_screen
 @with_client
 def remove(client: Client, screen: Screen, name: str) -> None:
-    """Take an agent out of the cluster for good; the cluster key is still known on its machine."""
+    """Remove a machine from the cluster permanently.
+
+    Another machine takes over its vote, and its active runs get 10 minutes to finish. It keeps the cluster key.
+    """
     try:
         response = client.call("DELETE", url_path("members", name))
     except ApiFailure as error:
         raise _with_nearest(client, name, error) from None
     _left(screen, response.value)
-    screen.line("Its machine still knows the cluster key, and may join again with it.")
+    screen.line("The machine still has the cluster key, and can use it to join again.")
     _warn_of_stranded(client, screen)
 
 
@@ -213,13 +218,13 @@ def _with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
 @with_screen
 @with_client
 def leave(client: Client, screen: Screen) -> None:
-    """Take the agent on this machine out of its cluster for good."""
+    """Remove this machine from its cluster permanently."""
     try:
         response = client.call("POST", url_path("leave"))
     except ApiFailure as error:
         if error.status != HTTPStatus.FORBIDDEN:
             raise
-        message = f'{error.reason}; "meshcron members rm NAME" on another machine takes this one out as well'
+        message = f'{error.reason}; "meshcron members rm NAME" on another machine also removes this one'
         raise Failure(message, NOT_ALLOWED) from None
     _left(screen, response.value)
     _warn_of_stranded(client, screen)
@@ -227,8 +232,8 @@ def leave(client: Client, screen: Screen) -> None:
 
 def _left(screen: Screen, response: Member) -> None:
     screen.result(response)
-    name = response["name"]  # a removed agent is cut off, so it learns of its removal last
-    screen.line(f'{name} is leaving; once it is gone from "meshcron members" on another machine, end its agent')
+    name = response["name"]  # a removed agent is disconnected, so it learns of its removal last
+    screen.line(f'{name} is leaving. Stop its agent when "meshcron members" on another machine no longer lists it.')
 
 
 def _list(client: Client, screen: Screen, *, wide: bool) -> None:
@@ -247,7 +252,7 @@ def _print_members(client: Client, screen: Screen, found: list[Member], layout: 
         layout,
     )
     if len(found) == 1:
-        screen.note('one agent only: add the next machine with "meshcron invite"')
+        screen.note('The cluster has one machine. Add another with "meshcron invite".')
     _suggest_third_machine(screen, found)
 
 
@@ -258,7 +263,7 @@ def _row(member: Member, *, paused: bool) -> tuple[object, ...]:
         member["Name"],
         _state(member) + (", paused" if paused else ""),
         _role(member),
-        place if address else "",  # a member that was not heard since this agent's start
+        place if address else "",  # unknown until the member's first heartbeat
         str(member.get("running", "")),
         _clock(int(member.get("clock_skew_ms", 0))),
         member.get("version", ""),

@@ -42,15 +42,15 @@ Machine = dict[str, Any]
 
 @click.group(cls=Group)
 def key() -> None:
-    """Show, make or change the cluster key.
+    """Show, generate or rotate the cluster key.
 
-    The key is the one secret that lets a machine join: MESHCRON_KEY, --key-file, /etc/meshcron/cluster.key, or
-    cluster.key in the data directory.
+    The key is the secret that lets a machine join. It is read from MESHCRON_KEY, --key-file, /etc/meshcron/cluster.key,
+    or cluster.key in the data directory.
     """
 
 
 @key.command()
-@click.option("--secret", is_flag=True, help="Print the key itself, and nothing else.")
+@click.option("--secret", is_flag=True, help="Print only the secret key.")
 @with_screen
 def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
     """Show the fingerprint of this machine's cluster key.
@@ -62,7 +62,7 @@ def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
     _refuse_another(found, recorded(settings.data_dir))
     if found is None:
         raise Failure(
-            f'no cluster key in {settings.data_dir}; a first "meshcron up" makes one, "meshcron key new" too', NOT_FOUND
+            f'no cluster key in {settings.data_dir}; generate one with "meshcron up" or "meshcron key new"', NOT_FOUND
         )
     value = {"fingerprint": found.key.fingerprint, "source": found.source}
     if secret:
@@ -73,28 +73,30 @@ def show(screen: Screen, /, secret: bool, **flags: Any) -> None:
 
 
 def _refuse_another(found: FoundKey | None, agent: AgentRecord) -> None:
-    """Raise Failure if the running agent has another key. A new machine would find nobody with the wrong key."""
+    """Raise Failure if the running agent has another key. A new machine could not join with the wrong key."""
     ours = found.key.fingerprint if found else ""
     if not agent.runs or not agent.fingerprint or ours == agent.fingerprint:
         return
-    what = f"{found.source} holds another key ({ours})" if found else f"no cluster key in {agent.directory}"
+    what = f"{found.source} contains a different key ({ours})" if found else f"no cluster key in {agent.directory}"
     if agent.key_from == VARIABLE:
-        remedy = f"it was started with {VARIABLE}: set it to that key, or ask another machine"
+        remedy = f"it was started with {VARIABLE}: set it to that key, or run this command on another machine"
     elif found and Path(found.source).absolute() == Path(agent.key_from):
-        remedy = "the file was changed since its start: ask another machine"
+        remedy = "the file changed after the agent started: run this command on another machine"
     else:
         unset = f"unset {VARIABLE}; " if found and found.source == VARIABLE else ""
         remedy = f"{unset}meshcron key show --key-file {shlex.quote(agent.key_from)}"
-    raise Failure(f"{what}, and the agent that runs here has {agent.fingerprint}; {remedy}", NOT_FOUND)
+    raise Failure(f"{what}, but the running agent uses {agent.fingerprint}; {remedy}", NOT_FOUND)
 
 
 @key.command()
-@click.option("--file", "file", metavar="FILE", type=click.Path(path_type=Path), help="Write it there (mode 0600).")
+@click.option(
+    "--file", "file", metavar="FILE", type=click.Path(path_type=Path), help="Write the key to this file (mode 0600)."
+)
 @with_screen
 def new(screen: Screen, file: Path | None) -> None:
-    """Make a new cluster key and print it.
+    """Generate a cluster key and print it.
 
-    It is not put to use: give it to each machine as MESHCRON_KEY or --key-file.
+    The cluster does not change. Pass the key to each machine with MESHCRON_KEY or --key-file.
     """
     created = ClusterKey(secrets.token_bytes(SECRET_BYTES))
     if file is None:
@@ -103,7 +105,7 @@ def new(screen: Screen, file: Path | None) -> None:
     _write(file, created)
     screen.result(
         {"fingerprint": created.fingerprint, "file": str(file)},
-        f"wrote {file} (fingerprint {created.fingerprint}); meshcron up --key-file {file}",
+        f"Wrote {file} (fingerprint {created.fingerprint}). To use it: meshcron up --key-file {file}",
     )
 
 
@@ -111,7 +113,7 @@ def new(screen: Screen, file: Path | None) -> None:
 @click.option(
     "--file", "file", metavar="FILE", type=click.Path(path_type=Path), help="Only re-encrypt the secrets for this key."
 )
-@click.option("--yes", is_flag=True, help="Rotate even if machines are offline, without a question.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation if machines are offline.")
 @with_screen
 @with_client
 def rotate(client: Client, screen: Screen, file: Path | None, yes: bool) -> None:
@@ -147,7 +149,7 @@ def _confirm_offline(screen: Screen, machines: list[Machine], *, yes: bool) -> N
     if not names:
         return
     screen.note(f"Offline: {names}. An offline machine gets the new key when it returns.")
-    screen.note("If one was stolen or is gone for good, remove it first: meshcron members rm NAME")
+    screen.note("If one was stolen or is permanently lost, remove it first: meshcron members rm NAME")
     if yes:
         return
     if sys.stdin is None or not sys.stdin.isatty():
@@ -192,7 +194,7 @@ def _show_rotation(screen: Screen, old: str, fingerprint: str, machines: list[Ma
         screen.line(f"Older backups need the old key. Each machine has saved it; on {done[0]['name']} it is {place}.")
     if offline := _offline(machines):
         screen.line(f"Offline machines get it when they return: {offline}.")
-    screen.line("Open invitations and sessions of the web page have ended. API tokens stay valid.")
+    screen.line("Open invitations and web UI sessions are no longer valid. API tokens stay valid.")
     for one in done:
         if one["problem"]:
             screen.warning(
@@ -208,9 +210,9 @@ def _reencrypt(client: Client, screen: Screen, file: Path) -> None:
         found = client.call("POST", url_path("secrets-key"), body=body).value
     screen.result(found)
     if not found["keys"]:
-        screen.line("there are no secrets, so nothing had to be done")
+        screen.line("There are no secrets to re-encrypt.")
     else:
-        screen.line(f"the key {other.fingerprint} opens the secrets")
+        screen.line(f"Re-encrypted the secrets for the key {other.fingerprint}.")
     if found["others"]:
         screen.warning(
             "some secrets or receivers were stored with an earlier key; "
@@ -223,9 +225,9 @@ def _write(file: Path, created: ClusterKey) -> None:
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     except FileExistsError:
-        raise Failure(f"{file} exists; a key is never overwritten, name another file", USAGE) from None
+        raise Failure(f"{file} already exists, and keys are never overwritten; choose another file", USAGE) from None
     except OSError as error:
-        raise Failure(f"cannot write {file} ({error.strerror}); name another file", USAGE) from None
+        raise Failure(f"cannot write {file} ({error.strerror}); choose another file", USAGE) from None
     with os.fdopen(descriptor, "w", encoding="ascii") as stream:
         stream.write(created.text + "\n")
         stream.flush()

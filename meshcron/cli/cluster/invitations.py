@@ -19,24 +19,24 @@ Invitation = dict[str, Any]
 
 
 @click.group(cls=Group, invoke_without_command=True)
-@click.option("--uses", type=int, metavar="N", help="How many machines may join with it (1).")
-@click.option("--for", "lifetime", metavar="TIME", help="How long it is valid, such as 10m or 2d (1h).")
+@click.option("--uses", type=int, metavar="N", help="Number of machines that can join (default: 1).")
+@click.option("--for", "lifetime", metavar="TIME", help="Validity period, such as 10m or 2d (default: 1h).")
 @click.pass_context
 @with_screen
 @with_optional_client
 def invite(
     connect: Callable[[], Client], screen: Screen, ctx: click.Context, uses: int | None, lifetime: str | None
 ) -> None:
-    """Print the command that adds another machine.
+    """Create an invitation for another machine.
 
-    The command has a secret code. Whoever uses the code first joins the cluster and gets the cluster key.
+    Prints a command with a secret code. Anyone who uses the code joins the cluster and gets the cluster key.
     """
     if ctx.invoked_subcommand is not None:
         return
     with needs_newer_leader("invitations"):
         created = connect().call("POST", url_path("invitations"), body={"uses": uses, "expires_in": lifetime}).value
     if "code" not in created:  # the response to a repeated request
-        lost = "the invitation was created, but its code was lost on the way"
+        lost = "the invitation was created, but the response with its code was lost"
         raise Failure(f'{lost}; run "meshcron invite rm {created["id"]}", then invite again', JOB_FAILED)
     machines = "one machine" if created["uses"] == 1 else f"{created['uses']} machines"
     screen.hint(f"Invitation {created['id']} admits {machines} until {screen.when(created['expires_at'])}.")

@@ -22,12 +22,12 @@ from meshcron.formats.api_constants import RECEIVER_KINDS
 from meshcron.text.headers import header_lines
 
 Receiver = dict[str, Any]
-"""A receiver as the API answers it."""
+"""A receiver as the API returns it."""
 
 
 @click.group(cls=Group)
 def notify() -> None:
-    """Manage who is notified about jobs and machines.
+    """Manage the receivers of notifications.
 
     Try: meshcron notify add me me@example.org
     """
@@ -36,28 +36,32 @@ def notify() -> None:
 @notify.command()
 @click.argument("name", callback=filled)
 @click.argument("to", required=False, callback=filled)
-@click.option(
-    "--kind", type=click.Choice(RECEIVER_KINDS), help="What TO is (an address: mail; http: webhook; else apprise)."
-)
+@click.option("--kind", type=click.Choice(RECEIVER_KINDS), help="Type of the receiver (default: detected from TO).")
 @click.option(
     "--on",
     type=click.Choice(RECEIVER_EVENTS),
     multiple=True,
-    help="Event to report, repeatable (failure, recovery, missed, machine_down, machine_up, no_quorum).",
+    help="Event type, repeatable (default: failure, recovery, missed, machine_down, machine_up, no_quorum).",
 )
 @click.option("--only-named", is_flag=True, help="Report only the jobs that name this receiver.")
 @click.option("--digest", metavar="HH:MM", help="Also send a daily summary at this time.")
-@click.option("--tz", "timezone", metavar="ZONE", help="Time zone of the summary and of all times in messages (UTC).")
-@click.option("--server", metavar="URL", help="Mail server, such as smtp://USER@mail.example.org:587 (localhost).")
-@click.option("--from", "sender", metavar="ADDRESS", help="Sender of mail (the user's address, or meshcron@DOMAIN).")
 @click.option(
-    "--password-file", metavar="FILE", help="Password of the mail server, or key that signs webhooks; - = stdin."
+    "--tz", "timezone", metavar="ZONE", help="Time zone of the summary and of all times in messages (default: UTC)."
 )
+@click.option(
+    "--server", metavar="URL", help="Mail server, such as smtp://USER@mail.example.org:587 (default: localhost)."
+)
+@click.option(
+    "--from", "sender", metavar="ADDRESS", help="Sender address (default: the SMTP user, or meshcron@DOMAIN)."
+)
+@click.option("--password-file", metavar="FILE", help="SMTP password or webhook signing key; - reads standard input.")
 @click.option("--template", metavar="FILE", help="JSON body of the webhook, with placeholders such as {title}.")
-@click.option("--format", type=click.Choice(FORMATS), help="The service behind a webhook (recognized by its URL).")
+@click.option(
+    "--format", type=click.Choice(FORMATS), help="Message format of a webhook (default: detected from the URL)."
+)
 @click.option("--header", "headers", metavar="'NAME: VALUE'", multiple=True, help="HTTP header, repeatable; or @FILE.")
 @click.option("--ca-file", metavar="FILE", help="Certificate (PEM) of the private CA of the mail or web server.")
-@click.option("--replace", is_flag=True, help="Overwrite the receiver of this name.")
+@click.option("--replace", is_flag=True, help="Replace an existing receiver with this name.")
 @with_screen
 @with_client
 def add(
@@ -75,9 +79,10 @@ def add(
     replace: bool,
     **more: str | None,
 ) -> None:
-    """Add a receiver: TO is a mail address, or the URL of a webhook or of a service that Apprise knows.
+    """Add a receiver of notifications.
 
-    With --kind mail and without TO, the owner of each job is told (owner_email).
+    TO is an email address, a webhook URL, or an Apprise URL. With --kind mail and without TO, the owner of each job is
+    notified (owner_email).
     """
     body: Receiver = {"name": name, "to": to, "every_job": not only_named, "on": list(on) or None, **more}
     body["machine_alerts"] = None if on or more["kind"] == "ping" else True
@@ -91,7 +96,8 @@ def add(
     print_warnings(screen, created)
     if body["machine_alerts"] and not set(MACHINE_EVENTS) <= set(created["on"]):
         screen.warning(f"{name}: {NO_MACHINE_ALERTS}. Try: repeat this command with --replace when they do")
-    screen.result(created, f"{name} is told of {', '.join(created['on']) or 'nothing but the summary'}")
+    events = ", ".join(created["on"]) or "daily summary only"
+    screen.result(created, f'{"Saved" if replace else "Added"} receiver "{name}". Events: {events}.')
     screen.hint(f"Try: meshcron notify test {name}")
 
 
@@ -109,7 +115,7 @@ def _password(file: str | None, server: str | None) -> str | None:
     if file:
         return _read(file).strip("\r\n")
     if server and "@" in server and sys.stdin.isatty():
-        return str(click.prompt(f"Password at {server}", hide_input=True, err=True, default="", show_default=False))
+        return str(click.prompt(f"Password for {server}", hide_input=True, err=True, default="", show_default=False))
     return None
 
 
@@ -128,9 +134,9 @@ def _read(file: str) -> str:
 @with_screen
 @with_client
 def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
-    """Send a test message from every agent that may lead.
+    """Send a test notification from every voter.
 
-    Each of them sends notifications while it leads, and may have another firewall. The exit code is 1 where one fails.
+    Any voter can become the leader, which sends the notifications. The exit code is 1 if a delivery fails.
     """
     try:
         response = client.call("POST", url_path("notify", name, "test"), body={"to": to} if to else {}).value
@@ -141,7 +147,7 @@ def test(client: Client, screen: Screen, name: str, to: str | None) -> None:
         outcome = f"failed: {one['error']}" if one["error"] else f"ok, in {one['ms']} ms"
         screen.line(f"{one['agent']}: {outcome}")
     if response["status"] != "ok":
-        raise Failure(f"{name} does not get every message", JOB_FAILED)
+        raise Failure(f"the test notification to {name} failed on at least one machine", JOB_FAILED)
 
 
 add_commands(notify, RECEIVERS)

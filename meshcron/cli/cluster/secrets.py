@@ -18,7 +18,7 @@ from meshcron.domain.model import SECRET_BYTES_MAX
 from meshcron.files import SAVE_AS_UTF_8, FileTooLarge, read_at_most, saved_text
 
 Secret = dict[str, Any]
-"""A secret as the API answers it, without its value."""
+"""A secret as the API returns it, without its value."""
 
 SLACK_BYTES = 5
 """A byte order mark and a final line end, which are not part of the value."""
@@ -26,9 +26,9 @@ SLACK_BYTES = 5
 
 @click.group(cls=Group)
 def secret() -> None:
-    """Manage the secrets that jobs get.
+    """Manage secrets for jobs.
 
-    "meshcron add NAME --secret DB_PASSWORD" gives one to a job. Values are stored sealed, and never shown.
+    Pass a secret to a job with "meshcron set JOB --secret NAME". Values are stored encrypted, and are never shown.
     """
 
 
@@ -37,7 +37,7 @@ def secret() -> None:
 @with_screen
 @with_client
 def set_(client: Client, screen: Screen, name: str) -> None:
-    """Store a secret, or give it a new value.
+    """Create or update a secret.
 
     The value comes from a prompt, or from standard input: "meshcron secret set TLS_KEY < key.pem". Jobs get the new
     value from their next run on.
@@ -47,12 +47,12 @@ def set_(client: Client, screen: Screen, name: str) -> None:
     value = _value(name)
     with needs_newer_leader("secrets"):
         stored: Secret = client.call("PUT", url_path("secrets", name), body={"value": value}).value
-    screen.result(stored, f'stored "{name}"; meshcron set JOB --secret {name} gives it to a job')
+    screen.result(stored, f'Saved secret "{name}". To use it: meshcron set JOB --secret {name}')
 
 
 def _value(name: str) -> str:
     if sys.stdin is None:
-        raise Failure("standard input is closed, and the value comes from there", USAGE)
+        raise Failure("cannot read the value: standard input is closed", USAGE)
     if sys.stdin.isatty():
         try:
             return str(click.prompt(f"Value of {name}", hide_input=True, confirmation_prompt=True, err=True))

@@ -1,4 +1,4 @@
-"""The files that `meshcron up` prints where there is no checkout: the systemd unit and the configuration."""
+"""The systemd unit and the default configuration that are shipped with the package."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ def configuration() -> str:
 
 
 def unit(flags: Mapping[str, object]) -> str:
-    """The systemd unit that starts this very program, with the flags of this command line."""
+    """The systemd unit that starts this program, with the flags of this command line."""
     return unit_for(program(sys.argv[0]), " ".join(map(_unit_argument, _written(flags))))
 
 
@@ -30,13 +30,13 @@ def unit_for(command: Sequence[str], arguments: str) -> str:
 
 
 def program(called: str) -> list[str]:
-    """The words that start meshcron from any folder. `called` is the path of the script that runs."""
+    """The arguments that start meshcron from any directory. `called` is the path of the script that runs."""
     path = Path(called).absolute()
     return [sys.executable, "-m", "meshcron"] if path.name == "__main__.py" else [str(path)]
 
 
 def _written(flags: Mapping[str, object]) -> Sequence[str]:
-    """Flags as one types them. Their paths are absolute: a unit starts in /."""
+    """Flags as command-line arguments. Paths are absolute, because a unit starts in /."""
     words: list[str] = []
     for name, given in flags.items():
         key = KEYS[name]
@@ -50,7 +50,7 @@ def _written(flags: Mapping[str, object]) -> Sequence[str]:
 
 
 def _unit_argument(word: str) -> str:
-    """A word of ExecStart (systemd.service(5), Command lines): `%` and `$` are doubled, others are quoted."""
+    """Escape an argument of ExecStart (systemd.service(5), Command lines): double `%` and `$`, and quote it."""
     doubled = word.replace("%", "%%").replace("$", "$$")
     if re.fullmatch(r"[\w/.,:=@%$+-]+", doubled):
         return doubled

@@ -36,7 +36,7 @@ def tag(client: Client, screen: Screen, machine: str, words: tuple[str, ...], re
     if remove:
         changes = dict.fromkeys(_assigned_key(member, word) for word in words)
     if changes:
-        with needs_newer_leader("tag command"):
+        with needs_newer_leader("assigned tags"):
             member = client.call("PATCH", url_path("members", member["id"], "tags"), body=changes).value
     screen.result(member)
     if changes:
@@ -68,4 +68,4 @@ def _report(screen: Screen, member: Member, removed: list[str]) -> None:
         if key in member["Tags"]:
             screen.hint(f"{key}={member['Tags'][key]} from the configuration of {name} applies again.")
     if member["statusText"] == OFFLINE:
-        screen.hint(f"{name} is offline. The tags already apply, and its agent gets them when it is back.")
+        screen.hint(f"{name} is offline. The tags already apply, and its agent receives them when it reconnects.")

@@ -1,4 +1,4 @@
-"""Commands about the keys to the API: token list, add, rm, netrc."""
+"""Commands for API tokens: token list, add, rm, netrc."""
 
 from __future__ import annotations
 
@@ -16,14 +16,15 @@ from meshcron.cli.base.screen import Screen
 from meshcron.domain.model import ROLES
 
 Token = dict[str, Any]
-"""A token as the API answers it."""
+"""A token as the API returns it."""
 
 
 @click.group(cls=Group)
 def token() -> None:
-    """Manage the keys to the API.
+    """Manage API tokens.
 
-    viewer looks, operator runs, kills and toggles, editor writes jobs, admin does all.
+    Roles: a viewer can read, an operator can also run, kill, enable and disable jobs, an editor can also change jobs,
+    and an admin has full access.
     """
 
 
@@ -31,7 +32,7 @@ def token() -> None:
 @with_screen
 @with_client
 def list_(client: Client, screen: Screen) -> None:
-    """List the tokens; their secrets are stored nowhere."""
+    """List tokens. Their secrets are not stored."""
     tokens: list[Token] = client.get(url_path("tokens"))
     screen.result(tokens)
     screen.table(
@@ -51,21 +52,21 @@ def list_(client: Client, screen: Screen) -> None:
 
 @token.command()
 @click.argument("name", callback=filled)
-@click.option("--role", type=click.Choice(ROLES), default="viewer", show_default=True, help="What it may do.")
-@click.option("--expires", "expires_in", metavar="TIME", help="How long the token is valid, such as 90d (for ever).")
+@click.option("--role", type=click.Choice(ROLES), default="viewer", show_default=True, help="Role of the token.")
+@click.option("--expires", "expires_in", metavar="TIME", help="Validity period, such as 90d (default: no expiry).")
 @with_screen
 @with_client
 def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | None) -> None:
-    """Make a token and print its secret, this once."""
+    """Create a token, and print its secret once."""
     requested = {"name": name, "role": role, "expires_in": expires_in}
     created: Token = client.call(
         "POST", url_path("tokens"), body={k: v for k, v in requested.items() if v is not None}
     ).value
-    if "token" not in created:  # the answer to a repeated request describes the same token, but has no secret
-        lost = f'token "{name}" was made but its secret was lost on the way'
+    if "token" not in created:  # the response to a repeated request describes the same token, but has no secret
+        lost = f'token "{name}" was created, but the response with its secret was lost'
         raise Failure(f"{lost}; meshcron token rm {name}, then add it again", JOB_FAILED)
     screen.result(created, created["token"])
-    screen.hint(f'token "{name}" ({role}): keep the line above, it is not shown again')
+    screen.hint(f'Created token "{name}" ({role}). Save it now: it is not shown again.')
 
 
 @token.command()
@@ -73,7 +74,7 @@ def add(client: Client, screen: Screen, name: str, role: str, expires_in: str | 
 @with_screen
 @with_client
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
-    """Remove tokens, so that the API refuses them.
+    """Revoke tokens.
 
     If a name does not exist, the others are still removed, and the exit code is 3.
     """
@@ -85,7 +86,7 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             missing.append(name)
             continue
         removed.append(client.call("DELETE", url_path("tokens", found["id"])).value)
-        screen.line(f'removed token "{found["name"]}" ({found["role"]})')
+        screen.line(f'Removed token "{found["name"]}" ({found["role"]}).')
     screen.result(removed)
     if missing:
         named = ", ".join(f'"{name}"' for name in missing)
@@ -100,7 +101,7 @@ def _find(tokens: list[Token], wanted: str) -> Token | None:
 @with_screen
 @with_client
 def netrc(client: Client, screen: Screen) -> None:
-    """Print the lines for ~/.netrc that let "curl -n" talk to this agent.
+    """Print ~/.netrc entries that authenticate "curl -n".
 
     On the agent's own machine there is one line for each of its names.
     """

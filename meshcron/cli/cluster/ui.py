@@ -1,4 +1,4 @@
-"""The command that opens the web page."""
+"""The command `ui`."""
 
 from __future__ import annotations
 
@@ -18,28 +18,28 @@ from meshcron.cli.base.options import with_client, with_screen
 from meshcron.cli.base.screen import Screen
 
 SCREEN_VARIABLES = ("DISPLAY", "WAYLAND_DISPLAY")
-"""The variables that are set if there is a screen for a browser."""
+"""The variables that are set in a graphical session."""
 
 
 @click.command()
-@click.option("--open/--no-open", "opens", default=None, help="Open a browser, or print the link only.")
+@click.option("--open/--no-open", "opens", default=None, help="Open a browser, or only print the link.")
 @with_screen
 @with_client
 def ui(client: Client, screen: Screen, opens: bool | None) -> None:
-    """Open the web page, signed in with your token.
+    """Open the web UI, signed in with your token.
 
-    The link signs in whoever opens it first, within a minute. Without a screen it is only printed.
+    The link works once, within one minute. Without a display, it is only printed.
     """
     try:
         response = client.call("POST", url_path("login-links"), wait_for_leader=False).value
     except ApiFailure as error:
         if error.status == HTTPStatus.FORBIDDEN:
-            message = "the token of this machine opens no page, because the machine only runs jobs"
-            remedy = 'run "meshcron ui" on another machine, or give a token with --token-file or MESHCRON_TOKEN'
+            message = "this machine only runs jobs, so its token cannot sign in to the web UI"
+            remedy = 'run "meshcron ui" on another machine, or pass a token with --token-file or MESHCRON_TOKEN'
             raise Failure(f"{message}; {remedy}", NOT_ALLOWED) from None
         if error.status != HTTPStatus.NOT_FOUND:
             raise
-        message = f"the agent at {client.endpoint.url} has no web page; upgrade meshcron on its machine"
+        message = f"the agent at {client.endpoint.url} has no web UI; upgrade meshcron on its machine"
         raise Failure(message, NOT_FOUND) from None
     direct = client.endpoint.url + response["path"]
     page = response.get("page_url") if client.local_agent(client.endpoint.url) else None
@@ -59,4 +59,4 @@ def _show_link(screen: Screen, url: str, direct: str, opens: bool | None) -> Non
     if place.hostname in LOOPBACK_HOSTS:
         host = f"[{place.hostname}]" if ":" in str(place.hostname) else place.hostname
         tunnel = f"ssh -L {place.port}:{host}:{place.port} {shlex.quote(socket.gethostname())}"
-        screen.note(f"this link works on this machine only. From another one, first: {tunnel}")
+        screen.note(f"This link works only on this machine. From another machine, first run: {tunnel}")

@@ -18,7 +18,7 @@ NTP_REMEDY = 'enable time synchronization on {}, for example with "timedatectl s
 
 
 def check_clocks(report: Diagnosis) -> Iterator[Finding]:
-    """Compare the clocks of all machines that the agent hears."""
+    """Compare the clocks of all machines that send heartbeats to the agent."""
     reporting = [one for one in report.machines if one.clock_ahead_ms is not None]
     wrong = [one for one in reporting if one.clock_error_ms]
     offsets_ms = [one.clock_ahead_ms or 0 for one in reporting]
@@ -76,7 +76,7 @@ def check_quorum(report: Diagnosis, *, has_other_problem: bool) -> Iterator[Find
     state = f"{len(machines) - len(offline)} of {counted(len(machines), 'machine')} online, the leader is {leader}"
     if any(not one.online and (one.voter or not one.sometimes_offline) for one in machines):
         risk = "" if spare > 0 or len(voters) == 1 else ". The loss of another voter stops all jobs"
-        remedy = f"start {listed(offline)}, or remove a machine that is gone for good: meshcron members rm NAME"
+        remedy = f"start {listed(offline)}, or remove a machine that is permanently lost: meshcron members rm NAME"
         yield Finding("quorum", "warning", f"{state}; offline: {listed(offline)}{risk}", remedy)
     elif warning := two_machines_warning(len(machines), [one.name for one in voters]):
         message, _, remedy = warning.partition("; ")
@@ -100,7 +100,7 @@ def check_receivers(report: Diagnosis, client: Client) -> Iterator[Finding]:
             yield Finding("receivers", "not_checked", f"{one['name']} has had no notification yet (tests do not count)")
         elif not last["error"]:
             yield Finding("receivers", "ok", f"{one['name']} accepted its last notification")
-        elif not failing:  # an agent without the log has no warnings about receivers
+        elif not failing:  # a non-replica has no warnings about receivers
             yield Finding("receivers", "problem", f"notifications to {one['name']} fail: {last['error']}", test)
 
 
@@ -118,12 +118,12 @@ def check_jobs(report: Diagnosis, client: Client) -> Iterator[Finding]:
 
 
 def check_backup(client: Client, now_us: int) -> Iterator[Finding]:
-    """The age of the last backup."""
+    """Warn if the last backup is old or missing."""
     mesh = client.get(url_path(""), wait_for_leader=False)["mesh"]
     remedy = "meshcron backup FILE, and keep the file on another machine"
     last_us = times.read(mesh.get("last_backup"))
     if "last_backup" not in mesh or not mesh["applied_index"]:
-        yield Finding("backup", "not_checked", "this agent has no record of backups", "ask an agent that is a voter")
+        yield Finding("backup", "not_checked", "this agent has no record of backups", "run this command on a voter")
     elif last_us is None:
         yield Finding("backup", "warning", "the cluster has never been backed up", remedy)
     else:

@@ -33,14 +33,14 @@ from meshcron.version import version
 @with_optional_client
 @click.pass_context
 def doctor(ctx: click.Context, _connect: Callable[[], Client], screen: Screen) -> None:
-    """Check this machine and its cluster, and say how to fix problems.
+    """Diagnose problems of this machine and its cluster.
 
     It checks the agent, the configuration, ports in both directions, multicast, the key, clocks, the disk, versions,
     quorum, receivers, jobs that no machine can run, and the last backup. It changes nothing, and also works while the
     agent is stopped.
 
     The exit code is 0 without problems (warnings do not count), and 1 with problems. If it finds no problem but the
-    agent gives no report, the code is 4, or 5 without permission.
+    agent does not respond, the code is 4, or 5 without permission.
     """
     given = local.ConnectionOptions(ctx.params["url"], ctx.params["token_file"], ctx.params["data_dir"], os.environ)
     examination = Examination(given, screen.now_us)
@@ -89,7 +89,7 @@ class Examination:
         except Failure as failure:
             yield self._no_report(failure)
         else:
-            yield Finding("agent", "ok", f"{self._report.name} answers at {access.url}")
+            yield Finding("agent", "ok", f"{self._report.name} responds at {access.url}")
 
     def _other_version(self) -> Finding:
         self.incomplete = NO_AGENT
@@ -101,7 +101,7 @@ class Examination:
             return self._other_version()
         if failure.exit_code == NOT_ALLOWED:
             self.incomplete = NOT_ALLOWED
-            return Finding("agent", "not_checked", _reason(failure), "run this command as root, or give --token-file")
+            return Finding("agent", "not_checked", _reason(failure), "run this command as root, or use --token-file")
         remedy = f"start or restart the agent; {service.SEE_LOG}"
         return Finding("agent", "problem", _reason(failure), remedy)
 

@@ -39,7 +39,7 @@ def read_configuration(data_dir: Path | None, *, is_service: bool) -> tuple[Conf
 def check_stopped_agent(settings: Config | None, data_dir: Path, *, is_service: bool) -> Iterator[Finding]:
     """Why no agent runs. `is_service`: the data directory belongs to the systemd service."""
     if is_service and service.running():
-        yield Finding("agent", "problem", "the agent is starting, and does not answer yet", service.SEE_LOG)
+        yield Finding("agent", "problem", "the agent is starting, and does not respond yet", service.SEE_LOG)
         return
     start = "systemctl restart meshcron" if is_service else f"meshcron up --data-dir {shlex.quote(str(data_dir))}"
     conflicts = list(port_conflicts(settings)) if settings else []
@@ -77,12 +77,14 @@ def read_key(settings: Config | None, record: AgentRecord) -> tuple[ClusterKey |
         return None, Finding("key", "not_checked", "there is no cluster key yet; the first start creates one")
     if record.runs and record.fingerprint not in {"", found.key.fingerprint}:
         message = f"{found.source} has the key {found.key.fingerprint}, but the agent runs with {record.fingerprint}"
-        return None, Finding("key", "problem", message, "restart the agent if the file is right; else correct the file")
+        return None, Finding(
+            "key", "problem", message, "restart the agent if the file is correct; otherwise fix the file"
+        )
     return found.key, None
 
 
 def check_disk(data_dir: Path) -> Finding:
-    """The free space for the data directory."""
+    """Report a problem if the disk of the data directory is almost full."""
     if warning := disk_warning(data_dir):
         return Finding("disk", "problem", warning, DISK_REMEDY)
     return Finding("disk", "ok", f"the disk of {data_dir} has free space")

@@ -1,4 +1,4 @@
-"""The checks of ports, multicast and the cluster key. They judge observations and make none."""
+"""The checks of ports, multicast and the cluster key. They evaluate probe results, and do no I/O."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ CAUSES: dict[PortState, str] = {
     "refused": "connection refused",
     "unreachable": "no route to host",
     "unknown_host": "the name does not resolve",
-    "silent": "the connection is accepted, but no agent answers",
+    "silent": "the connection is accepted, but no agent responds",
     "wrong_key": "the handshake is refused",
     "failed": "its heartbeats report no connection",
 }
@@ -27,7 +27,7 @@ FIREWALL: frozenset[PortState] = frozenset({"timeout", "refused", "unreachable",
 JOIN_REMEDY = 'allow UDP port 5353 between the machines, or set join = ["ADDRESS OF A MEMBER"] in the configuration'
 INVITE_REMEDY = 'run "meshcron invite" on a machine of the other cluster, and "meshcron join CODE" here'
 KEY_REMEDY = (
-    'copy the right key ("meshcron key show --secret") into the key file of the machine with the wrong one, '
+    'copy the correct key ("meshcron key show --secret") into the key file of the machine with the wrong one, '
     "and restart its agent"
 )
 
@@ -67,13 +67,13 @@ def check_ports(report: Diagnosis | None, survey: Survey | None) -> Iterator[Fin
     yield from found
     if not members:
         why = "this machine is in a cluster with no other machine" if report and report.machines else ""
-        why = why or ("this machine has not joined a cluster" if report else "the agent does not answer")
+        why = why or ("this machine has not joined a cluster" if report else "the agent does not respond")
         yield Finding("ports", "not_checked", f"connections to and from members: {why}")
         return
     if unknown := [one.name for one in members if not one.outbound]:
         yield Finding("ports", "not_checked", f"connections to {listed(unknown)}: the address is not known")
     if not_requested := [one.name for one in members if len(one.inbound) < PORTS and not _failures(one.inbound)]:
-        why = "offline, cut off, an older version, or not connected to this machine in a large cluster"
+        why = "offline, unreachable, an older version, or not connected to this machine in a large cluster"
         yield Finding("ports", "not_checked", f"connections from {listed(not_requested)}: {why}")
     if not (found or unknown or not_requested):
         yield Finding("ports", "ok", f"all ports are open to and from {counted(len(members), 'other machine')}")
@@ -130,19 +130,19 @@ def _inbound(members: Sequence[MachineReport]) -> Iterator[Finding]:
 
 
 def check_multicast(report: Diagnosis | None, survey: Survey, *, has_join: bool) -> Finding:
-    """Whether mDNS queries of this machine are answered."""
+    """Whether mDNS queries of this machine get a response."""
     announced = {one.id for one in survey.neighbors if one.id}
     if announced or survey.strangers:
         count = len(announced) + len(survey.strangers)
-        return Finding("multicast", "ok", f"{counted(count, 'other agent')} answered by mDNS")
+        return Finding("multicast", "ok", f"{counted(count, 'other agent')} responded to mDNS")
     if not survey.has_interface:
         cause = "no network interface has an address, so mDNS cannot work"
     elif report and not survey.hears_itself:
-        cause = "multicast is blocked on this machine: not even its own agent answers by mDNS (UDP port 5353)"
+        cause = "multicast is blocked on this machine: not even its own agent responds to mDNS (UDP port 5353)"
     elif online := [one.name for one in others(report) if one.clock_ahead_ms is not None]:
-        cause = f"multicast does not pass between this machine and {listed(online)}: no answer by mDNS (UDP port 5353)"
+        cause = f"multicast does not pass between this machine and {listed(online)}: no mDNS response (UDP port 5353)"
     else:
-        message = "no other agent answered by mDNS. If one runs on this network, multicast does not pass"
+        message = "no other agent responded to mDNS. If one runs on this network, multicast does not pass"
         return Finding("multicast", "not_checked", message, "" if has_join else f"in that case, {JOIN_REMEDY}")
     if has_join:
         return Finding("multicast", "warning", f"{cause}; join is used", "set no_mdns = true if this is intended")

@@ -24,7 +24,7 @@ from meshcron.text import yaml_text
 from meshcron.text.times import NEVER
 
 SOURCE = "files"
-"""The source of jobs whose files name none."""
+"""The default of --source."""
 
 SENT_BYTES_MAX = 200_000
 SENT_JOBS_MAX = 100
@@ -54,9 +54,9 @@ meshcron apply -f jobs/ --prune
 @click.option("--json", "as_json", is_flag=True, help="Print JSON instead of YAML.")
 @with_client
 def export(client: Client, names: tuple[str, ...], as_json: bool) -> None:
-    """Print jobs as a file for "meshcron apply".
+    """Export jobs as YAML for "meshcron apply".
 
-    The file holds what you set, and nothing that is at its default. Equal jobs give equal files.
+    Settings with their default value are omitted. The output is deterministic.
     """
     for name in names:
         get_job(client, name)
@@ -74,11 +74,13 @@ def _yaml(jobs: Sequence[Job]) -> str:
 
 @click.command(epilog=EXAMPLES)
 @click.argument("more", metavar="[FILE|DIR]...", nargs=-1)
-@click.option("-f", "--file", "files", metavar="FILE|DIR", multiple=True, help="YAML, JSON, TOML; - = standard input.")
-@click.option("--prune", is_flag=True, help="Delete jobs that an earlier apply made and that are in no file.")
-@click.option("--source", default=SOURCE, metavar="NAME", help="Name of these files. --prune keeps other sources.")
+@click.option(
+    "-f", "--file", "files", metavar="FILE|DIR", multiple=True, help="YAML, JSON or TOML; - reads standard input."
+)
+@click.option("--prune", is_flag=True, help="Delete jobs of this source that are no longer in the files.")
+@click.option("--source", default=SOURCE, metavar="NAME", help="Label for these jobs. --prune ignores other sources.")
 @click.option("--dry-run", is_flag=True, help="Only show what would change.")
-@click.option("--yes", is_flag=True, help="Delete without a question.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_screen
 @with_client
 def apply(
@@ -92,12 +94,12 @@ def apply(
     dry_run: bool,
     yes: bool,
 ) -> None:
-    """Make the jobs of the cluster equal to those in files.
+    """Create or update jobs from files.
 
-    If one job is wrong, nothing changes. After an interruption, the same command does the rest.
+    If any job is invalid, nothing changes. After an interruption, run the same command again.
     """
     if not (paths := (*files, *more)):
-        raise click.UsageError("name a file or a folder, such as -f jobs.yaml")
+        raise click.UsageError("specify a file or directory, such as -f jobs.yaml")
     known = _named_once(read_jobs(paths, screen.warning))
     if not source:
         raise click.UsageError("--source needs a name")
@@ -105,15 +107,15 @@ def apply(
     jobs = _in_order(client, known, set(pruned))
     changes = planned(client, jobs, source)
     if pruned and not (jobs or yes or dry_run):
-        message = f"these files hold no job, and --prune would delete all {len(pruned)} of this source"
-        raise Failure(f"{message}. If that is right, add --yes", USAGE)
+        message = f"these files contain no jobs, and --prune would delete all {len(pruned)} of this source"
+        raise Failure(f"{message}. If that is intended, add --yes", USAGE)
     plan = [*changes, *({"name": name, "action": "delete", "fields": {}} for name in pruned)]
     screen.result(plan, lambda: show(screen, plan))
     _warn_of_mistakes(client, screen, known, changes)
     if dry_run:
-        screen.note(f"nothing was changed. Without --dry-run: {summary(plan)}")
+        screen.note(f"Nothing was changed. Without --dry-run: {summary(plan)}")
         return
-    if pruned and not yes and sys.stdin.isatty() and not click.confirm(f"delete {len(pruned)} jobs?", err=True):
+    if pruned and not yes and sys.stdin.isatty() and not click.confirm(f"Delete {len(pruned)} jobs?", err=True):
         raise Failure("nothing was changed", INTERRUPTED)
     store(client, jobs, changes, source)
     for at in range(0, len(pruned), SENT_JOBS_MAX):
@@ -124,7 +126,7 @@ def apply(
 
 
 def _warn_of_mistakes(client: Client, screen: Screen, known: Mapping[str, FileJob], changes: Sequence[Job]) -> None:
-    """Print the warnings of `add`, each with its place. An unchanged job gets one only if no agent can run it."""
+    """Print the warnings of `add`, with file and line. Unchanged jobs are only checked for unmatched tags."""
     members = client.get(url_path("members"))
     for change in changes:
         file = known[change["name"]]
@@ -161,11 +163,11 @@ def _warn_of_past_times(client: Client, screen: Screen, created: Sequence[FileJo
 
 
 def _named_once(jobs: Sequence[FileJob]) -> dict[str, FileJob]:
-    """The jobs by name. Raises Failure where two have one name."""
+    """The jobs by name. Raises Failure for a duplicate name."""
     found: dict[str, FileJob] = {}
     for job in jobs:
         if before := found.get(job.body["name"]):
-            message = f"{job.place('name')}: the job {job.body['name']!r} is defined in {before.place()}, too"
+            message = f"{job.place('name')}: the job {job.body['name']!r} is also defined in {before.place()}"
             raise Failure(f"{message}. Remove one", USAGE)
         found[job.body["name"]] = job
     return found
@@ -195,12 +197,12 @@ def _in_order(client: Client, known: Mapping[str, FileJob], pruned: set[str]) ->
 
 
 def parents_first(bodies: Mapping[str, Job]) -> list[str]:
-    """The names of jobs in an order in which each finds its parents."""
+    """The names of jobs in topological order, parents first."""
     left = {name: parent_names(body) for name, body in bodies.items()}
     ordered: list[str] = []
     while left:
         ready = [name for name, parents in left.items() if not parents & left.keys()]
-        ready = ready or list(left)  # the agent says what is wrong with a circle
+        ready = ready or list(left)  # the agent reports the cycle
         ordered += ready
         for name in ready:
             del left[name]
@@ -230,7 +232,7 @@ def _chunks(jobs: Sequence[FileJob]) -> Iterator[list[FileJob]]:
 
 
 def _sent(chunk: Sequence[FileJob], jobs: Sequence[FileJob], source: str) -> Job:
-    """The body of one request. `known`: parents that another request brings."""
+    """The body of one request. `known` lists parents that are sent in another request."""
     wanted = set[str]().union(*(parent_names(job.body) for job in chunk))
     known = sorted(wanted & {job.body["name"] for job in jobs})
     return {"jobs": [job.body for job in chunk], "source": source, "known": known}
@@ -256,19 +258,19 @@ def checked(client: Client, jobs: Sequence[FileJob], source: str) -> tuple[list[
 
 
 def planned(client: Client, jobs: Sequence[FileJob], source: str) -> list[Job]:
-    """The changes that would be made. If jobs are wrong, prints a line for each and raises Failure."""
+    """The changes that would be made. If jobs are invalid, prints a line for each and raises Failure."""
     changes, invalid = checked(client, jobs, source)
     errors = [message for _, message in invalid]
     if not errors:
         return changes
     for error in errors[: ERRORS_MAX - 1] if len(errors) > ERRORS_MAX else errors[:-1]:
         click.echo(clean(error), err=True)
-    more = f"{len(errors) - ERRORS_MAX + 1} more jobs are wrong, too" if len(errors) > ERRORS_MAX else errors[-1]
+    more = f"{len(errors) - ERRORS_MAX + 1} more jobs are invalid" if len(errors) > ERRORS_MAX else errors[-1]
     raise Failure(f"{more}. Nothing was changed", USAGE)
 
 
 def store(client: Client, jobs: Sequence[FileJob], changes: Sequence[Job], source: str) -> None:
-    """Store the jobs that are not there, or that differ."""
+    """Save the new and changed jobs."""
     changed = {change["name"] for change in changes if change["action"] != "same"}
     for chunk in _chunks([job for job in jobs if job.body["name"] in changed]):
         client.call("POST", url_path("apply"), body=_sent(chunk, jobs, source))
@@ -327,8 +329,8 @@ def summary(plan: Sequence[Job]) -> str:
 
 
 EDIT_HEAD = """\
-# The job {name}. What you delete here goes back to its default.
-# Leave the file as it is to change nothing.
+# Job {name}. Deleted settings are reset to their defaults.
+# Leave the file unchanged to cancel.
 """
 
 
@@ -337,9 +339,9 @@ EDIT_HEAD = """\
 @with_screen
 @with_client
 def edit(client: Client, screen: Screen, name: str) -> None:
-    """Change a job in your editor, as YAML.
+    """Edit a job as YAML in your editor.
 
-    $EDITOR names the editor.
+    Set $EDITOR to choose the editor.
     """
     try:
         etag = client.call("GET", url_path("jobs", name)).headers.get("ETag", "")
@@ -356,7 +358,7 @@ def edit(client: Client, screen: Screen, name: str) -> None:
         except Failure as failure:
             _try_again(failure, name, text)
             continue
-        screen.result(response, f'changed "{name}"')
+        screen.result(response, f'Updated job "{name}".')
         advice.warn(client, screen, response, {}, ())
         return
 
@@ -364,7 +366,7 @@ def edit(client: Client, screen: Screen, name: str) -> None:
 def _stored(client: Client, screen: Screen, name: str, text: str, etag: str) -> Any:
     jobs = parse("your text", text.encode(), screen.warning)
     if len(jobs) != 1 or jobs[0].body["name"] != name:
-        raise Failure(f"the text must hold the job {name} and no other; a job cannot be renamed", USAGE)
+        raise Failure(f"the text must contain the job {name} and no other; a job cannot be renamed", USAGE)
     planned(client, jobs, "")
     try:
         return client.call("PUT", url_path("jobs", name), body=jobs[0].body, headers={"If-Match": etag}).value
@@ -373,9 +375,9 @@ def _stored(client: Client, screen: Screen, name: str, text: str, etag: str) -> 
 
 
 def _try_again(failure: Failure, name: str, text: str) -> None:
-    """Ask whether to go on editing. Otherwise keep what was typed, and raise Failure."""
+    """Ask whether to edit again. Otherwise save the text in a file, and raise Failure."""
     click.echo(str(failure), err=True)
-    if sys.stdin.isatty() and click.confirm("edit again?", default=True, err=True):
+    if sys.stdin.isatty() and click.confirm("Edit again?", default=True, err=True):
         return
     kept = Path(f"{name}.rejected.yaml")
     kept.write_text(text, encoding="utf-8")

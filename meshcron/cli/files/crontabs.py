@@ -30,7 +30,7 @@ from meshcron.text.crontab import TAKEN_OVER
 CRONTAB_FILE = "/etc/crontab"
 CRON_D = "/etc/cron.d"
 SPOOLS = ("/var/spool/cron/crontabs", "/var/spool/cron", "/var/spool/cron/tabs")
-"""The folders with the crontabs of users on Debian, Fedora and SUSE. Each file has the name of its user."""
+"""The directories with the crontabs of users on Debian, Fedora and SUSE. Each file has the name of its user."""
 
 BUSYBOX_SPOOL = "/etc/crontabs"
 """On Alpine and OpenWrt, the first of SPOOLS is a link to this directory."""
@@ -89,7 +89,7 @@ each file in its arguments: owner, mode, links, a user in it that the machine la
 
 
 class Crontab(Struct, frozen=True, kw_only=True):
-    """A crontab, with the facts about it that are not in its text."""
+    """A crontab, with its metadata."""
 
     place: str
     """Its file, or `crontab -l` for that of a user."""
@@ -110,7 +110,7 @@ class Crontab(Struct, frozen=True, kw_only=True):
 def on_this_machine(
     file: str | None, user: str | None, *, system: bool, agent: str, zone: str, dialect: str = ""
 ) -> list[Crontab]:
-    """The crontabs that were asked for. An empty `zone` or `dialect` is that of the machine. Raises Failure."""
+    """Read the selected local crontabs. An empty `zone` or `dialect` is that of the machine. Raises Failure."""
     real = os.path.abspath(file) if file else ""  # noqa: PTH100 - a link in /etc/cron.d counts by its own name
     script = _script(SYSTEM if system and not file else '"$@"')
     words = ["/bin/sh", "-c", script, "sh", *([real] if _user_of(real) is not None else [])]
@@ -143,7 +143,7 @@ def without_packaged(found: list[Crontab]) -> list[Crontab]:
     kept = []
     for one in found:
         if one.place.startswith(f"{CRON_D}/") and (package := _package_of(one.place)):
-            warn(f"{one.place} is left out: it belongs to the package {package}. To import it anyway, name the file")
+            warn(f"{one.place} is skipped: it belongs to the package {package}. To import it anyway, specify the file")
         else:
             kept.append(one)
     return kept
@@ -191,7 +191,7 @@ def _crontab(words: list[str], given: bytes, code: int) -> bytes:
     try:
         done = subprocess.run(words, input=given, capture_output=True, check=False)
     except FileNotFoundError:
-        raise Failure("there is no cron on this machine. Name a file, or say --system", NOT_FOUND) from None
+        raise Failure("cron is not installed on this machine. Specify a file, or use --system", NOT_FOUND) from None
     if done.returncode:
         raise Failure(f"{shlex.join(words)}: {done.stderr.decode(errors='replace').strip() or 'it failed'}", code)
     return done.stdout
@@ -206,9 +206,9 @@ def _decoded(place: str, data: bytes) -> str:
 
 
 def write_back(one: Crontab, text: str) -> None:
-    """Put a new text in the place of a crontab, with the same owner, mode and SELinux label. Raises Failure."""
+    """Atomically replace a crontab, and keep its owner, mode and SELinux label. Raises Failure."""
     if _text(one.place) != one.text:
-        raise Failure(f"{one.place}: somebody has changed the crontab meanwhile. Try the command again", JOB_FAILED)
+        raise Failure(f"{one.place}: the crontab was modified in the meantime. Run the command again", JOB_FAILED)
     data = text.encode(errors="surrogateescape")
     if one.place.startswith(LISTED):
         _crontab(["crontab", *shlex.split(one.place.removeprefix(LISTED)), "-"], data, JOB_FAILED)
@@ -225,7 +225,7 @@ def write_back(one: Crontab, text: str) -> None:
     except OSError as error:
         with suppress(OSError):
             temporary.unlink()
-        raise Failure(f"{path}: {error.strerror}; the crontab is as it was", JOB_FAILED) from None
+        raise Failure(f"{path}: {error.strerror}; the crontab is unchanged", JOB_FAILED) from None
 
 
 def _copy_attributes(source: Path, target: Path) -> None:
@@ -246,7 +246,7 @@ def _copy_attributes(source: Path, target: Path) -> None:
 
 
 def on_all_machines(client: Client) -> list[Crontab]:
-    """The crontabs of every agent, with a warning for each that cannot be asked. The agents print them in a run. An
+    """The crontabs of every agent, with a warning for each that is unreachable. The agents print them in a run. An
     agent that is not root prints only what its user may read."""
     command = _script(" ".join([SYSTEM, *(f"{directory}/*" for directory in SPOOLS)]))
     response = client.call("POST", url_path("exec"), body={"command": command, "all": True})
@@ -260,7 +260,7 @@ def on_all_machines(client: Client) -> list[Crontab]:
     for execution in sorted(run.value, key=lambda each: each["node_name"]):
         agent = execution["node_name"]
         if execution["status"] != "success":
-            warn(f"{agent} is left out: {execution['status']}: {execution['reason']}")
+            warn(f"{agent} is skipped: {execution['status']}: {execution['reason']}")
             continue
         try:
             found += _printed(b"".join(client.output(job, execution["id"])), agent, "")[1]
@@ -269,7 +269,7 @@ def on_all_machines(client: Client) -> list[Crontab]:
     requested = {execution["node_name"] for execution in run.value}
     for member in client.get(url_path("members")):
         if member["Name"] not in requested:
-            warn(f"{member['Name']} is left out: its status is {member['statusText']}")
+            warn(f"{member['Name']} is skipped: its status is {member['statusText']}")
     return found
 
 
@@ -279,7 +279,7 @@ def _printed(output: bytes, agent: str, zone: str, dialect: str = "") -> tuple[C
     cron, _, own_zone = first.partition(" ")
     cron = dialect or cron
     if not (zone := zone or own_zone.removeprefix("posix/").strip()):
-        raise Failure("/etc/localtime does not name the time zone. Say --tz ZONE on that machine", USAGE)
+        raise Failure("/etc/localtime does not identify the time zone. Use --tz ZONE on that machine", USAGE)
     machine = Crontab(place="", text="", user="", agent=agent, timezone=zone, cron=cron)
     found: list[Crontab] = []
     contents: dict[str, bytes] = {}
@@ -288,14 +288,14 @@ def _printed(output: bytes, agent: str, zone: str, dialect: str = "") -> tuple[C
             owner, mode, links, unknown_user, content, place = line.split(" ", 5)
             data = base64.b64decode(content, validate=True)
         except ValueError:
-            raise Failure("the crontabs were not printed whole. Import each file by its name", JOB_FAILED) from None
+            raise Failure("the crontabs were received incompletely. Import each file separately", JOB_FAILED) from None
         user, name = _user_of(place) or "", Path(place).name
         if not owner:
-            warn(f"{place} on {agent} is left out: only root may read it")
+            warn(f"{place} on {agent} is skipped: only root can read it")
         elif place in ENVIRONMENT_FILES:
             contents[place] = data
         elif not user and (not CRON_D_NAME.fullmatch(name) if cron == "debian" else CRONIE_SKIPS.search(name)):
-            warn(f"{place} on {agent} is left out: cron reads no file with such a name")
+            warn(f"{place} on {agent} is skipped: cron ignores files with such a name")
         else:
             ignored = _why_ignored(cron, user, owner, int(mode, 8), links, unknown_user)
             found.append(replace(machine, place=place, text=_decoded(place, data), user=user, ignored=ignored))
@@ -311,13 +311,13 @@ def _environment(contents: dict[str, bytes], cron: str, agent: str) -> dict[str,
             raise too_large(file, BYTES_MAX, "a file of variables")
     found = cron_environment.variables(contents[file].decode(errors="surrogateescape") for file in files)
     for name in [name for name, value in found.items() if re.search("[\0\udc80-\udcff]", value)]:
-        warn(f"the variable {name} of {' or '.join(files)} on {agent} is left out: its value is not UTF-8 text")
+        warn(f"the variable {name} of {' or '.join(files)} on {agent} is skipped: its value is not UTF-8 text")
         del found[name]
     return found
 
 
 def _why_ignored(cron: str, user: str, owner: str, mode: int, links: str, unknown_user: str) -> str:
-    """Why cron ignores a file whose lines may all be right; "" = it does not."""
+    """Why cron ignores a file regardless of its syntax; "" if it does not."""
     if cron == "busybox":
         if not user:
             return "BusyBox reads only the crontabs of users"

@@ -29,13 +29,13 @@ from meshcron.files import FileTooLarge, read_at_most
 from meshcron.text.dkron import as_child, converted
 
 DKRON = "dkron"
-"""The source that jobs of Dkron remember."""
+"""The source label of jobs imported from Dkron."""
 
 DKRON_KEYS = frozenset(
     "name displayname schedule timezone owner owner_email tags metadata retries parent_job parent_jobs processors "
     "concurrency command shell run_as_user executor executor_config starts_at expires_at ephemeral".split()
 )
-"""Keys of a job that Dkron stores. Its answers have others, which it computes."""
+"""Keys of a job that Dkron stores. Its responses also have computed keys."""
 
 BUILT_IN_TAGS = re.compile(r"(dc|region|server|version|rpc_addr|dkron_server|dkron_version)=.*|role=dkron")
 """Tags that Dkron gives its nodes without any configuration."""
@@ -51,15 +51,15 @@ DOWNLOAD_SECONDS = 30.0
 
 @click.command()
 @click.argument("source", metavar="URL|FILE")
-@click.option("--tz", metavar="ZONE", help="The time zone of Dkron's server, for jobs that name none (UTC).")
+@click.option("--tz", metavar="ZONE", help="The time zone of Dkron's server, for jobs without one (default: UTC).")
 @click.option("--dry-run", is_flag=True, help="Only show what would be added.")
 @with_screen
 @with_client
 def dkron(client: Client, screen: Screen, /, source: str, tz: str | None, dry_run: bool) -> None:
-    """Take over the jobs of Dkron, from its address or from a file.
+    """Import jobs from a Dkron server or a file.
 
-    The file is what "curl http://DKRON:8080/v1/jobs" prints. The jobs are added disabled; jobs whose names are taken
-    stay as they are. Jobs that meshcron cannot run are skipped, and the exit code is then 2.
+    FILE contains the output of "curl http://DKRON:8080/v1/jobs". Jobs are added disabled, and existing jobs are not
+    changed. Unsupported jobs are skipped, and the exit code is then 2.
     """
     zone = _zone(tz or "")
     found = _dkron_jobs(source)
@@ -119,7 +119,7 @@ def _warn_of_differences(client: Client, screen: Screen, bodies: Sequence[Job], 
     for difference, names in affected.items():
         screen.warning(f"{_listed(names)}: {difference}")
     if bodies:
-        screen.note("unlike Dkron, meshcron catches up on a missed run. To skip it: meshcron set JOB --catch-up skip")
+        screen.note("Unlike Dkron, meshcron catches up on a missed run. To skip it: meshcron set JOB --catch-up skip")
 
 
 def _differences(body: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[str]:
@@ -150,7 +150,7 @@ def _print_enable_command(client: Client, screen: Screen, found: Sequence[dict[s
     disabled = {job["name"] for job in client.get(url_path("export"), {"source": DKRON}) if job.get("disabled")}
     if names := [job["name"] for job in found if job["name"] in disabled and not job.get("disabled")]:
         dashes = ["--"] if any(name.startswith("-") for name in names) else []
-        screen.note(f"the jobs are disabled. Stop Dkron, then: meshcron enable {shlex.join([*dashes, *names])}")
+        screen.note(f"The jobs are disabled. Stop Dkron, then run: meshcron enable {shlex.join([*dashes, *names])}")
 
 
 def _from_dkron(job: dict[str, Any], zone: str = "") -> dict[str, Any]:
@@ -180,10 +180,10 @@ def _dkron_jobs(source: str) -> list[dict[str, Any]]:
     try:
         jobs = json.loads(text)
     except (ValueError, RecursionError) as error:
-        raise Failure(f"{source} holds no jobs of Dkron: {error}", USAGE) from None
+        raise Failure(f"{source} does not contain Dkron jobs: {error}", USAGE) from None
     jobs = [jobs] if isinstance(jobs, dict) else jobs
     if not isinstance(jobs, list) or any(
         not isinstance(job, dict) or not isinstance(job.get("name"), str) for job in jobs
     ):
-        raise Failure(f"{source} holds no jobs of Dkron; a file is what curl http://DKRON:8080/v1/jobs prints", USAGE)
+        raise Failure(f"{source} does not contain Dkron jobs; use the output of curl http://DKRON:8080/v1/jobs", USAGE)
     return jobs

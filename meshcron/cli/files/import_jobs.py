@@ -34,7 +34,7 @@ KINDS = {
     "left": "left",
     "error": "wrong",
 }
-"""The word for each kind of line in the plan. Settings are not listed."""
+"""The label for each kind of line in the plan. Settings are not listed."""
 
 OLD_LEADER = (
     "the leader has an older version, so these jobs get umask 077 (cron: 022), and neither MAILTO nor the variables "
@@ -44,26 +44,26 @@ OLD_LEADER = (
 
 @click.group("import", cls=Group)
 def import_() -> None:
-    """Take over jobs from a crontab or from Dkron."""
+    """Import jobs from a crontab or from Dkron."""
 
 
 @import_.command("crontab")
 @click.argument("file", required=False, metavar="[FILE]")
-@click.option("--user", metavar="NAME", help="The crontab of this user. Without FILE: yours.")
-@click.option("--system", is_flag=True, help="/etc/crontab and /etc/cron.d, or FILE in their form, with users.")
-@click.option("--all-agents", is_flag=True, help="All crontabs of all machines of the cluster.")
+@click.option("--user", metavar="NAME", help="Owner of the crontab (default: the current user).")
+@click.option("--system", is_flag=True, help="Import /etc/crontab and /etc/cron.d, or a FILE with a user column.")
+@click.option("--all-agents", is_flag=True, help="Import the crontabs of all machines in the cluster.")
 @click.option(
     "--agent",
     metavar="NAME",
     shell_complete=machine_names,
-    help="The agent that is to run the jobs (the one on this machine).",
+    help="Machine that runs the jobs (default: this one).",
 )
-@click.option("--tz", metavar="ZONE", help="The time zone of the crontab (that of this machine).")
-@click.option("--dialect", type=click.Choice(list(DIALECTS)), help="The cron whose rules apply (that of this machine).")
+@click.option("--tz", metavar="ZONE", help="Time zone of the crontab (default: this machine's).")
+@click.option("--dialect", type=click.Choice(list(DIALECTS)), help="Cron implementation (default: detected).")
 @click.option("--dry-run", is_flag=True, help="Only show the plan.")
-@click.option("--take-over", is_flag=True, help="Let meshcron run the jobs, and comment them out in the crontab.")
+@click.option("--take-over", is_flag=True, help="Enable the jobs, and comment out their crontab lines.")
 @click.option("--give-back", is_flag=True, help="Undo --take-over: restore the lines, and disable their jobs.")
-@click.option("--yes", is_flag=True, help="Do it without a question.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
 @with_screen
 @with_client
 def crontab(
@@ -82,10 +82,10 @@ def crontab(
     give_back: bool,
     yes: bool,
 ) -> None:
-    """Make jobs of the lines of a crontab.
+    """Import the lines of a crontab as jobs.
 
-    The plan comes first. The jobs are added disabled, each for this machine, with its user and time zone. cron goes on
-    to run them until you say --take-over.
+    Shows a plan first. Jobs are added disabled, for this machine, with the user and time zone of the crontab. cron
+    keeps running them until you use --take-over.
     """
     if give_back and (take_over or all_agents or file == "-"):
         raise Failure("--give-back cannot be used with --take-over, --all-agents or standard input", USAGE)
@@ -96,9 +96,9 @@ def crontab(
             USAGE,
         )
     if user and system:
-        raise Failure("a system crontab names its users itself. Say --user or --system", USAGE)
+        raise Failure("a system crontab has its own user column. Use either --user or --system", USAGE)
     if take_over and file == "-":
-        raise Failure("--take-over changes the crontab. Name its file, or say --user or --system", USAGE)
+        raise Failure("--take-over changes the crontab. Specify its file, or use --user or --system", USAGE)
     name = agent or client.get(url_path(""))["agent"]["name"]
     if all_agents:
         found = on_all_machines(client)
@@ -137,9 +137,9 @@ def _import_crontabs(
         return
     if not yes:
         _ask(
-            "let meshcron run these jobs, and comment them out in the crontab?"
+            "Enable these jobs in meshcron, and comment them out in the crontab?"
             if take_over
-            else "add the new jobs, disabled?"
+            else "Add the new jobs as disabled?"
         )
     plans = _import(client, found, dry_run=False, take_over=take_over)
     if take_over:
@@ -159,7 +159,7 @@ def _ask(question: str) -> None:
     with suppress(click.Abort):
         if click.confirm(question, default=True, err=True):
             return
-    raise Failure("nothing was changed. To go on without a question, add --yes", INTERRUPTED)
+    raise Failure("nothing was changed. To skip the confirmation, add --yes", INTERRUPTED)
 
 
 def _import(
@@ -194,7 +194,7 @@ def _show(screen: Screen, found: Sequence[Crontab], plans: Sequence[Sequence[dic
             screen.line(f"  line{'s' * (len(numbers) > 1)} {', '.join(numbers)}: {remark}")
         screen.line("")
     if not found:
-        screen.line("found no crontab")
+        screen.line("No crontab found.")
     if any(line["job"] for plan in plans for line in plan):
         click.echo("\n  ".join(["Unlike under cron:", *UNLIKE_CRON]))
 
@@ -258,7 +258,7 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
     jobs = _jobs_of(client, restored, [_taken_lines(one) for one in found])
     rows = [(one.place, *line) for one, lines in zip(found, jobs, strict=True) for line in lines.items()]
     value = [{"file": place, "line": number, "job": name} for place, number, name in rows]
-    empty = "no line was taken over here. For other crontabs, use --user NAME or --system"
+    empty = "No line was taken over here. For other crontabs, use --user NAME or --system"
     screen.listing(value, ("FILE", "LINE", "JOB"), rows, empty)
     for place, number, name in rows:
         if not name:
@@ -266,7 +266,7 @@ def give_back_lines(client: Client, screen: Screen, found: Sequence[Crontab], *,
     if dry_run or not rows:
         return
     if not yes:
-        _ask("restore these lines in the crontab, and disable their jobs?")
+        _ask("Restore these lines in the crontab, and disable their jobs?")
     for one, new, lines in zip(found, restored, jobs, strict=True):
         _restore(client, one, new.text, filter(None, lines.values()))
     copies = [one.place for one in found if not is_read_by_cron(one)]

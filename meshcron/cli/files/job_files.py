@@ -16,7 +16,7 @@ from meshcron.files import SAVE_AS_UTF_8, saved_text
 from meshcron.text import toml_text, yaml_text
 
 SUFFIXES = (".yaml", ".yml", ".json", ".toml")
-"""The suffixes of the files that are read from a folder."""
+"""The suffixes of the files that are read from a directory."""
 
 FILE_BYTES_MAX = 64 * 1024 * 1024
 """The largest file that is read: 5,000 jobs have some 2 MB."""
@@ -24,7 +24,7 @@ FILE_BYTES_MAX = 64 * 1024 * 1024
 TOML_HEADER_CHARS_MAX = 300
 """How much of a line is searched for a table header, because the search takes more than linear time."""
 
-SHAPE = "a file holds one job, a list of jobs, or both under the key jobs"
+SHAPE = "a file contains one job or a list of jobs, optionally under the key jobs"
 
 _TOML_TABLE = re.compile(r"\s*\[\[?\s*(?:\"?jobs\"?\s*(?:\.\s*(.+?))?)\s*\]\]?\s*(?:#.*)?$")
 _TOML_KEY = re.compile(r"\s*([A-Za-z0-9_-]+)\s*[.=]")
@@ -34,17 +34,17 @@ Warn = Callable[[str], None]
 
 
 class FileJob(NamedTuple):
-    """A job as it stands in a file."""
+    """A job definition from a file."""
 
     file: str
     body: Body
     at: str
-    """Where it stands in the file, as a dotted path."""
+    """Its location in the file, as a dotted path."""
     lines: dict[str, int]
     """The line of each key of the file, by its dotted path."""
 
     def place(self, field: str = "") -> str:
-        """`FILE:LINE` of a field, or of the nearest thing around it whose line is known."""
+        """`FILE:LINE` of a field, or of its closest parent with a known line."""
         while field and f"{self.at}.{field}".lstrip(".") not in self.lines:
             field = field.rpartition(".")[0]
         line = self.lines.get(f"{self.at}.{field}".strip("."))
@@ -52,14 +52,14 @@ class FileJob(NamedTuple):
 
 
 class FileError(Failure):
-    """A file that cannot be read, with its place."""
+    """An unreadable or invalid file, with the location of the error."""
 
     def __init__(self, place: str, why: str, remedy: str = "") -> None:
         super().__init__(f"{place}: {why}" + (f". {remedy}" if remedy else ""), USAGE)
 
 
 def read_jobs(paths: Iterable[str], warn: Warn | None = None) -> list[FileJob]:
-    """The jobs of files, of all such files in folders, and of standard input (`-`). Raises FileError."""
+    """The jobs of files, of all such files in directories, and of standard input (`-`). Raises FileError."""
     return [job for path in paths for name, data in _files(path) for job in parse(name, data, warn)]
 
 
@@ -69,7 +69,7 @@ def _files(path: str) -> Iterator[tuple[str, bytes]]:
     if path != STDIN and given.is_dir():
         found = [str(each) for each in sorted(given.rglob("*")) if _is_job_file(each, given)]
     if not found:
-        raise FileError(path, f"no file in this folder ends in {', '.join(SUFFIXES)}")
+        raise FileError(path, f"no file in this directory ends in {', '.join(SUFFIXES)}")
     for file in found:
         try:
             yield input_name(file), read_input(file, FILE_BYTES_MAX, "a job file")
@@ -119,7 +119,7 @@ def _json(file: str, text: str) -> list[FileJob]:
             f"{file}:{error.lineno}", why, "Use double quotes, no comments, and no comma before } or ]"
         ) from None
     except ValueError as error:
-        raise FileError(file, str(error), "Name each key once") from None
+        raise FileError(file, str(error), "Remove the duplicate key") from None
     except RecursionError:
         raise FileError(file, "is nested too deeply", SHAPE) from None
     return _jobs(file, value, yaml_text.json_lines(text))
@@ -174,7 +174,7 @@ def _toml_lines(text: str) -> dict[str, int]:
 
 
 def _jobs(file: str, value: Any, lines: dict[str, int]) -> list[FileJob]:
-    """The jobs of one document, whichever of the shapes it has."""
+    """The jobs of one document, in any of the supported structures."""
     at = ""
     if isinstance(value, dict) and "jobs" in value:
         if unknown := [key for key in value if key != "jobs" and not str(key).startswith("x-")]:

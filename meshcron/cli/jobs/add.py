@@ -13,7 +13,7 @@ from meshcron.cli.base.client import ApiResponse, Client, url_path
 from meshcron.cli.base.failures import USAGE, ApiFailure, Failure
 from meshcron.cli.base.options import filled, with_client, with_screen
 from meshcron.cli.base.screen import Screen, pairs
-from meshcron.cli.jobs.advice import say_stored, warn
+from meshcron.cli.jobs.advice import print_saved, warn
 from meshcron.cli.jobs.job_options import arguments, command_line, default_zone, given_fields, one_of, settings
 from meshcron.cli.jobs.jobs import Job, find_job
 from meshcron.cli.jobs.request_options import (
@@ -115,7 +115,7 @@ def add(
         screen.data(answer.value)
     else:
         holds_from = answer.headers.get(HOLDS_FROM, "") if replace else ""
-        say_stored(screen, "stored" if replace else "added", answer.value, holds_from)
+        print_saved(screen, "Saved" if replace else "Added", answer.value, holds_from)
         if command and sys.stdout is not None and not sys.stdout.isatty():  # `> file` may belong to the command
             screen.note(f"the command is: {job['command']}")
     if dropped := _dropped(before or {}, answer.value, job):

@@ -1,4 +1,4 @@
-"""When and where a stored job runs, and the warnings of likely mistakes that `add`, `set` and `apply` print."""
+"""The summary of a saved job, and the warnings about likely mistakes that `add`, `set` and `apply` print."""
 
 from __future__ import annotations
 
@@ -21,17 +21,17 @@ from meshcron.text import tag_warning
 
 CRONTAB_VARIABLES = {
     "SHELL": ("the command runs in /bin/sh", "meshcron set {job} -- {value} -c {command}"),
-    "HOME": ("the command does not start in that folder", "meshcron set {job} --cwd {value}"),
+    "HOME": ("the command does not start in that directory", "meshcron set {job} --cwd {value}"),
     "CRON_TZ": ("the schedule keeps its time zone", "meshcron set {job} --tz {value}"),
     "LOGNAME": ("it does not change which user runs the command", "meshcron set {job} --user {value}"),
     "MAILTO": ("no mail is sent to that address", "meshcron notify add me {value} --on output --on failure"),
     "RANDOM_DELAY": ("runs start on time", "meshcron set {job} --schedule 'H 3 * * *' (H picks a minute for each job)"),
 }
-"""Variables that cron obeys and meshcron does not. Each has what happens here, and the command to use instead."""
+"""Variables that are special only in cron, each with the behavior in meshcron and the equivalent command."""
 
 
 OPERATORS = frozenset({"&&", "||", "|", "|&", ";", "&", ">", ">>", "<", "<<", "2>", "2>>", "&>", "2>&1", ">&2"})
-"""Words that a shell obeys only where the whole command is one text."""
+"""Shell operators. They only take effect if the whole command is one argument."""
 
 
 class Advice(NamedTuple):
@@ -45,27 +45,31 @@ class Advice(NamedTuple):
     """The value that was probably meant, for a job that is corrected in a file."""
 
 
-def say_stored(screen: Screen, verb: str, job: Job, holds_from: str = "") -> None:
+def print_saved(screen: Screen, verb: str, job: Job, holds_from: str = "") -> None:
     """Print when the stored job runs, in which time zone, and where.
 
     `holds_from` is the first tick to which a change applies. Ticks that are already armed run unchanged.
     """
     if job.get("parent_jobs") and job["schedule"] == MANUALLY:
-        screen.line(f'{verb} "{job["name"]}": {when_it_runs(job)}')
-        screen.line(f"on {where(job)}" + (", disabled" if job["disabled"] else ""))
+        screen.line(f'{verb} job "{job["name"]}": {when_it_runs(job)}')
+        screen.line(f"Runs on {_machines(job)}" + (", disabled" if job["disabled"] else ""))
         return
-    place = where(job) + (" (--one for a single one)" if where(job) == EVERY_AGENT else "")
+    place = _machines(job) + (" (use --one for a single machine)" if where(job) == EVERY_AGENT else "")
     state = "disabled" if job["disabled"] else f"next {screen.when(job['next'])}"
-    since = f"; applies from {screen.when(holds_from)} on" if holds_from not in {"", job["next"]} else ""
-    screen.line(f'{verb} "{job["name"]}": {_when(screen, job)}')
-    screen.line(f"on {place}, {state}{since}")
+    since = f"; the change takes effect at {screen.when(holds_from)}" if holds_from not in {"", job["next"]} else ""
+    screen.line(f'{verb} job "{job["name"]}": {_when(screen, job)}')
+    screen.line(f"Runs on {place}, {state}{since}")
+
+
+def _machines(job: Job) -> str:
+    return f"machines with {where(job)}" if job["tags"] else "all machines"
 
 
 def _when(screen: Screen, job: Job) -> str:
     """The schedule in words. If the user chose no time zone, it names the option for the zone of this terminal."""
     try:
         schedule = parse_job(job)
-    except InvalidSchedule:  # an agent of another version knows more
+    except InvalidSchedule:  # a newer agent may support more syntax
         return str(job["schedule"])
     message = spoken(schedule, screen.now_us)
     here = local_zone(os.environ) or "ZONE"
@@ -76,7 +80,7 @@ def _when(screen: Screen, job: Job) -> str:
 
 
 def warn(client: Client, screen: Screen, job: Job, typed: Job, command: Sequence[str]) -> None:
-    """Warn of likely mistakes in a stored job. `typed` has the given fields, `command` the typed words."""
+    """Warn of likely mistakes in a stored job. `typed` has the given fields, `command` the arguments after `--`."""
     for text in agent_warnings(job):
         screen.warning(text)
     _warn_of_operators(screen, job, command)
@@ -94,7 +98,7 @@ def agent_warnings(response: Mapping[str, Any]) -> list[str]:
 
 def run_as_note(user: str) -> str:
     """What a job needs in order to run as another user."""
-    return f'only agents with run_as = ["{user}"] in their configuration run it as "{user}"; on all others it fails'
+    return f'The job needs run_as = ["{user}"] in the agent configuration, and fails on machines without it.'
 
 
 def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[Advice]:
@@ -106,9 +110,11 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
         effect, remedy = CRONTAB_VARIABLES[name]
         quoted = [shlex.quote(str(text)) for text in (job["name"], env[name], job["command"])]
         suggestion = remedy.format(job=quoted[0], value=quoted[1], command=quoted[2])
-        yield Advice(f"env.{name}", f"{name} is a plain variable here: {effect}", suggestion)
+        yield Advice(f"env.{name}", f"{name} has no special meaning in meshcron: {effect}", suggestion)
     if r"\%" in job["command"]:
-        yield Advice("command", r"\% is how a crontab writes %. Here the command gets both characters; write % alone")
+        yield Advice(
+            "command", r"\% is a crontab escape. meshcron passes both characters to the command; write % instead"
+        )
     count = sum(member["Status"] != LEFT for member in members)
     if typed.get("parent_jobs") and not job["tags"] and count > 1:
         text = f'"{job["name"]}" has no tags, so it runs on all {count} machines, wherever its parent ran'
@@ -116,14 +122,14 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
 
 
 def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None:
-    """Warn of `a '&&' b`: several words are quoted one by one, so no shell obeys an operator among them."""
+    """Warn of `a '&&' b`: arguments are quoted individually, so the operator has no effect."""
     found = [word for word in command if word in OPERATORS] if len(command) > 1 else []
     if found == [";"] and {"-exec", "-execdir", "-ok"} & set(command):  # it belongs to find
         return
     if found:
         whole = " ".join(word if word in OPERATORS else shlex.quote(word) for word in command)
         suggestion = f"meshcron set {shlex.quote(job['name'])} -- {shlex.quote(whole)}"
-        screen.warning(f'"{found[0]}" is a plain word here; quote the whole command. Try: {suggestion}')
+        screen.warning(f'"{found[0]}" is passed as a literal argument; quote the whole command. Try: {suggestion}')
 
 
 def unmatched_tags(job: Job, members: Sequence[Mapping[str, Any]]) -> Iterator[Advice]:

@@ -20,9 +20,9 @@ NAME = click.argument("name", callback=filled)
 
 @click.group(cls=Group)
 def calendar() -> None:
-    """Manage lists of days on which jobs do not run.
+    """Manage calendars of days on which jobs do not run.
 
-    A job leaves them out with "meshcron set JOB --skip NAME".
+    To skip the days of a calendar, run "meshcron set JOB --skip NAME".
     """
 
 
@@ -32,9 +32,9 @@ def calendar() -> None:
 @with_screen
 @with_client
 def set_(client: Client, screen: Screen, name: str, file: str) -> None:
-    """Store the days of FILE: iCalendar (.ics), or a date on each line.
+    """Create or replace a calendar from a file.
 
-    With - the file comes from the standard input.
+    FILE is an iCalendar (.ics) file, or has one date per line. Use - for standard input.
     """
     try:
         with sending(file):
@@ -46,11 +46,11 @@ def set_(client: Client, screen: Screen, name: str, file: str) -> None:
         raise Failure(f"{input_name(file)}: {problem}", error.exit_code) from None
     screen.result(response)
     days = response["days"]
-    screen.line(f'"{name}" has {len(days)} {"entry" if len(days) == 1 else "entries"}, to {days[-1]["to"]}')
+    screen.line(f'Saved calendar "{name}". Entries: {len(days)}. Last day: {days[-1]["to"]}.')
     for warning in response.get("warnings", ()):
         screen.warning(warning)
     if not response["jobs"]:
-        screen.hint(f"no job skips it yet. Try: meshcron set JOB --skip {name}")
+        screen.hint(f"No job uses it yet. Try: meshcron set JOB --skip {name}")
 
 
 @calendar.command()
@@ -58,7 +58,7 @@ def set_(client: Client, screen: Screen, name: str, file: str) -> None:
 @with_screen
 @with_client
 def show(client: Client, screen: Screen, name: str) -> None:
-    """Print the days of a calendar, as "calendar set" reads them."""
+    """Print the days of a calendar, in the format of "calendar set"."""
     found = client.get(url_path("calendars", name))
     screen.result(found)
     for day in found["days"]:
@@ -74,9 +74,9 @@ def _text(file: str) -> str:
     try:
         raw = read_input(file, FILE_BYTES_MAX, "a calendar")
     except OSError as error:
-        raise Failure(f"cannot read {file} ({error.strerror}); name another file", USAGE) from None
+        raise Failure(f"cannot read {file} ({error.strerror}); choose another file", USAGE) from None
     utf_16 = raw.startswith((b"\xff\xfe", b"\xfe\xff"))
     try:
         return raw.decode("utf-16" if utf_16 else "utf-8-sig")
     except UnicodeDecodeError:
-        return raw.decode("cp1252", "replace")  # only the names of days have such letters
+        return raw.decode("cp1252", "replace")  # only the labels of days have non-ASCII characters

@@ -1,4 +1,4 @@
-"""Commands about jobs that are there: ls, show, rm, toggle, enable, disable."""
+"""Commands for existing jobs: ls, show, rm, toggle, enable, disable."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ from meshcron.formats.api_constants import MANUALLY, UNTRIGGERED
 from meshcron.text.times import NEVER
 
 Job = dict[str, Any]
-"""A job as the API answers it."""
+"""A job as the API returns it."""
 
 TITLES = ("NAME", "SCHEDULE", "ZONE", "STATE", "NEXT", "LAST RUN", "OK", "FAILED", "WHERE")
 LAYOUT = Layout(optional=("OK", "FAILED", "WHERE", "ZONE", "LAST RUN"))
 
 SWITCH_TRIES = 5
-"""How often to try a toggle while somebody else changes the job."""
+"""The maximum number of attempts to toggle a job that is modified concurrently."""
 
 LEFT = 3
-"""Status of a member that is gone for good (serf's number)."""
+"""The Serf status code of a removed member."""
 
 WITHOUT_ZONE = ("@every", "@at", "@manually", "@reboot")
-"""Schedules that no time zone changes."""
+"""Schedules that do not depend on a time zone."""
 
 UNDO_MAX = 20
 """The maximum number of names in the line that undoes `disable --all`."""
@@ -54,7 +54,7 @@ NAMED_MAX = 3
 """The maximum number of agents that a table cell names. More agents are only counted."""
 
 
-FIRST_JOB = "no jobs yet: meshcron add hello '@every 10s' -- echo hello"
+FIRST_JOB = "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello"
 
 SHOWN_ELSEWHERE = frozenset(
     {"id", "name", "tags", "success_count", "error_count", "executor", "executor_config", "parent_job", "last_run"}
@@ -75,7 +75,7 @@ TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) i
 )
 @click.option("--status", metavar="STATUS", help="Only jobs with this last status: success, failed, untriggered.")
 @click.option("--disabled/--enabled", default=None, help="Only disabled or only enabled jobs.")
-@click.option("--no-agent", is_flag=True, help="Only jobs that no agent can run: none that is alive has their tags.")
+@click.option("--no-agent", is_flag=True, help="Only jobs whose tags match no online machine.")
 @WIDE
 @with_screen
 @with_client
@@ -89,7 +89,7 @@ def ls(
     no_agent: bool,
     wide: bool,
 ) -> None:
-    """List the jobs, when each runs next and how it went last.
+    """List jobs with their state and next run.
 
     With TEXT, list only the jobs whose names contain it.
     """
@@ -113,7 +113,7 @@ def ls(
         screen.result(jobs, lambda: _print_jobs(client, screen, query, jobs, LAYOUT._replace(wide=wide)))
     else:
         screen.result(jobs)
-        screen.hint("no job matches these filters. Try: meshcron ls" if query or status else FIRST_JOB)
+        screen.hint("No jobs match these filters. Try: meshcron ls" if query or status else FIRST_JOB)
 
 
 def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: list[Job], layout: Layout) -> None:
@@ -126,7 +126,7 @@ def _print_jobs(client: Client, screen: Screen, query: dict[str, str], jobs: lis
 
 
 def _without_agent(client: Client, query: dict[str, str], jobs: list[Job]) -> set[str]:
-    """The names of the jobs that would run nowhere now: no agent that is alive has their tags."""
+    """The names of the jobs whose tags match no online machine."""
     if not any(job["tags"] for job in jobs) or any("skip_reason" not in job for job in jobs):  # an older agent
         return set()
     return {job["name"] for job in client.get(url_path("jobs"), query | {"no_agent": "true"})}
@@ -151,7 +151,7 @@ def _row(screen: Screen, job: Job, *, has_agent: bool) -> tuple[object, ...]:
 
 def state(job: Job) -> str:
     """The state of a job, with the machines that are down and for which a run waits."""
-    waits_for = job.get("waits_for") or []  # an older agent does not say
+    waits_for = job.get("waits_for") or []  # older agents omit it
     if not waits_for or job["disabled"]:
         return _state(job)
     named = ", ".join(waits_for) if len(waits_for) <= NAMED_MAX else f"{len(waits_for)} agents"
@@ -167,9 +167,9 @@ def _state(job: Job) -> str:
         return "disabled"
     if job["status"] == "running":
         return "running"
-    if waits := job.get("wait_reason"):  # an older agent does not say
+    if waits := job.get("wait_reason"):  # older agents omit it
         return f"{WAITING}: {waits}"
-    if skipped := job.get("skip_reason"):  # an older agent does not say
+    if skipped := job.get("skip_reason"):  # older agents omit it
         return f"{SKIPPED}: {skipped}"
     last = job.get("last_run") or {"status": job["status"], "agents": [], "others": 0}
     if not last["others"] or last["status"] == "success":
@@ -188,7 +188,7 @@ def when_it_runs(job: Job) -> str:
 
 
 def zone(job: Job) -> str:
-    """The time zone that a job's schedule is read in, "" where none matters."""
+    """The time zone that a job's schedule is read in, or "" if it does not matter."""
     first, *_ = str(job["schedule"]).split() or [""]
     if first.lower() in WITHOUT_ZONE:
         return ""
@@ -197,7 +197,7 @@ def zone(job: Job) -> str:
 
 
 def where(job: Job) -> str:
-    """The agents a job runs on, in words."""
+    """The tags of a job, or EVERY_AGENT."""
     return pairs(job["tags"]) or EVERY_AGENT
 
 
@@ -212,7 +212,7 @@ def last_run(screen: Screen, job: Job) -> str:
 @with_screen
 @with_client
 def show(client: Client, screen: Screen, name: str) -> None:
-    """Show the details of one job."""
+    """Show the details of a job."""
     job = get_job(client, name)
     screen.result(job, lambda: _print_job(screen, job))
 
@@ -221,7 +221,7 @@ def _print_job(screen: Screen, job: Job) -> None:
     runs = f"{job['success_count']} succeeded, {job['error_count']} failed"
     job["timezone"] = zone(job)
     paused = paused_job(screen, job)
-    job["paused_until"] = paused.partition(" until ")[2] or (paused and "somebody resumes it")
+    job["paused_until"] = paused.partition(" until ")[2] or (paused and "resumed manually")
     with_own_lines = {"disabled": False, "skip_reason": "", "waits_for": [], "wait_reason": ""}
     job["status"] = state(job | with_own_lines)
     request = []
@@ -258,7 +258,7 @@ def _is_empty(value: object) -> bool:
 
 
 def get_job(client: Client, name: str) -> Job:
-    """One job. Raises Failure with the nearest name where there is none."""
+    """Fetch a job. Raises Failure for an unknown job."""
     try:
         job: Job = client.get(url_path("jobs", name))
     except ApiFailure as error:
@@ -267,7 +267,7 @@ def get_job(client: Client, name: str) -> Job:
 
 
 def find_job(client: Client, name: str) -> Job | None:
-    """One job, None where there is none."""
+    """Fetch a job, or return None if it does not exist."""
     try:
         job: Job = client.get(url_path("jobs", name))
     except ApiFailure as error:
@@ -292,7 +292,7 @@ def with_nearest(client: Client, name: str, error: ApiFailure) -> Failure:
 def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
     """Remove jobs and their history.
 
-    A running execution continues; "meshcron kill ID" stops it. If a name does not exist, the others are still removed,
+    Active runs continue; stop them with "meshcron kill ID". If a name does not exist, the other jobs are still removed,
     and the exit code is 3.
     """
     removed: list[Job] = []
@@ -307,15 +307,15 @@ def rm(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
             continue
         removed.append(response.value)
         still_open = response.headers.get("X-Meshcron-Open", "")
-        screen.line(f'removed "{name}"' + _still_open(still_open))
+        screen.line(f'Removed job "{name}".' + _still_open(still_open))
         for execution_id in _ids(still_open):
-            screen.hint(f"to end it: meshcron kill {shlex.quote(execution_id)}")
+            screen.hint(f"To stop it: meshcron kill {shlex.quote(execution_id)}")
     screen.result(removed)
     _raise_missing(client, missing)
 
 
 def _raise_missing(client: Client, missing: dict[str, ApiFailure]) -> None:
-    """Raise Failure where some of several jobs do not exist; the others are done."""
+    """Raise Failure if any of the requested jobs did not exist."""
     if len(missing) == 1:
         raise with_nearest(client, *missing.popitem())
     if missing:
@@ -334,7 +334,7 @@ def several(command: Callable[..., None]) -> Callable[..., None]:
 @with_screen
 @with_client
 def toggle(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
-    """Disable an enabled job, enable a disabled one."""
+    """Switch jobs between enabled and disabled."""
     _switch(client, screen, names, None)
 
 
@@ -343,7 +343,7 @@ def toggle(client: Client, screen: Screen, names: tuple[str, ...]) -> None:
 @with_screen
 @with_client
 def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
-    """Let jobs run on their schedule."""
+    """Enable the schedules of jobs."""
     _switch(client, screen, _chosen(client, names, every=every, disabled=True), False)
 
 
@@ -352,20 +352,20 @@ def enable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) 
 @with_screen
 @with_client
 def disable(client: Client, screen: Screen, names: tuple[str, ...], every: bool) -> None:
-    """Keep jobs from running on their schedule.
+    """Disable the schedules of jobs.
 
-    "meshcron run" still runs them.
+    You can still start a disabled job with "meshcron run".
     """
     chosen = _chosen(client, names, every=every, disabled=False)
     _switch(client, screen, chosen, True)
     if every and 0 < len(chosen) <= UNDO_MAX:
-        screen.hint(f"to enable these again: meshcron enable {shlex.join(chosen)}")
+        screen.hint(f"To enable them again: meshcron enable {shlex.join(chosen)}")
 
 
 def _chosen(client: Client, names: tuple[str, ...], *, every: bool, disabled: bool) -> tuple[str, ...]:
-    """The jobs that are named; with --all those that are in the other state."""
+    """The named jobs, or with --all every job whose `disabled` field has this value."""
     if bool(names) is every:
-        raise click.UsageError("name one job or more, or give --all", click.get_current_context())
+        raise click.UsageError("specify one or more jobs, or --all", click.get_current_context())
     if not every:
         return names
     jobs: list[Job] = client.get(url_path("jobs"), {"disabled": "true" if disabled else "false"})
@@ -391,9 +391,9 @@ def _switch(client: Client, screen: Screen, names: tuple[str, ...], disabled: bo
         for text in job.get("warnings", ()):
             screen.warning(text)
         if job["disabled"]:
-            screen.line(f'"{name}" is disabled' + _still_open(still_open))
+            screen.line(f'Disabled job "{name}".' + _still_open(still_open))
         else:
-            screen.line(f'"{name}" is enabled, next {screen.when(job["next"])}')
+            screen.line(f'Enabled job "{name}". Next run: {screen.when(job["next"])}')
     if jobs:
         screen.result(jobs[0] if len(names) == 1 else jobs)
     _raise_missing(client, missing)
@@ -422,9 +422,9 @@ def _switched(client: Client, name: str, disabled: bool | None) -> tuple[Job, st
 
 
 def _still_open(header: str) -> str:
-    """The end of a sentence about runs that go on."""
+    """A sentence that lists the active executions, if there are any."""
     ids = _ids(header)
-    return f"; still running: {', '.join(ids)}" if ids else ""
+    return f" Still running: {', '.join(ids)}" if ids else ""
 
 
 def _ids(header: str) -> list[str]:

@@ -1,4 +1,4 @@
-"""Commands that pause schedules and resume them, and what other commands say of a pause."""
+"""The commands `pause` and `resume`, and descriptions of pauses for other commands."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ from meshcron.text.times import LAST
 NAMED_MAX = 3
 """The maximum number of paused jobs that a line names. More jobs are only counted."""
 
-NO_PAUSE = "there was no pause of"
+NO_PAUSE = "No active pause for"
 
 NAMES = click.argument("names", metavar="[JOB]...", nargs=-1, callback=filled, shell_complete=job_names)
 TAGS = click.option("--tag", "tags", metavar="K=V", multiple=True, callback=pair, help="Only machines with this tag.")
@@ -34,8 +34,8 @@ AGENT = click.option(
 @NAMES
 @TAGS
 @AGENT
-@click.option("--for", "length", metavar="TIME", help="End the pause after this time, such as 2h.")
-@click.option("--until", metavar="TIME", help="End the pause then, such as 14:00, tomorrow, 2030-01-31.")
+@click.option("--for", "length", metavar="TIME", help="Resume automatically after this duration, such as 2h.")
+@click.option("--until", metavar="TIME", help="Resume automatically at this time, such as 14:00, tomorrow, 2030-01-31.")
 @with_screen
 @with_client
 def pause(
@@ -47,19 +47,19 @@ def pause(
     length: str | None,
     until: str | None,
 ) -> None:
-    """Pause the schedules of jobs for a while.
+    """Pause scheduled runs of jobs, machines or the cluster.
 
     Without JOB, --tag or --agent, all jobs of the cluster are paused. Running jobs continue, and you can still add,
     change and manually run jobs. Scheduled runs are recorded as skipped: "meshcron resume" does not catch up on them.
     """
     if length and until:
-        raise click.UsageError("give --for or --until, not both", click.get_current_context())
+        raise click.UsageError("use --for or --until, not both", click.get_current_context())
     tags = _with_agent(tags, agent)
     end: dict[str, object] = {}
     if length:
         span_us = times.length_us(length)
         if not span_us:
-            raise Failure(f'--for: "{length}" is not a length of time. Try: 30m, 2h or 3d', USAGE)
+            raise Failure(f'--for: "{length}" is not a duration. Try: 30m, 2h or 3d', USAGE)
         end = {"for": span_us / SECOND_US}
     elif until:
         end = {"until": times.instant("--until", until, screen.now_us, ahead=True, utc=screen.utc)}
@@ -69,14 +69,16 @@ def pause(
         raise unknown_machine(agent, known)
     response = _change(client, "pause", names, tags, end if names or tags else end | {"allow_new_jobs": True})
     if not (names or tags or response.get("allow_new_jobs")):
-        screen.warning("the cluster refuses new jobs during this pause, because an agent is older or offline")
+        screen.warning(
+            "the cluster refuses new jobs during this pause, because a machine is offline or runs an older version"
+        )
     screen.result(response)
     which = "".join(f" {shlex.quote(word)}" for word in (*names, *_tag_options(tags)))
     for message in _describe_pause(screen, response, names, tags):
-        screen.line(f'{message}; "meshcron resume{which}" ends that')
+        screen.line(f"{message}. To resume: meshcron resume{which}")
     for tag in _tag_words(tags):
         if not _selected([tag], members):
-            screen.warning(f"no agent has {tag}, so all jobs go on. Try: meshcron members")
+            screen.warning(f"no machine has {tag}, so the pause has no effect. Try: meshcron members")
 
 
 @click.command()
@@ -86,7 +88,7 @@ def pause(
 @with_screen
 @with_client
 def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[str, str], agent: str | None) -> None:
-    """Let jobs run on their schedules again, after "meshcron pause"."""
+    """Resume scheduled runs after a pause."""
     tags = _with_agent(tags, agent)
     before = _before_change(client, names, tags, needs_body=bool(names or tags))
     response = _change(client, "unpause", names, tags, {})
@@ -97,10 +99,10 @@ def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[st
     for line in _resumed_tags(known, members, before, response) if tags else _resumed_jobs(names, before, response):
         screen.line(line)
     if rest := list(_parts(screen, response)):
-        screen.hint(f"still paused: {'; '.join(rest)}")
+        screen.hint(f"Other pauses: {'; '.join(rest)}")
     if unknown:
         raise Failure(
-            f'no pause and no machine has {", ".join(unknown)}; "meshcron status" lists the pauses', NOT_FOUND
+            f'no pause or machine matches {", ".join(unknown)}; "meshcron status" lists the pauses', NOT_FOUND
         )
 
 
@@ -108,16 +110,15 @@ def _resumed_jobs(names: tuple[str, ...], before: dict[str, Any], after: dict[st
     """Describe what `resume` changed for the named jobs, or for the whole cluster."""
     if not names:
         yield (
-            f"jobs run on their schedules {_again(after)}"
+            f"Resumed the cluster{_unless_paused(after)}"
             if before.get("paused", True)
-            else f"{NO_PAUSE} the whole cluster"
+            else f"{NO_PAUSE} the whole cluster."
         )
         return
     were_paused = {one["job"] for one in before["jobs"]}
     if resumed := [f'"{name}"' for name in names if name in were_paused]:
-        runs = "runs on its schedule" if len(resumed) == 1 else "run on their schedules"
-        yield f"{', '.join(resumed)} {runs} {_again(after)}"
-    yield from (f'{NO_PAUSE} "{name}"' for name in names if name not in were_paused)
+        yield f"Resumed {', '.join(resumed)}{_unless_paused(after)}"
+    yield from (f'{NO_PAUSE} "{name}".' for name in names if name not in were_paused)
 
 
 def _resumed_tags(
@@ -126,15 +127,15 @@ def _resumed_tags(
     """Describe what `resume` changed for the machines with each tag."""
     for tag in tags:
         if tag not in _paused_tags(before):
-            yield f"{NO_PAUSE} machines with {tag}"
+            yield f"{NO_PAUSE} machines with {tag}."
         elif still := sorted(_selected([tag], members) & _selected(_paused_tags(after), members)):
-            yield f"ended the pause of machines with {tag}, but another pause applies to {', '.join(still)}"
+            yield f"Resumed machines with {tag}, but another pause applies to {', '.join(still)}."
         else:
-            yield f"machines with {tag} run on their schedules {_again(after)}"
+            yield f"Resumed machines with {tag}{_unless_paused(after)}"
 
 
-def _again(pauses: dict[str, Any]) -> str:
-    return "again once the whole cluster is resumed" if pauses.get("paused") else "again"
+def _unless_paused(pauses: dict[str, Any]) -> str:
+    return ", but the whole cluster is still paused." if pauses.get("paused") else "."
 
 
 def _paused_tags(pauses: dict[str, Any]) -> list[str]:
@@ -149,14 +150,16 @@ def _selected(tags: list[str], members: list[dict[str, Any]]) -> set[str]:
 def _with_agent(tags: dict[str, str], agent: str | None) -> dict[str, str]:
     """`--agent NAME` is short for `--tag meshcron.host=NAME`."""
     if agent and tags:
-        raise click.UsageError("give --tag or --agent, not both", click.get_current_context())
+        raise click.UsageError("use --tag or --agent, not both", click.get_current_context())
     return {f"{FACT_PREFIX}host": agent} if agent else tags
 
 
 def _before_change(client: Client, names: tuple[str, ...], tags: dict[str, str], *, needs_body: bool) -> dict[str, Any]:
     """Check the request, and return what is paused now. Raises Failure if the agent is too old for the request."""
     if names and tags:
-        raise click.UsageError("name jobs or give --tag or --agent, not both", click.get_current_context())
+        raise click.UsageError(
+            "specify either jobs or machines (--tag, --agent), not both", click.get_current_context()
+        )
     pauses = _read_pauses(client, wait_for_leader=True)
     if needs_body and not pauses:  # an older agent would ignore the body, and pause everything
         raise Failure("this agent can only pause the whole cluster. Try: upgrade meshcron there", USAGE)
@@ -182,13 +185,13 @@ def _describe_pause(
     if names:
         found = [one for one in response["jobs"] if one["job"] in names]
         named = ", ".join(f'"{one["job"]}"' for one in found)
-        yield f"{named} {'is' if len(found) == 1 else 'are'} paused{_until(screen, found[0] if found else {})}"
+        yield f"Paused {named}{_until(screen, found[0] if found else {})}"
     elif tags:
         for one in response["tags"]:
             if one["tag"] in _tag_words(tags):
-                yield f"machines with {one['tag']} are paused{_until(screen, one)}"
+                yield f"Paused machines with {one['tag']}{_until(screen, one)}"
     else:
-        yield f"all schedules are paused{_until(screen, response)}"
+        yield f"Paused all schedules{_until(screen, response)}"
 
 
 def _tag_words(tags: dict[str, str]) -> list[str]:

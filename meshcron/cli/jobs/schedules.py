@@ -1,4 +1,4 @@
-"""Commands about schedules: next, explain. What a schedule means is computed here, so that no agent need run."""
+"""The commands `next` and `explain`. They evaluate schedules locally, so they work without an agent."""
 
 from __future__ import annotations
 
@@ -32,13 +32,20 @@ TICKS_MAX = 1000
 """The maximum number of ticks shown at once. A tick of a rare schedule costs up to a millisecond."""
 
 COUNT = click.option(
-    "-n", "--count", type=click.IntRange(1, TICKS_MAX), default=5, show_default=True, help="How many ticks."
+    "-n",
+    "--count",
+    type=click.IntRange(1, TICKS_MAX),
+    default=5,
+    show_default=True,
+    help="Number of run times to show.",
 )
-ZONE = click.option("--tz", metavar="ZONE", default="", help="Time zone of the schedule, such as Europe/Berlin (UTC).")
+ZONE = click.option(
+    "--tz", metavar="ZONE", default="", help="Time zone of the schedule, such as Europe/Berlin (default: UTC)."
+)
 
 
 def _single_argument(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]) -> str:
-    """Click callback: a schedule or name that is one word of the shell."""
+    """Click callback: require the schedule or name to be a single argument."""
     (text,) = filled(ctx, param, words)[:1]
     if len(words) > 1:
         refuse_pieces(ctx.command_path, words)
@@ -54,9 +61,9 @@ def _single_argument(ctx: click.Context, param: click.Parameter, words: tuple[st
 @with_screen
 @with_optional_client
 def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str) -> None:
-    """Show when a job or a schedule fires next.
+    """Show the next run times of a job or a schedule.
 
-    Only a job's NAME needs an agent. The phase of "@every" is that of a job created now.
+    A schedule works without a running agent. An "@every" interval starts now.
     """
     if is_name(schedule):
         client = connect()
@@ -65,7 +72,7 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
     else:
         parsed = _parsed(schedule, tz, screen.now_us)
         ticks, timezone = next_n(parsed, screen.now_us, count), _shown_zone(parsed, screen.now_us)
-        never = "it fires when asked to, or when a machine boots"
+        never = "This schedule has no run times: the job starts manually, or at boot."
     screen.result([iso(tick) for tick in ticks])
     _print_ticks(screen, ticks, never, timezone)
 
@@ -74,13 +81,13 @@ def next_(connect: Callable[[], Client], screen: Screen, schedule: str, count: i
 @click.argument("schedule", nargs=-1, required=True, callback=_single_argument)
 @COUNT
 @ZONE
-@click.option("--job", "name", metavar="NAME", default="", help="The job's name. It decides the values of H and ~.")
+@click.option("--job", "name", metavar="NAME", default="", help="Job name that determines the values of H and ~.")
 @with_screen
 @with_optional_client
 def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count: int, tz: str, name: str) -> None:
-    """Say in words what a schedule means, or when a job runs.
+    """Describe a schedule in plain English.
 
-    Only a job's NAME needs an agent.
+    Also accepts the name of a job. A schedule works without a running agent.
     """
     if is_name(schedule) and (job := _job(connect, schedule)):
         _explain_job(connect(), screen, job, count)
@@ -95,7 +102,7 @@ def explain(connect: Callable[[], Client], screen: Screen, schedule: str, count:
 
 
 def _job(connect: Callable[[], Client], name: str) -> Job | None:
-    """The job with this name. None if there is no such job or no agent: the word then counts as a schedule."""
+    """The job with this name. None if there is no such job or no agent: the argument then counts as a schedule."""
     try:
         return find_job(connect(), name)
     except Failure:
@@ -103,7 +110,7 @@ def _job(connect: Callable[[], Client], name: str) -> Job | None:
 
 
 def _explain_job(client: Client, screen: Screen, job: Job, count: int) -> None:
-    """The schedule of a job, what it leaves out, and when it really runs."""
+    """Print the schedule of a job, its exclusions, and its next run times."""
     ticks = _real_ticks(client, job, screen.now_us, count)
     words = parse_job(job).describe()
     if job.get("weeks"):
@@ -121,7 +128,7 @@ def _explain_job(client: Client, screen: Screen, job: Job, count: int) -> None:
 
 
 def _real_ticks(client: Client, job: Job, now_us: int, count: int) -> list[int]:
-    """When a job runs next. The agent knows what it leaves out, such as holidays."""
+    """When a job runs next. Only the agent can apply exclusions, such as holidays."""
     if not any(job.get(key) for key in OWN_TIMES):
         return job_ticks(job, now_us, count)
     found = client.get(url_path("jobs", job["name"], "next"), {"count": count})
@@ -161,11 +168,11 @@ def _parsed(text: str, timezone: str, now_us: int, name: str = "") -> Schedule:
 def _why_never(screen: Screen, job: Job) -> str:
     name = job["name"]
     if job["disabled"]:
-        return f'"{name}" is disabled: meshcron enable {name}'
-    which = "next tick"
+        return f'"{name}" is disabled. Try: meshcron enable {name}'
+    which = "scheduled run"
     if read(job["expires_at"]) is not None:
-        which = f"tick up to its expires_at, {screen.when(job['expires_at'])}"
-    return f'"{name}" has no {which}: meshcron run {name} runs it now'
+        which = f"scheduled run before it expires at {screen.when(job['expires_at'])}"
+    return f'"{name}" has no {which}. To run it now: meshcron run {name}'
 
 
 def _print_ticks(screen: Screen, ticks: list[int], why_none: str, timezone: str) -> None:

@@ -13,7 +13,7 @@ from meshcron.cli.base.failures import USAGE, ApiFailure, Failure, did_you_mean,
 from meshcron.cli.base.options import NAME, with_client, with_screen
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.jobs.add import HOLDS_FROM
-from meshcron.cli.jobs.advice import say_stored, warn
+from meshcron.cli.jobs.advice import print_saved, warn
 from meshcron.cli.jobs.job_options import command_line, given_fields, one_of, option, settings
 from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
@@ -105,7 +105,7 @@ def set_(
     if screen.as_json:
         screen.data(answer.value)
     else:
-        say_stored(screen, "changed", answer.value, answer.headers.get(HOLDS_FROM, ""))
+        print_saved(screen, "Updated", answer.value, answer.headers.get(HOLDS_FROM, ""))
     warn(client, screen, answer.value, changes, ctx.meta.get(COMMAND, ()))
 
 

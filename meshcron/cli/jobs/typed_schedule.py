@@ -36,14 +36,14 @@ def is_name(text: str) -> bool:
 
 
 def refuse_command_in(text: str, name: str = "NAME", *, exists: bool = False) -> None:
-    """Raise Failure where a line of a crontab stands in place of a schedule. `exists`: the job is to be changed."""
+    """Raise Failure if the schedule is a whole crontab line. With `exists`, suggest `set` instead of `add`."""
     if found := split_line(text):
         message = f'"{found[1]}" is not part of a schedule; put the command after --'
         raise Failure(f"{message}. Try: {_right_line(name, *found, exists=exists)}", USAGE)
 
 
 def refuse_without_quotes(words: tuple[str, ...], name: str) -> None:
-    """Raise Failure where the first word that follows a job's name is only the beginning of a schedule."""
+    """Raise Failure if the schedule is not quoted, so that it spans several arguments."""
     if len(words[0].split()) != 1 or is_schedule(words[0]):
         return
     found = split_line(" ".join(words))  # a shell may have put the names of files in place of each *
@@ -57,14 +57,14 @@ def refuse_without_quotes(words: tuple[str, ...], name: str) -> None:
 
 
 def refuse_pieces(command: str, words: tuple[str, ...]) -> NoReturn:
-    """Raise Failure where a command takes a schedule as one word and got several."""
+    """Raise Failure for an unquoted schedule, with the corrected command."""
     typed = " ".join(words)
     meant = shlex.quote(typed) if is_schedule(typed) else EXAMPLE
     raise Failure(f"put the schedule in quotes. Try: {command} {meant}", USAGE)
 
 
 def refuse_without_name(words: tuple[str, ...]) -> None:
-    """Raise Failure where a schedule stands in the place of the name, the first of these words."""
+    """Raise Failure if the first argument is a schedule instead of a job name."""
     schedule, *rest = words
     if not is_schedule(schedule):
         return
@@ -74,7 +74,7 @@ def refuse_without_name(words: tuple[str, ...]) -> None:
 
 
 def refuse_other_words(text: str) -> None:
-    """Raise Failure where somebody says in words when a job is to run: `daily`, `5m`, `every 5 minutes`."""
+    """Raise Failure with a suggestion for an informal schedule: `daily`, `5m`, `every 5 minutes`."""
     message = text.strip().lower()
     every = EVERY.fullmatch(message)
     if is_name(text) and is_schedule(f"@{message}"):
@@ -91,7 +91,7 @@ def refuse_other_words(text: str) -> None:
 
 
 def _right_line(name: str, schedule: str, command: str, *, exists: bool = False) -> str:
-    """What to type instead. A line of /etc/crontab has a user before the command."""
+    """The corrected command line. A line of /etc/crontab has a user before the command."""
     user, _, rest = command.partition(" ")
     option = ""
     if rest and _is_user(user):
@@ -109,7 +109,7 @@ def _is_user(word: str) -> bool:
 
 
 def split_line(text: str) -> tuple[str, str] | None:
-    """The schedule and the command of a crontab's line; None where it is not both."""
+    """The schedule and the command of a crontab's line; None if either is missing."""
     if is_schedule(text):
         return None
     for count in range(WORDS_MAX, 0, -1):
@@ -121,7 +121,7 @@ def split_line(text: str) -> tuple[str, str] | None:
 
 
 def parse_job(job: dict[str, Any]) -> Schedule:
-    """The schedule of a job that an agent answered. Raises InvalidSchedule."""
+    """Parse the schedule of a job from the API. Raises InvalidSchedule."""
     rule = bool(job.get("crontab_days"))  # an older agent does not know the field
     return parse(job["schedule"], timezone=job["timezone"], name=job["name"], crontab_days=rule)
 
@@ -133,13 +133,13 @@ def day_rule(schedule: str) -> dict[str, bool]:
     """
     try:
         matters = crontab_days_matter(parse(schedule, name=ANY_NAME, crontab_days=True))
-    except InvalidSchedule:  # the agent says what is wrong
+    except InvalidSchedule:  # the agent reports the error
         return {}
     return {"crontab_days": True} if matters else {}
 
 
 def is_schedule(text: str) -> bool:
-    """Whether a text is a schedule as it stands."""
+    """Whether a text is a valid schedule."""
     try:
         parse(text, name=ANY_NAME)
     except InvalidSchedule:
@@ -148,9 +148,10 @@ def is_schedule(text: str) -> bool:
 
 
 def zone_matters(schedule: Schedule, now_us: int) -> bool:
-    """Whether the time zone matters for the words of a schedule. It does not for `@every 10s` or `*/5 * * * *`.
+    """Whether the time zone matters for the description of a schedule. It does not for `@every 10s` or `*/5 * * * *`.
 
-    It matters if the words name an hour or a day. It also matters if they name minutes that differ on the clock of the
+    It matters if the schedule has a fixed hour or day. It also matters if it has minutes that differ on the clock of
+    the
     terminal, as in India.
     """
     if not isinstance(schedule, CronSchedule):
@@ -160,14 +161,14 @@ def zone_matters(schedule: Schedule, now_us: int) -> bool:
 
 
 def spoken(schedule: Schedule, now_us: int) -> str:
-    """`daily at 03:00 UTC, 04:00 here`: the words of a schedule, and the time of the terminal where that differs."""
+    """`daily at 03:00 UTC, 04:00 here`: a description, with the local time if that differs."""
     words = schedule.describe()
     if not isinstance(schedule, CronSchedule) or not zone_matters(schedule, now_us):
         return words[0].lower() + words[1:]
     one_time, zone = time_of_day(schedule.expression), schedule.timezone
     tick = schedule.next_after(now_us)
     if not one_time or tick is None:
-        return f"{words[0].lower()}{words[1:]}, by the clock of {zone}{_distance(zone, now_us)}"
+        return f"{words[0].lower()}{words[1:]}, time zone {zone}{_distance(zone, now_us)}"
     days = day_words(schedule.expression, both_days=schedule.both_days)
     return ", ".join(filter(None, (f"{'at' if days else 'daily at'} {one_time} {zone}", _here(schedule, tick), days)))
 
@@ -185,15 +186,15 @@ def _clock(instant_us: int) -> str:
 
 
 def _distance(zone: str, now_us: int) -> str:
-    """`, 1h behind the clock here`, or nothing where both show the same."""
+    """`, 1h behind local time`, or "" if the offsets are equal."""
     ahead = _ahead(zone, now_us)
     if not ahead:
         return ""
     side = "ahead of" if ahead > timedelta() else "behind"
-    return f", {durations.compact(abs(ahead) // timedelta(microseconds=1))} {side} the clock here"
+    return f", {durations.compact(abs(ahead) // timedelta(microseconds=1))} {side} local time"
 
 
 def _ahead(zone: str, now_us: int) -> timedelta:
-    """How much later the clock of a zone is than that of the terminal."""
+    """The offset of a time zone from the local one."""
     there, here = times.local(now_us, zone).utcoffset(), times.local(now_us).utcoffset()
     return (there or timedelta()) - (here or timedelta())

@@ -46,7 +46,7 @@ class Row(NamedTuple):
 
 
 def _locating(command: Callable[..., None]) -> Callable[..., None]:
-    text = "The main configuration file (the one that the running agent reads)."
+    text = "Main configuration file (default: that of the running agent)."
     return click.option("--config", "file", metavar="FILE", help=text)(DATA_DIR(command))
 
 
@@ -90,7 +90,7 @@ def get(screen: Screen, /, key: str, file: str | None, data_dir: Path | None) ->
 @_locating
 @with_screen
 def set_(screen: Screen, /, words: tuple[str, ...], file: str | None, data_dir: Path | None) -> None:
-    """Check a value, save it, and say whether the running agent uses it.
+    """Set keys, and report whether the running agent uses them.
 
     \b
     meshcron config set slots 8
@@ -224,7 +224,7 @@ def _shown(value: object) -> str:
 
 def _note_differences(screen: Screen, target: Target, rows: Sequence[Row]) -> None:
     if isinstance(target.agent, Unknown):
-        screen.hint(f"Cannot tell what the agent uses: {target.agent.why}.")
+        screen.hint(f"Cannot determine the running configuration: {target.agent.why}.")
     for row in rows:
         if row.state in ("needs_restart", "needs_reload"):
             screen.hint(f"{row.key}: {_effect(row, target)}")
@@ -241,7 +241,8 @@ def _effect(row: Row, target: Target) -> str:
         f"To use the file's value, start the agent without {row.source}.",
         "not_running": "No running agent was found. The value applies at the next start, "
         "unless a flag or a variable overrides it.",
-        "unknown": f"Cannot tell what the agent uses: {why}. The value applies when an agent starts with this file.",
+        "unknown": f"Cannot determine the running configuration: {why}. "
+        "The value applies when an agent starts with this file.",
     }[row.state]
 
 

@@ -110,7 +110,7 @@ def _report(screen: Screen, client: Client) -> None:
     overview, machines = client.get(url_path("")), len(client.get(url_path("members")))
     name, started = overview["agent"]["name"], overview["agent"]["version"]
     if started != version():
-        message = f"the service runs meshcron {started}, not {version()}: its ExecStart names another program"
+        message = f"the service runs meshcron {started}, not {version()}: its ExecStart points to another program"
         raise Failure(f'{message}. "systemctl cat meshcron" shows where to correct it', JOB_FAILED)
     screen.result({"version": started, "ready": True, "name": name, "machines": machines})
     cluster = "the only machine of its cluster" if machines == 1 else f"one of {machines} machines in its cluster"

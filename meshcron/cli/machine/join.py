@@ -34,7 +34,7 @@ def join(screen: Screen, /, code: str, **flags: Any) -> None:
     """Join the cluster that invited this machine.
 
     CODE comes from "meshcron invite" on a machine of that cluster; - reads it from standard input. The command starts
-    the service, and ends when this machine is a member. It replaces an unused cluster on this machine, and refuses to
+    the service, and waits until this machine is a member. It replaces an unused cluster on this machine, and refuses to
     replace one that is in use. Without the service, start the agent afterwards with "meshcron up".
     """
     invitation = read_code(code)
@@ -94,7 +94,7 @@ def join_with_service(code: InvitationCode) -> Client:
 
 
 def _use_of_running_cluster(code: InvitationCode) -> str:
-    """What shows that the running agent is in another cluster that is in use, so that it is not even stopped."""
+    """Why the running agent's cluster counts as in use; "" if it is unused or is the inviting cluster."""
     mesh: Mapping[str, Any] = {}
     with suppress(Failure):  # the data directory is checked in any case
         mesh = service.client().get(url_path(""), wait_for_leader=False)["mesh"]
@@ -117,7 +117,7 @@ def _join_without_service(screen: Screen, code: InvitationCode, settings: config
     with progress("Contacting the cluster"):
         newcomer.accept(settings, os.environ, code)
     screen.result({"name": settings.name, "member": False})
-    screen.line(f"{settings.name} has the cluster key in place, and joins when its agent starts.")
+    screen.line(f"{settings.name} now has the cluster key, and joins when its agent starts.")
     screen.line('Start it with "meshcron up" and the same options, or as a service with "meshcron install".')
 
 

@@ -118,7 +118,7 @@ def save_unit(text: str) -> Path:
 
 
 def link(command: Sequence[str]) -> bool:
-    """Put the program on everybody's PATH. Returns False if another file is in the way."""
+    """Link the program into the system PATH. Returns False if another file is in the way."""
     if len(command) > 1 or LINK.resolve() == Path(command[0]):  # `python -m meshcron` has no script
         return True
     if LINK.exists() and not LINK.is_symlink():

@@ -1,4 +1,4 @@
-"""Takes this machine out of its cluster before its service is removed."""
+"""Removes this machine from its cluster before its service is removed."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def leave(client: Client, name: str) -> None:
 def _waits_for(client: Client, name: str) -> str:
     """What must happen before the agent may stop; "" = nothing.
 
-    The cluster cuts a removed agent off, so that agent still lists itself. The leader completes the removal of an
+    The cluster disconnects a removed agent, so that agent still lists itself. The leader completes the removal of an
     agent that has no vote, even if that agent stops.
     """
     reason = why_not_ready(client)

@@ -37,7 +37,9 @@ TOKENS_WARNING = 'tokens that were revoked after the backup work again; check "m
 @click.argument("file", metavar="FILE", type=click.Path(path_type=Path))
 @click.option("--passphrase-file", metavar="FILE", help="The passphrase of the backup.")
 @click.option("--key-file", metavar="FILE", type=click.Path(path_type=Path), help="The cluster key of the backup.")
-@click.option("--as-new-cluster", is_flag=True, help="For a drill: a separate cluster, paused and silent.")
+@click.option(
+    "--as-new-cluster", is_flag=True, help="Test the backup in a separate, paused cluster without notifications."
+)
 @click.option("--yes", "-y", is_flag=True, help="Do not ask. Required without a terminal.")
 @with_screen
 def restore(
@@ -53,12 +55,12 @@ def restore(
     """Restore a lost cluster on this machine from a backup.
 
     Stop this machine's agent first. The command checks the file, shows a plan, and refuses while the old cluster runs.
-    Existing data is set aside, not deleted. If the service is installed, the command starts it.
+    Existing data is moved to a subdirectory, not deleted. If the service is installed, the command starts it.
     """
     settings = _settings(flags)
     passphrase = None if passphrase_file is None else read_passphrase(passphrase_file)
     key = None if key_file is None else read_key(key_file)
-    from meshcron.main import begin_restore  # noqa: PLC0415 - brings in all of the agent, which --help must not wait for
+    from meshcron.main import begin_restore  # noqa: PLC0415 - too slow to import for --help
 
     try:
         with _opened(file) as stream, closing(begin_restore(settings, stream, as_new_cluster=as_new_cluster)) as work:
@@ -97,7 +99,7 @@ def _opened(file: Path) -> BinaryIO:
         if not file.exists() or file.is_file():
             return file.open("rb")
     except OSError as error:
-        raise Failure(f"{file}: cannot be read ({error.strerror}); correct the path or its mode", USAGE) from None
+        raise Failure(f"{file}: cannot be read ({error.strerror}); check the path and its permissions", USAGE) from None
     if file.is_dir():
         remedy = f'for a copied data directory, run "meshcron recover --data-dir {shlex.quote(str(file))}"'
         raise Failure(f"{file}: is a directory; {remedy}", USAGE)
@@ -110,13 +112,13 @@ def _show(screen: Screen, plan: RestorePlan, settings: Config, *, as_new_cluster
     show("  " + ", ".join(f"{name}: {plan.counts.get(name, 0):,}" for name in COUNTED))
     show("Plan:")
     if plan.replaces_data:
-        show(f"  - Set the current data in {settings.data_dir} aside.")
+        show(f"  - Move the current data in {settings.data_dir} to a subdirectory.")
     if as_new_cluster:
         show(f"  - Create a new cluster in {settings.data_dir}, with a new key and no other machines.")
         show('  - Pause it, and send no notifications until "meshcron resume".')
     else:
         show(f"  - Restore the cluster into {settings.data_dir}, with the key {plan.fingerprint} and one voter.")
-        show(f"  - Remove the old machines: {', '.join(plan.removed)}. None of them answered. They must be off.")
+        show(f"  - Remove the old machines: {', '.join(plan.removed)}. None responded. They must be off.")
         if plan.kept:
             show(f"  - Keep the workers: {', '.join(plan.kept)}.")
     show('  - Record unfinished runs, and all runs due since the backup, as "lost: recovered". They do not run again.')

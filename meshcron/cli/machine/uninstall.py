@@ -23,7 +23,7 @@ from meshcron.formats.messages import REMOVED
 
 @click.command()
 @click.option("--purge", is_flag=True, help="Also delete the data, the key, the configuration and /opt/meshcron.")
-@click.option("--yes", is_flag=True, help="Purge without asking.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation before a purge.")
 @click.option("--force", is_flag=True, help="Do not contact the cluster: neither leave it nor disable any job.")
 @with_screen
 def uninstall(screen: Screen, /, purge: bool, yes: bool, force: bool) -> None:
@@ -60,7 +60,7 @@ def _confirm(question: str) -> None:
     with suppress(click.Abort):
         if click.confirm(question, err=True):
             return
-    raise Failure("nothing was changed. To purge without a question, add --yes", INTERRUPTED)
+    raise Failure("nothing was changed. To skip the confirmation, add --yes", INTERRUPTED)
 
 
 def _client(data: Path) -> Client | None:
@@ -77,7 +77,7 @@ def _client(data: Path) -> Client | None:
 
 
 def _withdraw(client: Client, screen: Screen) -> bool:
-    """Give crontab lines back, and leave the cluster unless this is its last machine. Returns whether it is out."""
+    """Give crontab lines back, and leave the cluster unless this is its last machine. Returns whether it left."""
     if REMOVED in why_not_ready(client):
         return True
     name = client.get(url_path(""))["agent"]["name"]
@@ -86,7 +86,7 @@ def _withdraw(client: Client, screen: Screen) -> bool:
         try:
             give_back_lines(client, screen, found, dry_run=False, yes=True)
         except Failure as failure:
-            raise Failure(f"cannot give the crontabs back: {failure}. {leaving.FORCE}", failure.exit_code) from None
+            raise Failure(f"cannot restore the crontabs: {failure}. {leaving.FORCE}", failure.exit_code) from None
     if not last:
         leaving.leave(client, name)
         screen.line(f"{name} has left its cluster.")
@@ -143,9 +143,13 @@ def _remove_program(screen: Screen, *, purge: bool) -> None:
     if purge and layout.LINK.is_symlink() and layout.LINK.resolve().is_relative_to(environment.resolve()):
         layout.LINK.unlink()
     if environment != layout.ENVIRONMENT or layout.from_package():
-        screen.line("The program stays. Remove it with the tool that installed it, such as apt, pipx or uv.")
+        screen.line(
+            "The program is still installed. Remove it with the tool that installed it, such as apt, pipx or uv."
+        )
     elif purge:
         shutil.rmtree(environment.resolve())
         screen.line(f"Deleted the program in {environment}.")
     else:
-        screen.line(f'The program stays in {environment}. "meshcron uninstall --purge" deletes it and the data.')
+        screen.line(
+            f'The program is still installed in {environment}. "meshcron uninstall --purge" deletes it and the data.'
+        )

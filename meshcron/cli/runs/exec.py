@@ -1,4 +1,4 @@
-"""The command exec: run a command at once on the machines that match, and show what each writes."""
+"""The command `exec`: runs a one-off command on selected machines."""
 
 from __future__ import annotations
 
@@ -20,15 +20,22 @@ PLACES = "--tag role=web, --on web2, or --all"
 
 @click.command("exec")
 @click.argument("command", nargs=-1, type=click.UNPROCESSED)
-@click.option("--tag", "tags", metavar="K=V[:N]", multiple=True, callback=pair, help="On agents with this tag.")
-@ON
-@click.option("--all", "everywhere", is_flag=True, help="On every agent.")
-@click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Add to the environment (repeatable).")
 @click.option(
-    "--secret", "secrets", metavar="NAME[:file]", multiple=True, callback=secret_forms, help="Give it this secret."
+    "--tag", "tags", metavar="K=V[:N]", multiple=True, callback=pair, help="Run on machines with this tag (repeatable)."
+)
+@ON
+@click.option("--all", "everywhere", is_flag=True, help="Run on all machines.")
+@click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Set an environment variable (repeatable).")
+@click.option(
+    "--secret",
+    "secrets",
+    metavar="NAME[:file]",
+    multiple=True,
+    callback=secret_forms,
+    help="Pass a secret to the command (repeatable).",
 )
 @click.option("--user", "run_as_user", metavar="USER", help="Run as this user (the agent's --run-as must allow it).")
-@click.option("--cwd", metavar="DIR", help="Run in this folder.")
+@click.option("--cwd", metavar="DIR", help="Working directory of the command.")
 @click.option("--timeout", metavar="TIME", help="Kill the command after this time, such as 10m.")
 @RAW
 @with_screen
@@ -46,16 +53,16 @@ def exec_(
     raw: bool,
     **settings: Any,
 ) -> None:
-    """Run a command at once on the machines that match.
+    """Run a one-off command on selected machines.
 
-    Each line that it writes begins with the name of its machine. The exit code is 0 where all machines did well, else
-    the code of the first that did not. "meshcron history" shows it later. One word after -- is a command for the shell
-    as it stands; several words are quoted, so that each stays one.
+    Each line of output starts with the name of its machine. The exit code is 0 if the command succeeded everywhere,
+    otherwise that of the first machine that failed. The run appears in "meshcron history". A single argument after --
+    is passed to the shell unchanged; several arguments are quoted individually.
     """
     if not any(word.strip() for word in command):
-        raise Failure("name a command. Try: meshcron exec --all -- uptime", USAGE)
+        raise Failure("missing command. Try: meshcron exec --all -- uptime", USAGE)
     if [bool(tags), bool(agents), everywhere].count(True) != 1:
-        raise Failure(f"choose the agents with exactly one of these: {PLACES}", USAGE)
+        raise Failure(f"select the machines with exactly one of these options: {PLACES}", USAGE)
     where = {"tags": tags} if tags else {"agents": agents} if agents else {"all": True}
     body = {"command": command_line(command), **where, **{key: value for key, value in settings.items() if value}}
     with needs_newer_leader("exec"):
@@ -75,7 +82,7 @@ def _is_terminal() -> bool:
 
 def _interrupted(client: Client, name: str, run_id: str) -> str:
     """Ask the user whether to kill the command. Returns what happened to the command."""
-    still_running = f"the command is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it"
+    still_running = f"the command is still running; meshcron output {name} -f follows it, meshcron kill {name} stops it"
     if not _is_terminal():
         return still_running
     try:
@@ -84,6 +91,6 @@ def _interrupted(client: Client, name: str, run_id: str) -> str:
         killed = client.call("POST", url_path("runs", run_id, "kill")).value
     except click.Abort:
         return still_running
-    except ApiFailure:  # it has ended by itself meanwhile
-        return "it had ended already"
-    return "\n".join(kill_lines(killed, name)) or "it had ended already"
+    except ApiFailure:  # it finished in the meantime
+        return "the command has already finished"
+    return "\n".join(kill_lines(killed, name)) or "the command has already finished"

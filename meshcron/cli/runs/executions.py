@@ -1,4 +1,4 @@
-"""Commands about what ran and runs: history, output, kill."""
+"""Commands for past and active runs: history, output, kill."""
 
 from __future__ import annotations
 
@@ -24,19 +24,19 @@ from meshcron.domain.reasons import explained
 from meshcron.text import durations
 
 Execution = dict[str, Any]
-"""An execution as the API answers it."""
+"""An execution as the API returns it."""
 
 Killed = dict[str, Any]
-"""The API's answer to a kill: a run with the executions that were open."""
+"""The response to a kill request: a run with the executions that were open."""
 
 OPEN = ("running", "waiting", "armed")
-"""States in which something still happens."""
+"""The states of unfinished executions."""
 
 STATUSES = ("armed", "waiting", "running", "success", "failed", "timeout", "killed", "lost", "skipped")
 """The statuses of the API. They are repeated here, because importing the model would double the start time."""
 
 PROBLEMS = ("failed", "timeout", "killed", "lost", "skipped")
-"""States of executions that did not end well, or ran nowhere."""
+"""The states that `history --problems` selects."""
 
 SKIPPED = "skipped"
 
@@ -47,7 +47,7 @@ TITLES = ("WHEN", "JOB", "AGENT", "STATE", "EXIT", "TOOK", "BY", "ID", "REASON")
 LAYOUT = Layout(optional=("BY", "ID", "TOOK"), detail="REASON")
 
 SHOWN = 20
-"""Lines of history that fit a terminal."""
+"""The default number of rows in `history`."""
 
 SHOWN_MAX = 1000
 
@@ -64,14 +64,16 @@ MS_US = 1000
 @click.command()
 @click.argument("name", required=False, callback=filled, shell_complete=job_names)
 @click.option(
-    "-n", "--count", type=click.IntRange(1, SHOWN_MAX), default=SHOWN, show_default=True, help="How many at most."
+    "-n", "--count", type=click.IntRange(1, SHOWN_MAX), default=SHOWN, show_default=True, help="Maximum number of rows."
 )
 @click.option(
-    "--status", "statuses", type=click.Choice(STATUSES), multiple=True, help="Only those in this state (repeatable)."
+    "--status", "statuses", type=click.Choice(STATUSES), multiple=True, help="Only runs in this state (repeatable)."
 )
-@click.option("--problems", is_flag=True, help="Only those that did not end well, or did not start.")
-@click.option("--agent", metavar="NAME", shell_complete=machine_names, help="Only those of this agent.")
-@click.option("--since", metavar="TIME", help='Only those due since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".')
+@click.option("--problems", is_flag=True, help="Only failed, timed-out, killed, lost and skipped runs.")
+@click.option("--agent", metavar="NAME", shell_complete=machine_names, help="Only runs on this machine.")
+@click.option(
+    "--since", metavar="TIME", help='Only runs scheduled since: 2h (ago), yesterday, 20:00, "2030-01-31 20:00".'
+)
 @WIDE
 @with_screen
 @with_client
@@ -86,9 +88,9 @@ def history(
     since: str | None,
     wide: bool,
 ) -> None:
-    """List what ran, newest first.
+    """List runs, newest first.
 
-    The list covers all jobs, or the job that you name.
+    Lists the runs of the job NAME, or of all jobs. Each machine and each attempt has its own row and ID.
     """
     job = get_job(client, name) if name else {}
     requested = {
@@ -101,9 +103,9 @@ def history(
     no_output = {"output_size_limit": 0} if screen.as_json else {}
     found = _newest(client, {**filters, "_start": 0, "_end": count, **no_output}, wanted)[:count]
     if wanted or agent or since:
-        empty = f"no run matches these filters. Try: meshcron history{f' {name}' if name else ''}"
+        empty = f"No runs match these filters. Try: meshcron history{f' {name}' if name else ''}"
     else:
-        empty = f"nothing has run yet: {_before_first_run(job, name or 'NAME')}"
+        empty = f"No runs yet. {_before_first_run(job, name or 'NAME')}"
     layout = LAYOUT._replace(wide=wide)
     screen.listing(found, TITLES, (_row(screen, each) for each in found), empty, layout)
 
@@ -111,12 +113,11 @@ def history(
 def _before_first_run(job: Job, name: str) -> str:
     """Why the first run of a job has not started, or the command that starts it."""
     waits = job.get("wait_reason")  # older agents omit it
-    return f"a run waits: {waits}" if waits else f"meshcron run {name}"
+    return f"A run is waiting: {waits}" if waits else f"Try: meshcron run {name}"
 
 
 def _newest(client: Client, query: dict[str, str | int], statuses: tuple[str, ...]) -> list[Execution]:
-    """Executions in any of these states, or in every one, newest first. The agent takes one state at a time, and has an
-    index for that."""
+    """Executions in any of these states (none means all), newest first. The API filters by one state at a time."""
     pages: list[list[Execution]] = [
         client.get(url_path("history"), query | ({"status": status} if status else {})) for status in statuses or ("",)
     ]
@@ -166,7 +167,7 @@ def _reason(execution: Execution) -> str:
 
 
 def ending(execution: Execution) -> str:
-    """How its process ended: an exit code, or `signal 9`."""
+    """The exit code, or a text such as `signal 9`."""
     if execution.get("signal") is not None:
         return f"signal {execution['signal']}"
     return "" if execution.get("exit_code") is None else str(execution["exit_code"])
@@ -175,16 +176,16 @@ def ending(execution: Execution) -> str:
 @click.command()
 @NAME
 @ID
-@click.option("-f", "--follow", is_flag=True, help="Print new output until the execution ends.")
+@click.option("-f", "--follow", is_flag=True, help="Follow the output until the run finishes.")
 @RAW
 @with_screen
 @with_client
 def output(client: Client, screen: Screen, name: str, execution_id: str | None, follow: bool, raw: bool) -> None:
-    """Print what an execution wrote.
+    """Print the output of a run.
 
-    The output comes from the last run of a job, or from the execution with this ID ("meshcron history NAME" lists
-    them). If the run had several agents, a failed one comes first. --json prints the execution with its output.
-    Together with --follow, it waits until the execution has ended.
+    Prints the last run of the job NAME, or the execution with this ID from "meshcron history". If the run used several
+    machines, a failed one is preferred. --json prints the execution with its output; with --follow, it first waits
+    until the execution has finished.
     """
     if _is_id_alone(client, name, execution_id):
         raise Failure(f"{name} is the ID of an execution, not a job. Try: meshcron output JOB {name}", NOT_FOUND)
@@ -205,7 +206,7 @@ def output(client: Client, screen: Screen, name: str, execution_id: str | None, 
 def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = False) -> str:
     """The id of the newest execution of a job that has an output. Hundreds of newer ones may have none.
 
-    If a requested run has not started yet, a remark says that the output is from an earlier run.
+    If a requested run has not started yet, a note says that the output is from an earlier run.
     """
     awaited = lost = ""
     start, found = 0, list[Execution]()
@@ -218,14 +219,14 @@ def last_execution(client: Client, screen: Screen, name: str, *, follow: bool = 
                 if lost:
                     screen.note(f"{lost} is lost, and has no recorded start; showing {execution['id']}")
                 if awaited:
-                    screen.note(f"{awaited} has not started yet; {execution['id']} wrote:")
+                    screen.note(f"{awaited} has not started yet; showing {execution['id']}")
                 return _of_run(client, screen, execution, follow=follow)
             if execution["trigger"] == "manual" and execution["status"] in OPEN:
                 awaited = awaited or execution["id"]
         start += PAGE_SIZE
     if lost:
         raise Failure(f'"{name}" has no output: {lost} is lost. Try: meshcron history {name}', NOT_FOUND)
-    raise Failure(f'"{name}" has not run yet; {_before_first_run(get_job(client, name), name)}', NOT_FOUND)
+    raise Failure(f'"{name}" has not run yet. {_before_first_run(get_job(client, name), name)}', NOT_FOUND)
 
 
 def _is_id_alone(client: Client, name: str, execution_id: str | None) -> bool:
@@ -255,7 +256,7 @@ def _of_run(client: Client, screen: Screen, newest: Execution, *, follow: bool) 
     chosen = next((each for each in started if each["status"] in wanted), newest)
     others = ", ".join(f"{each['node_name']} {each['status']}" for each in started if each["id"] != chosen["id"])
     state = f"{chosen['node_name']} ({chosen['status']})"
-    screen.note(f"output of {state}; also ran: {others}. Try: meshcron history {newest['job_name']}")
+    screen.note(f"Output of {state}; other machines: {others}. Try: meshcron history {newest['job_name']}")
     return str(chosen["id"])
 
 
@@ -267,7 +268,7 @@ def last_attempts(executions: list[Execution]) -> list[Execution]:
 
 
 def executions(client: Client, name: str, query: dict[str, str | int]) -> list[Execution]:
-    """Executions of a job, without their output. Raises Failure with the nearest name where there is no such job."""
+    """Executions of a job, without their output. Raises Failure for an unknown job."""
     try:
         found: list[Execution] = client.get(url_path("jobs", name, "executions"), {**query, "output_size_limit": 0})
     except ApiFailure as error:
@@ -281,10 +282,10 @@ def executions(client: Client, name: str, query: dict[str, str | int]) -> list[E
 @with_screen
 @with_client
 def kill(client: Client, screen: Screen, name: str, execution_id: str | None) -> None:
-    """Kill the running executions of a job.
+    """Kill the active runs of a job.
 
-    Waiting retries and runs are cancelled, too. With an ID, only that execution and its retry end. The process group
-    gets TERM, then KILL after 10 seconds. An ID alone will do, also when its job was removed.
+    Also cancels queued runs and pending retries. With an ID, kills only that execution and cancels its retry. The
+    process group gets SIGTERM, then SIGKILL after 10 seconds. An ID alone is enough, even if its job was removed.
     """
     if _is_id_alone(client, name, execution_id):
         name, execution_id = _job_of(client, name), name
@@ -294,19 +295,19 @@ def kill(client: Client, screen: Screen, name: str, execution_id: str | None) ->
         for line in kill_lines(response, name):
             screen.line(line)
         if not response["executions"]:
-            waited = f"gave up run {response['run_id']}, which waited"
-            screen.line(f"{execution_id} has ended; its retry was given up" if execution_id else waited)
+            waited = f"Canceled waiting run {response['run_id']}."
+            screen.line(f"{execution_id} has already finished. Canceled its retry." if execution_id else waited)
 
 
 def kill_lines(response: Killed, name: str) -> list[str]:
     """What happens to each execution of a killed run."""
     offline = response.get("offline", {})  # older agents omit it
     return [
-        f"cannot signal {target} of job {name}: {offline[target]} is down or unreachable. If it stays offline, the run "
+        f"Cannot signal {target} of job {name}: {offline[target]} is down or unreachable. If it stays offline, the run "
         "is recorded as lost within 2 minutes, which frees its lock. If the program still runs when the machine "
-        "returns, it is killed then"
+        "returns, it is killed then."
         if target in offline
-        else f"sent TERM to {target} of job {name}; KILL follows in 10 s if it still runs"
+        else f"Sent SIGTERM to {target} of job {name}. SIGKILL follows in 10 s if it is still running."
         for target in response["executions"]
     ]
 
@@ -326,7 +327,7 @@ def _job_of(client: Client, execution_id: str) -> str:
         raise Failure(f"{message}. Try: meshcron kill JOB {execution_id}", USAGE)
     if names:
         return names.pop()
-    raise Failure(f'no execution {execution_id} is running; "meshcron history" shows what ran', NOT_FOUND)
+    raise Failure(f'no execution {execution_id} is running; "meshcron history" lists past runs', NOT_FOUND)
 
 
 def _second_after(time_text: str) -> str:
@@ -342,7 +343,7 @@ def _kill_one(client: Client, name: str, execution_id: str) -> Killed:
             raise with_nearest(client, name, error) from None
         if error.status != HTTPStatus.CONFLICT:
             raise
-        raise Failure(f'{error.reason}; "meshcron history {name}" shows how', NOT_FOUND) from None
+        raise Failure(f'{error.reason}; "meshcron history {name}" shows the result', NOT_FOUND) from None
     return killed
 
 
@@ -356,7 +357,7 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
     except ApiFailure as error:
         left = [each["id"] for each in client.get(url_path("busy")) if each["job_name"] == name]
         if error.code == "unknown_job" and left:
-            message = f'the job "{name}" was removed, and {len(left)} of its executions still run'
+            message = f'the job "{name}" was removed, and {len(left)} of its executions are still running'
             raise Failure(f"{message}. Try: meshcron kill {left[0]}", NOT_FOUND) from None
         raise with_nearest(client, name, error) from None
     killed: list[Killed] = []
@@ -365,7 +366,7 @@ def _kill_runs(client: Client, name: str) -> list[Killed]:
             killed.append(client.call("POST", url_path("runs", run["run_id"], "kill")).value)
         except ApiFailure as error:
             if error.exit_code != NOT_FOUND:
-                raise  # not found: it has ended by itself meanwhile
+                raise  # not found: it finished in the meantime
     if not killed:
-        raise Failure(f'nothing of "{name}" is running; "meshcron history {name}" shows what ran', NOT_FOUND)
+        raise Failure(f'"{name}" is not running; "meshcron history {name}" lists past runs', NOT_FOUND)
     return killed

@@ -23,9 +23,9 @@ POLL_SECONDS = 0.1
 
 @click.command()
 @NAME
-@click.option("--wait", is_flag=True, help="Print what it writes, and exit as it exits.")
+@click.option("--wait", is_flag=True, help="Print the output, and exit with the job's exit code.")
 @RAW
-@click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Add to the environment (repeatable).")
+@click.option("--env", metavar="K=V", multiple=True, callback=pair, help="Set an environment variable (repeatable).")
 @ON
 @with_screen
 @with_client
@@ -42,9 +42,9 @@ def run(
 ) -> None:
     """Run a job now.
 
-    It runs where its tags match, or on the agents that --on names. With --wait the exit code is the job's own: 124 when
-    it timed out, 128 + n when signal n ended it, 1 when it was lost or skipped. With several agents, the first code
-    that is not 0 counts.
+    The job runs on the machines that match its tags, or on those given with --on. With --wait, the exit code is that of
+    the job: 124 after a timeout, 128 + n if signal n killed it, and 1 if it was lost or skipped. With several machines,
+    the first non-zero code is used.
     """
     try:
         response = _start(client, name, env, agents)
@@ -59,16 +59,16 @@ def run(
         if skipped and not screen.as_json:
             raise Failure(f'"{name}" was skipped: {skipped}. Try: meshcron show {name}', JOB_FAILED)
         if waits := response.value.get("wait_reason"):
-            screen.line(f'"{name}" waits: {waits}')
+            screen.line(f'"{name}" is waiting: {waits}')
         else:
-            screen.line(f'"{name}" was started; meshcron output {name} -f shows what it writes')
+            screen.line(f'Started job "{name}". Follow its output with: meshcron output {name} -f')
         ctx.exit(JOB_FAILED if skipped else 0)
     if waits := response.value.get("wait_reason"):
-        screen.note(f'"{name}" waits: {waits}')
+        screen.note(f'"{name}" is waiting: {waits}')
     try:
         executions = follow(client, screen, response.value, run_id, raw=raw)
     except KeyboardInterrupt:
-        message = f'"{name}" is still running; meshcron output {name} -f shows it, meshcron kill {name} ends it'
+        message = f'"{name}" is still running; meshcron output {name} -f follows it, meshcron kill {name} stops it'
         raise Failure(message, INTERRUPTED) from None
     screen.result(executions)
     ctx.exit(exit_code(executions))
@@ -84,7 +84,7 @@ def _start(client: Client, name: str, env: dict[str, str], agents: tuple[str, ..
 
 
 def _skipped(client: Client, run_id: str) -> str:
-    """Why a run that was just asked for starts on no agent; "" where it starts, waits, or is gone already."""
+    """Why a new run was skipped on all machines; "" if it was not."""
     try:
         executions: list[Execution] = client.get(url_path("runs", run_id), {"output_size_limit": 0}) if run_id else []
     except ApiFailure:  # an ephemeral job is removed after its success
@@ -127,14 +127,14 @@ def _poll(client: Client, printer: _Printer, run_id: str) -> tuple[list[Executio
 
 
 def _wait_for_agent(client: Client, failure: Failure, deadline: float, name: str) -> float:
-    """Like `Client.wait_for_agent`, but the error also says that the run goes on."""
+    """Like `Client.wait_for_agent`, but the error also says that the run continues."""
     try:
         return client.wait_for_agent(failure, deadline)
     except Failure:
         if failure.exit_code == NOT_FOUND:
             raise
         raise Failure(
-            f'{failure}; "{name}" is still running; meshcron output {name} -f shows it', failure.exit_code
+            f'{failure}; "{name}" is still running; meshcron output {name} -f follows it', failure.exit_code
         ) from None
 
 
@@ -195,7 +195,7 @@ class _Printer:
     def _report_result(self, execution: Execution) -> None:
         status = execution["status"]
         if status != "success":
-            where = execution["node_name"] or "no agent"
+            where = execution["node_name"] or "no machine"
             reason = f" ({explained(execution['reason'])})" if execution["reason"] else ""
             self._screen.note(f"{where}: {status}{reason}, attempt {execution['attempt']}")
 

@@ -1,4 +1,4 @@
-"""Makes a job's output safe for a terminal: keeps the colours, and removes all other control sequences."""
+"""Makes a job's output safe for a terminal: keeps the colors, and removes all other control sequences."""
 
 from __future__ import annotations
 
@@ -7,18 +7,18 @@ import sys
 
 SEQUENCE = re.compile(
     rb"\x1b(?:"
-    rb"\[[0-?]*[ -/]*[@-~]"  # CSI: colours, the cursor, clearing
-    rb"|[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)"  # OSC and its kin: the title, the clipboard, links
+    rb"\[[0-?]*[ -/]*[@-~]"  # CSI: colors, the cursor, clearing
+    rb"|[\]PX^_][^\x07\x1b]*(?:\x07|\x1b\\)"  # OSC and similar strings: the title, the clipboard, links
     rb"|[ -/]*[0-Z\\`-~])"  # a single letter: character sets, a reset
 )
 """An escape sequence as a whole (ECMA-48, 5.3 to 5.6)."""
 
 COLOR = re.compile(rb"\x1b\[[0-9;:]*m")
 HIDDEN = re.compile(rb"[\[;]0*8[;m]")
-"""The colour code that hides text."""
+"""The color code that hides text."""
 
 BEGUN = re.compile(rb"(?:\x1b(?:\[[0-?]*[ -/]*|[\]PX^_][^\x07\x1b]*\x1b?|[ -/]*)?|\xc2|\r)\Z")
-"""An incomplete sequence at the end of a piece. The next piece may complete it."""
+"""An incomplete sequence at the end of a chunk. The next chunk may complete it."""
 
 CONTROLS = re.compile(rb"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f]|\xc2[\x80-\x9f]")
 """Control characters: those of ASCII except tab and newline, and those of ISO 6429 as UTF-8."""
@@ -30,7 +30,7 @@ RESET = b"\x1b[0m"
 
 
 class Cleaner:
-    """Cleans an output that comes in pieces. A piece may end in the middle of a sequence.
+    """Cleans an output that arrives in chunks. A chunk may end in the middle of a sequence.
 
     Changes nothing with `raw`, or if standard output is not a terminal.
     """
@@ -41,7 +41,7 @@ class Cleaner:
         self._colored = False
 
     def clean(self, chunk: bytes) -> bytes:
-        """Clean a piece, together with the bytes that were held back from the previous piece."""
+        """Clean a chunk, together with the bytes that were held back from the previous one."""
         if self._raw:
             return chunk
         chunk, self._held = self._held + chunk, b""
@@ -51,7 +51,7 @@ class Cleaner:
         return self._cleaned(chunk)
 
     def end(self) -> bytes:
-        """The bytes that are still held back, and a colour reset, so that the user's prompt does not turn red."""
+        """The bytes that are still held back, and a color reset, so that the user's prompt does not turn red."""
         rest, self._held = self._cleaned(self._held), b""
         return rest + (RESET if self._colored else b"")
 

@@ -226,7 +226,7 @@ def test_a_failed_backup_changes_nothing(agent, tmp_path, monkeypatch):
     with monkeypatch.context() as patched:
         exactly = backup.Reader._exactly
         patched.setattr(backup.Reader, "_exactly", lambda self, size: exactly(self, size + (size == 32)))
-        assert "broke off" in failed(file, code=1)
+        assert "was interrupted" in failed(file, code=1)
     assert {one.name: one.read_bytes() for one in folder.iterdir()} == {"nightly": backup.MAGIC + b"earlier"}
     assert agent.client("PUT", "/v1/backup/last", {"taken_at": "2999-01-01T00:00:00Z"}).status == 400
     assert agent.call("GET", "/v1/")["mesh"]["last_backup"] is None

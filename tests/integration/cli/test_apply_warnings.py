@@ -52,8 +52,8 @@ def test_real_comments_get_no_warning(apply: Apply) -> None:
     ("text", "expected"),
     [
         ("command: x\ntags:\n  role: wbe:2\n", "f.yaml:4: no agent has role=wbe, .*did you mean role=web:2"),
-        ("command: x\nenv:\n  CRON_TZ: UTC\n", "f.yaml:5: CRON_TZ is a plain variable"),
-        ("command: date +\\%F\n", "f.yaml:3: .*is how a crontab writes %"),
+        ("command: x\nenv:\n  CRON_TZ: UTC\n", "f.yaml:5: CRON_TZ has no special meaning"),
+        ("command: date +\\%F\n", "f.yaml:3: .*is a crontab escape"),
         ("executor_config:\n  command: x\n  comand: y\n", "f.yaml:1: a: executor_config.comand has no effect"),
     ],
 )

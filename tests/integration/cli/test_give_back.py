@@ -49,7 +49,7 @@ def test_give_back_undoes_take_over(machine: Machine) -> None:
     assert (machine.file.read_bytes(), machine.enabled()) == (taken, ["report", "tidy"])
     assert "2 given back" in give_back(machine)
     assert (machine.file.read_bytes(), machine.enabled()) == (TEXT, [])
-    assert "no line was taken over" in give_back(machine)
+    assert "No line was taken over" in give_back(machine)
     give_back(machine, "--take-over", code=2)
 
 

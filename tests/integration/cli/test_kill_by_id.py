@@ -30,7 +30,7 @@ def test_an_ambiguous_id_kills_nothing(agent, tmp_path):
     refused = kill(shared)
     assert (refused.returncode, len(running())) == (2, 2)
     assert f"the jobs first, second each have an execution {shared}" in refused.stderr
-    assert kill("second", shared).stdout.startswith(f"sent TERM to {shared} of job second;")
+    assert kill("second", shared).stdout.startswith(f"Sent SIGTERM to {shared} of job second.")
     wait_for(lambda: list(running()) == ["first"], "the end of the second job")
     assert (kill(shared).returncode, list(running())) == (2, ["first"])
     (tmp_path / "go").touch()

@@ -106,16 +106,16 @@ def add(cli: Cli, name: str, *options: str, command: str, schedule: str = "@manu
 
 def test_a_first_job(cli: Cli) -> None:
     """Nothing there, add one, see it, see it run by itself, look at what it wrote."""
-    assert cli("ls").stderr.startswith("no jobs yet: meshcron add")
+    assert cli("ls").stderr.startswith("No jobs yet. Try: meshcron add")
     added = cli("add", "hello", "@every 1s", "--", "echo", "hello", "world")
     assert added.returncode == 0, added.stderr
-    assert 'added "hello": every' in added.stdout
+    assert 'Added job "hello": every' in added.stdout
     assert "hello" in cli("ls").stdout
     wait_for(lambda: data(cli("show", "hello", "--json"))["success_count"])
     assert cli("output", "hello", "--follow").stdout == "hello world\n"  # the last one may just be running
     assert data(cli("history", "hello", "--json"))[0]["node_name"] == "one"
     assert len(data(cli("next", "hello", "-n", "3", "--json"))) == 3
-    assert cli("disable", "hello").stdout.startswith('"hello" is disabled')
+    assert cli("disable", "hello").stdout.startswith('Disabled job "hello"')
     assert cli("rm", "hello").returncode == 0
     assert cli("show", "hello").returncode == 3
 
@@ -300,7 +300,7 @@ def test_no_agent(cli: Cli, tmp_path: Path) -> None:
     answer = cli("ls", MESHCRON_DATA_DIR=str(tmp_path))
     assert answer.returncode == 4
     remedy = 'start one with "systemctl start meshcron" (without the service: "meshcron up")'
-    assert answer.stderr == f"meshcron: no agent answers at http://127.0.0.1:1; {remedy}\n"
+    assert answer.stderr == f"meshcron: cannot connect to an agent at http://127.0.0.1:1; {remedy}\n"
 
 
 def test_a_second_agent_on_the_same_folder_is_refused(cli: Cli) -> None:

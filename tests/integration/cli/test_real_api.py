@@ -63,11 +63,11 @@ def test_the_life_of_a_job(cli: Cli) -> None:
     assert "life" in cli("ls", "li").stdout
     assert "timeout" in cli("show", "life").stdout
     assert "already exists" in cli("add", "life", "@daily", "--", "true", code=2).stderr
-    assert "applies from" in cli("add", "life", "@daily", "--replace", "--", "true").stdout
+    assert "takes effect at" in cli("add", "life", "@daily", "--replace", "--", "true").stdout
     cli("run", "life", "--wait")
     assert "success" in cli("history", "life", "--since", "90000h").stdout
     assert cli("output", "life").stdout == cli("output", "life", "--follow").stdout != ""
-    assert "nothing of" in cli("kill", "life", code=3).stderr
+    assert "is not running" in cli("kill", "life", code=3).stderr
     cli("disable", "life")
     assert data(cli("toggle", "life", "--json"))["disabled"] is False
     cli("rm", "life")
@@ -199,7 +199,7 @@ def test_prune_deletes_what_left_the_file(cli: Cli, jobs: Path) -> None:
 def test_a_job_is_changed_in_an_editor(cli: Cli, jobs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(jobs.parent)
     monkeypatch.setenv("EDITOR", "sed -i s/2h/4h/")
-    assert cli("edit", "backup").stdout == 'changed "backup"\n'
+    assert cli("edit", "backup").stdout == 'Updated job "backup".\n'
     assert "timeout: 4h" in cli("export", "backup").stdout
     monkeypatch.setenv("EDITOR", "sed -i s/schedule:.*/schedule:x/")
     assert "Your text is in backup.rejected.yaml" in cli("edit", "backup", code=2).stderr

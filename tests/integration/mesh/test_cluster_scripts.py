@@ -73,7 +73,7 @@ def test_quickstart(script: Script, tmp_path: Path) -> None:
     of them; `stop` ends all three, and names a job that goes on."""
     first = script("quickstart")
     assert first.returncode == 0, first
-    assert "one two three are one cluster" in first.stdout
+    assert "The cluster is ready. Machines: one two three." in first.stdout
     assert "hello from meshcron" in first.stdout
     agents = pids(tmp_path / ".meshcron")
     assert agents.keys() == {"one", "two", "three"}
@@ -93,7 +93,7 @@ def test_quickstart(script: Script, tmp_path: Path) -> None:
     wait_for(lambda: '"running"' in script("executions", "long").stdout, "the start of the job")
     stopped = script("quickstart", "stop")
     assert stopped.returncode == 0
-    assert "these jobs still run: long\n" in stopped.stdout
+    assert "These jobs are still running: long\n" in stopped.stdout
     assert not pids(tmp_path / ".meshcron")
 
 
@@ -107,11 +107,11 @@ def test_cluster(script: Script, tmp_path: Path) -> None:
     told = script("cluster", "status").stdout
     assert (told.count("voter"), told.count("leader")) == (2, 1)
     killed = script("cluster", "kill-leader").stdout.strip()
-    assert f"{killed} leads" in started.stdout
+    assert f"Leader: {killed}." in started.stdout
     assert script("cluster", "start", "3").returncode == 0
     assert {name for name, pid in pids(folder).items() if pid != agents[name]} == {killed}
     assert script("cluster", "stop").stdout == "stopped\n"
-    assert script("cluster", "stop").stdout == "none of them is running\n"
+    assert script("cluster", "stop").stdout == "no agent is running\n"
 
 
 def test_demo_failover(script: Script, tmp_path: Path) -> None:

@@ -13,6 +13,7 @@ import click
 import pytest
 
 from meshcron.cli.root import ALIASES, COMMANDS, root
+from tests import cli_reference
 
 HEAVY = ("tornado", "zmq", "zeroconf", "asyncio", "msgspec", "croniter", "http.client")
 
@@ -58,15 +59,15 @@ def test_every_command_prints_json(path: str, command: click.Command) -> None:
 @pytest.mark.parametrize(
     ("args", "line"),
     [
-        (["lst"], 'meshcron: no command "lst", did you mean "list"?; see "meshcron --help"'),
-        (["agnt"], 'meshcron: no command "agnt", did you mean "agent"?; see "meshcron --help"'),
-        (["xyzzy"], 'meshcron: no command "xyzzy"; see "meshcron --help"'),
-        (["token", "lst"], 'meshcron: no command "lst", did you mean "list"?; see "meshcron token --help"'),
-        (["--verson"], 'meshcron: no option "--verson", did you mean "--version"?; see "meshcron --help"'),
-        (["ls", "--jsn"], 'meshcron: no option "--jsn", did you mean "--json"?; see "meshcron ls --help"'),
+        (["lst"], 'meshcron: unknown command "lst", did you mean "list"?; see "meshcron --help"'),
+        (["agnt"], 'meshcron: unknown command "agnt", did you mean "agent"?; see "meshcron --help"'),
+        (["xyzzy"], 'meshcron: unknown command "xyzzy"; see "meshcron --help"'),
+        (["token", "lst"], 'meshcron: unknown command "lst", did you mean "list"?; see "meshcron token --help"'),
+        (["--verson"], 'meshcron: unknown option "--verson", did you mean "--version"?; see "meshcron --help"'),
+        (["ls", "--jsn"], 'meshcron: unknown option "--jsn", did you mean "--json"?; see "meshcron ls --help"'),
         (
             ["up", "--gate-prt", "1"],
-            'meshcron: no option "--gate-prt", did you mean "--gate-port"?; see "meshcron up --help"',
+            'meshcron: unknown option "--gate-prt", did you mean "--gate-port"?; see "meshcron up --help"',
         ),
         (["show"], 'meshcron: missing argument "NAME"; see "meshcron show --help"'),
         (["ls", "--tag", "web"], 'meshcron: invalid value for "--tag": "web" is not K=V; see "meshcron ls --help"'),
@@ -105,9 +106,7 @@ def test_a_defect_is_one_line(cli: Any, agent: Any) -> None:
     agent.members = [{"Nme": "x"}]
     result = cli("members")
     assert result.exit_code == 1
-    assert result.stderr.startswith(
-        "meshcron: a defect of meshcron, please report it: KeyError: 'Name' (meshcron.cli.cl"
-    )
+    assert result.stderr.startswith("meshcron: internal error, please report it: KeyError: 'Name' (meshcron.cli.cl")
     assert result.stderr.count("\n") == 1
 
 
@@ -167,22 +166,14 @@ def _run(script: str, **env: str) -> str:
     return ended.stdout
 
 
-def test_the_manual_names_every_command_and_option() -> None:
-    """docs/cli.md has each command and each long option; those of `up` are the configuration's own."""
-    manual = (Path(__file__).parents[3] / "docs" / "cli.md").read_text(encoding="utf-8")
-    missing = [name for name in COMMANDS if f"`{name}" not in manual]
-    for name in COMMANDS.keys() - {"up", "recover"}:
-        command = root.get_command(click.Context(root), name)
-        assert command is not None
-        leaves = command.commands.values() if isinstance(command, click.Group) else [command]
-        options = {
-            option for leaf in leaves for param in leaf.params for option in [*param.opts, *param.secondary_opts]
-        }
-        missing += [f"{name} {option}" for option in options if option.startswith("--") and option not in manual]
-    assert missing == []
+def test_the_reference_is_up_to_date() -> None:
+    """`python -m tests.cli_reference` regenerates it."""
+    assert cli_reference.PAGE.read_text(encoding="utf-8") == cli_reference.page()
 
 
 @pytest.mark.parametrize(("word", "ours"), [("del", "rm"), ("jobs", "ls"), ("change", "set"), ("stop", "kill")])
 def test_the_words_of_other_programs(cli: Any, word: str, ours: str) -> None:
     """The suggestion has the same meaning, not the most similar spelling."""
-    assert cli(word, "x").stderr == f'meshcron: no command "{word}", did you mean "{ours}"?; see "meshcron --help"\n'
+    assert (
+        cli(word, "x").stderr == f'meshcron: unknown command "{word}", did you mean "{ours}"?; see "meshcron --help"\n'
+    )

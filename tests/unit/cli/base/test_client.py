@@ -180,7 +180,7 @@ def test_something_else_on_the_port(script: Any, answer: bytes) -> None:
 def test_an_answer_that_breaks_off(script: Any, answer: bytes) -> None:
     """No HTTP, or half of it: code 4, never a traceback."""
     server = script(answer)
-    with pytest.raises(Failure, match="no agent answers at") as raised:
+    with pytest.raises(Failure, match="cannot connect to an agent at") as raised:
         Client(ApiAccess(server.url, "t")).get(url_path("jobs"))
     assert raised.value.exit_code == 4
 
@@ -190,12 +190,12 @@ def test_https_to_the_http_port(agent: Any) -> None:
     secured = agent.url.replace("http", "https")
     with pytest.raises(Failure) as raised:
         Client(ApiAccess(secured, "t")).get(url_path("jobs"))
-    assert str(raised.value) == f"{secured} does not speak https. Try: --url {agent.url}"
+    assert str(raised.value) == f"{secured} does not use HTTPS. Try: --url {agent.url}"
 
 
 def test_a_host_that_is_none() -> None:
     """A name nobody knows: the resolver's reason is passed on."""
-    with pytest.raises(Failure, match=r"no agent answers at http://does-not-exist\.invalid") as raised:
+    with pytest.raises(Failure, match=r"cannot connect to an agent at http://does-not-exist\.invalid") as raised:
         Client(ApiAccess("http://does-not-exist.invalid", "")).get(url_path("jobs"))
     assert raised.value.exit_code == 4
 
@@ -261,7 +261,7 @@ def test_what_there_is_by_pieces(script: Any) -> None:
 def test_an_output_that_is_not_followed_fails_at_once(script: Any) -> None:
     """Half an output is not passed off as the whole."""
     server = script(chunked(b"one\n", ended=False))
-    with pytest.raises(Failure, match="no agent answers"):
+    with pytest.raises(Failure, match="cannot connect to an agent"):
         list(Client(ApiAccess(server.url, "t")).output("a", "7-x"))
 
 
@@ -308,7 +308,7 @@ def test_https_to_a_port_of_plain_http(monkeypatch: pytest.MonkeyPatch) -> None:
         with pytest.raises(Failure) as failure:
             Client(ApiAccess(f"https://{where}", "")).get("/v1/")
     assert str(failure.value) == (
-        f"the server at {where} does not answer in TLS within 0.2 s; "
+        f"the server at {where} did not complete a TLS handshake within 0.2 s; "
         f"if it is an agent without tls_cert, use --url http://{where}"
     )
     assert failure.value.exit_code == 4

@@ -72,12 +72,12 @@ def test_the_command_of_a_job_keeps_its_options(cli, agent):
         ("--url", 'option "--url" requires an argument'),
         ("--url x", "missing command"),
         ("--url x token", "missing command"),
-        ("--url x up", 'no option "--url"'),
+        ("--url x up", 'unknown option "--url"'),
         ("--json=1 ls", 'option "--json" does not take a value'),
-        ("--ur x ls", 'no option "--ur", did you mean "--url"?'),
-        ("secret create x", 'no command "create", did you mean "set"?'),
-        ("calendar add x", 'no command "add", did you mean "set"?'),
-        ("token logs", 'no command "logs";'),
+        ("--ur x ls", 'unknown option "--ur", did you mean "--url"?'),
+        ("secret create x", 'unknown command "create", did you mean "set"?'),
+        ("calendar add x", 'unknown command "add", did you mean "set"?'),
+        ("token logs", 'unknown command "logs";'),
     ],
 )
 def test_mistakes(cli, agent, line, error):

@@ -54,7 +54,7 @@ def test_a_named_directory_without_an_agent_is_refused(tmp_path: Path, by_flag: 
     """It led to whatever agent is at the default address. A URL beats it, as ever."""
     folder = tmp_path / "typo"
     asked = given(folder) if by_flag else ConnectionOptions(None, None, None, {"MESHCRON_DATA_DIR": str(folder)})
-    rest = f'start one with "meshcron up --data-dir {folder}", or name another directory or --url'
+    rest = f'start one with "meshcron up --data-dir {folder}", or specify another directory or --url'
     with pytest.raises(Failure) as raised:
         find(asked)
     assert (str(raised.value), raised.value.exit_code) == (f"no agent has run in {folder}; {rest}", 4)
@@ -62,7 +62,7 @@ def test_a_named_directory_without_an_agent_is_refused(tmp_path: Path, by_flag: 
     (folder / "local.token").write_text("secret\n", encoding="utf-8")
     with pytest.raises(Failure) as raised:
         find(asked)
-    assert str(raised.value) == f"no agent runs in {folder}; {rest}"
+    assert str(raised.value) == f"no agent is running in {folder}; {rest}"
     assert find(asked._replace(url="http://127.0.0.1:1")).url == "http://127.0.0.1:1"
 
 
@@ -176,7 +176,7 @@ def test_another_users_process_with_its_number_gets_no_token(tmp_path: Path) -> 
 )
 def test_a_wrong_url_is_refused(tmp_path: Path, url: str) -> None:
     """Code 2 and what one looks like; a password in a URL ends up in logs and is refused too."""
-    with pytest.raises(Failure, match="is not the URL of an agent") as refused:
+    with pytest.raises(Failure, match="is not a valid agent URL") as refused:
         find(given(tmp_path, url))
     assert refused.value.exit_code == 2
 
@@ -186,7 +186,7 @@ def test_a_token_file_without_a_token_is_refused(tmp_path: Path, content: bytes)
     """What is no token is never sent: a wrong file name must not leak a file."""
     file = tmp_path / "t"
     file.write_bytes(content)
-    with pytest.raises(Failure, match="holds no token") as refused:
+    with pytest.raises(Failure, match="does not contain a valid token") as refused:
         find(given(tmp_path, "http://127.0.0.1:1", file))
     assert refused.value.exit_code == 2
 

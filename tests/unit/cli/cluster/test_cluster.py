@@ -133,14 +133,14 @@ def test_rm_looks_for_its_own_agent_only(cli: Any, agent: Any, tmp_path: Path) -
 def test_a_lonely_agent_is_told_how_to_get_company(cli: Any) -> None:
     """One member: the next step, on stderr."""
     result = cli("members")
-    assert "one agent only" in result.stderr
+    assert "has one machine" in result.stderr
     assert "meshcron invite" in result.stderr
 
 
 def test_two_agents_with_one_vote_are_told_of_a_third(cli: Any, agent: Any) -> None:
     """They look safe. One short line on stderr, which a program never sees; none where no agent or two vote,
     or where one is about to go."""
-    said = 'two agents, and only "one" votes: while it is down the other one starts nothing new; add a third agent'
+    said = 'only "one" is a voter, so no new runs start while it is offline; add a third machine'
     for votes, told in (((True, False), 1), ((True, True), 0), ((False, False), 0), ((True, False, False), 0)):
         agent.members = [member(name, voter=vote) for name, vote in zip(("one", "two", "three"), votes, strict=False)]
         for command in ("status", "members"):
@@ -155,9 +155,9 @@ def test_who_leaves_is_told_to_ask_the_others(cli: Any, agent: Any) -> None:
     reply = type("R", (), {"status": 200, "value": {"name": "two"}, "headers": {}})
     agent.will_answer("POST", "/v1/leave", reply())
     agent.will_answer("DELETE", "/v1/members/two", reply())
-    said = 'two is leaving; once it is gone from "meshcron members" on another machine, end its agent\n'
+    said = 'two is leaving. Stop its agent when "meshcron members" on another machine no longer lists it.\n'
     assert cli("leave").stdout == said
-    key = "Its machine still knows the cluster key, and may join again with it.\n"
+    key = "The machine still has the cluster key, and can use it to join again.\n"
     assert cli("members", "rm", "two").stdout == said + key
 
 
@@ -168,7 +168,7 @@ def test_a_worker_is_told_how_it_is_taken_out(cli: Any, agent: Any) -> None:
     agent.will_answer("POST", "/v1/leave", reply())
     result = cli("leave")
     said = "this needs a token with the role admin"
-    said += '; "meshcron members rm NAME" on another machine takes this one out as well'
+    said += '; "meshcron members rm NAME" on another machine also removes this one'
     assert (result.exit_code, result.stderr) == (5, f"meshcron: {said}\n")
 
 
@@ -179,9 +179,9 @@ def test_jobs_that_no_agent_can_run(cli: Any, agent: Any) -> None:
     agent.jobs = {name: make_job(name, skip_reason="") for name in ("backup", "old", "fine")}
     agent.jobs["old"]["disabled"] = True
     agent.stranded = frozenset({"backup", "old"})
-    assert "jobs     3 (1 that no agent can run: meshcron ls --no-agent)\n" in cli("status").stdout
+    assert "jobs     3 (1 without a matching machine: meshcron ls --no-agent)\n" in cli("status").stdout
     agent.will_answer("POST", "/v1/leave", Reply(202, {"name": "one"}))
-    said = "warning: 1 job is left that no other agent can run. Try: meshcron ls --no-agent\n"
+    said = "warning: no remaining machine can run 1 job. Try: meshcron ls --no-agent\n"
     assert cli("leave").stderr == said
     assert [line.split()[0] for line in cli("ls", "--no-agent").stdout.splitlines()[1:]] == ["backup", "old"]
     del agent.jobs["backup"]["skip_reason"]

@@ -85,8 +85,12 @@ def test_the_agent_that_runs_has_another_key(cli: Any, tmp_path: Path, kept: boo
     show = ("key", "show", "--secret", "--data-dir", str(tmp_path))
     result = cli(*show)
     assert (result.exit_code, result.stdout) == (3, "")
-    what = f"{tmp_path}/cluster.key holds another key ({dead.fingerprint})" if kept else f"no cluster key in {tmp_path}"
-    said = f"{what}, and the agent that runs here has {right.fingerprint}; "
+    what = (
+        f"{tmp_path}/cluster.key contains a different key ({dead.fingerprint})"
+        if kept
+        else f"no cluster key in {tmp_path}"
+    )
+    said = f"{what}, but the running agent uses {right.fingerprint}; "
     assert result.stderr == f"meshcron: {said}meshcron key show --key-file '{file}'\n"
     by_variable = cli(*show, "--key-file", str(file), env={"MESHCRON_KEY": dead.text})
     assert by_variable.stderr.endswith(f"; unset MESHCRON_KEY; meshcron key show --key-file '{file}'\n")
@@ -98,7 +102,7 @@ def test_the_agent_that_runs_got_its_key_otherwise(cli: Any, tmp_path: Path) -> 
     old, new = (parse_key(cli("key", "new").stdout) for _ in range(2))
     file = tmp_path / "cluster.key"
     file.write_text(new.text, encoding="ascii")
-    for key_from, why in (("MESHCRON_KEY", "it was started with MESHCRON_KEY"), (str(file), "the file was changed")):
+    for key_from, why in (("MESHCRON_KEY", "it was started with MESHCRON_KEY"), (str(file), "the file changed")):
         an_agent(tmp_path, old, key_from, os.getpid())
         result = cli("key", "show", "--data-dir", str(tmp_path))
         assert result.exit_code == 3

@@ -37,7 +37,7 @@ def test_it_waits_for_all_online_machines_and_names_what_is_left_to_do(cli: Any,
         "Rotated the cluster key: old -> new. 2 of 3 machines use it.",
         "Older backups need the old key. Each machine has saved it; on a it is /var/lib/meshcron/old-keys/old.key.",
         "Offline machines get it when they return: c.",
-        "Open invitations and sessions of the web page have ended. API tokens stay valid.",
+        "Open invitations and web UI sessions are no longer valid. API tokens stay valid.",
     ]
     assert "b: MESHCRON_KEY still has an old key: it is an environment variable" in result.stderr
 
@@ -60,4 +60,7 @@ def test_a_machine_that_does_not_switch_is_a_failure(cli: Any, agent: Any, monke
 def test_an_older_agent_is_named_as_the_cause(cli: Any, agent: Any) -> None:
     agent.will_answer(*STATUS, refused(404, "no_such_path", "no such path"))
     result = cli("key", "rotate")
-    assert (result.exit_code, "older version of meshcron, which has no key rotation" in result.stderr) == (2, True)
+    assert (result.exit_code, "older version of meshcron, which does not support key rotation" in result.stderr) == (
+        2,
+        True,
+    )

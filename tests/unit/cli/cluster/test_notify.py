@@ -19,7 +19,10 @@ def test_an_address_is_enough(cli: Any, agent: Any) -> None:
     """Everything else has a default, at the agent. The next step is a test."""
     agent.will_answer("POST", "/v1/notify", Reply(201, receiver("ops", on=["machine_down", "machine_up", "no_quorum"])))
     result = cli("notify", "add", "ops", "ops@example.org")
-    assert (result.exit_code, result.stdout) == (0, "ops is told of machine_down, machine_up, no_quorum\n")
+    assert (result.exit_code, result.stdout) == (
+        0,
+        'Added receiver "ops". Events: machine_down, machine_up, no_quorum.\n',
+    )
     assert result.stderr == "Try: meshcron notify test ops\n"
     assert agent.requests[-1].body == {
         "name": "ops",
@@ -45,7 +48,7 @@ def test_secrets_come_from_files(cli: Any, agent: Any, tmp_path: Path) -> None:
         *("notify", "add", "chat", "https://example.org/x", "--replace", "--only-named", "--digest", "07:00"),
         *("--on", "failure", "--on", "long", "--password-file", str(password), "--template", str(template)),
     )
-    assert result.stdout == "chat is told of nothing but the summary\n"
+    assert result.stdout == 'Saved receiver "chat". Events: daily summary only.\n'
     assert agent.requests[-1].body == {
         "name": "chat",
         "to": "https://example.org/x",

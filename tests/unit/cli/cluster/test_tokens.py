@@ -46,7 +46,7 @@ def test_list_and_rm_by_name_and_id(cli: Any, agent: Any) -> None:
     listed = cli("token", "list", "--utc").stdout.splitlines()
     assert listed[0].split() == ["NAME", "ROLE", "MADE", "EXPIRES", "ID"]
     assert listed[1].split()[:2] == ["ci", "admin"]
-    assert cli("token", "rm", "ci").stdout == 'removed token "ci" (admin)\n'
+    assert cli("token", "rm", "ci").stdout == 'Removed token "ci" (admin).\n'
     assert json.loads(cli("token", "list", "--json").stdout) == []
     cli("token", "add", "ci")
     assert cli("token", "rm", "t1").exit_code == 0
@@ -56,7 +56,7 @@ def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> Non
     """Code 3, and the missing ones are named."""
     cli("token", "add", "ci")
     result = cli("token", "rm", "x", "ci", "y")
-    assert (result.exit_code, result.stdout) == (3, 'removed token "ci" (viewer)\n')
+    assert (result.exit_code, result.stdout) == (3, 'Removed token "ci" (viewer).\n')
     assert result.stderr == 'meshcron: no token "x", "y"; "meshcron token list" lists them\n'
     assert not agent.tokens
 

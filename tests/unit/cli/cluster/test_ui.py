@@ -59,7 +59,7 @@ def test_older_agent(cli: Any, agent: Any) -> None:
     agent.will_answer("POST", "/v1/login-links", type("Reply", (), {"status": 404, "value": missing, "headers": {}})())
     result = cli("ui")
     assert result.exit_code != 0
-    assert "has no web page; upgrade meshcron" in result.stderr
+    assert "has no web UI; upgrade meshcron" in result.stderr
 
 
 @pytest.mark.parametrize("page", ["http://192.0.2.7:8080", "https://cron.example.org"])
@@ -72,4 +72,4 @@ def test_a_page_that_other_machines_reach(cli: Any, agent: Any, tmp_path: Path, 
     (tmp_path / "agent.json").write_text(json.dumps({"url": url, "pid": 1}))
     result = cli("ui", "--no-open", "--data-dir", str(tmp_path))
     assert result.stdout == f"{page if is_local else agent.url}{PATH}\n"
-    assert ("this machine only" in result.stderr) is not is_local
+    assert ("only on this machine" in result.stderr) is not is_local

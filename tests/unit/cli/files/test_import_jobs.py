@@ -31,7 +31,7 @@ def test_the_agent_dies_half_way(tmp_path: Path) -> None:
 def test_somebody_edits_the_crontab_during_the_question(tmp_path: Path) -> None:
     client, old = Mock(), saved(tmp_path / "tab")
     (tmp_path / "tab").write_text("@daily c\n")
-    with pytest.raises(Failure, match="changed the crontab meanwhile"):
+    with pytest.raises(Failure, match="modified in the meantime"):
         _take_over(client, old, PLAN)
     assert ((tmp_path / "tab").read_text(), client.mock_calls) == ("@daily c\n", [])
 

@@ -40,7 +40,10 @@ def test_the_shortest_add(cli: Any, agent: Any) -> None:
     result = cli("add", "hello", "@every 10s", "--", "echo", "hello")
     assert result.exit_code == 0
     assert stored(agent) == {"schedule": "@every 10s", "command": "echo hello"}
-    assert result.stdout == 'added "hello": every 10 seconds\non every agent (--one for a single one), next -\n'
+    assert (
+        result.stdout
+        == 'Added job "hello": every 10 seconds\nRuns on all machines (use --one for a single machine), next -\n'
+    )
 
 
 def test_every_option_reaches_its_field(cli: Any, agent: Any) -> None:
@@ -134,7 +137,7 @@ def test_replace_overwrites(cli: Any, agent: Any) -> None:
     agent.jobs["hello"] = make_job("hello")
     result = cli("add", "hello", "@daily", "--replace", "--", "true")
     assert (result.exit_code, remarks(result)) == (0, "")
-    assert result.stdout.startswith('stored "hello": daily at 00:00 UTC\non every agent')
+    assert result.stdout.startswith('Saved job "hello": daily at 00:00 UTC\nRuns on all machines')
     assert agent.jobs["hello"]["schedule"] == "@daily"
     assert "If-None-Match" not in agent.requests[-1].headers
 
@@ -212,7 +215,7 @@ def test_a_schedule_in_words(cli: Any, agent: Any, text: str, meant: str) -> Non
 
 def test_a_percent_sign_from_a_crontab(cli: Any) -> None:
     r"""There % ends a command, and \% stands for it. Here `date "+\%F"` would print the backslash."""
-    assert "write % alone" in remarks(cli("add", "x", "@daily", "--", r'date "+\%F" > /tmp/x'))
+    assert "write % instead" in remarks(cli("add", "x", "@daily", "--", r'date "+\%F" > /tmp/x'))
     assert remarks(cli("add", "y", "@daily", "--", 'date "+%F" > /tmp/x')) == ""
 
 
@@ -302,7 +305,7 @@ def test_a_forgotten_dash_dash_is_explained(cli: Any) -> None:
     """`meshcron add x @daily ls -l`: the option belongs to the command, which the person is told to set apart."""
     result = cli("add", "hello", "@daily", "ls", "--color")
     assert result.exit_code == 2
-    assert 'no option "--color"' in result.stderr
+    assert 'unknown option "--color"' in result.stderr
     assert "put -- before the command" in result.stderr
 
 
@@ -310,7 +313,7 @@ def test_one_without_tags_counts_a_tag_that_all_have(cli: Any, agent: Any) -> No
     """`--one`: the tag every agent has by itself, with a count of one, is written out in the job."""
     result = cli("add", "hello", "@daily", "--one", "--", "true")
     assert stored(agent)["tags"] == {"meshcron.os": "linux:1"}
-    assert "on meshcron.os=linux:1, next" in result.stdout
+    assert "Runs on machines with meshcron.os=linux:1, next" in result.stdout
 
 
 def test_one_counts_the_members_that_were_heard(cli: Any, agent: Any) -> None:
@@ -408,7 +411,7 @@ def test_replace_says_from_when_it_holds(cli: Any, agent: Any) -> None:
     headers = {"X-Meshcron-From": "2026-01-31T12:00:03Z"}
     agent.will_answer("POST", "/v1/jobs", type("R", (), {"status": 201, "value": stored_job, "headers": headers})())
     result = cli("add", "hello", "@daily", "--replace", "--utc", "--", "true")
-    assert "disabled; applies from 2026-01-31 12:00:03Z (" in result.stdout
+    assert "disabled; the change takes effect at 2026-01-31 12:00:03Z (" in result.stdout
 
 
 @pytest.mark.parametrize(
@@ -485,7 +488,7 @@ def test_a_schedule_is_not_needed_after_a_parent(cli: Any, agent: Any) -> None:
     result = cli("add", "followup", "--parent", "nightly2", "--", "echo", "x")
     assert result.exit_code == 0
     assert stored(agent, "followup") == {"schedule": "@manually", "command": "echo x", "parent_jobs": ["nightly2"]}
-    assert result.stdout == 'added "followup": after nightly2\non every agent\n'
+    assert result.stdout == 'Added job "followup": after nightly2\nRuns on all machines\n'
     assert "after nightly2" in cli("ls").stdout
     typed = [("--", "true"), ("--", "echo x > y"), ("@daily", "--", "true"), ("@daily", "true")]
     for number, words in enumerate(typed):
@@ -521,7 +524,7 @@ def test_an_operator_as_a_word_of_its_own(cli: Any, words: list[str], whole: str
 def test_a_user_that_agents_must_allow(cli: Any) -> None:
     """--user nobody fails on an agent that does not allow it: the answer names the setting."""
     said = remarks(cli("add", "x", "@daily", "--user", "nobody", "--", "true"))
-    assert said.startswith('only agents with run_as = ["nobody"] in their configuration run it as "nobody"')
+    assert said.startswith('The job needs run_as = ["nobody"] in the agent configuration')
 
 
 @pytest.mark.parametrize(

@@ -26,7 +26,7 @@ def test_a_file_as_people_save_it(cli: Any, agent: Any, tmp_path: Path, encoding
     file.write_bytes("2026-12-25 No\u00ebl\r\n".encode(encoding))
     agent.will_answer("PUT", "/v1/calendars/holidays", Reply(201, HOLIDAYS))
     result = cli("calendar", "set", "holidays", str(file))
-    assert result.stdout == '"holidays" has 2 entries, to 2027-01-02\n'
+    assert result.stdout == 'Saved calendar "holidays". Entries: 2. Last day: 2027-01-02.\n'
     assert agent.requests[-1].body == {"text": "2026-12-25 No\u00ebl\r\n"}
 
 

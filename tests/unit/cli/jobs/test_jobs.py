@@ -38,7 +38,7 @@ def test_ls_without_jobs_says_how_to_make_one(cli: Any) -> None:
     """A new cluster: stdout stays empty for pipes, the person is told what to type."""
     result = cli("ls")
     assert (result.exit_code, result.stdout) == (0, "")
-    assert result.stderr == "no jobs yet: meshcron add hello '@every 10s' -- echo hello\n"
+    assert result.stderr == "No jobs yet. Try: meshcron add hello '@every 10s' -- echo hello\n"
 
 
 def test_ls_json_without_jobs_is_an_empty_list(cli: Any) -> None:
@@ -68,7 +68,7 @@ def test_ls_asks_the_agent_to_filter(cli: Any, agent: Any) -> None:
         "state": ["failed"],
         "disabled": ["true"],
     }
-    assert result.stderr == "no job matches these filters. Try: meshcron ls\n"
+    assert result.stderr == "No jobs match these filters. Try: meshcron ls\n"
 
 
 def test_show_lists_what_is_set(cli: Any, agent: Any) -> None:
@@ -135,7 +135,7 @@ def test_rm_removes_each(cli: Any, agent: Any) -> None:
     """Several names in one go, each confirmed."""
     with_jobs(agent, "a", "b", "c")
     result = cli("rm", "a", "b")
-    assert (result.exit_code, result.stdout) == (0, 'removed "a"\nremoved "b"\n')
+    assert (result.exit_code, result.stdout) == (0, 'Removed job "a".\nRemoved job "b".\n')
     assert list(agent.jobs) == ["c"]
 
 
@@ -143,7 +143,7 @@ def test_rm_removes_the_others_where_one_is_missing(cli: Any, agent: Any) -> Non
     """Code 3, and each missing one is named."""
     with_jobs(agent, "backup", "b", "c")
     result = cli("rm", "x", "b", "bakup", "c")
-    assert (result.exit_code, result.stdout) == (3, 'removed "b"\nremoved "c"\n')
+    assert (result.exit_code, result.stdout) == (3, 'Removed job "b".\nRemoved job "c".\n')
     assert result.stderr == 'meshcron: no job named "x", "bakup"; "meshcron ls" lists the jobs\n'
     agent.jobs["b"] = agent.jobs["backup"] | {"name": "b"}
     result = cli("rm", "bakup", "b", "--json")
@@ -159,16 +159,16 @@ def test_rm_says_what_still_runs(cli: Any, agent: Any) -> None:
         "Reply", (), {"status": 200, "value": agent.jobs["a"], "headers": {"X-Meshcron-Open": "17-one,18-zw%C3%B6lf"}}
     )
     agent.will_answer("DELETE", "/v1/jobs/a", reply())
-    assert cli("rm", "a").stdout == 'removed "a"; still running: 17-one, 18-zwölf\n'
+    assert cli("rm", "a").stdout == 'Removed job "a". Still running: 17-one, 18-zwölf\n'
 
 
 def test_enable_and_disable_are_idempotent(cli: Any, agent: Any) -> None:
     """Asked twice, the second asks the agent for nothing; toggle always turns."""
     with_jobs(agent, "a")
-    assert cli("disable", "a").stdout == '"a" is disabled\n'
-    assert cli("disable", "a").stdout == '"a" is disabled\n'
-    assert cli("enable", "a").stdout == '"a" is enabled, next -\n'
-    assert cli("toggle", "a").stdout == '"a" is disabled\n'
+    assert cli("disable", "a").stdout == 'Disabled job "a".\n'
+    assert cli("disable", "a").stdout == 'Disabled job "a".\n'
+    assert cli("enable", "a").stdout == 'Enabled job "a". Next run: -\n'
+    assert cli("toggle", "a").stdout == 'Disabled job "a".\n'
     assert [each.path for each in agent.requests if each.method == "POST"] == ["/v1/jobs/a/toggle"] * 3
 
 
@@ -181,10 +181,10 @@ def test_two_disable_a_job_at_the_same_time(cli: Any, agent: Any) -> None:
         agent.toggle("a")
 
     agent.on_read = other
-    assert cli("disable", "a").stdout == '"a" is disabled\n'
+    assert cli("disable", "a").stdout == 'Disabled job "a".\n'
     assert agent.jobs["a"]["disabled"] is True
     agent.on_read = other
-    assert cli("toggle", "a").stdout == '"a" is disabled\n'
+    assert cli("toggle", "a").stdout == 'Disabled job "a".\n'
 
 
 def test_a_job_that_is_changed_all_the_time_is_given_up(cli: Any, agent: Any) -> None:
@@ -277,7 +277,7 @@ def test_several_jobs_are_disabled_at_once(cli: Any, agent: Any) -> None:
     with_jobs(agent, "a", "b", "c")
     result = cli("disable", "a", "nosuch", "b")
     assert result.exit_code == 3
-    assert result.stdout == '"a" is disabled\n"b" is disabled\n'
+    assert result.stdout == 'Disabled job "a".\nDisabled job "b".\n'
     assert [job["disabled"] for job in agent.jobs.values()] == [True, True, False]
     assert [job["name"] for job in json.loads(cli("enable", "a", "b", "--json").stdout)] == ["a", "b"]
 
@@ -288,7 +288,7 @@ def test_all_jobs_are_disabled_and_enabled_again(cli: Any, agent: Any) -> None:
     with_jobs(agent, "old", disabled=True)
     result = cli("disable", "--all")
     assert all(job["disabled"] for job in agent.jobs.values())
-    assert result.stderr == "to enable these again: meshcron enable a b\n"
+    assert result.stderr == "To enable them again: meshcron enable a b\n"
     assert cli("enable", "--all").exit_code == 0
     assert not any(job["disabled"] for job in agent.jobs.values())
 
@@ -298,7 +298,7 @@ def test_names_or_all(cli: Any, agent: Any, words: list[str]) -> None:
     """An empty list, as of a script's variable, is not every job."""
     result = cli(*words)
     assert (result.exit_code, agent.requests) == (2, [])
-    assert "name one job or more, or give --all" in result.stderr
+    assert "specify one or more jobs, or --all" in result.stderr
 
 
 @pytest.mark.parametrize(("schedule", "shown"), [("0 3 * * *", "timezone       UTC\n"), ("@every 10s", "")])
@@ -338,8 +338,8 @@ def test_rm_names_the_command_that_ends_what_still_runs(cli: Any, agent: Any) ->
     agent.jobs = {"stuck": make_job("stuck")}
     agent.will_answer("DELETE", "/v1/jobs/stuck", Reply(200, {}, {"X-Meshcron-Open": "4-one"}))
     result = cli("rm", "stuck")
-    assert result.stdout == 'removed "stuck"; still running: 4-one\n'
-    assert result.stderr == "to end it: meshcron kill 4-one\n"
+    assert result.stdout == 'Removed job "stuck". Still running: 4-one\n'
+    assert result.stderr == "To stop it: meshcron kill 4-one\n"
 
 
 @pytest.mark.parametrize("status", ["lost", "failed", "timeout"])

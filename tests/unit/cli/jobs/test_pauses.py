@@ -22,7 +22,7 @@ def test_all_schedules_are_paused_and_resumed(cli: Any, agent: Any) -> None:
     """For a night of maintenance: nobody has to remember which jobs were enabled. An older agent does it, too."""
     agent.will_answer("POST", "/v1/pause", Reply(200, {"paused": True}))
     agent.will_answer("POST", "/v1/unpause", Reply(200, {"paused": False}))
-    assert cli("pause").stdout == 'all schedules are paused; "meshcron resume" ends that\n'
+    assert cli("pause").stdout == "Paused all schedules. To resume: meshcron resume\n"
     assert json.loads(cli("resume", "--json").stdout) == {"paused": False}
 
 
@@ -30,7 +30,7 @@ def test_for_a_time(cli: Any, agent: Any) -> None:
     agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
     agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING | {"paused": True, "until": FAR, "by": "anna"}))
     said = cli("pause", "--for", "2h", "--utc").stdout
-    assert said.startswith("all schedules are paused until 2999-01-01 14:00:00Z")
+    assert said.startswith("Paused all schedules until 2999-01-01 14:00:00Z")
     assert body(agent) == {"for": 7200.0, "allow_new_jobs": True}
 
 
@@ -41,18 +41,18 @@ def test_machines_with_a_tag(cli: Any, agent: Any) -> None:
     agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING | {"tags": [one]}))
     agent.will_answer("POST", "/v1/unpause", Reply(200, NOTHING | {"jobs": [{"job": "a", "until": None, "by": ""}]}))
     said = cli("pause", "--tag", "role=web").stdout
-    assert said == 'machines with role=web are paused; "meshcron resume --tag role=web" ends that\n'
+    assert said == "Paused machines with role=web. To resume: meshcron resume --tag role=web\n"
     assert body(agent) == {"tag": "role=web"}
     result = cli("unpause", "--tag", "role=web")
-    assert result.stdout == "machines with role=web run on their schedules again\n"
-    assert result.stderr == 'still paused: "a" is paused\n'
+    assert result.stdout == "Resumed machines with role=web.\n"
+    assert result.stderr == 'Other pauses: "a" is paused\n'
 
 
 def test_jobs(cli: Any, agent: Any) -> None:
     agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
     found = [{"job": name, "until": None, "by": "anna"} for name in ("a b", "c")]
     agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING | {"jobs": found}))
-    assert cli("pause", "a b", "c").stdout == '"a b", "c" are paused; "meshcron resume \'a b\' c" ends that\n'
+    assert cli("pause", "a b", "c").stdout == 'Paused "a b", "c". To resume: meshcron resume \'a b\' c\n'
     assert body(agent) == {"jobs": ["a b", "c"]}
 
 
@@ -84,14 +84,14 @@ def test_a_paused_job_says_so(cli: Any, agent: Any) -> None:
     assert ["paused until 2999-01-01 14:00:00Z" in line for line in lines] == [False, True, False, False]
     assert ["paused" in line for line in lines] == [False, True, False, True]
     assert "paused_until" not in cli("show", "b").stdout
-    assert "somebody resumes it" in cli("show", "c").stdout
+    assert "resumed manually" in cli("show", "c").stdout
 
 
 def test_a_tag_that_no_agent_has(cli, agent):
     """A typo would let the jobs run through the maintenance."""
     agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING))
     agent.will_answer("POST", "/v1/pause", Reply(200, NOTHING))
-    assert "no agent has role=wbe" in cli("pause", "--tag", "role=wbe").stderr
+    assert "no machine has role=wbe" in cli("pause", "--tag", "role=wbe").stderr
 
 
 @pytest.mark.parametrize("args", [("wbe1",), ("WEB1",), ("web1 ",), ("wbe1", "--json")])
@@ -109,7 +109,7 @@ def test_a_job_is_resumed_in_a_paused_cluster(cli, agent):
     """It does not run yet."""
     agent.will_answer("GET", "/v1/pause", Reply(200, NOTHING | {"paused": True, "jobs": [{"job": "a"}]}))
     agent.will_answer("POST", "/v1/unpause", Reply(200, NOTHING | {"paused": True}))
-    assert cli("resume", "a").stdout == '"a" runs on its schedule again once the whole cluster is resumed\n'
+    assert cli("resume", "a").stdout == 'Resumed "a", but the whole cluster is still paused.\n'
 
 
 @pytest.mark.parametrize(("answer", "warns"), [({"allow_new_jobs": True}, False), ({}, True)])
@@ -134,22 +134,22 @@ def test_resume_with_a_typo_fails(cli, agent, words):
     pauses(agent, ["meshcron.host=web1"], ["meshcron.host=web1"])
     result = cli("resume", *words)
     assert result.exit_code == 3
-    assert "again" not in result.stdout
-    assert "no pause and no machine has" in result.stderr
+    assert "Resumed" not in result.stdout
+    assert "no pause or machine matches" in result.stderr
 
 
 @pytest.mark.parametrize(
     ("words", "before", "after", "said"),
     [
-        (("--tag", "role=web"), [], [], "there was no pause of machines with role=web"),
-        (("--agent", "web1"), ["role=web"], ["role=web"], "there was no pause of machines with meshcron.host=web1"),
-        (("backup",), [], [], 'there was no pause of "backup"'),
-        ((), ["role=web"], ["role=web"], "there was no pause of the whole cluster"),
+        (("--tag", "role=web"), [], [], "No active pause for machines with role=web."),
+        (("--agent", "web1"), ["role=web"], ["role=web"], "No active pause for machines with meshcron.host=web1."),
+        (("backup",), [], [], 'No active pause for "backup".'),
+        ((), ["role=web"], ["role=web"], "No active pause for the whole cluster."),
         (
             ("--tag", "role=web"),
             ["role=web", "meshcron.host=web2"],
             ["meshcron.host=web2"],
-            "ended the pause of machines with role=web, but another pause applies to web2",
+            "Resumed machines with role=web, but another pause applies to web2.",
         ),
     ],
 )
@@ -158,7 +158,7 @@ def test_resume_does_not_claim_that_jobs_run_again(cli, agent, words, before, af
     pauses(agent, before, after)
     result = cli("resume", *words)
     assert (result.exit_code, result.stdout) == (0, f"{said}\n")
-    assert ("still paused" in result.stderr) is bool(after)
+    assert ("Other pauses" in result.stderr) is bool(after)
 
 
 @pytest.mark.parametrize("command", ["members", "status"])

@@ -94,14 +94,14 @@ def test_next_of_a_job_that_expires(cli: Any, agent: Any, now_us: int) -> None:
     agent.jobs["a"] |= {"next": NEVER, "expires_at": "2026-01-31T12:00:00Z"}
     result = cli("next", "a", "--utc")
     assert (result.exit_code, result.stdout) == (0, "")
-    assert result.stderr.startswith('"a" has no tick up to its expires_at, 2026-01-31 12:00:00Z (')
-    assert result.stderr.endswith("): meshcron run a runs it now\n")
+    assert result.stderr.startswith('"a" has no scheduled run before it expires at 2026-01-31 12:00:00Z (')
+    assert result.stderr.endswith("). To run it now: meshcron run a\n")
 
 
 def test_next_of_a_disabled_job(cli: Any, agent: Any) -> None:
     """Why there is none, and how to change it."""
     agent.jobs["a"] = make_job("a", disabled=True)
-    assert cli("next", "a").stderr == '"a" is disabled: meshcron enable a\n'
+    assert cli("next", "a").stderr == '"a" is disabled. Try: meshcron enable a\n'
 
 
 def test_next_of_a_job_without_an_agent(cli: Any) -> None:
@@ -109,7 +109,7 @@ def test_next_of_a_job_without_an_agent(cli: Any) -> None:
     result = cli("next", "a", env=NO_AGENT)
     assert result.exit_code == 4
     remedy = 'start one with "systemctl start meshcron" (without the service: "meshcron up")'
-    assert result.stderr == f"meshcron: no agent answers at http://127.0.0.1:1; {remedy}\n"
+    assert result.stderr == f"meshcron: cannot connect to an agent at http://127.0.0.1:1; {remedy}\n"
 
 
 @pytest.mark.parametrize("here", ["America/New_York"], indirect=True)

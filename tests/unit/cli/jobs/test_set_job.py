@@ -26,7 +26,7 @@ def test_a_schedule_changes_and_nothing_else(cli: Any, agent: Any) -> None:
     result = cli("set", "backup", "--schedule", "30 2 * * *")
     assert (result.exit_code, result.stderr) == (0, "")
     assert patch(agent) == {"schedule": "30 2 * * *"}
-    assert result.stdout.startswith('changed "backup": daily at 02:30 Europe/Berlin')
+    assert result.stdout.startswith('Updated job "backup": daily at 02:30 Europe/Berlin')
 
 
 def test_every_setting_of_add() -> None:

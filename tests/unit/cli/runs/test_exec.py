@@ -51,7 +51,7 @@ def test_a_command_line_that_is_not_clear(cli: Any, agent: Any, words: list[str]
 @pytest.mark.parametrize(
     ("typed", "said", "killed"),
     [
-        ("y\n", "sent TERM to 1-web1", True),
+        ("y\n", "Sent SIGTERM to 1-web1", True),
         ("n\n", f"meshcron kill {NAME} ends it", False),
         (None, "is still running", False),
     ],

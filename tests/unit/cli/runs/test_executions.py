@@ -14,7 +14,7 @@ from meshcron.cli.runs.executions import OPEN, PAGE_SIZE, STATUSES, kill_lines
 from meshcron.domain.model import Status
 
 NEVER = "0001-01-01T00:00:00Z"
-SENT = "sent TERM to {} of job hello; KILL follows in 10 s if it still runs\n"
+SENT = "Sent SIGTERM to {} of job hello. SIGKILL follows in 10 s if it is still running.\n"
 
 
 def execution(ident: str, **more: Any) -> dict[str, Any]:
@@ -51,16 +51,16 @@ def rows(output: str) -> list[list[str]]:
 def test_history_of_nothing(cli: Any) -> None:
     """Nothing has run: stdout is empty, the person is told how to begin."""
     result = cli("history")
-    assert (result.exit_code, result.stdout, result.stderr) == (0, "", "nothing has run yet: meshcron run NAME\n")
-    assert cli("history", "hello").stderr == "nothing has run yet: meshcron run hello\n"
+    assert (result.exit_code, result.stdout, result.stderr) == (0, "", "No runs yet. Try: meshcron run NAME\n")
+    assert cli("history", "hello").stderr == "No runs yet. Try: meshcron run hello\n"
     assert json.loads(cli("history", "--json").stdout) == []
 
 
 @pytest.mark.parametrize("filters", [["--agent", "nobody"], ["--status", "lost"], ["--since", "2h"]])
 def test_history_of_nothing_that_matches(cli: Any, filters: list[str]) -> None:
     """Something may have run all the same: it is not called nothing."""
-    assert cli("history", *filters).stderr == "no run matches these filters. Try: meshcron history\n"
-    assert cli("history", "hello", *filters).stderr == "no run matches these filters. Try: meshcron history hello\n"
+    assert cli("history", *filters).stderr == "No runs match these filters. Try: meshcron history\n"
+    assert cli("history", "hello", *filters).stderr == "No runs match these filters. Try: meshcron history hello\n"
 
 
 @pytest.mark.parametrize("since", ["5", "soon", ""])
@@ -160,7 +160,7 @@ def test_output_of_what_was_asked_for_and_waits(cli: Any, agent: Any) -> None:
     assert (result.stdout, result.stderr) == ("older\n", "")
     agent.executions[1:1] = [execution(f"{n}-one", status="waiting", trigger="manual") for n in (3, 2)]
     result = cli("output", "hello")
-    assert (result.stdout, result.stderr) == ("older\n", "3-one has not started yet; 1-one wrote:\n")
+    assert (result.stdout, result.stderr) == ("older\n", "3-one has not started yet; showing 1-one\n")
 
 
 def test_output_follow_asks_to_follow(cli: Any, agent: Any) -> None:
@@ -198,14 +198,14 @@ def test_output_of_a_job_that_never_ran(cli: Any, agent: Any) -> None:
     agent.executions = [execution("3-none", status="skipped")]
     result = cli("output", "hello")
     assert result.exit_code == 3
-    assert result.stderr == 'meshcron: "hello" has not run yet; meshcron run hello\n'
+    assert result.stderr == 'meshcron: "hello" has not run yet. Try: meshcron run hello\n'
 
 
 def test_an_unknown_execution(cli: Any) -> None:
     """A wrong ID is not a wrong job."""
     result = cli("output", "hello", "9-x")
     assert result.exit_code == 3
-    assert result.stderr == "meshcron: no execution named '9-x'; \"meshcron history\" lists the executions\n"
+    assert result.stderr == "meshcron: no execution named '9-x'; \"meshcron history\" lists the runs\n"
 
 
 def test_kill_ends_what_is_open(cli: Any, agent: Any) -> None:
@@ -234,7 +234,7 @@ def test_kill_ends_what_waits(cli: Any, agent: Any) -> None:
     ]
     agent.waiting = ["run-9"]
     result = cli("kill", "hello")
-    assert (result.exit_code, result.stdout) == (0, "gave up run run-9, which waited\n")
+    assert (result.exit_code, result.stdout) == (0, "Canceled waiting run run-9.\n")
 
 
 def test_kill_of_what_ends_meanwhile(cli: Any, agent: Any) -> None:
@@ -259,10 +259,10 @@ def test_kill_one_that_has_ended(cli: Any, agent: Any) -> None:
     agent.executions = [execution("4-one", status="failed")]
     agent.waiting = ["run-1"]
     result = cli("kill", "hello", "4-one")
-    assert (result.exit_code, result.stdout) == (0, "4-one has ended; its retry was given up\n")
+    assert (result.exit_code, result.stdout) == (0, "4-one has already finished. Canceled its retry.\n")
     agent.waiting = []
     result = cli("kill", "hello", "4-one")
-    said = "meshcron: the execution '4-one' has ended; \"meshcron history hello\" shows how\n"
+    said = "meshcron: the execution '4-one' has ended; \"meshcron history hello\" shows the result\n"
     assert (result.exit_code, result.stdout, result.stderr) == (3, "", said)
 
 
@@ -271,7 +271,7 @@ def test_kill_with_nothing_running(cli: Any, agent: Any) -> None:
     agent.executions = [execution("3-one")]
     result = cli("kill", "hello")
     assert result.exit_code == 3
-    assert result.stderr == 'meshcron: nothing of "hello" is running; "meshcron history hello" shows what ran\n'
+    assert result.stderr == 'meshcron: "hello" is not running; "meshcron history hello" lists past runs\n'
 
 
 def test_the_states_are_the_models() -> None:
@@ -302,7 +302,7 @@ def test_output_of_a_run_that_failed_on_one_agent(cli: Any, agent: Any) -> None:
     agent.outputs = {"4-one": b"disk full\n", "4-two": b"done\n", "4-six": b"done\n"}
     result = cli("output", "hello")
     assert result.stdout == "disk full\n"
-    assert result.stderr.startswith("output of one (failed); also ran: two success, six success")
+    assert result.stderr.startswith("Output of one (failed); other machines: two success, six success")
     agent.executions[2]["status"] = "running"
     assert cli("output", "hello", "-f").stdout == "done\n"
     agent.executions = [execution("5-one", attempt=2), execution("4-one", status="failed")]
@@ -339,8 +339,8 @@ def test_output_of_a_run_that_was_lost_after_its_start(cli, agent):
 
 def test_kill_claims_no_signal_to_a_machine_that_is_down() -> None:
     sent, unsent = kill_lines({"executions": ["1-web", "2-nas"], "offline": {"2-nas": "nas"}}, "backup")
-    assert sent.startswith("sent TERM to 1-web of job backup;")
-    assert unsent.startswith("cannot signal 2-nas of job backup: nas is down or unreachable.")
+    assert sent.startswith("Sent SIGTERM to 1-web of job backup.")
+    assert unsent.startswith("Cannot signal 2-nas of job backup: nas is down or unreachable.")
 
 
 @pytest.mark.parametrize(("command", "code"), [("history", 0), ("output", 3), ("logs", 3)])
@@ -349,7 +349,7 @@ def test_a_first_run_that_waits_is_not_requested_again(cli: Any, agent: Any, com
     agent.jobs["hello"]["wait_reason"] = "lock db is held by backup on nas"
     result = cli(command, "hello")
     assert result.exit_code == code
-    assert "a run waits: lock db is held by backup on nas" in result.stderr
+    assert "A run is waiting: lock db is held by backup on nas" in result.stderr
     assert "meshcron run" not in result.stderr
 
 

@@ -60,7 +60,7 @@ def test_run_answers_at_once(cli: Any, agent: Any) -> None:
     agent.jobs["hello"] = job()
     result = cli("run", "hello", "--env", "A=1", "--env", "B=x=y")
     assert result.exit_code == 0
-    assert result.stdout == '"hello" was started; meshcron output hello -f shows what it writes\n'
+    assert result.stdout == 'Started job "hello". Follow its output with: meshcron output hello -f\n'
     assert [each.body for each in agent.requests if each.method == "POST"] == [{"env": {"A": "1", "B": "x=y"}}]
 
 
@@ -81,11 +81,11 @@ def test_run_says_for_whom_it_waits(cli: Any, agent: Any) -> None:
     """Another job holds the lock. With --wait it is a remark, as the output still comes."""
     agent.jobs["hello"] = job(wait_reason="lock db is held by backup on db1")
     result = cli("run", "hello")
-    assert (result.exit_code, result.stdout) == (0, '"hello" waits: lock db is held by backup on db1\n')
+    assert (result.exit_code, result.stdout) == (0, '"hello" is waiting: lock db is held by backup on db1\n')
     agent.executions = [execution()]
     result = cli("run", "hello", "--wait")
     assert (result.exit_code, result.stdout) == (0, "")
-    assert '"hello" waits: lock db is held by backup on db1\n' in result.stderr
+    assert '"hello" is waiting: lock db is held by backup on db1\n' in result.stderr
 
 
 def test_run_json_has_the_run_id(cli: Any, agent: Any) -> None:
@@ -211,7 +211,7 @@ def test_a_retry_that_was_stopped_is_no_success(cli: Any, agent: Any) -> None:
     script(agent, lambda: agent.executions.extend([execution(status="failed", exit_code=4), stopped]))
     result = cli("run", "hello", "--wait")
     assert result.exit_code == 1
-    assert "no agent: skipped (stopped), attempt 2" in result.stderr
+    assert "no machine: skipped (stopped), attempt 2" in result.stderr
 
 
 def test_wait_json_prints_the_decisive_executions(cli: Any, agent: Any) -> None:
@@ -270,7 +270,7 @@ def test_wait_gives_up_and_says_that_the_job_runs_on(cli: Any, agent: Any, monke
     agent.will_answer("GET", "/v1/runs/run-1", *[refused(503, "no_leader")] * 1_000)
     result = cli("run", "hello", "--wait")
     assert result.exit_code == 4
-    assert result.stderr.endswith('; "hello" is still running; meshcron output hello -f shows it\n')
+    assert result.stderr.endswith('; "hello" is still running; meshcron output hello -f follows it\n')
 
 
 def test_an_interrupt_ends_the_watching_only(cli: Any, agent: Any, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -284,7 +284,7 @@ def test_an_interrupt_ends_the_watching_only(cli: Any, agent: Any, monkeypatch: 
     result = cli("run", "hello", "--wait")
     assert result.exit_code == 130
     assert result.stderr == (
-        'meshcron: "hello" is still running; meshcron output hello -f shows it, meshcron kill hello ends it\n'
+        'meshcron: "hello" is still running; meshcron output hello -f follows it, meshcron kill hello stops it\n'
     )
 
 
