@@ -41,8 +41,8 @@ class Entry(NamedTuple):
 
 SECTIONS: dict[str, dict[str, Entry]] = {
     "Jobs": {
-        "add": Entry("jobs.add:add", "Add a job: what runs when, and where."),
-        "set": Entry("jobs.set_job:set_", "Change some settings of a job, and keep the others."),
+        "add": Entry("jobs.add:add", "Add a job."),
+        "set": Entry("jobs.set_job:set_", "Change individual settings of a job."),
         "ls": Entry("jobs.jobs:ls", "List jobs with their state and next run."),
         "show": Entry("jobs.jobs:show", "Show the details of a job."),
         "rm": Entry("jobs.jobs:rm", "Remove jobs and their history."),

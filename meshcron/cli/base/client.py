@@ -26,7 +26,7 @@ RESPONSE_SECONDS = 30.0
 """The timeout for a response. A write takes at most 5 s."""
 
 TLS_SECONDS = 5.0
-"""How long to wait for a TLS handshake. A plain HTTP port never answers, because it waits for a line of text."""
+"""How long to wait for a TLS handshake. A plain HTTP port never responds, because it waits for a line of text."""
 
 LEADER_WAIT_SECONDS = 10.0
 """How long a command waits for a leader before it fails. A failover takes at most 1.3 s."""

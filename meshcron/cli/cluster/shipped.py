@@ -24,9 +24,9 @@ def unit(flags: Mapping[str, object]) -> str:
 
 def unit_for(command: Sequence[str], arguments: str) -> str:
     """The systemd unit that starts `command` as an agent. `arguments` are already quoted for systemd."""
-    words = " ".join([*map(_unit_argument, command), "up", arguments]).rstrip()
+    args = " ".join([*map(_unit_argument, command), "up", arguments]).rstrip()
     text = (CONF / "meshcron.service").read_text(encoding="utf-8")
-    return re.sub("(?m)^ExecStart=.*$", lambda _: f"ExecStart={words}", text)
+    return re.sub("(?m)^ExecStart=.*$", lambda _: f"ExecStart={args}", text)
 
 
 def program(called: str) -> list[str]:
@@ -37,21 +37,21 @@ def program(called: str) -> list[str]:
 
 def _written(flags: Mapping[str, object]) -> Sequence[str]:
     """Flags as command-line arguments. Paths are absolute, because a unit starts in /."""
-    words: list[str] = []
+    args: list[str] = []
     for name, given in flags.items():
         key = KEYS[name]
         for value in given if isinstance(given, tuple) else (given,):
             if value is True:
-                words.append(key.flag)
+                args.append(key.flag)
             elif value is not None:
                 path = key.read(key.flag, value) if key.metavar in {"FILE", "DIR"} else value
-                words += [key.flag, str(path)]
-    return words
+                args += [key.flag, str(path)]
+    return args
 
 
-def _unit_argument(word: str) -> str:
+def _unit_argument(arg: str) -> str:
     """Escape an argument of ExecStart (systemd.service(5), Command lines): double `%` and `$`, and quote it."""
-    doubled = word.replace("%", "%%").replace("$", "$$")
+    doubled = arg.replace("%", "%%").replace("$", "$$")
     if re.fullmatch(r"[\w/.,:=@%$+-]+", doubled):
         return doubled
     escaped = doubled.replace("\\", "\\\\").replace('"', '\\"')

@@ -16,25 +16,25 @@ OFFLINE = "failed"
 
 @click.command()
 @click.argument("machine", callback=filled, shell_complete=machine_names)
-@click.argument("words", metavar="[KEY=VALUE]...", nargs=-1)
+@click.argument("args", metavar="[KEY=VALUE]...", nargs=-1)
 @click.option("--rm", "remove", is_flag=True, help="Remove these tags. The key alone is enough.")
 @with_screen
 @with_client
-def tag(client: Client, screen: Screen, machine: str, words: tuple[str, ...], remove: bool) -> None:
+def tag(client: Client, screen: Screen, machine: str, args: tuple[str, ...], remove: bool) -> None:
     """Show, set or remove the tags of a machine.
 
     The cluster stores these tags, so the machine may be offline. They override tags with the same key in the machine's
     configuration. Example: meshcron tag web1 role=web zone=a
     """
-    if remove and not words:
+    if remove and not args:
         raise Failure(f"--rm needs a key. Try: meshcron tag {machine} --rm role", USAGE)
-    changes: dict[str, str | None] = {} if remove else {**values.tags("tag", list(words))}
+    changes: dict[str, str | None] = {} if remove else {**values.tags("tag", list(args))}
     members: list[Member] = client.get(url_path("members"))
     member = next((one for one in members if machine in (one["Name"], one["id"])), None)
     if member is None:
         raise unknown_machine(machine, [one["Name"] for one in members])
     if remove:
-        changes = dict.fromkeys(_assigned_key(member, word) for word in words)
+        changes = dict.fromkeys(_assigned_key(member, arg) for arg in args)
     if changes:
         with needs_newer_leader("assigned tags"):
             member = client.call("PATCH", url_path("members", member["id"], "tags"), body=changes).value
@@ -49,16 +49,16 @@ def tag(client: Client, screen: Screen, machine: str, words: tuple[str, ...], re
         )
 
 
-def _assigned_key(member: Member, word: str) -> str:
+def _assigned_key(member: Member, arg: str) -> str:
     """The key of the assigned tag that `KEY` or `KEY=VALUE` names. Raises Failure if there is none."""
-    key, equals, value = word.partition("=")
+    key, equals, value = arg.partition("=")
     name, assigned = member["Name"], member.get("assigned_tags", {})
     if key in assigned and (not equals or assigned[key] == value):
         return key
     if key in member["Tags"] and key not in assigned:
         why = f'"{key}" comes from the configuration of {name}; change it there with "meshcron config set tag"'
         raise Failure(why, USAGE)
-    raise Failure(f'{name} has no tag "{word}"; "meshcron tag {name}" lists its tags', NOT_FOUND)
+    raise Failure(f'{name} has no tag "{arg}"; "meshcron tag {name}" lists its tags', NOT_FOUND)
 
 
 def _report(screen: Screen, member: Member, removed: list[str]) -> None:

@@ -113,8 +113,8 @@ def on_this_machine(
     """Read the selected local crontabs. An empty `zone` or `dialect` is that of the machine. Raises Failure."""
     real = os.path.abspath(file) if file else ""  # noqa: PTH100 - a link in /etc/cron.d counts by its own name
     script = _script(SYSTEM if system and not file else '"$@"')
-    words = ["/bin/sh", "-c", script, "sh", *([real] if _user_of(real) is not None else [])]
-    printed = subprocess.run(words, capture_output=True, check=False).stdout
+    args = ["/bin/sh", "-c", script, "sh", *([real] if _user_of(real) is not None else [])]
+    printed = subprocess.run(args, capture_output=True, check=False).stdout
     machine, found = _printed(printed, agent, zone, dialect)
     if file:
         if _user_of(real) is None or not Path(real).exists():
@@ -186,14 +186,14 @@ def _text(place: str) -> str:
         raise Failure(f"{place}: {error.strerror}", NOT_FOUND) from None
 
 
-def _crontab(words: list[str], given: bytes, code: int) -> bytes:
+def _crontab(args: list[str], given: bytes, code: int) -> bytes:
     """The output of the program crontab. Raises Failure."""
     try:
-        done = subprocess.run(words, input=given, capture_output=True, check=False)
+        done = subprocess.run(args, input=given, capture_output=True, check=False)
     except FileNotFoundError:
         raise Failure("cron is not installed on this machine. Specify a file, or use --system", NOT_FOUND) from None
     if done.returncode:
-        raise Failure(f"{shlex.join(words)}: {done.stderr.decode(errors='replace').strip() or 'it failed'}", code)
+        raise Failure(f"{shlex.join(args)}: {done.stderr.decode(errors='replace').strip() or 'it failed'}", code)
     return done.stdout
 
 

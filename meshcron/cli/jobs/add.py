@@ -28,9 +28,9 @@ from meshcron.cli.jobs.typed_schedule import (
     day_rule,
     is_schedule,
     refuse_command_in,
-    refuse_other_words,
     refuse_without_name,
     refuse_without_quotes,
+    reject_informal,
 )
 from meshcron.formats.api_constants import MANUALLY
 from meshcron.text import durations
@@ -84,7 +84,7 @@ def add(
     replace: bool,
     **fields: Any,
 ) -> None:
-    """Add a job: what runs when, and where.
+    """Add a job.
 
     A single argument after -- is passed to the shell unchanged. Several arguments are quoted, so that each stays one
     argument. With --http, the job sends a request instead, and --body makes POST the default method. A job with a
@@ -99,7 +99,7 @@ def add(
         schedule, command = MANUALLY, (schedule, *command)
     if command:
         refuse_without_quotes((schedule, *command), name)
-    refuse_other_words(schedule)
+    reject_informal(schedule)
     refuse_command_in(schedule, name)
     job: Job = {"name": name, "schedule": schedule} | day_rule(schedule) | given_fields(fields, screen)
     request = take_request(job)
@@ -110,17 +110,16 @@ def add(
     if _on_one(client, one, has_tags="tags" in job):
         job["tags"] = one_of(client, job.get("tags", {}))
     before = find_job(client, name) if replace else None
-    answer = _put(client, job, replace=replace, run_now=run_now)
-    if screen.as_json:
-        screen.data(answer.value)
-    else:
-        holds_from = answer.headers.get(HOLDS_FROM, "") if replace else ""
-        print_saved(screen, "Saved" if replace else "Added", answer.value, holds_from)
-        if command and sys.stdout is not None and not sys.stdout.isatty():  # `> file` may belong to the command
-            screen.note(f"the command is: {job['command']}")
-    if dropped := _dropped(before or {}, answer.value, job):
+    response = _put(client, job, replace=replace, run_now=run_now)
+    screen.result(response.value)
+    print_saved(
+        screen, "Saved" if replace else "Added", response.value, response.headers.get(HOLDS_FROM, "") if replace else ""
+    )
+    if command and sys.stdout is not None and not sys.stdout.isatty():  # `> file` may belong to the command
+        screen.hint(f"the command is: {job['command']}")
+    if dropped := _dropped(before or {}, response.value, job):
         screen.warning(f'reset the settings you left out: {dropped}. "meshcron set {name}" keeps such settings')
-    warn(client, screen, answer.value, job, command)
+    warn(client, screen, response.value, job, command)
 
 
 def _only_name_before_dashes(command: tuple[str, ...]) -> bool:
@@ -171,21 +170,21 @@ def _exists(stored: Job, typed: Job) -> Failure:
 def _as_options(typed: Job, stored: Job) -> str:
     """The options of `set` for what differs from the stored job."""
     flags = {param.name: param for param in click.get_current_context().command.params if param.opts}
-    words: list[str] = []
+    args: list[str] = []
     for field, value in typed.items():
         if field == "executor_config":
-            words += as_arguments(value)
+            args += as_arguments(value)
         if field not in flags or field in {"name", "command", "payload"} or _same(value, stored.get(field)):
             continue
         param = flags[field]
         flag = "--schedule" if field == "schedule" else param.opts[0]
         if isinstance(value, bool):
-            words.append(flag if value else param.secondary_opts[0])
+            args.append(flag if value else param.secondary_opts[0])
         else:
-            words += [word for argument in arguments(field, value) for word in (flag, argument)]
+            args += [arg for argument in arguments(field, value) for arg in (flag, argument)]
     if typed["command"] and typed["command"] != stored.get("command"):
-        words += ["--", typed["command"]]
-    return shlex.join(words)
+        args += ["--", typed["command"]]
+    return shlex.join(args)
 
 
 def _same(typed: object, stored: object) -> bool:

@@ -66,7 +66,7 @@ def _machines(job: Job) -> str:
 
 
 def _when(screen: Screen, job: Job) -> str:
-    """The schedule in words. If the user chose no time zone, it names the option for the zone of this terminal."""
+    """Describe the schedule. If the user chose no time zone, suggest --tz with the local one."""
     try:
         schedule = parse_job(job)
     except InvalidSchedule:  # a newer agent may support more syntax
@@ -123,11 +123,11 @@ def likely_mistakes(job: Job, typed: Job, members: Sequence[Mapping[str, Any]]) 
 
 def _warn_of_operators(screen: Screen, job: Job, command: Sequence[str]) -> None:
     """Warn of `a '&&' b`: arguments are quoted individually, so the operator has no effect."""
-    found = [word for word in command if word in OPERATORS] if len(command) > 1 else []
+    found = [arg for arg in command if arg in OPERATORS] if len(command) > 1 else []
     if found == [";"] and {"-exec", "-execdir", "-ok"} & set(command):  # it belongs to find
         return
     if found:
-        whole = " ".join(word if word in OPERATORS else shlex.quote(word) for word in command)
+        whole = " ".join(arg if arg in OPERATORS else shlex.quote(arg) for arg in command)
         suggestion = f"meshcron set {shlex.quote(job['name'])} -- {shlex.quote(whole)}"
         screen.warning(f'"{found[0]}" is passed as a literal argument; quote the whole command. Try: {suggestion}')
 

@@ -12,7 +12,7 @@ import click
 from meshcron.cli.base.client import Client, url_path
 from meshcron.cli.base.failures import NO_AGENT, USAGE, Failure
 from meshcron.cli.base.inputs import STDIN, read_input, too_large
-from meshcron.cli.base.options import pair, secret_forms
+from meshcron.cli.base.options import machine_names, pair, secret_forms
 from meshcron.cli.base.screen import Screen
 from meshcron.cli.base.times import instant, local_zone
 from meshcron.cli.jobs.jobs import WITHOUT_ZONE
@@ -93,7 +93,12 @@ def option(field: Field) -> Callable[..., Any]:
     return click.option(*field.flags, name, metavar=field.metavar or None, help=text, **parsing)
 
 
-AGENT = click.option("--agent", metavar="NAME", help="Run on this machine only; short for --tag meshcron.host=NAME.")
+AGENT = click.option(
+    "--agent",
+    metavar="NAME",
+    shell_complete=machine_names,
+    help="Run on this machine only; short for --tag meshcron.host=NAME.",
+)
 ONE = click.option("--one/--all", "one", default=None, help="Run on one of the matching machines, or on all of them.")
 
 

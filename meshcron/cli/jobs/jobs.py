@@ -62,7 +62,7 @@ SHOWN_ELSEWHERE = frozenset(
 """Keys of a job that `show` prints in a special form, or that repeat another key."""
 
 TIMES = keys_of(Time) - {"paused_until"} | {"next", "last_success", "last_error", "created_at"}
-"""Keys of a job that hold an instant."""
+"""Keys of a job whose value is a timestamp."""
 
 TRUE_BY_DEFAULT = frozenset(field.key for field in FIELDS if default_of(field) is True)
 """Boolean keys that `show` also prints when they are false."""

@@ -73,10 +73,10 @@ def pause(
             "the cluster refuses new jobs during this pause, because a machine is offline or runs an older version"
         )
     screen.result(response)
-    which = "".join(f" {shlex.quote(word)}" for word in (*names, *_tag_options(tags)))
+    which = "".join(f" {shlex.quote(arg)}" for arg in (*names, *_tag_options(tags)))
     for message in _describe_pause(screen, response, names, tags):
         screen.line(f"{message}. To resume: meshcron resume{which}")
-    for tag in _tag_words(tags):
+    for tag in _tag_pairs(tags):
         if not _selected([tag], members):
             screen.warning(f"no machine has {tag}, so the pause has no effect. Try: meshcron members")
 
@@ -93,9 +93,9 @@ def resume(client: Client, screen: Screen, names: tuple[str, ...], tags: dict[st
     before = _before_change(client, names, tags, needs_body=bool(names or tags))
     response = _change(client, "unpause", names, tags, {})
     members = client.get(url_path("members")) if tags else []
-    unknown = [tag for tag in _tag_words(tags) if tag not in _paused_tags(before) and not _selected([tag], members)]
+    unknown = [tag for tag in _tag_pairs(tags) if tag not in _paused_tags(before) and not _selected([tag], members)]
     screen.result(response)
-    known = [tag for tag in _tag_words(tags) if tag not in unknown]
+    known = [tag for tag in _tag_pairs(tags) if tag not in unknown]
     for line in _resumed_tags(known, members, before, response) if tags else _resumed_jobs(names, before, response):
         screen.line(line)
     if rest := list(_parts(screen, response)):
@@ -170,7 +170,7 @@ def _change(
     client: Client, verb: str, names: tuple[str, ...], tags: dict[str, str], options: dict[str, object]
 ) -> dict[str, Any]:
     """Pause or resume, and return what is paused afterwards."""
-    bodies: list[dict[str, object]] = [{"tag": tag} | options for tag in _tag_words(tags)]
+    bodies: list[dict[str, object]] = [{"tag": tag} | options for tag in _tag_pairs(tags)]
     bodies = bodies or [({"jobs": names} if names else {}) | options]
     response: dict[str, Any] = {}
     for body in bodies:
@@ -188,18 +188,18 @@ def _describe_pause(
         yield f"Paused {named}{_until(screen, found[0] if found else {})}"
     elif tags:
         for one in response["tags"]:
-            if one["tag"] in _tag_words(tags):
+            if one["tag"] in _tag_pairs(tags):
                 yield f"Paused machines with {one['tag']}{_until(screen, one)}"
     else:
         yield f"Paused all schedules{_until(screen, response)}"
 
 
-def _tag_words(tags: dict[str, str]) -> list[str]:
+def _tag_pairs(tags: dict[str, str]) -> list[str]:
     return [f"{key}={value}" for key, value in tags.items()]
 
 
 def _tag_options(tags: dict[str, str]) -> list[str]:
-    return [word for tag in _tag_words(tags) for word in ("--tag", tag)]
+    return [arg for tag in _tag_pairs(tags) for arg in ("--tag", tag)]
 
 
 def _read_pauses(client: Client, *, wait_for_leader: bool) -> dict[str, Any]:

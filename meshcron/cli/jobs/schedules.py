@@ -19,8 +19,8 @@ from meshcron.cli.jobs.typed_schedule import (
     is_name,
     parse_job,
     refuse_command_in,
-    refuse_other_words,
-    refuse_pieces,
+    reject_informal,
+    reject_unquoted,
     zone_matters,
 )
 from meshcron.core.schedule.schedule import EverySchedule, Schedule, check_fires, next_n, parse
@@ -48,7 +48,7 @@ def _single_argument(ctx: click.Context, param: click.Parameter, words: tuple[st
     """Click callback: require the schedule or name to be a single argument."""
     (text,) = filled(ctx, param, words)[:1]
     if len(words) > 1:
-        refuse_pieces(ctx.command_path, words)
+        reject_unquoted(ctx.command_path, words)
     return str(text)
 
 
@@ -157,7 +157,7 @@ def _shown_zone(schedule: Schedule, now_us: int) -> str:
 
 
 def _parsed(text: str, timezone: str, now_us: int, name: str = "") -> Schedule:
-    refuse_other_words(text)
+    reject_informal(text)
     refuse_command_in(text)
     timezone = timezone or default_zone(text, os.environ)
     schedule = parse(text, timezone=timezone, name=name, anchor_us=now_us, crontab_days=True)

@@ -17,7 +17,7 @@ from meshcron.cli.jobs.advice import print_saved, warn
 from meshcron.cli.jobs.job_options import command_line, given_fields, one_of, option, settings
 from meshcron.cli.jobs.jobs import Job, get_job, with_nearest
 from meshcron.cli.jobs.request_options import PREFIX, refuse_command, request_fields, take_request, without_request
-from meshcron.cli.jobs.typed_schedule import day_rule, refuse_command_in, refuse_other_words, refuse_pieces
+from meshcron.cli.jobs.typed_schedule import day_rule, refuse_command_in, reject_informal, reject_unquoted
 from meshcron.domain.job_fields import ALL_FIELDS
 from meshcron.domain.model import HOST_TAG, OS_TAG
 
@@ -43,11 +43,11 @@ class AfterDashes(click.Command):
         return super().parse_args(ctx, args)
 
 
-def _typed_schedule(ctx: click.Context, param: click.Parameter, words: tuple[str, ...]) -> None:  # noqa: ARG001
-    if words and (begun := ctx.params.get("schedule")) is not None:
-        refuse_pieces(f"meshcron set {shlex.quote(ctx.params['name'])} --schedule", (begun, *words))
-    if words:
-        raise click.UsageError(f'"{" ".join(words)}": put --schedule before a schedule, and -- before a command', ctx)
+def _typed_schedule(ctx: click.Context, param: click.Parameter, args: tuple[str, ...]) -> None:  # noqa: ARG001
+    if args and (begun := ctx.params.get("schedule")) is not None:
+        reject_unquoted(f"meshcron set {shlex.quote(ctx.params['name'])} --schedule", (begun, *args))
+    if args:
+        raise click.UsageError(f'"{" ".join(args)}": put --schedule before a schedule, and -- before a command', ctx)
 
 
 @click.command("set", cls=AfterDashes, epilog=EXAMPLES)
@@ -72,19 +72,19 @@ def set_(
     clear: tuple[str, ...],
     **fields: Any,
 ) -> None:
-    """Change some settings of a job, and keep the others.
+    """Change individual settings of a job.
 
     --tag, --env, --meta, --secret and --header change only the keys that they name. Other repeatable options, such as
     --parent, replace the whole list. --http replaces the command of a job, and a command replaces its request.
     """
     changes: Job = given_fields(fields, screen)
     if schedule is not None:
-        refuse_other_words(schedule)
+        reject_informal(schedule)
         refuse_command_in(schedule, name, exists=True)
         changes |= {"schedule": schedule} | day_rule(schedule)
     if COMMAND in ctx.meta:
         changes["command"] = command_line(ctx.meta[COMMAND])
-    without_headers = [key for word, key in map(_option_and_key, clear) if word == "header"]
+    without_headers = [key for arg, key in map(_option_and_key, clear) if arg == "header"]
     for cleared in clear:
         _clear(client, name, changes, cleared, fields)
     request = take_request(changes)
@@ -98,15 +98,13 @@ def set_(
     if not changes:
         raise click.UsageError("name a setting to change, such as --schedule '30 2 * * *'", ctx)
     try:
-        answer = client.call("PATCH", url_path("jobs", name), body=changes)
+        response = client.call("PATCH", url_path("jobs", name), body=changes)
     except ApiFailure as error:
         _explain_zone(client, name, changes, error)
         raise with_nearest(client, name, error) from None
-    if screen.as_json:
-        screen.data(answer.value)
-    else:
-        print_saved(screen, "Updated", answer.value, answer.headers.get(HOLDS_FROM, ""))
-    warn(client, screen, answer.value, changes, ctx.meta.get(COMMAND, ()))
+    screen.result(response.value)
+    print_saved(screen, "Updated", response.value, response.headers.get(HOLDS_FROM, ""))
+    warn(client, screen, response.value, changes, ctx.meta.get(COMMAND, ()))
 
 
 def _explain_zone(client: Client, name: str, changes: Job, error: ApiFailure) -> None:
@@ -122,26 +120,26 @@ def _explain_zone(client: Client, name: str, changes: Job, error: ApiFailure) ->
 
 
 def _option_and_key(cleared: str) -> tuple[str, str]:
-    word, _, key = cleared.removeprefix("--").partition(".")
-    return word, key
+    arg, _, key = cleared.removeprefix("--").partition(".")
+    return arg, key
 
 
 def _clear(client: Client, job: str, changes: Job, cleared: str, allowed: Iterable[str]) -> None:
     """Add a null to the patch, which resets a setting or one of its keys to the default."""
-    word, key = _option_and_key(cleared)
-    if word == "header":  # `request_fields` removes headers
+    arg, key = _option_and_key(cleared)
+    if arg == "header":  # `request_fields` removes headers
         return
-    if word == "agent":
-        word, key = "tag", HOST_TAG
+    if arg == "agent":
+        arg, key = "tag", HOST_TAG
     params = click.get_current_context().command.params
     fields = {opt.removeprefix("--"): str(param.name) for param in params for opt in param.opts}
     fields = {opt: field for opt, field in fields.items() if field in allowed} | {"payload": "payload"}
-    if word not in fields:
-        close = nearest(word, list(fields))
-        raise Failure(f'--clear: no setting "{word}"' + did_you_mean([close] if close else None), USAGE)
-    field = fields[word]
+    if arg not in fields:
+        close = nearest(arg, list(fields))
+        raise Failure(f'--clear: no setting "{arg}"' + did_you_mean([close] if close else None), USAGE)
+    field = fields[arg]
     if key and field.startswith(PREFIX):
-        raise Failure(f"--clear: {word} has no keys. Try: --clear {word}", USAGE)
+        raise Failure(f"--clear: {arg} has no keys. Try: --clear {arg}", USAGE)
     if key:
         changes.setdefault(field, {})[key] = None
     elif isinstance(changes.get(field), dict):  # all keys go but those that are named

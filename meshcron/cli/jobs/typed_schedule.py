@@ -23,7 +23,7 @@ FIELD = re.compile(r"[0-9*][0-9*/,-]*")
 EVERY = re.compile(r"every (?:(\d+) )?(second|minute|hour|day)s?")
 JOB_NAME = re.compile(r"\w[\w.-]*")
 
-WORDS_MAX = 7
+FIELDS_MAX = 7
 """A time zone and six fields."""
 
 ANY_NAME = "x"
@@ -31,7 +31,7 @@ ANY_NAME = "x"
 
 
 def is_name(text: str) -> bool:
-    """True for what can only be a job's name: no schedule is a single word without "@"."""
+    """Whether a text can only be a job name: it has no spaces and does not start with "@"."""
     return not text.startswith("@") and len(text.split()) == 1
 
 
@@ -42,30 +42,30 @@ def refuse_command_in(text: str, name: str = "NAME", *, exists: bool = False) ->
         raise Failure(f"{message}. Try: {_right_line(name, *found, exists=exists)}", USAGE)
 
 
-def refuse_without_quotes(words: tuple[str, ...], name: str) -> None:
+def refuse_without_quotes(args: tuple[str, ...], name: str) -> None:
     """Raise Failure if the schedule is not quoted, so that it spans several arguments."""
-    if len(words[0].split()) != 1 or is_schedule(words[0]):
+    if len(args[0].split()) != 1 or is_schedule(args[0]):
         return
-    found = split_line(" ".join(words))  # a shell may have put the names of files in place of each *
+    found = split_line(" ".join(args))  # the shell may have expanded each * to file names
     if found:
         suggestion = _right_line(name, *found)
-    elif FIELD.fullmatch(words[0]) or words[0].lower() in {"@every", "@at"}:
+    elif FIELD.fullmatch(args[0]) or args[0].lower() in {"@every", "@at"}:
         suggestion = f"meshcron add {name} {EXAMPLE} -- COMMAND"
     else:
         return
     raise Failure(f"put the schedule in quotes. Try: {suggestion}", USAGE)
 
 
-def refuse_pieces(command: str, words: tuple[str, ...]) -> NoReturn:
+def reject_unquoted(command: str, args: tuple[str, ...]) -> NoReturn:
     """Raise Failure for an unquoted schedule, with the corrected command."""
-    typed = " ".join(words)
+    typed = " ".join(args)
     meant = shlex.quote(typed) if is_schedule(typed) else EXAMPLE
     raise Failure(f"put the schedule in quotes. Try: {command} {meant}", USAGE)
 
 
-def refuse_without_name(words: tuple[str, ...]) -> None:
+def refuse_without_name(args: tuple[str, ...]) -> None:
     """Raise Failure if the first argument is a schedule instead of a job name."""
-    schedule, *rest = words
+    schedule, *rest = args
     if not is_schedule(schedule):
         return
     name, command = (rest[0], rest[1:]) if len(rest) > 1 and JOB_NAME.fullmatch(rest[0]) else ("NAME", rest)
@@ -73,7 +73,7 @@ def refuse_without_name(words: tuple[str, ...]) -> None:
     raise Failure(f"the name of the job comes first. Try: {_right_line(name, schedule, typed or 'COMMAND')}", USAGE)
 
 
-def refuse_other_words(text: str) -> None:
+def reject_informal(text: str) -> None:
     """Raise Failure with a suggestion for an informal schedule: `daily`, `5m`, `every 5 minutes`."""
     message = text.strip().lower()
     every = EVERY.fullmatch(message)
@@ -100,9 +100,9 @@ def _right_line(name: str, schedule: str, command: str, *, exists: bool = False)
     return f"meshcron {verb} {shlex.quote(schedule)}{option} -- {shlex.quote(command)}"
 
 
-def _is_user(word: str) -> bool:
+def _is_user(arg: str) -> bool:
     try:
-        getpwnam(word)
+        getpwnam(arg)
     except (KeyError, ValueError):  # ValueError: a null character
         return False
     return True
@@ -112,11 +112,11 @@ def split_line(text: str) -> tuple[str, str] | None:
     """The schedule and the command of a crontab's line; None if either is missing."""
     if is_schedule(text):
         return None
-    for count in range(WORDS_MAX, 0, -1):
-        words = text.split(maxsplit=count)
-        schedule = " ".join(words[:count])
-        if len(words) > count and is_schedule(schedule):
-            return schedule, words[count]
+    for count in range(FIELDS_MAX, 0, -1):
+        args = text.split(maxsplit=count)
+        schedule = " ".join(args[:count])
+        if len(args) > count and is_schedule(schedule):
+            return schedule, args[count]
     return None
 
 
@@ -162,13 +162,13 @@ def zone_matters(schedule: Schedule, now_us: int) -> bool:
 
 def spoken(schedule: Schedule, now_us: int) -> str:
     """`daily at 03:00 UTC, 04:00 here`: a description, with the local time if that differs."""
-    words = schedule.describe()
+    args = schedule.describe()
     if not isinstance(schedule, CronSchedule) or not zone_matters(schedule, now_us):
-        return words[0].lower() + words[1:]
+        return args[0].lower() + args[1:]
     one_time, zone = time_of_day(schedule.expression), schedule.timezone
     tick = schedule.next_after(now_us)
     if not one_time or tick is None:
-        return f"{words[0].lower()}{words[1:]}, time zone {zone}{_distance(zone, now_us)}"
+        return f"{args[0].lower()}{args[1:]}, time zone {zone}{_distance(zone, now_us)}"
     days = day_words(schedule.expression, both_days=schedule.both_days)
     return ", ".join(filter(None, (f"{'at' if days else 'daily at'} {one_time} {zone}", _here(schedule, tick), days)))
 

@@ -30,21 +30,21 @@ NEW_DIRECTORY_MODE = 0o755
 Value = str | int | bool | list[str]
 
 
-def value_of(name: str, words: Sequence[str]) -> Value:
+def value_of(name: str, args: Sequence[str]) -> Value:
     """The TOML value for what a user typed. Commas separate the items of a list. Raises InvalidRequest."""
     key = config.file_key(name)
-    if not any(map(config.list_items, words)):  # an unset variable in a script
+    if not any(map(config.list_items, args)):  # an unset variable in a script
         raise InvalidRequest(name, "the value is empty", f"meshcron config unset {name} restores the default")
     if key.repeatable:
-        items = [item.strip() for word in words for item in config.list_items(word)]
+        items = [item.strip() for arg in args for item in config.list_items(arg)]
         key.read(name, items)
         return items
-    if len(words) != 1:
-        raise InvalidRequest(name, f"takes one value, not {len(words)}", "put quotes around a value with spaces")
-    parsed = key.read(name, words[0])
+    if len(args) != 1:
+        raise InvalidRequest(name, f"takes one value, not {len(args)}", "put quotes around a value with spaces")
+    parsed = key.read(name, args[0])
     if isinstance(parsed, Path):
         return str(parsed)  # absolute, because the agent has another working directory
-    return parsed if isinstance(key.written_default, int) else words[0].strip()
+    return parsed if isinstance(key.written_default, int) else args[0].strip()
 
 
 def change(

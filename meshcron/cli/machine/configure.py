@@ -86,10 +86,10 @@ def get(screen: Screen, /, key: str, file: str | None, data_dir: Path | None) ->
 
 
 @config_.command("set")
-@click.argument("words", metavar="KEY VALUE... | KEY=VALUE...", nargs=-1, required=True, shell_complete=_key_names)
+@click.argument("args", metavar="KEY VALUE... | KEY=VALUE...", nargs=-1, required=True, shell_complete=_key_names)
 @_locating
 @with_screen
-def set_(screen: Screen, /, words: tuple[str, ...], file: str | None, data_dir: Path | None) -> None:
+def set_(screen: Screen, /, args: tuple[str, ...], file: str | None, data_dir: Path | None) -> None:
     """Set keys, and report whether the running agent uses them.
 
     \b
@@ -99,7 +99,7 @@ def set_(screen: Screen, /, words: tuple[str, ...], file: str | None, data_dir: 
     """  # noqa: D301 - click needs the backspace
     from meshcron.cli.machine.config_file import value_of  # noqa: PLC0415 - only a change needs tomlkit
 
-    changes = {name: value_of(name, typed) for name, typed in _assignments(words).items()}
+    changes = {name: value_of(name, typed) for name, typed in _assignments(args).items()}
     _check_time_zone(str(changes.get("job_timezone", "")))
     _change(screen, _target(file, data_dir), changes)
 
@@ -118,17 +118,17 @@ def _spelled(typed: str) -> str:
     return name if (name := typed.replace("-", "_")) in config.KEYS else typed
 
 
-def _assignments(words: Sequence[str]) -> dict[str, list[str]]:
-    if "=" not in words[0]:
-        name = config.file_key(_spelled(words[0])).name
-        if len(words) == 1:
+def _assignments(args: Sequence[str]) -> dict[str, list[str]]:
+    if "=" not in args[0]:
+        name = config.file_key(_spelled(args[0])).name
+        if len(args) == 1:
             raise Failure(f"the value is missing. Try: meshcron config set {name} VALUE", USAGE)
-        return {name: list(words[1:])}
+        return {name: list(args[1:])}
     found: dict[str, list[str]] = {}
-    for word in words:
-        name, equals, value = word.partition("=")
+    for arg in args:
+        name, equals, value = arg.partition("=")
         if not equals:
-            raise Failure(f'"{word}" is not KEY=VALUE; separate the items of a list with commas', USAGE)
+            raise Failure(f'"{arg}" is not KEY=VALUE; separate the items of a list with commas', USAGE)
         found.setdefault(_spelled(name), []).append(value)
     return found
 

@@ -52,7 +52,7 @@ def environment(text: str) -> dict[str, str]:
     variables: dict[str, str] = {}
     for value in _values(text, "Environment"):
         with suppress(ValueError):  # systemd ignores such a line
-            assignments = (word.replace("%%", "%").partition("=") for word in shlex.split(value))
+            assignments = (arg.replace("%%", "%").partition("=") for arg in shlex.split(value))
             variables |= {name: content for name, _, content in assignments}
     for value in _values(text, "EnvironmentFile"):
         with suppress(OSError, ValueError):  # the file is optional, or the start will report it
@@ -64,15 +64,15 @@ def environment(text: str) -> dict[str, str]:
 def agent_arguments(text: str, variables: Mapping[str, str]) -> list[str]:
     """The arguments after `meshcron up` in a unit with its drop-ins; none if it starts a wrapper."""
     try:
-        words = shlex.split(_written_arguments(text))
+        args = shlex.split(_written_arguments(text))
     except ValueError:  # systemd refuses such a unit
         return []
     arguments: list[str] = []
-    for word in words:
-        if re.fullmatch(r"\$\w+", word):
-            arguments += variables.get(word[1:], "").split()
+    for arg in args:
+        if re.fullmatch(r"\$\w+", arg):
+            arguments += variables.get(arg[1:], "").split()
         else:
-            arguments.append(re.sub(r"([%$])\1|\$\{(\w+)\}", lambda it: it[1] or variables.get(it[2], ""), word))
+            arguments.append(re.sub(r"([%$])\1|\$\{(\w+)\}", lambda it: it[1] or variables.get(it[2], ""), arg))
     return arguments
 
 

@@ -59,7 +59,7 @@ def exec_(
     otherwise that of the first machine that failed. The run appears in "meshcron history". A single argument after --
     is passed to the shell unchanged; several arguments are quoted individually.
     """
-    if not any(word.strip() for word in command):
+    if not any(arg.strip() for arg in command):
         raise Failure("missing command. Try: meshcron exec --all -- uptime", USAGE)
     if [bool(tags), bool(agents), everywhere].count(True) != 1:
         raise Failure(f"select the machines with exactly one of these options: {PLACES}", USAGE)

@@ -73,7 +73,7 @@ def refusal(folder: Path, *flags: str | Path, **variables: str) -> str:
     assert done.stderr.startswith("meshcron: "), done.stderr
     assert done.stderr.count("\n") == 1, done.stderr
     assert done.stderr.endswith("\n")
-    assert "defect" not in done.stderr
+    assert "internal error" not in done.stderr
     return done.stderr.removeprefix("meshcron: ").removesuffix("\n")
 
 

@@ -33,7 +33,7 @@ PASSPHRASE = "correct h\u00f6rse"
 def cli(*words, code=0):
     done = CliRunner().invoke(root, list(map(str, words)))
     assert done.exit_code == code, done.output
-    assert "defect" not in done.output
+    assert "internal error" not in done.output
     return done.output
 
 

@@ -202,5 +202,5 @@ def test_nothing_to_salvage(agent: RealAgent, tmp_path: Path) -> None:
     before = contents(agent.folder)
     done = meshcron("recover", "--salvage", "--data-dir", agent.folder)
     assert (done.returncode, done.stderr.count("\n")) == (1, 1), done
-    assert "defect" not in done.stderr
+    assert "internal error" not in done.stderr
     assert contents(agent.folder) == before

@@ -41,7 +41,7 @@ def test_an_agent_reads_a_file_in_a_child_process(agent, tmp_path):
     file = tmp_path / "holidays.ics"
     file.write_text(ics(f"SUMMARY:Fair DTSTART:{day - timedelta(1):%Y%m%d}T230000Z DURATION:PT24H"))
     done = meshcron("calendar", "set", "holidays", file, "--data-dir", agent.folder)
-    assert done.stdout == f'"holidays" has 1 entry, to {day}\n'
+    assert done.stdout == f'Saved calendar "holidays". Entries: 1. Last day: {day}.\n'
     assert "warning: the event 'Fair' has UTC times" in done.stderr
     agent.add("backup", schedule="@daily", skip=["holidays"])
     assert f"the calendar 'holidays' ends on {day}" in meshcron("status", "--data-dir", agent.folder).stderr

@@ -40,7 +40,7 @@ class Cluster:
 
     def enabled_by(self, output: str) -> set[str]:
         """Runs the printed command."""
-        [command] = [line.partition("then run: meshcron ")[2] for line in output.splitlines() if "then: " in line]
+        [command] = [line.partition("then run: meshcron ")[2] for line in output.splitlines() if "then run: " in line]
         self.run(*shlex.split(command))
         return {name for name, each in self.jobs().items() if not each.get("disabled")}
 

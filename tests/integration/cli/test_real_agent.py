@@ -197,7 +197,7 @@ def test_kill_ends_a_run_between_two_attempts(cli: Cli) -> None:
     assert cli("run", "twice").returncode == 0
     wait_for(lambda: [each for each in data(cli("history", "twice", "--json")) if each["status"] == "failed"])
     killed = cli("kill", "twice")
-    assert (killed.returncode, killed.stdout.endswith(", which waited\n")) == (0, True), killed
+    assert (killed.returncode, killed.stdout.startswith("Canceled waiting run ")) == (0, True), killed
     assert [each["status"] for each in data(cli("history", "twice", "--json"))] == ["skipped", "failed"]
     assert cli("kill", "twice").returncode == 3
 

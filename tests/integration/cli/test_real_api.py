@@ -45,7 +45,7 @@ def cli(api: dict[str, str]) -> Cli:
         env = {"MESHCRON_URL": api["url"], "MESHCRON_TOKEN": token or api["token"]}
         result = CliRunner().invoke(root, args, env=env, prog_name="meshcron")
         assert result.exit_code == code, result.output
-        assert "defect" not in result.stderr
+        assert "internal error" not in result.stderr
         return result
 
     return run

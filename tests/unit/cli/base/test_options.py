@@ -28,7 +28,7 @@ def test_names_of_jobs_complete(cli: Any, agent: Any, command: str) -> None:
     "words",
     [
         *("tag", "members rm", "run a --on", "exec --on", "history --agent", "pause --agent", "resume --agent"),
-        "import crontab --agent",
+        *("import crontab --agent", "add a @daily --agent", "set a --agent"),
     ],
 )
 def test_names_of_machines_complete(cli: Any, agent: Any, words: str) -> None:

@@ -52,7 +52,7 @@ def test_a_command_line_that_is_not_clear(cli: Any, agent: Any, words: list[str]
     ("typed", "said", "killed"),
     [
         ("y\n", "Sent SIGTERM to 1-web1", True),
-        ("n\n", f"meshcron kill {NAME} ends it", False),
+        ("n\n", f"meshcron kill {NAME} stops it", False),
         (None, "is still running", False),
     ],
 )

@@ -1,0 +1,63 @@
+"""Generates the tables of commands in docs/cli.md. `python -m tests.cli_reference` rewrites them."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from pathlib import Path
+
+import click
+
+from meshcron.cli.base.groups import COMMON_OPTIONS
+from meshcron.cli.jobs.job_options import settings
+from meshcron.cli.root import SECTIONS, root
+from meshcron.config import KEYS
+
+PAGE = Path(__file__).parents[1] / "docs" / "cli.md"
+START = "<!-- Generated: python -m tests.cli_reference -->\n"
+END = "<!-- End of the generated part -->\n"
+
+JOB_OPTIONS = ("[job options](job-fields.md)", {one.opts[0] for one in click.command()(settings(lambda: None)).params})
+KEY_OPTIONS = ("[configuration keys](configuration.md#keys)", {key.flag for key in KEYS.values()})
+LINKED = {"add": JOB_OPTIONS, "set": JOB_OPTIONS, "up": KEY_OPTIONS}
+"""Commands with options that another page describes: the link, and those options."""
+
+
+def commands(name: str, command: click.Command) -> Iterator[tuple[str, click.Command]]:
+    """A command and its subcommands, without groups that do nothing themselves."""
+    if not isinstance(command, click.Group) or command.invoke_without_command:
+        yield name, command
+    if isinstance(command, click.Group):
+        for subname, subcommand in command.commands.items():
+            yield from commands(f"{name} {subname}", subcommand)
+
+
+def row(name: str, command: click.Command) -> str:
+    context = click.Context(command)
+    link, linked = LINKED.get(name, ("", set()))
+    arguments = [one.make_metavar(context) for one in command.params if isinstance(one, click.Argument)]
+    options = [
+        f"`{'/'.join([*one.opts, *one.secondary_opts])}`"
+        for one in command.params
+        if isinstance(one, click.Option) and one.opts[0] not in {*COMMON_OPTIONS, *linked}
+    ]
+    cells = (f"`{' '.join([name, *arguments])}`", command.get_short_help_str(200), ", ".join(filter(None, [*options, link])))
+    return "| " + " | ".join(cell.replace("|", r"\|") for cell in cells) + " |"
+
+
+def reference() -> str:
+    """One table for each section of `meshcron --help`."""
+    lines = []
+    for title, entries in SECTIONS.items():
+        lines += ["", f"### {title}", "", "| command | description | options |", "|---|---|---|"]
+        lines += [row(*one) for name in entries for one in commands(name, root.get_command(click.Context(root), name))]
+    return "\n".join(lines) + "\n\n"
+
+
+def page() -> str:
+    """The page with up-to-date tables."""
+    text = PAGE.read_text(encoding="utf-8")
+    return text[: text.index(START)] + START + reference() + text[text.index(END) :]
+
+
+if __name__ == "__main__":
+    PAGE.write_text(page(), encoding="utf-8")
